@@ -1,5 +1,6 @@
 //! Mounts a small disk on a directory, for a test that runs in its own namespaces (see [`crate::internet`]).
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
@@ -66,4 +67,26 @@ fn mount(options: &str, at: &Path) {
 pub fn used_bytes(path: &Path) -> u64 {
     let below = std::fs::read_dir(path).into_iter().flatten().flatten().map(|entry| used_bytes(&entry.path()));
     path.metadata().map_or(0, |file| file.blocks() * 512) + below.sum::<u64>()
+}
+
+fn files(path: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = std::fs::read_dir(path) else { return vec![path.to_owned()] };
+    entries.flatten().flat_map(|entry| files(&entry.path())).collect()
+}
+
+/// Which of these marks a file has, or some file below a directory.
+pub fn found(path: &Path, marks: &[Vec<u8>]) -> BTreeSet<Vec<u8>> {
+    const PAGE: [u8; 4096] = [0; 4096];
+    let mut found = BTreeSet::new();
+    for content in files(path).iter().map(|file| std::fs::read(file).unwrap_or_default()) {
+        // Journals are mostly zeros, which a build for tests is slow to search.
+        let is_used = |start: &usize| content[*start..content.len().min(start + PAGE.len())] != PAGE;
+        for start in (0..content.len()).step_by(PAGE.len()).filter(is_used) {
+            let page = &content[start.saturating_sub(64)..content.len().min(start + PAGE.len() + 64)];
+            for at in (0..page.len()).filter(|at| page[*at] != 0 || page.get(at + 1) != Some(&0)) {
+                found.extend(marks.iter().filter(|mark| mark[0] == page[at] && page[at..].starts_with(mark)).cloned());
+            }
+        }
+    }
+    found
 }

@@ -9,12 +9,12 @@
 //! | `start` | puts the parts together, and starts their tasks |
 //! | `storage`, `recovery` | opens and closes journal and archive; tracks what is still needed of the journal |
 //! | `copies` | copies certified ledgers for a backup, and into the archive of a successor |
-//! | `network`, `gateways` | follows the roster; derives from it which nodes serve and follow a ledger |
+//! | `network`, `partners`, `gateways` | follows the roster; derives from it whom a member links to, and which nodes serve and follow a ledger |
 //! | `replicas` | knows the running replicas |
 //! | `placement`, `starter` | decides which replicas run here; starts one |
 //! | `groups` | runs the two Raft groups |
-//! | `feed`, `anchor` | copies certified blocks into our copy of the global ledger; and from there to all nodes |
-//! | `succession`, `rules` | votes for a ledger's next epoch; decides when newer rules apply |
+//! | `feed`, `anchor`, `sharing` | copies certified blocks into our copy of the global ledger; and from there to the core |
+//! | `succession`, `admission`, `rules` | votes for a ledger's next epoch, and on who may submit; decides when newer rules apply |
 //! | `oversight` | countersigns what one organisation orders alone; proves forks; takes over from lost replicas |
 //! | `router`, `services`, `serving` | passes on what peers send; knows who answers a call; answers calls about ledgers |
 //! | `pings`, `contacts`, `presence` | finds out which peers respond, and which of our own nodes serve clients |
@@ -22,6 +22,7 @@
 //! | `activity`, `selection` | finds the replicas that periodic work of upper layers concerns |
 
 mod activity;
+mod admission;
 mod anchor;
 mod contacts;
 mod copies;
@@ -31,6 +32,7 @@ mod groups;
 mod hand_over;
 mod network;
 pub(crate) mod oversight;
+mod partners;
 mod pings;
 mod placement;
 mod presence;
@@ -44,6 +46,7 @@ mod rules;
 mod selection;
 mod services;
 mod serving;
+mod sharing;
 mod start;
 mod starter;
 mod storage;
@@ -55,7 +58,7 @@ pub use contacts::Contact;
 pub use copies::{Seeded, Seeding, Stretch};
 pub use oversight::{Obstacle, Plan};
 pub use presence::Siblings;
-pub use rules::{LeaveOutError, NodeStatus, RulesStatus};
+pub use rules::{LeaveOutError, MEMBERS_AWAITED_DAYS, NodeStatus, RulesStatus};
 pub use selection::Selection;
 pub use services::Services;
 pub use start::{METADATA_LOG_BYTES, NodeError, NodeParts};
@@ -89,7 +92,7 @@ use waybill_ledger::roster::Roster;
 use waybill_ledger::witness::Countersigned;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::Port;
-use waybill_types::{Codec, Height, LedgerId, NetworkChange, NetworkId, NodeId, OrgId, Takeover};
+use waybill_types::{Codec, Height, LedgerId, Member, NetworkChange, NetworkId, NodeId, OrgId, Takeover};
 
 /// A running node, without its gateway and connector. Clones are the same node.
 #[derive(Clone)]
@@ -350,6 +353,31 @@ impl Node {
     /// The leader of the global ledger's Raft group, as far as this node knows.
     pub fn global_leader(&self) -> Option<u64> {
         self.0.groups.global.leader()
+    }
+
+    /// Whether our organisation is a member: it gets nothing from Raft, and has only the ledgers that this node follows.
+    pub fn is_member(&self) -> bool {
+        self.0.network.is_member()
+    }
+
+    /// Whether news of the network reach this node: the global ledger has a leader or, at a member, a node of the core responds.
+    pub fn is_in_touch(&self) -> bool {
+        let roster = self.roster();
+        let is_core = |contact: &Contact| roster.owner(contact.node).is_some_and(|org| roster.is_core(org));
+        if self.is_member() { self.contacts().iter().any(is_core) } else { self.global_leader().is_some() }
+    }
+
+    /// This node, and those that it should have a link to: all, or at a member those of the core and of its partners.
+    pub fn linked(&self) -> Vec<Member> {
+        self.0.network.linked()
+    }
+
+    /// The other nodes that may have a ledger's blocks.
+    pub fn sources(&self, ledger: LedgerId) -> BTreeSet<NodeId> {
+        let mut nodes = gateways::sources(&self.0.network, ledger);
+        nodes.extend(self.global().membership_of(ledger).iter().flat_map(|it| &it.members).map(|it| it.node));
+        nodes.remove(&self.id());
+        nodes
     }
 
     /// How far the global ledger's log is committed, according to its leader. `None` if no leader answers in time.

@@ -129,9 +129,9 @@ impl Terms {
         self.later.iter().flat_map(|term| term.origins.iter().chain(&term.membership.members))
     }
 
-    /// The nodes that may submit transactions now, given the ledger's first origins. If a node rejoined with a
+    /// The nodes that may submit transactions now apart from admissions, given the ledger's first origins. If a node rejoined with a
     /// different key, the newest key applies.
-    pub fn origins(&self, first: &[Member]) -> BTreeMap<NodeId, Member> {
+    pub(crate) fn origins(&self, first: &[Member]) -> BTreeMap<NodeId, Member> {
         let by_node = |member: &Member| (member.node, member.clone());
         let mut origins: BTreeMap<NodeId, Member> = first.iter().map(by_node).collect();
         for term in &self.later {
@@ -157,6 +157,14 @@ pub(crate) fn decided(leaf: &Leaf) -> Option<&Reconfiguration> {
     match (&leaf.transaction, leaf.outcome) {
         (Transaction::Reconfigure(next), Outcome::Reconfigured) => Some(next),
         _ => None,
+    }
+}
+
+/// The nodes that a leaf lets submit, if it is the vote that has decided an admission.
+pub(crate) fn admitted(leaf: &Leaf) -> &[Member] {
+    match (&leaf.transaction, leaf.outcome) {
+        (Transaction::Admit(admission), Outcome::Reconfigured) => &admission.origins,
+        _ => &[],
     }
 }
 

@@ -7,11 +7,8 @@
 //! complete history: a change that is left out only leaves keys unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
-use waybill_types::digest::Hasher;
-use waybill_types::network::Founding;
-use waybill_types::{
-    Codec, Digest, LedgerId, Member, NetworkChange, NodeId, OrgId, OrganisationNodes, PublicKey, Takeover,
-};
+use waybill_types::network::{Founding, Role};
+use waybill_types::{Digest, LedgerId, Member, NetworkChange, NodeId, OrgId, OrganisationNodes, PublicKey, Takeover};
 
 /// Every node key that a root has certified.
 #[derive(Clone, Debug, Default)]
@@ -24,10 +21,17 @@ pub struct Keyring {
     all_roots: BTreeSet<(OrgId, PublicKey)>,
     /// The organisations that have not left.
     present: BTreeSet<OrgId>,
+    /// Those of them that approve changes.
+    core: BTreeSet<OrgId>,
+    /// Every organisation that has.
+    ever_core: BTreeSet<OrgId>,
     /// Each node's keys, oldest first. All are of one organisation.
     keys: BTreeMap<NodeId, Vec<Member>>,
-    /// The changes that have added something, in order, and their digests.
+    /// The changes that have added something, in order.
     changes: Vec<NetworkChange>,
+    /// The indices of those that did more than certify keys.
+    structural: BTreeSet<usize>,
+    /// What the roots have signed of every change that was authorised.
     digests: BTreeSet<Digest>,
 }
 
@@ -37,22 +41,27 @@ impl Keyring {
         let (digest, approval_percent) = (Some(founding.digest()), founding.approval_percent);
         let mut keyring = Keyring { founding: digest, approval_percent, ..Keyring::default() };
         for part in &founding.parts {
-            keyring.admit(part);
+            keyring.place(part, Role::Core);
+            keyring.certify(part);
         }
         keyring
     }
 
     /// Takes in a change. One that lacks a signature that it needs has no effect.
     pub fn learn(&mut self, change: &NetworkChange) {
-        let digest = Hasher::digest(b"waybill-keyring-v1", &change.to_bytes());
-        if self.digests.contains(&digest) || !self.is_authorised(change) {
+        let Some(signed) = self.founding.map(|founding| change.signed(&founding)) else { return };
+        if self.digests.contains(&signed) || !self.is_authorised(change, &signed) {
             return;
         }
-        // A leaving organisation need not sign, so the root that such a change names is not believed.
+        self.digests.insert(signed);
         let part = &change.part;
-        let is_new = if part.nodes.is_empty() { self.present.remove(&part.org.id) } else { self.admit(part) };
-        if is_new {
-            self.digests.insert(digest);
+        // A leaving organisation need not sign, so the root that such a change names is not believed.
+        let is_structural = match part.nodes.is_empty() {
+            true => self.core.remove(&part.org.id) | self.present.remove(&part.org.id),
+            false => self.place(part, self.role_after(change)),
+        };
+        self.structural.extend(is_structural.then_some(self.changes.len()));
+        if self.certify(part) || is_structural {
             self.changes.push(change.clone());
         }
     }
@@ -79,31 +88,66 @@ impl Keyring {
         &self.changes
     }
 
-    fn is_authorised(&self, change: &NetworkChange) -> bool {
-        let Some(signed) = self.founding.map(|founding| change.signed(&founding)) else { return false };
+    /// Every certified key.
+    pub fn keys(&self) -> impl Iterator<Item = &Member> {
+        self.keys.values().flat_map(|keys| keys.iter().rev())
+    }
+
+    /// Whether any organisation has been there without ever being in the core.
+    pub fn has_members(&self) -> bool {
+        self.ever_core.len() < self.roots.len()
+    }
+
+    /// The changes that certify the keys of these organisations: their own, and those that show who could approve them. Other members'
+    /// are never among them.
+    pub fn changes_for(&self, signers: &BTreeSet<OrgId>) -> Vec<NetworkChange> {
+        let is_own = |change: &NetworkChange| signers.contains(&change.part.org.id);
+        let count = self.changes.iter().rposition(is_own).map_or(0, |last| last + 1);
+        let shapes_core =
+            |at, it: &NetworkChange| self.structural.contains(&at) && self.ever_core.contains(&it.part.org.id);
+        let needed = self.changes[..count].iter().enumerate().filter(|(at, it)| is_own(it) || shapes_core(*at, it));
+        needed.map(|(_, change)| change.clone()).collect()
+    }
+
+    /// Voters count as members here.
+    fn role_after(&self, change: &NetworkChange) -> Role {
+        let org = &change.part.org.id;
+        let is_member = self.present.contains(org) && !self.core.contains(org);
+        if change.role.map_or(is_member, |role| role != Role::Core) { Role::Member } else { Role::Core }
+    }
+
+    fn is_authorised(&self, change: &NetworkChange, signed: &Digest) -> bool {
         let has_signed = |org: &OrgId, root: &PublicKey| {
             let consent = change.consents.iter().find(|(signer, _)| signer == org);
             consent.is_some_and(|(_, signature)| root.verifies(&signed.0, signature))
         };
         let is_approved = || {
-            let all = self.present.len();
+            let all = self.core.len();
             let approving =
-                self.roots.iter().filter(|(org, root)| self.present.contains(*org) && has_signed(org, root));
+                self.core.iter().filter(|org| self.roots.get(*org).is_some_and(|root| has_signed(org, root)));
             approving.count() >= (all * usize::from(self.approval_percent) / 100 + 1).min(all)
         };
         let OrganisationNodes { org, nodes } = &change.part;
         if nodes.is_empty() {
             return is_approved();
         }
-        has_signed(&org.id, self.roots.get(&org.id).unwrap_or(&org.root_key))
-            && (self.present.contains(&org.id) || is_approved())
+        let keeps_place =
+            self.present.contains(&org.id) && self.core.contains(&org.id) == (self.role_after(change) == Role::Core);
+        has_signed(&org.id, self.roots.get(&org.id).unwrap_or(&org.root_key)) && (keeps_place || is_approved())
     }
 
-    /// Returns whether anything was new.
-    fn admit(&mut self, OrganisationNodes { org, nodes }: &OrganisationNodes) -> bool {
+    /// Notes that an organisation is there, with its root and role. Returns whether any of that is new.
+    fn place(&mut self, OrganisationNodes { org, .. }: &OrganisationNodes, role: Role) -> bool {
         let mut is_new = self.present.insert(org.id.clone());
         is_new |= self.roots.insert(org.id.clone(), org.root_key) != Some(org.root_key);
         self.all_roots.insert((org.id.clone(), org.root_key));
+        self.ever_core.extend((role == Role::Core).then(|| org.id.clone()));
+        is_new | if role == Role::Core { self.core.insert(org.id.clone()) } else { self.core.remove(&org.id) }
+    }
+
+    /// Returns whether any key was new.
+    fn certify(&mut self, OrganisationNodes { org, nodes }: &OrganisationNodes) -> bool {
+        let mut is_new = false;
         for member in nodes.iter().filter(|node| node.org == org.id).map(|node| node.member()) {
             let keys = self.keys.entry(member.node).or_default();
             // An envelope names only its node, so a number must stay with one organisation.
@@ -120,7 +164,7 @@ impl Keyring {
 mod tests {
     use super::*;
     use crate::roster::Roster;
-    use crate::roster::tests::{founding, org, part, root, signed};
+    use crate::roster::tests::{founding, org, part, root, set, signed};
     use ring::signature::KeyPair;
     use waybill_types::Signature;
 
@@ -143,6 +187,43 @@ mod tests {
         let mut keyring = Keyring::new(&founding());
         changes.iter().for_each(|change| keyring.learn(change));
         keyring.certifies(&part(name, &[node]).nodes[0].member())
+    }
+
+    #[test]
+    fn a_member_neither_approves_nor_makes_itself_part_of_the_core() {
+        let (mut roster, core) = (Roster::new(&founding()), ["a", "b", "c"]);
+        let mut changes = Vec::new();
+        for (name, node) in [("m", 5), ("n", 6), ("o", 7), ("p", 8), ("q", 9)] {
+            changes.push(set(&mut roster, part(name, &[node]), Role::Member, &[&core[..], &[name]].concat()));
+        }
+        let with_role =
+            |name, node, role, by: &[&str]| signed(&roster, roster.change_with_role(part(name, &[node]), role), by);
+        changes.extend([("m", 5), ("n", 6), ("o", 7)].map(|(name, node)| with_role(name, node, Role::Core, &[name])));
+        changes.push(with_role("x", 10, Role::Member, &["a", "m", "n", "o", "p", "q", "x"]));
+        assert!(knows(&changes, "q", 9) && !knows(&changes, "x", 10));
+    }
+
+    #[test]
+    fn a_signer_is_proved_by_its_own_changes_and_the_cores_whoever_else_has_joined() {
+        let mut roster = Roster::new(&founding());
+        let changes = [
+            set(&mut roster, part("early", &[5]), Role::Member, &["a", "b", "c", "early"]),
+            set(&mut roster, part("e", &[6]), Role::Member, &["a", "b", "c", "e"]),
+            set(&mut roster, part("e", &[6]), Role::Core, &["a", "b", "c", "e"]),
+            set(&mut roster, part("other", &[7]), Role::Member, &["a", "b", "c", "other"]),
+            set(&mut roster, part("b", &[8]), Role::Core, &["b"]),
+            set(&mut roster, part("a", &[1]), Role::Member, &["a", "b", "c"]),
+            set(&mut roster, part("late", &[9]), Role::Member, &["c", "d", "e", "late"]),
+            set(&mut roster, part("last", &[10]), Role::Core, &["c", "d", "e", "last"]),
+        ];
+        let mut keyring = Keyring::new(&founding());
+        changes.iter().for_each(|change| keyring.learn(change));
+        let needed = |names: &[&str]| keyring.changes_for(&names.iter().map(|name| org(name)).collect());
+        assert_eq!(needed(&["c"]), []);
+        assert_eq!(needed(&["early"]), changes[..1]);
+        let both = needed(&["early", "late"]);
+        assert_eq!(both, [0, 1, 2, 5, 6].map(|at| changes[at].clone()));
+        assert!(knows(&both, "early", 5) && knows(&both, "late", 9) && !knows(&both, "other", 7));
     }
 
     #[test]

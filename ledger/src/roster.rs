@@ -99,6 +99,8 @@ pub struct Roster {
     roles: Roles,
     /// Derived: the current nodes, in ascending order.
     members: Vec<Member>,
+    /// Derived: the core, in ascending order.
+    core: Vec<OrgId>,
 }
 
 impl Roster {
@@ -115,6 +117,7 @@ impl Roster {
             generations: Vec::new(),
             roles: Roles::default(),
             members: Vec::new(),
+            core: Vec::new(),
         };
         roster.derive();
         roster
@@ -147,7 +150,7 @@ impl Roster {
 
     /// The organisations of the core, in ascending order.
     pub fn core(&self) -> impl Iterator<Item = &OrgId> {
-        self.organisations().filter(|org| self.roles.of(org) == Role::Core)
+        self.core.iter()
     }
 
     /// The organisations that may have a newer copy of the system ledger than `org`, and must say so before it founds that anew:
@@ -420,6 +423,7 @@ impl Roster {
         self.members = nodes.map(NodeEntry::member).collect();
         self.members.sort_by_key(|member| member.node);
         self.owners.extend(self.members.iter().map(|member| (member.node, member.org.clone())));
+        self.core = self.organisations().filter(|org| self.roles.of(org) == Role::Core).cloned().collect();
         let core = self.members.iter().filter(|member| self.roles.of(&member.org) == Role::Core);
         let nodes: Vec<NodeId> = core.map(|member| member.node).collect();
         if self.generations.last() != Some(&nodes) {
@@ -546,6 +550,53 @@ pub(crate) mod tests {
         roster.apply(&change);
         assert_eq!((roster.members().len(), roster.owner(NodeId(8))), (6, Some(&org("new"))));
         assert!(roster.check(&change).is_err(), "it counts once");
+    }
+
+    /// Applies a change that names a role, signed by these roots.
+    pub(crate) fn set(roster: &mut Roster, part: OrganisationNodes, role: Role, by: &[&str]) -> NetworkChange {
+        let change = signed(roster, roster.change_with_role(part, role), by);
+        roster.check(&change).unwrap();
+        roster.apply(&change);
+        change
+    }
+
+    #[test]
+    fn only_the_core_approves_and_one_join_does_not_invalidate_another() {
+        let mut roster = Roster::new(&founding());
+        let waiting = signed(&roster, roster.change_with_role(part("x", &[9]), Role::Member), &["a", "b", "c", "x"]);
+        for (name, node) in [("m", 5), ("n", 6), ("o", 7)] {
+            set(&mut roster, part(name, &[node]), Role::Member, &["a", "b", "c", name]);
+        }
+        roster.check(&waiting).unwrap();
+        assert!(matches!(roster.check_under(Rules::SECOND, &waiting), Err(ChangeError::Invalid(_))));
+        let promoted = NetworkChange { role: Some(Role::Core), ..waiting };
+        assert!(matches!(roster.check(&promoted), Err(ChangeError::Invalid(_))), "they have signed another role");
+        let lacks =
+            |part, role, by: &[&str]| missing(roster.check(&signed(&roster, roster.change_with_role(part, role), by)));
+        assert_eq!(lacks(part("y", &[8]), Role::Member, &["a", "m", "n", "o", "y"]), Some(2));
+        assert_eq!(lacks(part("m", &[5]), Role::Core, &["m"]), Some(3));
+        assert_eq!(lacks(part("a", &[1]), Role::Member, &["a"]), Some(2));
+        set(&mut roster, part("m", &[5, 15, 16]), Role::Voter, &["m"]);
+        assert_eq!(roster.generations().len(), 1, "the core's Raft group is as it was");
+        assert_eq!(roster.generations_of(&org("m")).iter().map(Vec::len).collect::<Vec<_>>(), [1, 3]);
+    }
+
+    #[test]
+    fn the_core_has_one_to_seven_organisations_with_addresses() {
+        let mut roster = Roster::new(&Founding { parts: vec![part("a", &[1])], approval_percent: 0 });
+        let refusal = |roster: &Roster, change| roster.check(&change).unwrap_err().to_string();
+        assert!(refusal(&roster, roster.change_with_role(part("a", &[1]), Role::Member)).contains("all of the core"));
+        let mut hidden = part("h", &[20]);
+        hidden.nodes[0].peer_address.clear();
+        assert!(refusal(&roster, roster.change_to(hidden.clone())).contains("can only be a member"));
+        set(&mut roster, hidden, Role::Member, &["a", "h"]);
+        assert!(refusal(&roster, roster.change_without(&org("a")).unwrap()).contains("all of the core"));
+        for node in 2..=7 {
+            let name = format!("c{node}");
+            set(&mut roster, part(&name, &[node]), Role::Core, &["a", &name]);
+        }
+        assert!(refusal(&roster, roster.change_with_role(part("c8", &[8]), Role::Core)).contains("no more than 7"));
+        roster.check(&signed(&roster, roster.change_to(part("c8", &[8])), &["a", "c8"])).unwrap();
     }
 
     #[test]

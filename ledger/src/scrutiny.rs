@@ -4,10 +4,10 @@
 //! [root](crate::keyring) does. And where one organisation orders alone, nobody else has checked the envelopes'
 //! signatures. So learners and the global ledger take certified blocks only if receipts of them would verify.
 
-use crate::epochs::{decided, taken_over};
+use crate::epochs::{Terms, admitted, decided, taken_over};
 use crate::findings::{Check, Finding, Findings, Subject};
 use crate::keyring::Keyring;
-use crate::partition::{Tip, VerifiedBlock, VerifiedCut, VerifyError, verify_range_by};
+use crate::partition::{Proved, Tip, VerifiedBlock, VerifiedCut, VerifyError, verify_range_by};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -139,6 +139,7 @@ impl Scrutiny {
                 if let (Transaction::Config(config), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) {
                     self.check_keys(keyring, &config.origins)?;
                 }
+                self.check_keys(keyring, admitted(leaf))?;
                 decided(leaf).map_or(Ok(()), |next| self.check_step(keyring, next))?;
                 if let Some(takeover) = taken_over(leaf) {
                     self.check_keys(keyring, &takeover.membership().members)?;
@@ -167,10 +168,17 @@ impl Scrutiny {
         }
         let mut steps = cut.epoch_ends.iter().filter_map(|end| decided(&end.signed.leaf));
         self.judge(cut.tip.ledger, |keyring| {
-            self.check_keys(keyring, &head.contract.config().origins)?;
+            self.check_keys(keyring, &head.contract.submitters().keys().cloned().collect::<Vec<_>>())?;
             self.check_keys(keyring, &head.contract.terms().at(0).membership.members)?;
             steps.try_for_each(|next| self.check_step(keyring, next))
         })
+    }
+
+    /// Whether roots have certified the replicas of these epochs, and signed the takeovers among the leaves that began them.
+    pub(crate) fn are_certified(&self, ledger: LedgerId, terms: &Terms, ends: &[Proved]) -> bool {
+        let mut takeovers = ends.iter().filter_map(|end| taken_over(&end.signed.leaf));
+        takeovers.all(|takeover| self.keyring().knows_parties_of(takeover))
+            && terms.iter().all(|term| self.check_members(ledger, &term.membership.members).is_ok())
     }
 
     /// Notes a certificate that may belong to a [fork](crate::fork). Only the latest of each ledger is kept.

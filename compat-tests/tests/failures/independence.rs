@@ -1,10 +1,9 @@
 //! An organisation works while all others are off, and they learn nothing of its private topics.
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use waybill_compat_tests::disk::found;
 use waybill_compat_tests::librdkafka::{
     COMPACTED_AT_ONCE, alter_topic, committed, create_partitions, create_topic, delete_topic, keyed, produce,
     produce_texts, read_all, read_in_group, texts, topic_setting, topics, try_produce, try_read_all,
@@ -16,7 +15,6 @@ use waybill_compat_tests::{http, transactions, wire};
 const OTHERS: [&str; 3] = ["globex", "notary", "observer"];
 /// `default.readers` leaves such names out.
 const PRIVATE: [&str; 3] = ["_salaries-of-the-board", "_takeover-plans", "_dismissals"];
-const PAGE: [u8; 4096] = [0; 4096];
 const CONTRACT: &str = "rules-for-salaries";
 const ALLOWS_ALL: &str =
     r#"(module (memory (export "memory") 1) (func (export "on_produce")) (func (export "check")))"#;
@@ -178,25 +176,4 @@ fn marks_of(log: &str, topic: &str) -> Vec<Vec<u8>> {
     let marks: Vec<Vec<u8>> = [topic.into()].into_iter().chain(ids.flat_map(|id| [bytes(id), id.into()])).collect();
     assert!(marks.len() > 1, "acme's log does not say that {topic} was created");
     marks
-}
-
-fn files(path: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(path) else { return vec![path.to_owned()] };
-    entries.flatten().flat_map(|entry| files(&entry.path())).collect()
-}
-
-/// Which of these marks a file has, or some file below a directory.
-fn found(path: &Path, marks: &[Vec<u8>]) -> BTreeSet<Vec<u8>> {
-    let mut found = BTreeSet::new();
-    for content in files(path).iter().map(|file| fs::read(file).unwrap_or_default()) {
-        // Journals are mostly zeros, which a build for tests is slow to search.
-        let is_used = |start: &usize| content[*start..content.len().min(start + PAGE.len())] != PAGE;
-        for start in (0..content.len()).step_by(PAGE.len()).filter(is_used) {
-            let page = &content[start.saturating_sub(64)..content.len().min(start + PAGE.len() + 64)];
-            for at in (0..page.len()).filter(|at| page[*at] != 0 || page.get(at + 1) != Some(&0)) {
-                found.extend(marks.iter().filter(|mark| mark[0] == page[at] && page[at..].starts_with(mark)).cloned());
-            }
-        }
-    }
-    found
 }

@@ -23,6 +23,7 @@ mod leaders;
 pub mod load;
 mod lone_orderer;
 mod machines;
+mod members;
 mod misbehaving;
 mod network;
 mod no_quorum;

@@ -149,6 +149,11 @@ impl Submissions {
         }
     }
 
+    /// Drops the envelopes of the origins that do not stay.
+    pub(crate) fn retain(&mut self, stays: impl Fn(NodeId) -> bool) {
+        self.queues.retain(|origin, _| stays(*origin));
+    }
+
     /// Whether [`Submissions::next_batch`] would find nothing.
     pub(crate) fn is_empty_after(&self, tip: &Origins, now: u64) -> bool {
         let waits = |origin: &NodeId| self.pauses.until(*origin, now).is_some();

@@ -1,14 +1,16 @@
-//! The *anchor* task: shares with all nodes what the [feed](super::feed) has put into our copy of the global ledger.
+//! The *anchor* task: shares with the core what the [feed](super::feed) has put into our copy of the global ledger.
 //!
 //! It sends whole certified ranges through Raft, and our copy says how far that has come. Normally the primary's node does it, and other
 //! replicas' nodes step in if nothing has been shared for a while. Sharing twice is harmless: the global ledger skips what it already has.
+//!
+//! A member is not in the Raft group. It shares only what it orders without the core, and takes the core's word for how far that has come.
 //!
 //! Of a parties-only topic, only headers and the votes that ended epochs are shared. Of a private one, nothing is until it is published.
 
 use super::feed::next_range;
 use super::network::Network;
 use super::replicas::Replicas;
-use crate::raft::Group;
+use super::sharing::Sharing;
 use crate::replica::ReplicaHandle;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeMap;
@@ -18,10 +20,10 @@ use std::time::Duration;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 use waybill_ledger::contract::Visibility;
-use waybill_ledger::global::{Answer, Command, GlobalLedger};
+use waybill_ledger::global::{Answer, Command, GlobalLedger, Reason, Rejected};
 use waybill_ledger::partition::Reader;
 use waybill_tasks::spawn_blocking;
-use waybill_types::{Codec, Height, LedgerId};
+use waybill_types::{Height, LedgerId};
 
 /// If nothing has been shared for this long, nodes other than the primary's step in.
 const STEP_IN_AFTER: Duration = Duration::from_secs(2);
@@ -33,7 +35,6 @@ const AFTER_DELETION: Duration = Duration::from_secs(30);
 const LOOKS_AT_A_TIME: usize = 32;
 /// How long one ledger is shared before the others get their turn.
 const TURN: Duration = Duration::from_millis(500);
-const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A ledger with certified blocks that other nodes may lack.
 struct Lagging {
@@ -59,7 +60,7 @@ enum Next {
 pub(super) struct Anchoring {
     network: Arc<Network>,
     global: Arc<GlobalLedger>,
-    group: Group,
+    sharing: Sharing,
     replicas: Arc<Replicas>,
     /// The ledgers that the feed has looked at.
     fed: Mutex<mpsc::UnboundedReceiver<LedgerId>>,
@@ -68,11 +69,11 @@ pub(super) struct Anchoring {
 impl Anchoring {
     pub(super) fn new(
         network: Arc<Network>,
-        group: Group,
+        sharing: Sharing,
         replicas: Arc<Replicas>,
         fed: mpsc::UnboundedReceiver<LedgerId>,
     ) -> Arc<Self> {
-        Arc::new(Anchoring { global: network.global().clone(), network, group, replicas, fed: Mutex::new(fed) })
+        Arc::new(Anchoring { global: network.global().clone(), network, sharing, replicas, fed: Mutex::new(fed) })
     }
 
     pub(super) async fn drive(self: Arc<Self>) {
@@ -99,7 +100,7 @@ impl Anchoring {
                 self.note(&mut lagging, ledger);
             }
             // The others may be away for days.
-            if self.group.leader().is_none() {
+            if !self.sharing.is_open() && !self.network.is_member() {
                 next_look = LOOK_EVERY;
                 continue;
             }
@@ -136,6 +137,11 @@ impl Anchoring {
 
     async fn bring_up_to_date(&self, ledger: LedgerId, known: &mut Lagging) -> Next {
         let progress = *known.replica.progress().borrow();
+        if self.network.is_member() && (!progress.member || self.has_replica_in_core(&known.replica)) {
+            let global = self.global.clone();
+            let noted = spawn_blocking("anchor", move || global.note_shared(ledger, Height::MAX)).await;
+            return if matches!(noted, Ok(Ok(()))) { Next::Nothing } else { Next::Later };
+        }
         let shared = self.global.shared_height(ledger);
         if shared > known.shared {
             (known.shared, known.since) = (shared, Instant::now());
@@ -147,12 +153,12 @@ impl Anchoring {
             return Next::Nothing;
         }
         #[cfg(feature = "misbehave")]
-        crate::misbehave::offer_forged(&self.group, || {
+        crate::misbehave::offer_forged(self.sharing.group(), || {
             next_command(&self.global, &known.replica.reader, shared).ok()?
         })
         .await;
         let stands_still = known.since.elapsed() >= STEP_IN_AFTER;
-        if !progress.primary && !stands_still || self.group.leader().is_none() {
+        if !progress.primary && !stands_still || !self.sharing.is_open() {
             return Next::Later;
         }
         let from = if stands_still { shared } else { shared.max(known.told) };
@@ -171,6 +177,11 @@ impl Anchoring {
         }
     }
 
+    fn has_replica_in_core(&self, replica: &ReplicaHandle) -> bool {
+        let roster = self.network.roster();
+        replica.ledger == LedgerId::SYSTEM || replica.membership().members.iter().any(|it| roster.is_core(&it.org))
+    }
+
     /// Shares certified ranges up to the newest certificate, or until the turn is over. Returns the last shared height, and whether there
     /// may be more.
     async fn share(
@@ -184,8 +195,18 @@ impl Anchoring {
             let Some(command) = spawn_blocking("anchor", move || next_command(&global, &reader, shared)).await?? else {
                 return Ok((shared, false));
             };
-            let answer = self.group.write(command.to_bytes(), WRITE_TIMEOUT).await?;
-            match Answer::from_bytes(&answer)? {
+            let (answer, is_member) = (self.sharing.write(&command).await?, self.network.is_member());
+            if let Answer::Anchored(height) = answer
+                && is_member
+            {
+                let global = self.global.clone();
+                spawn_blocking("anchor", move || global.note_taken(command, height)).await??;
+            }
+            match answer {
+                // A member may be wrong about what the core has.
+                Answer::Rejected(Rejected { reason: Reason::Gap, height, .. }) if is_member && height != shared => {
+                    shared = height;
+                }
                 Answer::Anchored(height) if height > shared => shared = height,
                 Answer::Anchored(height) => return Ok((height, false)),
                 Answer::Rejected(rejected) => return Err(format!("the blocks after {shared}: {rejected}").into()),

@@ -2,6 +2,7 @@
 //!
 //! Topics, permissions, audits, receipts and deletion are read from there, so none of them waits for other organisations.
 
+use super::network::Network;
 use super::replicas::Replicas;
 use crate::raft::COMMAND_BYTES_MAX;
 use crate::replica::ReplicaHandle;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout_at};
 use waybill_ledger::contract::Visibility;
-use waybill_ledger::global::{Anchor, BLOCKS_PER_ANCHOR_MAX, GlobalLedger};
+use waybill_ledger::global::{Anchor, BLOCKS_PER_ANCHOR_MAX};
 use waybill_ledger::partition::Reader;
 use waybill_tasks::blocking;
 use waybill_types::{Height, LedgerId};
@@ -34,7 +35,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 type Due = BTreeMap<LedgerId, (Instant, ReplicaHandle)>;
 
 pub(super) struct Feed {
-    global: Arc<GlobalLedger>,
+    network: Arc<Network>,
     replicas: Arc<Replicas>,
     /// The ledgers that have a new certificate, or whose replica has started.
     stable: Mutex<mpsc::UnboundedReceiver<LedgerId>>,
@@ -44,12 +45,12 @@ pub(super) struct Feed {
 
 impl Feed {
     pub(super) fn new(
-        global: Arc<GlobalLedger>,
+        network: Arc<Network>,
         replicas: Arc<Replicas>,
         stable: mpsc::UnboundedReceiver<LedgerId>,
         fed: mpsc::UnboundedSender<LedgerId>,
     ) -> Arc<Self> {
-        Arc::new(Feed { global, replicas, stable: Mutex::new(stable), fed })
+        Arc::new(Feed { network, replicas, stable: Mutex::new(stable), fed })
     }
 
     pub(super) async fn drive(self: Arc<Self>) {
@@ -111,13 +112,15 @@ impl Feed {
 
     /// Copies the next range. Returns true if there are more.
     fn step(&self, reader: &Reader) -> Result<bool> {
-        let (global, ledger) = (&self.global, reader.ledger());
+        let (global, ledger) = (self.network.global(), reader.ledger());
         // Until the rules change, release 0.2 may open our copy again. It would take these blocks for ones that all nodes have.
         if !global.system().rules().know_owner_ordering() && global.visibility(ledger) == Visibility::Network {
             return Ok(false);
         }
         if reader.skipped_height() > global.whole_height(ledger) {
-            if global.visibility(ledger) == Visibility::Network && !global.system().is_at_home(ledger.topic) {
+            let is_for_all =
+                global.visibility(ledger) == Visibility::Network && !global.system().is_at_home(ledger.topic);
+            if is_for_all && !self.network.is_member() {
                 return Err("our replica has skipped blocks that Raft will bring".into());
             }
             global.feed_cut(ledger, reader.cut()?.ok_or("the replica's cut is missing")?)?;

@@ -38,6 +38,20 @@ pub(super) fn learners(network: &Network, system: &SystemState, ledger: LedgerId
     keep_it.chain(system.wanted(ledger).into_iter().flatten().copied()).collect()
 }
 
+/// The nodes that may have a ledger's blocks, whoever orders it now. Only a member needs them: Raft tells the core of every epoch.
+pub(super) fn sources(network: &Network, ledger: LedgerId) -> BTreeSet<NodeId> {
+    if !network.is_member() {
+        return BTreeSet::new();
+    }
+    let (system, roster) = (network.system(), network.roster());
+    let topic = system.topic(ledger.topic);
+    // The core must not hear of a private topic.
+    let organisations =
+        roster.core().filter(|_| !system.is_at_home(ledger.topic)).chain(topic.map(|topic| &topic.owner));
+    let planned = topic.into_iter().flat_map(|topic| system.planned(topic, ledger.partition)).copied();
+    organisations.flat_map(|org| roster.nodes_of(org)).map(|node| node.id).chain(planned).collect()
+}
+
 fn preferred(mut nodes: Vec<NodeId>, ledger: LedgerId, members: &Membership) -> Vec<NodeId> {
     if !nodes.is_empty() {
         let turn = ledger.partition as usize + usize::from(ledger.topic.0[0]);

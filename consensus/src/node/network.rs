@@ -1,5 +1,6 @@
 //! What this node knows of the network and of its own place in it. Keeps links and Raft groups in step with the network's roster.
 
+use super::partners::partners;
 use super::replicas::Replicas;
 use crate::events::EventSender;
 use parking_lot::Mutex;
@@ -13,6 +14,7 @@ use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_ledger::roster::Roster;
 use waybill_types::digest::Hasher;
+use waybill_types::network::Role;
 use waybill_types::{Member, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey};
 
 /// Organisations that joined after the genesis get a prefix in this upper range, derived from their name.
@@ -24,6 +26,9 @@ const REPLACED_KEY_GRACE: Duration = Duration::from_secs(60);
 /// How often to check whether old keys still vote on any ledger.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
+/// How often a member looks for new partners in its ledgers. Those on the system ledger count at once.
+const LOOK_FOR_PARTNERS_EVERY: Duration = Duration::from_secs(5);
+
 /// A Raft group's initial members, followed by its members after each change.
 type GroupMembers = Arc<Vec<BTreeSet<u64>>>;
 
@@ -34,6 +39,8 @@ pub(super) struct Network {
     /// The roster from the operator's genesis file, as last loaded.
     told: Mutex<Arc<Roster>>,
     followed: Mutex<Followed>,
+    /// The nodes that a member links to, this one included. `None` in the core, which links to all.
+    linked: Mutex<Option<BTreeSet<NodeId>>>,
     directory: Arc<Directory>,
     generations: Generations,
     replicas: Arc<Replicas>,
@@ -56,8 +63,9 @@ impl Network {
         } else {
             roster
         };
-        Network {
+        let network = Network {
             id: genesis.network_id(),
+            linked: Mutex::default(),
             generations: Generations::new(&roster, &identity.org),
             identity,
             global,
@@ -66,7 +74,9 @@ impl Network {
             directory,
             replicas,
             changed: watch::Sender::new(0),
-        }
+        };
+        network.follow_partners();
+        network
     }
 
     pub(super) fn id(&self) -> NetworkId {
@@ -83,6 +93,26 @@ impl Network {
 
     pub(super) fn organisation_size(&self) -> usize {
         self.roster().nodes_of(self.org()).len()
+    }
+
+    /// Whether our organisation is in the network, and not in the core.
+    pub(super) fn is_member(&self) -> bool {
+        self.roster().role(self.org()).is_some_and(|role| role != Role::Core)
+    }
+
+    /// This node, and those that it should have a link to.
+    pub(super) fn linked(&self) -> Vec<Member> {
+        let roster = self.roster();
+        match &*self.linked.lock() {
+            Some(linked) => linked.iter().filter_map(|node| roster.member(*node)).cloned().collect(),
+            None => roster.members().to_vec(),
+        }
+    }
+
+    /// Whether we keep a close watch on a node: it is our own, or both are in the core. Other links must cost next to nothing when idle.
+    pub(super) fn watches(&self, roster: &Roster, other: &Member) -> bool {
+        let is_member = |org| roster.role(org).is_some_and(|role| role != Role::Core);
+        other.org == *self.org() || !is_member(&other.org) && !is_member(self.org())
     }
 
     pub(super) fn global(&self) -> &Arc<GlobalLedger> {
@@ -122,11 +152,14 @@ impl Network {
     pub(super) async fn follow(self: Arc<Self>) {
         let mut changed = self.changes();
         loop {
+            // First, so that a member never dials all the nodes of a new roster.
+            self.follow_partners();
             let is_passing = self.follow_roster();
             tokio::select! {
                 _ = changed.changed() => {}
                 // Poll, because each replica reaches its next epoch in its own time.
                 () = tokio::time::sleep(LOOK_EVERY), if is_passing => {}
+                () = tokio::time::sleep(LOOK_FOR_PARTNERS_EVERY), if self.is_member() => {}
             }
         }
     }
@@ -148,9 +181,21 @@ impl Network {
             }
             *told = Arc::new(roster);
         }
+        self.follow_partners();
         self.follow_roster();
         // New nodes may learn the ledgers.
         self.note_change();
+    }
+
+    fn follow_partners(&self) {
+        let roster = self.roster();
+        let linked = self.is_member().then(|| {
+            let partners = partners(self.org(), &self.global, &self.replicas);
+            let organisations = roster.core().chain(&partners).chain([self.org()]);
+            organisations.flat_map(|org| roster.nodes_of(org)).map(|node| node.id).collect()
+        });
+        self.linked.lock().clone_from(&linked);
+        self.directory.link_only(linked);
     }
 
     /// Applies the current roster to links and groups. Returns true while replaced keys are still accepted.

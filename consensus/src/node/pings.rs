@@ -8,6 +8,7 @@ use crate::clock::Clock;
 use crate::load::Load;
 use crate::peers::Peers;
 use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -19,7 +20,15 @@ use waybill_types::{ClusterId, Digest, NodeId};
 /// A ping is a message for this cluster, which does not exist. It begins with the sender's time, in milliseconds since 1970.
 /// [`RoundTrips`] has the rest. Release 0.1 ignores it, and sends none.
 const PING: ClusterId = ClusterId(Digest::ZERO);
+/// The same on a link that is not [watched](Network::watches). Silence after it means nothing, until the contact expires.
+const RARE_PING: ClusterId = ClusterId(Digest([1; 32]));
 const INTERVAL: Duration = Duration::from_millis(PING_INTERVAL_MS);
+/// The time between those. Two may be late before the contact expires.
+const RARE_INTERVAL_MS: u64 = 3_000;
+/// The first ones on a new link follow each other at once, to measure the round trip.
+const QUICK_PINGS: u32 = 3;
+/// How often a node that watches nobody looks at its links.
+const UNWATCHED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Which peers respond, and how long replicas wait for them.
 pub(super) struct Liveness {
@@ -79,31 +88,53 @@ impl Liveness {
     /// Every message is a sign of life, so a ping may wait behind others.
     pub(super) fn on_heard(&self, peer: NodeId, cluster: ClusterId, message: &[u8]) {
         let (now, mut patience) = (self.clock.now_ms(), self.patience.lock());
-        if cluster == PING {
+        if cluster == PING || cluster == RARE_PING {
             if let Some(sent_ms) = message.first_chunk() {
                 self.contacts.on_ping(peer, u64::from_be_bytes(*sent_ms), now);
             }
             if let Some(round_trip_ms) = self.round_trips.lock().on_ping(peer, message, now) {
                 patience.on_round_trip(peer, round_trip_ms);
             }
-            patience.expect(peer, now);
+            if cluster == PING { patience.expect(peer, now) } else { patience.exempt(peer) }
         }
         patience.on_heard(peer, now);
     }
 
     async fn ping(self: Arc<Self>, network: Arc<Network>, replicas: Arc<Replicas>, peers: Peers) {
-        let mut were_silent = Vec::new();
+        let (mut were_silent, mut interval) = (Vec::new(), INTERVAL);
+        // For each link that is not watched: how many pings it has had, and when the next is due.
+        let mut rare = BTreeMap::<NodeId, (u32, u64)>::new();
         loop {
-            tokio::time::sleep(INTERVAL).await;
-            let (roster, now, mut patience) = (network.roster(), self.clock.now_ms(), self.patience.lock());
+            tokio::time::sleep(interval).await;
+            let (roster, mut others) = (network.roster(), network.linked());
+            others.retain(|other| other.node != network.me());
+            let (now, mut patience) = (self.clock.now_ms(), self.patience.lock());
             // Hold the lock, so that a peer that was just exempted for its new link is not taken for a disconnected
             // one.
-            let connected = peers.connected();
-            let others = roster.members().iter().map(|member| member.node).filter(|node| *node != network.me());
-            others.clone().filter(|peer| !connected.contains(peer)).for_each(|peer| patience.expect(peer, now));
-            let silent: Vec<_> = others.filter(|peer| patience.is_silent(*peer, now)).collect();
+            let connected: BTreeSet<NodeId> = peers.connected().into_iter().collect();
+            let nodes = others.iter().map(|other| other.node);
+            nodes.clone().filter(|peer| !connected.contains(peer)).for_each(|peer| patience.expect(peer, now));
+            let silent: Vec<_> = nodes.filter(|peer| patience.is_silent(*peer, now)).collect();
             drop(patience);
-            connected.into_iter().for_each(|peer| peers.send(peer, PING, self.round_trips.lock().ping(peer, now)));
+            rare.retain(|peer, _| connected.contains(peer));
+            interval = UNWATCHED_INTERVAL;
+            for other in &others {
+                let is_watched = network.watches(&roster, other);
+                let (count, due_ms) = match rare.entry(other.node) {
+                    _ if is_watched => &mut (0, 0),
+                    entry if connected.contains(&other.node) => entry.or_default(),
+                    _ => continue,
+                };
+                if *due_ms <= now {
+                    let ping = self.round_trips.lock().ping(other.node, now);
+                    peers.send(other.node, if is_watched { PING } else { RARE_PING }, ping);
+                    *count = count.saturating_add(1);
+                    *due_ms = if *count < QUICK_PINGS { now } else { now + RARE_INTERVAL_MS };
+                }
+                if *count < QUICK_PINGS {
+                    interval = INTERVAL;
+                }
+            }
             if silent.iter().any(|peer| !were_silent.contains(peer)) {
                 replicas.for_each(|replica| replica.inbox.peer_fell_silent());
             }

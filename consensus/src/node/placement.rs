@@ -6,7 +6,7 @@
 //! in progress everywhere.
 
 use super::NodeError;
-use super::gateways::learners;
+use super::gateways::{learners, sources};
 use super::network::Network;
 use super::replicas::Replicas;
 use super::starter::Starter;
@@ -96,7 +96,8 @@ impl Placer {
             return Ok(());
         }
         let origin = (self.genesis.system_cluster(), self.genesis.system_membership(), self.genesis.system_body());
-        let Some(replica) = self.start(LedgerId::SYSTEM, origin, learners)? else { return Ok(()) };
+        let Some(replica) = self.start(LedgerId::SYSTEM, origin, learners.clone())? else { return Ok(()) };
+        self.tell_placement(&replica, learners);
         let newer = replica.reader.rules().filter(|rules| replica.progress.borrow().halted && !rules.are_known());
         newer.map_or(Ok(()), |newer| Err(NodeError::Outdated(newer)))
     }
@@ -147,9 +148,10 @@ impl Placer {
         let known = replica.members.borrow().clone();
         let newest = self.network.global().epochs_of(replica.ledger).last().map(|known| known.term.membership.clone());
         let newer = newest.filter(|members| members.epoch > known.current.epoch);
-        if newer.is_some() || !known.has_learners(&learners) {
+        let sources = sources(&self.network, replica.ledger);
+        if newer.is_some() || !known.has(&learners, &sources) {
             let members = newer.unwrap_or(known.current);
-            replica.inbox.placed(Placement { members, learners: Arc::new(learners) });
+            replica.inbox.placed(Placement { members, learners: Arc::new(learners), sources: Arc::new(sources) });
         }
     }
 

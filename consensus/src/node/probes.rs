@@ -1,4 +1,4 @@
-//! Keeps the node's [`Load`] up to date: probes all other nodes, and answers their probes.
+//! Keeps the node's [`Load`] up to date: probes the nodes that it watches, and answers their probes.
 
 use super::hand_over::HandOver;
 use super::network::Network;
@@ -71,8 +71,8 @@ impl Probes {
             ticks.tick().await;
             under_way.retain(|_, probe| !probe.is_finished());
             let roster = network.roster();
-            load.retain(|node| roster.member(node).is_some());
-            for member in roster.members().iter().filter(|member| member.node != network.me()) {
+            load.retain(|node| roster.member(node).is_some_and(|member| network.watches(&roster, member)));
+            for member in roster.members().iter().filter(|it| it.node != network.me() && network.watches(&roster, it)) {
                 under_way.entry(member.node).or_insert_with(|| {
                     tasks.job(
                         "load-probe",

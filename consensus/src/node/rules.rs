@@ -4,21 +4,28 @@
 //! every node of the network runs a release that supports them -> the system ledger's replicas vote for them
 //!     -> they are in force there -> every other ledger's replicas vote for the same
 //! ```
-//! All nodes must support the rules, whether or not they vote, because each keeps the global ledger with every ledger's
-//! blocks.
+//! All nodes must support the rules, whether or not they vote, because each executes the system ledger. Members are waited for
+//! only for [`MEMBERS_AWAITED_DAYS`].
 //!
 //! An operator can make a node vote without waiting for one that is away. A quorum must vote that way, and the node
 //! that was left out cannot take part again until it is upgraded.
 
 use super::network::Network;
 use super::replicas::Replicas;
+use crate::clock::Clock;
 use crate::peers::{About, Peers};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use waybill_ledger::contract::SystemState;
+use waybill_ledger::files::{self, Readers};
 use waybill_types::membership::quorum;
-use waybill_types::{LedgerId, Member, NodeId, OrgId, Rules};
+use waybill_types::{Codec, LedgerId, Member, NodeId, OrgId, Rules};
+
+/// How long newer rules wait for members, from the day on which all of the core knows them.
+pub const MEMBERS_AWAITED_DAYS: u64 = 30;
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// The rules of a network, and the rules that its nodes support.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,8 +34,10 @@ pub struct RulesStatus {
     pub in_force: Rules,
     /// The newest rules that this build supports.
     pub newest: Rules,
-    /// Every node.
+    /// This node, and those that it links to.
     pub nodes: Vec<NodeStatus>,
+    /// When newer rules stop waiting for members, in milliseconds since 1970. Only the core knows, once all of it has such rules.
+    pub members_awaited_until_ms: Option<u64>,
 }
 
 /// What is known about a node's release.
@@ -38,6 +47,10 @@ pub struct NodeStatus {
     pub node: NodeId,
     /// Its organisation.
     pub org: OrgId,
+    /// Whether that is in the core.
+    pub is_core: bool,
+    /// Whether it is a replica of the system ledger, and so votes on the rules.
+    pub orders_system_ledger: bool,
     /// The release that it reports. `None` if we have not heard from it since this node started.
     pub about: Option<About>,
     /// Whether there is a link to it now.
@@ -74,9 +87,13 @@ pub enum LeaveOutError {
 }
 
 impl RulesStatus {
-    /// The newest rules that all nodes support, not counting those that were left out.
-    fn known_to_all(&self) -> Rules {
-        let counted = self.nodes.iter().filter(|node| !node.is_left_out);
+    /// The newest rules that all nodes support, not counting those that were left out, nor members once their time is over.
+    fn known_to_all(&self, now_ms: u64) -> Rules {
+        self.known(self.members_awaited_until_ms.is_none_or(|until_ms| now_ms < until_ms))
+    }
+
+    fn known(&self, with_members: bool) -> Rules {
+        let counted = self.nodes.iter().filter(|node| !node.is_left_out && (node.is_core || with_members));
         let known = counted.map(|node| node.about.as_ref().map_or(Rules::FIRST, |about| about.rules));
         known.fold(self.newest, Rules::min)
     }
@@ -98,11 +115,42 @@ pub(super) struct Upgrades {
     replicas: Arc<Replicas>,
     /// The nodes for which newer rules do not wait.
     left_out: Mutex<BTreeSet<NodeId>>,
+    clock: Clock,
+    waiting: Waiting,
+}
+
+/// Since when all of the core has known some rules. It is kept in a file, or restarts would make the wait endless.
+struct Waiting {
+    path: PathBuf,
+    since_ms: Mutex<Option<(Rules, u64)>>,
+}
+
+impl Waiting {
+    fn load(dir: &Path) -> Self {
+        let path = dir.join("newer-rules");
+        let since_ms = std::fs::read(&path).ok().and_then(|bytes| Codec::from_bytes(&bytes.into()).ok());
+        Waiting { path, since_ms: Mutex::new(since_ms) }
+    }
+
+    /// When members are passed over, if the core knows newer rules than those in force.
+    fn until_ms(&self, status: &RulesStatus, now_ms: u64) -> Option<u64> {
+        let (rules, mut since_ms) = (status.known(false), self.since_ms.lock());
+        if rules <= status.in_force || status.nodes.iter().all(|node| node.is_core) {
+            return None;
+        }
+        if since_ms.is_none_or(|(noted, _)| noted < rules) {
+            *since_ms = Some((rules, now_ms));
+            if let Err(error) = files::replace(&self.path, &(rules, now_ms).to_bytes(), Readers::All) {
+                tracing::warn!(%error, file = %self.path.display(), "after a restart, newer rules will wait anew for members");
+            }
+        }
+        since_ms.map(|(_, since_ms)| since_ms.saturating_add(MEMBERS_AWAITED_DAYS * DAY_MS))
+    }
 }
 
 impl Upgrades {
-    pub(super) fn new(network: Arc<Network>, replicas: Arc<Replicas>) -> Self {
-        Upgrades { network, replicas, left_out: Mutex::default() }
+    pub(super) fn new(network: Arc<Network>, replicas: Arc<Replicas>, clock: Clock, dir: &Path) -> Self {
+        Upgrades { network, replicas, left_out: Mutex::default(), clock, waiting: Waiting::load(dir) }
     }
 
     /// The error message if this build is too old for the network.
@@ -114,20 +162,28 @@ impl Upgrades {
     }
 
     pub(super) fn status(&self, peers: &Peers) -> RulesStatus {
-        let connected = peers.connected();
+        let (connected, roster) = (BTreeSet::from_iter(peers.connected()), self.network.roster());
+        let ordering = self.replicas.get(LedgerId::SYSTEM).map(|replica| replica.membership());
         let left_out = self.left_out.lock();
         let status = |node: &Member| NodeStatus {
             node: node.node,
             org: node.org.clone(),
+            is_core: roster.is_core(&node.org),
+            orders_system_ledger: ordering.as_ref().is_some_and(|replicas| replicas.index_of(node.node).is_some()),
             about: peers.about(node.node),
             is_there: node.node == self.network.me() || connected.contains(&node.node),
             is_left_out: left_out.contains(&node.node),
         };
-        RulesStatus {
+        let mut status = RulesStatus {
             in_force: self.network.system().rules(),
             newest: Rules::NEWEST,
-            nodes: self.network.roster().members().iter().map(status).collect(),
+            nodes: self.network.linked().iter().map(status).collect(),
+            members_awaited_until_ms: None,
+        };
+        if !self.network.is_member() {
+            status.members_awaited_until_ms = self.waiting.until_ms(&status, self.clock.now_ms());
         }
+        status
     }
 
     /// The rules that a ledger should now follow.
@@ -136,7 +192,7 @@ impl Upgrades {
         if let Some(foreseen) = crate::misbehave::foreseen_rules() {
             return foreseen;
         }
-        if ledger == LedgerId::SYSTEM { self.status(peers).known_to_all() } else { system.rules() }
+        if ledger == LedgerId::SYSTEM { self.status(peers).known_to_all(self.clock.now_ms()) } else { system.rules() }
     }
 
     /// A peer has connected. If it was left out for being away, it counts again.
@@ -187,8 +243,47 @@ impl Upgrades {
         };
         let waiting: Vec<String> = status.outdated().map(name).collect();
         if !waiting.is_empty() && waiting != *told {
-            tracing::info!(in_force = %status.in_force, "rules {} need these nodes to be upgraded: {}", status.newest, waiting.join(", "));
+            let members_awaited_until = status.members_awaited_until_ms.map(waybill_ledger::calendar::utc);
+            tracing::info!(in_force = %status.in_force, members_awaited_until, "rules {} need these nodes to be upgraded: {}", status.newest, waiting.join(", "));
         }
         *told = waiting;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two nodes of the core and a member, with the rules that each is known to support.
+    fn status(known: [Option<Rules>; 3]) -> RulesStatus {
+        let node = |(rules, id): (Option<Rules>, u32)| NodeStatus {
+            node: NodeId(id),
+            org: OrgId::new(&format!("org-{id}")).unwrap(),
+            is_core: id < 3,
+            orders_system_ledger: id == 1,
+            about: rules.map(|rules| About { program: rules.to_string(), rules }),
+            is_there: rules.is_some(),
+            is_left_out: false,
+        };
+        let nodes = known.into_iter().zip(1..).map(node).collect();
+        RulesStatus { in_force: Rules::SECOND, newest: Rules::NEWEST, nodes, members_awaited_until_ms: None }
+    }
+
+    #[test]
+    fn newer_rules_wait_for_all_of_the_core_and_then_thirty_days_for_members_across_restarts() {
+        let dir = tempfile::tempdir().unwrap();
+        let wanted = |known, day: u64| {
+            let (mut status, now_ms) = (status(known), day * DAY_MS);
+            status.members_awaited_until_ms = Waiting::load(dir.path()).until_ms(&status, now_ms);
+            (status.known_to_all(now_ms) == Rules::NEWEST, status.members_awaited_until_ms.map(|it| it / DAY_MS))
+        };
+        let (old, new) = (Some(Rules::SECOND), Some(Rules::NEWEST));
+        assert_eq!(wanted([new, old, None], 100), (false, None));
+        assert_eq!(wanted([new, new, None], 200), (false, Some(230)));
+        assert_eq!(wanted([new, new, new], 201), (true, Some(230)));
+        assert_eq!(wanted([new, new, old], 229), (false, Some(230)));
+        assert_eq!(wanted([new, None, None], 230), (false, None), "the core is never passed over");
+        assert_eq!(wanted([new, new, None], 230), (true, Some(230)));
+        assert_eq!(wanted([new, new, old], 230), (true, Some(230)));
     }
 }

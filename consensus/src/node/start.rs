@@ -14,6 +14,7 @@ use super::replicas::Replicas;
 use super::router::Router;
 use super::rules::Upgrades;
 use super::services::{Clearing, Services};
+use super::sharing::Sharing;
 use super::starter::{Starter, Unstarted};
 use super::storage::Storage;
 use super::succession::Succession;
@@ -136,7 +137,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
     let network = Arc::new(network);
     let liveness = Arc::new(Liveness::new(timing.view_timeout_ms));
     let presence = Arc::new(Presence::new(network.clone(), replicas.clone(), organisation.clone()));
-    let upgrades = Arc::new(Upgrades::new(network.clone(), replicas.clone()));
+    let upgrades = Arc::new(Upgrades::new(network.clone(), replicas.clone(), liveness.clock(), &dir));
 
     // Peers may call as soon as the links are up, and the Raft groups may take long to start.
     let services = Arc::new(Services::new(identity.org.clone()));
@@ -210,8 +211,9 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
     };
     work.graceful("journal-notes", shortener.drive(work.clone()));
     let (fed, fed_out) = mpsc::unbounded_channel();
-    work.restarting("feed", Feed::new(network.global().clone(), replicas.clone(), stable_out, fed), Feed::drive);
-    let anchoring = Anchoring::new(network.clone(), groups.global.clone(), replicas.clone(), fed_out);
+    work.restarting("feed", Feed::new(network.clone(), replicas.clone(), stable_out, fed), Feed::drive);
+    let sharing = Sharing::new(network.clone(), groups.global.clone(), peers.clone(), &services);
+    let anchoring = Anchoring::new(network.clone(), sharing, replicas.clone(), fed_out);
     work.restarting("anchor", anchoring, Anchoring::drive);
     work.essential("global-raft", watch_group(groups.global.clone(), upgrades.clone()));
     work.essential("organisation-raft", watch_group(groups.organisation.clone(), upgrades.clone()));

@@ -5,8 +5,10 @@
 //!     -> the nodes that are to order the ledger learn it -> a quorum of them has it
 //!     -> each replica votes for them on the ledger itself -> a quorum's votes end the epoch
 //! ```
-//! So a ledger never moves to nodes that are down, and keeps running while they copy it.
+//! So a ledger never moves to nodes that are down, and keeps running while they copy it. From rules 0.3 on, other origins are
+//! [admitted](super::admission) without an epoch.
 
+use super::admission;
 use super::network::Network;
 use super::placement::has_unstarted;
 use super::replicas::Replicas;
@@ -22,13 +24,17 @@ use std::time::Duration;
 use waybill_ledger::contract::SystemState;
 use waybill_ledger::epochs::may_follow_under;
 use waybill_types::membership::quorum;
-use waybill_types::{Codec, Height, LedgerId, Member, Membership, NodeId, Reconfiguration, Transaction};
+use waybill_types::{
+    Admission, Codec, Epoch, Height, LedgerId, Member, Membership, NodeId, Reconfiguration, Rules, Transaction,
+};
 
 /// How often to check whether the wanted nodes are ready.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The first look after a change. It is soon, since producers wait while a topic moves to the network's ordering.
 const FIRST_LOOK_AFTER: Duration = Duration::from_millis(60);
 const PATIENCE: Duration = Duration::from_secs(2);
+/// How often to check whether newer rules have waited long enough for members.
+const LOOK_AT_RULES_EVERY: Duration = Duration::from_secs(60);
 /// How many ledgers are checked concurrently.
 const LOOKS_AT_A_TIME: usize = 32;
 /// A node that lacks at most this many blocks counts as caught up, since more arrive while we ask.
@@ -41,6 +47,8 @@ pub(super) struct Succession {
     peers: Peers,
     /// Our last vote for each ledger's next epoch since this node started.
     voted: Mutex<BTreeMap<LedgerId, Reconfiguration>>,
+    /// The same for admissions, each with its epoch: a new one forgets the votes.
+    admitted: Mutex<BTreeMap<LedgerId, (Epoch, Admission)>>,
 }
 
 impl Succession {
@@ -50,7 +58,7 @@ impl Succession {
         upgrades: Arc<Upgrades>,
         peers: Peers,
     ) -> Arc<Self> {
-        Arc::new(Succession { network, replicas, upgrades, peers, voted: Mutex::default() })
+        Arc::new(Succession { network, replicas, upgrades, peers, voted: Mutex::default(), admitted: Mutex::default() })
     }
 
     pub(super) async fn drive(self: Arc<Self>) {
@@ -62,28 +70,32 @@ impl Succession {
             releases.borrow_and_update();
             self.upgrades.report_rules(&self.peers, &mut told);
             self.voted.lock().retain(|ledger, _| self.replicas.contains(*ledger));
+            self.admitted.lock().retain(|ledger, _| self.replicas.contains(*ledger));
             let system = self.network.system();
+            let unsettled = self.unsettled(&system);
+            let admits = unsettled.iter().filter(|replica| self.vote_on_origins(&system, replica)).count() > 0;
             // Run these concurrently: each check is slow if a node is away.
-            let looks = self.unsettled(&system).into_iter().map(|replica| self.vote(&system, replica));
+            let looks = unsettled.into_iter().map(|replica| self.vote(&system, replica));
             let looks = stream::iter(looks).buffer_unordered(LOOKS_AT_A_TIME);
-            let under_way = looks.fold(false, |some, one| async move { some || one }).await
+            let under_way = looks.fold(admits, |some, one| async move { some || one }).await
                 || has_unstarted(&self.network, &self.replicas);
             tokio::select! {
                 _ = changed.changed() => pause = FIRST_LOOK_AFTER,
                 _ = releases.changed() => {}
                 () = tokio::time::sleep(pause), if under_way => pause = LOOK_EVERY.min(2 * pause),
+                () = tokio::time::sleep(LOOK_AT_RULES_EVERY), if system.rules() < Rules::NEWEST => {}
             }
         }
     }
 
-    /// The replicas of ledgers that may need a new epoch. If the roster has never changed, these are only the moved
-    /// ledgers and those on older rules.
+    /// The replicas of ledgers that may need a new epoch. If the roster has never changed, these are only the system
+    /// ledger, the moved ledgers and those on older rules.
     fn unsettled(&self, system: &SystemState) -> Vec<ReplicaHandle> {
         let all = self.replicas.all().into_iter();
         if system.roster().revision() > 0 {
             return all.collect();
         }
-        let moved: BTreeSet<LedgerId> = system.moves().map(|(ledger, _)| ledger).collect();
+        let moved: BTreeSet<LedgerId> = system.moves().map(|(ledger, _)| ledger).chain([LedgerId::SYSTEM]).collect();
         // A ledger's rules are unknown before its first block.
         let newest = |replica: &ReplicaHandle| {
             replica
@@ -92,6 +104,17 @@ impl Succession {
                 .is_some_and(|rules| rules >= self.upgrades.wanted_rules(&self.peers, system, replica.ledger))
         };
         all.filter(|replica| moved.contains(&replica.ledger) || !newest(replica)).collect()
+    }
+
+    /// Votes for the admission that a ledger needs, if we are a replica. Returns true while it needs one.
+    fn vote_on_origins(&self, system: &SystemState, replica: &ReplicaHandle) -> bool {
+        let may_vote = replica.progress().borrow().member && replica.reader.rules().is_some_and(Rules::know_admissions);
+        let Some(wanted) = may_vote.then(|| admission::wanted(system, replica)).flatten() else { return false };
+        let (vote, mut admitted) = ((replica.membership().epoch, wanted), self.admitted.lock());
+        if admitted.get(&replica.ledger) != Some(&vote) && replica.submit(Transaction::Admit(vote.1.clone())).is_ok() {
+            admitted.insert(replica.ledger, vote);
+        }
+        true
     }
 
     /// Votes for the ledger's next epoch if we are a replica and the new members are ready. Returns true while that
@@ -107,7 +130,8 @@ impl Succession {
         {
             members.clone_from(&current.members);
         }
-        let (origins, mut left) = new_origins(system, &replica, &members);
+        let (origins, mut left) =
+            if rules.know_admissions() { Default::default() } else { new_origins(system, &replica, &members) };
         let mut there = members == current.members && origins.is_empty() && left.is_empty();
         if !replica.progress().borrow().member {
             return !there;
@@ -159,13 +183,13 @@ impl Succession {
     }
 }
 
-/// The origins to add and to remove in the next epoch, so that exactly the network's nodes may submit.
+/// Before rules 0.3: the origins to add and to remove in the next epoch, so that exactly the network's nodes may submit.
 fn new_origins(system: &SystemState, replica: &ReplicaHandle, members: &[Member]) -> (Vec<Member>, Vec<NodeId>) {
-    let Some(config) = replica.reader.config() else { return (Vec::new(), Vec::new()) };
     // A node that has left stays a replica if no other can take its place.
     let wanted = system.roster().members().iter().chain(members);
     let wanted: BTreeMap<NodeId, &Member> = wanted.map(|member| (member.node, member)).collect();
-    let known = replica.reader.terms().origins(&config.origins);
+    let submitters = replica.reader.submitters();
+    let known = submitters.present();
     let new = wanted.values().filter(|member| known.get(&member.node) != Some(**member));
     let left = known.keys().filter(|node| !wanted.contains_key(node));
     (new.map(|member| (*member).clone()).collect(), left.copied().collect())

@@ -92,6 +92,10 @@ pub enum Service {
     DialBack = 31,
     /// A change of the network that waits for signatures.
     NetworkChange = 35,
+    /// The caller, a member, has a command for the global ledger.
+    Share = 45,
+    /// What has been erased or deleted on a ledger that the caller no longer follows.
+    Deletions = 46,
 }
 
 impl Service {
@@ -119,6 +123,8 @@ impl Service {
             | Service::HandOver
             | Service::Standing
             | Service::DialBack
+            | Service::Share
+            | Service::Deletions
             | Service::Reclaim
             | Service::NetworkChange
             | Service::OnlyCopies => false,
@@ -147,6 +153,8 @@ impl Service {
             | Service::HandOver
             | Service::Standing
             | Service::DialBack
+            | Service::Share
+            | Service::Deletions
             | Service::Reclaim
             | Service::Proposals
             | Service::NetworkChange

@@ -208,9 +208,16 @@ impl View {
     }
 }
 
-/// Sends heartbeats whenever this member leads, until the group stops.
+/// Sends heartbeats whenever this member leads others, until the group stops.
 pub(super) async fn send_heartbeats(raft: Raft, heartbeat: Duration) {
+    let mut servers = raft.server_metrics();
     loop {
+        let has_followers = |it: &openraft::metrics::RaftServerMetrics<_, _>| {
+            it.state == ServerState::Leader && it.membership_config.nodes().any(|(id, _)| *id != it.id)
+        };
+        if servers.wait_for(has_followers).await.is_err() {
+            return;
+        }
         tokio::time::sleep(heartbeat * 3 / 2).await;
         // A follower ignores it.
         if raft.trigger().heartbeat().await.is_err() {

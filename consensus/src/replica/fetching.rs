@@ -6,7 +6,6 @@ use super::pushes::{Early, Push};
 use super::wake::{Wake, Waker};
 use crate::peers::Peers;
 use crate::replica::catch_up::{self, Fetched, Wanted};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -202,8 +201,7 @@ impl Fetching {
     }
 
     /// Sorts the node that announced the blocks first.
-    pub(super) fn likeliest_first(&self, candidates: BTreeSet<NodeId>) -> Vec<NodeId> {
-        let mut candidates: Vec<NodeId> = candidates.into_iter().collect();
+    pub(super) fn likeliest_first(&self, mut candidates: Vec<NodeId>) -> Vec<NodeId> {
         candidates.sort_by_key(|node| Some(*node) != self.announced_by);
         candidates
     }

@@ -106,6 +106,7 @@ fn bytes_if_large(transaction: &Transaction) -> usize {
         Transaction::Config(_)
         | Transaction::System(_)
         | Transaction::Reconfigure(_)
+        | Transaction::Admit(_)
         | Transaction::Rewrite(_)
         | Transaction::LoadContract(_)
         | Transaction::Decide(_) => transaction.to_bytes().len(),

@@ -15,6 +15,8 @@ pub struct Members {
     ever: BTreeSet<NodeId>,
     /// Nodes that keep a copy of the ledger whether or not they are replicas.
     learners: Arc<BTreeSet<NodeId>>,
+    /// See [`Placement::sources`].
+    sources: Arc<BTreeSet<NodeId>>,
 }
 
 /// The nodes that the system ledger names for a ledger.
@@ -24,13 +26,15 @@ pub(crate) struct Placement {
     pub(crate) members: Arc<Membership>,
     /// The nodes that also keep a copy.
     pub(crate) learners: Arc<BTreeSet<NodeId>>,
+    /// Further nodes to ask for blocks. A member learns of later epochs from the blocks alone, and the replicas that it knows may be gone.
+    pub(crate) sources: Arc<BTreeSet<NodeId>>,
 }
 
 impl Members {
     /// The members of a ledger that has had these epochs.
     pub(super) fn new(terms: &Terms, current: Arc<Membership>, learners: Arc<BTreeSet<NodeId>>) -> Self {
         let ever = terms.iter().flat_map(|term| term.membership.members.iter().map(|member| member.node)).collect();
-        Members { current, ever, learners }
+        Members { current, ever, learners, sources: Arc::default() }
     }
 
     fn enter(&mut self, next: Arc<Membership>) {
@@ -38,14 +42,14 @@ impl Members {
         self.current = next;
     }
 
-    /// Whether a node is or was a replica, or is a learner.
+    /// Whether a node is or was a replica, is a learner, or may have blocks for us.
     pub fn concern(&self, node: NodeId) -> bool {
-        self.ever.contains(&node) || self.learn(node)
+        self.ever.contains(&node) || self.learn(node) || self.sources.contains(&node)
     }
 
-    /// Whether the learners are exactly these.
-    pub(crate) fn has_learners(&self, learners: &BTreeSet<NodeId>) -> bool {
-        *self.learners == *learners
+    /// Whether the learners and the further sources are exactly these.
+    pub(crate) fn has(&self, learners: &BTreeSet<NodeId>, sources: &BTreeSet<NodeId>) -> bool {
+        *self.learners == *learners && *self.sources == *sources
     }
 
     /// Whether a node keeps the ledger even if it has no vote.
@@ -117,10 +121,12 @@ impl Participants {
         self.upcoming().is_some_and(|upcoming| upcoming.index_of(self.me).is_some())
     }
 
-    /// The other nodes that may have blocks that we lack: the current and the newest replicas.
-    pub(super) fn sources(&self) -> BTreeSet<NodeId> {
+    /// The other nodes that may have blocks that we lack: the current and the newest replicas, and then any others.
+    pub(super) fn sources(&self) -> Vec<NodeId> {
         let upcoming = self.upcoming().into_iter().flat_map(|upcoming| &upcoming.members).map(|member| member.node);
-        upcoming.filter(|node| *node != self.me).chain(self.others()).chain(self.other_source).collect()
+        let first: BTreeSet<NodeId> = upcoming.chain(self.others()).chain(self.other_source).collect();
+        let further = self.members.borrow().sources.clone();
+        first.iter().chain(further.difference(&first)).copied().filter(|node| *node != self.me).collect()
     }
 
     /// Adds a node to the [`sources`](Self::sources), in place of one that was added before.
@@ -133,8 +139,9 @@ impl Participants {
         self.members.send_modify(|members| members.enter(next));
     }
 
-    /// The system ledger names these replicas.
-    pub(super) fn place(&mut self, members: Arc<Membership>) {
+    /// The system ledger names these replicas and further sources.
+    pub(super) fn place(&mut self, members: Arc<Membership>, sources: Arc<BTreeSet<NodeId>>) {
+        self.members.send_if_modified(|known| std::mem::replace(&mut known.sources, sources.clone()) != sources);
         self.placed = Some(members);
     }
 

@@ -50,6 +50,7 @@ pub mod log_limiter;
 #[doc(hidden)]
 pub mod misbehave;
 pub mod names;
+mod newest;
 pub mod payloads;
 pub mod policy;
 pub mod reconcile;

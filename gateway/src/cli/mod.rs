@@ -218,6 +218,18 @@ enum NetworkCommand {
         genesis: PathBuf,
         /// Its organisation.json.
         organisation: PathBuf,
+        /// Its role: core, member or voter. By default it keeps its role, and a newcomer joins the core.
+        #[arg(long)]
+        role: Option<waybill_types::network::Role>,
+    },
+    /// Propose that an organisation enters or leaves the core, or that a member votes on its partners' topics.
+    Role {
+        /// The genesis.
+        genesis: PathBuf,
+        /// Its name.
+        organisation: String,
+        /// core, member or voter.
+        role: waybill_types::network::Role,
     },
     /// Propose that an organisation leaves.
     Leave {
@@ -433,7 +445,12 @@ pub fn run() -> ExitCode {
         Command::Network(NetworkCommand::Sign { genesis, root, hand_over }) => {
             network::sign(&genesis, &root, hand_over)
         }
-        Command::Network(NetworkCommand::Join { genesis, organisation }) => network::join(&genesis, &organisation),
+        Command::Network(NetworkCommand::Join { genesis, organisation, role }) => {
+            network::join(&genesis, &organisation, role)
+        }
+        Command::Network(NetworkCommand::Role { genesis, organisation, role }) => {
+            network::role(&genesis, &organisation, role)
+        }
         Command::Network(NetworkCommand::Leave { genesis, organisation }) => network::leave(&genesis, &organisation),
         Command::Network(NetworkCommand::Sync { genesis, force, node }) => network::sync(&genesis, force, &node),
         Command::Network(NetworkCommand::Rules(arguments)) => network::rules(&arguments),

@@ -56,10 +56,13 @@ pub(super) fn create(arguments: super::CreateArguments) -> Result<(), Reason> {
 }
 
 /// Proposes that an organisation joins, or changes its nodes or keys, as its own file describes it.
-pub(super) fn join(genesis: &Path, part: &Path) -> Result<(), Reason> {
+pub(super) fn join(genesis: &Path, part: &Path, role: Option<Role>) -> Result<(), Reason> {
     let part = load_organisation(part)?;
     propose(genesis, |agreement| {
         let roster = agreement.roster();
+        if let Some(role) = role {
+            return Ok(roster.change_with_role(part, role));
+        }
         if roster.part(&part.org.id).is_some() || part.nodes.iter().all(NodeEntry::is_reachable) {
             return Ok(roster.change_to(part));
         }
@@ -68,14 +71,23 @@ pub(super) fn join(genesis: &Path, part: &Path) -> Result<(), Reason> {
     })
 }
 
+/// Proposes another role for an organisation.
+pub(super) fn role(genesis: &Path, org: &str, role: Role) -> Result<(), Reason> {
+    let org = organisation(org)?;
+    propose(genesis, |agreement| {
+        let part = agreement.roster().part(&org).ok_or_else(|| unknown(genesis, &org))?;
+        Ok(agreement.roster().change_with_role(part.clone(), role))
+    })
+}
+
 /// Proposes that an organisation leaves.
 pub(super) fn leave(genesis: &Path, org: &str) -> Result<(), Reason> {
     let org = organisation(org)?;
-    propose(genesis, |agreement| {
-        agreement.roster().change_without(&org).ok_or_else(|| {
-            format!("{org} is not in the network of {}: `waybill network show` lists who is", genesis.display())
-        })
-    })
+    propose(genesis, |agreement| agreement.roster().change_without(&org).ok_or_else(|| unknown(genesis, &org)))
+}
+
+fn unknown(genesis: &Path, org: &OrgId) -> Reason {
+    format!("{org} is not in the network of {}: `waybill network show` lists who is", genesis.display())
 }
 
 fn propose(genesis: &Path, change: impl FnOnce(&Agreement) -> Result<NetworkChange, Reason>) -> Result<(), Reason> {
@@ -223,7 +235,8 @@ fn tell(agreement: &Agreement, path: &Path) {
     for part in roster.parts() {
         let nodes: Vec<String> = part.nodes.iter().map(|node| format!("node {} {}", node.id, place_of(node))).collect();
         let signed = if agreement.missing().contains(&part.org.id) { "has not signed" } else { "has signed" };
-        println!("  {:12} {signed:15} {}", part.org.id.to_string(), nodes.join(", "));
+        let role = roster.role(&part.org.id).filter(|role| *role != Role::Core).map(|role| format!(" ({role})"));
+        println!("  {:12} {signed:15} {}{}", part.org.id.to_string(), nodes.join(", "), role.unwrap_or_default());
         if nodes.len() == 2 {
             println!(
                 "  {:12} {:15} its consumer groups stand still when one of the two is away: take one node, or three",
@@ -244,8 +257,14 @@ fn tell_proposed(agreement: &Agreement, change: &NetworkChange, path: &Path) {
     let nodes: Vec<String> = nodes.map(|node| format!("node {} {}", node.id, place_of(node))).collect();
     match (agreement.roster().part(org).is_some(), nodes.is_empty()) {
         (true, true) => println!("Proposed: {org} leaves"),
+        (true, false) if agreement.roster().part(org) == Some(&change.part) => {
+            println!("Proposed: {org} changes its role")
+        }
         (true, false) => println!("Proposed: {org} has new keys, or other nodes: {}", nodes.join(", ")),
         (false, _) => println!("Proposed: {org} joins with {}", nodes.join(", ")),
+    }
+    if let Some(role) = change.role {
+        println!("  its role is then: {role}");
     }
     let signed: Vec<&str> = change.consents.iter().map(|(org, _): &(OrgId, _)| org.as_str()).collect();
     if !signed.is_empty() {

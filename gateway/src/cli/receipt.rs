@@ -53,6 +53,9 @@ pub(super) struct ExportArguments {
     /// For one offset: 1 is text, 2 is binary and smaller. The default is 2, or 1 while the network follows rules 0.1.
     #[arg(long, requires = "offset", conflicts_with_all = ["from", "to"], value_parser = ["1", "2"])]
     format: Option<String>,
+    /// Show only the deliveries to this organisation, and leave out those to other readers.
+    #[arg(long, value_name = "ORG", conflicts_with = "format", value_parser = super::node::organisation)]
+    receiver: Option<waybill_types::OrgId>,
     /// The file to write.
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
@@ -198,14 +201,20 @@ impl ExportArguments {
     /// The path to request, and a description of it.
     fn request(&self) -> (String, String) {
         let topic = &self.topic;
-        if let Some((partition, offset)) = self.partition.zip(self.offset) {
+        if let Some((partition, offset)) = self.partition.zip(self.offset).filter(|_| self.receiver.is_none()) {
             // A node of release 0.1 ignores the query, and answers in format 1.
             let format = self.format.as_deref().unwrap_or("auto");
             let path = format!("/v1/receipts/{topic}/{partition}/{offset}?format={format}");
             return (path, format!("{topic}-{partition} offset {offset}"));
         }
         let (mut path, mut what) = (format!("/v1/receipts/{topic}?"), topic.clone());
-        for (name, value) in [("partition", self.partition.map(u64::from)), ("from", self.from), ("to", self.to)] {
+        let offset = |bound: Option<u64>| self.offset.map(|it| it.to_string()).or(bound.map(|it| it.to_string()));
+        for (name, value) in [
+            ("partition", self.partition.map(|it| it.to_string())),
+            ("from", offset(self.from)),
+            ("to", offset(self.to)),
+            ("receiver", self.receiver.as_ref().map(ToString::to_string)),
+        ] {
             if let Some(value) = value {
                 path += &format!("&{name}={value}");
                 what += &format!(" {name} {value}");

@@ -1,19 +1,20 @@
-//! Reconfiguration, which works the same on every ledger. The current replicas vote on the next epoch's replicas and
-//! origins. The epoch ends with the block in which a quorum's votes match.
+//! Reconfiguration, which works the same on every ledger. The current replicas vote on the next epoch's replicas. The epoch
+//! ends with the block in which a quorum's votes match. They vote in the same way on [admissions](super::admissions), which end none.
 //!
 //! The organisations that order a ledger are responsible for it, so only they vote, and none of them decides alone. The
 //! new nodes and keys need not be known elsewhere: the quorum's approval is what makes them members and origins.
 //!
 //! The state is bounded: one vote per current member, and one membership per epoch.
 
+use super::admissions::{Admissions, Submitters};
 use crate::epochs::{Term, Terms, may_follow_under};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use waybill_types::codec::Codec;
+use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
 use waybill_types::digest::Hasher;
 use waybill_types::membership::quorum;
 use waybill_types::{
-    Digest, Height, Membership, NodeId, Outcome, Reconfiguration, Rejection, Rules, Takeover, codec_struct,
+    Admission, Digest, Height, Member, Membership, NodeId, Outcome, Reconfiguration, Rejection, Rules, Takeover,
 };
 
 /// The epochs of a ledger, and the votes for its next one.
@@ -24,18 +25,19 @@ pub(crate) struct Epochs {
     votes: BTreeMap<NodeId, Arc<Reconfiguration>>,
     /// The reconfiguration that reached a quorum in this block. `None` between blocks.
     next: Option<Arc<Reconfiguration>>,
+    admissions: Admissions,
 }
 
 impl Epochs {
     /// A ledger in its first epoch.
     pub fn new(first: Arc<Membership>) -> Self {
-        Epochs { terms: Terms::new(first), votes: BTreeMap::new(), next: None }
+        Epochs { terms: Terms::new(first), votes: BTreeMap::new(), next: None, admissions: Admissions::default() }
     }
 
     /// Restores from a snapshot. Returns `None` if its epochs do not follow from `first`.
     pub fn restore(first: Arc<Membership>, snapshot: Snapshot) -> Option<Self> {
         let terms = Terms::with_later(first, snapshot.later)?;
-        Some(Epochs { terms, votes: snapshot.votes, next: None })
+        Some(Epochs { terms, votes: snapshot.votes, next: None, admissions: snapshot.admissions })
     }
 
     /// Every epoch so far.
@@ -58,10 +60,37 @@ impl Epochs {
         }
         let wanted = Arc::new(wanted.clone());
         self.votes.insert(origin, wanted.clone());
-        if !self.is_decided(&current, &wanted) {
+        if !is_decided(&current, &self.votes, &wanted) {
             return Ok(Outcome::Recorded);
         }
         self.next = Some(wanted);
+        Ok(Outcome::Reconfigured)
+    }
+
+    /// Who may submit, given the origins of the first block.
+    pub fn submitters(&self, first: &[Member]) -> Submitters {
+        Submitters::new(first, &self.terms, &self.admissions)
+    }
+
+    /// Records a vote on who may submit, replacing any earlier one. `now` are the [`submitters`](Self::submitters).
+    pub fn admit(&mut self, origin: NodeId, wanted: &Admission, now: &Submitters) -> Result<Outcome, Rejection> {
+        let current = &self.terms.current().membership;
+        if current.index_of(origin).is_none() {
+            return Err(Rejection::NotAuthorised);
+        }
+        if wanted.number != now.next_admission() {
+            return Err(Rejection::StaleVersion);
+        }
+        // A replica's key is part of its epoch.
+        let mut named = wanted.origins.iter().map(|member| member.node).chain(wanted.left.iter().copied());
+        if named.any(|node| current.index_of(node).is_some()) {
+            return Err(Rejection::Invalid);
+        }
+        self.admissions.votes.insert(origin, Arc::new(wanted.clone()));
+        if !is_decided(current, &self.admissions.votes, wanted) {
+            return Ok(Outcome::Recorded);
+        }
+        self.admissions.decide(wanted, now);
         Ok(Outcome::Reconfigured)
     }
 
@@ -70,30 +99,26 @@ impl Epochs {
         if self.next.is_some() || takeover.certified < self.terms.current().base {
             return Err(Rejection::Invalid);
         }
-        self.votes.clear();
-        self.terms.push(Term::after(takeover));
+        self.begin(Term::after(takeover));
         Ok(())
     }
 
-    /// The same condition as for a certificate: a quorum of the replicas, from a quorum of their organisations.
-    fn is_decided(&self, current: &Membership, wanted: &Reconfiguration) -> bool {
-        let agrees = |node: &NodeId| self.votes.get(node).is_some_and(|vote| **vote == *wanted);
-        let agreeing: Vec<_> = current.members.iter().filter(|member| agrees(&member.node)).collect();
-        let organisations: BTreeSet<_> = agreeing.iter().map(|member| &member.org).collect();
-        agreeing.len() >= current.quorum() && organisations.len() >= quorum(current.organisations())
+    fn begin(&mut self, term: Term) {
+        self.votes.clear();
+        self.admissions.on_epoch(&term);
+        self.terms.push(term);
     }
 
     /// Called once after a block's transactions: the next membership, if the epoch ends with this block.
     pub fn end_block(&mut self, height: Height) -> Option<Arc<Membership>> {
         let next = self.next.take()?;
-        self.votes.clear();
-        self.terms.push(Term::new(height, &next));
+        self.begin(Term::new(height, &next));
         Some(self.terms.current().membership.clone())
     }
 
-    /// Whether the ledger is in its first epoch with no pending votes.
+    /// Whether the ledger is in its first epoch with no admission and no pending votes.
     pub fn is_untouched(&self) -> bool {
-        self.votes.is_empty() && self.terms.later().is_empty()
+        self.votes.is_empty() && self.terms.later().is_empty() && self.admissions.is_empty()
     }
 
     /// The digest of the state.
@@ -103,8 +128,16 @@ impl Epochs {
 
     /// The state between two blocks.
     pub fn snapshot(&self) -> Snapshot {
-        Snapshot { later: self.terms.later().to_vec(), votes: self.votes.clone() }
+        Snapshot { later: self.terms.later().to_vec(), votes: self.votes.clone(), admissions: self.admissions.clone() }
     }
+}
+
+/// The same condition as for a certificate: a quorum of the replicas, from a quorum of their organisations.
+fn is_decided<T: PartialEq>(current: &Membership, votes: &BTreeMap<NodeId, Arc<T>>, wanted: &T) -> bool {
+    let agrees = |node: &NodeId| votes.get(node).is_some_and(|vote| **vote == *wanted);
+    let agreeing: Vec<_> = current.members.iter().filter(|member| agrees(&member.node)).collect();
+    let organisations: BTreeSet<_> = agreeing.iter().map(|member| &member.org).collect();
+    agreeing.len() >= current.quorum() && organisations.len() >= quorum(current.organisations())
 }
 
 /// The state apart from the first membership, which is known from the ledger's creation.
@@ -112,5 +145,29 @@ impl Epochs {
 pub(crate) struct Snapshot {
     later: Vec<Term>,
     votes: BTreeMap<NodeId, Arc<Reconfiguration>>,
+    admissions: Admissions,
 }
-codec_struct!(Snapshot { later, votes });
+
+/// Flag in the number of epochs. Without admissions, the state is encoded as under rules 0.1.
+const ADMISSIONS_FOLLOW: u32 = 0x8000_0000;
+
+impl Codec for Snapshot {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let mark = if self.admissions.is_empty() { 0 } else { ADMISSIONS_FOLLOW };
+        (self.later.len() as u32 | mark).encode(out);
+        self.later.iter().for_each(|term| term.encode(out));
+        self.votes.encode(out);
+        if mark != 0 {
+            self.admissions.encode(out);
+        }
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let length = u32::decode(input)?;
+        let (later, votes) = (decode_items(input, length & !ADMISSIONS_FOLLOW, Term::decode)?, Codec::decode(input)?);
+        let admissions = if length & ADMISSIONS_FOLLOW == 0 { Admissions::default() } else { Codec::decode(input)? };
+        if length & ADMISSIONS_FOLLOW != 0 && admissions.is_empty() {
+            return Err(DecodeError::Invalid("empty admissions must be left out"));
+        }
+        Ok(Snapshot { later, votes, admissions })
+    }
+}

@@ -69,6 +69,15 @@ pub struct Exchange {
     rules: Rules,
 }
 
+/// The organisations that may hold batches of a partition, whatever its configuration says now.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Involved {
+    /// Those that have ever sent one.
+    pub senders: BTreeSet<OrgId>,
+    /// Those that could read earlier.
+    pub former_readers: BTreeSet<OrgId>,
+}
+
 impl Exchange {
     /// The state after the first block's configuration.
     pub(super) fn new(config: Arc<Config>) -> Self {
@@ -137,6 +146,16 @@ impl Exchange {
         &self.txns.pending
     }
 
+    /// Brings a copy of who is involved up to date. This is cheap while nothing has changed.
+    pub(crate) fn renew(&self, involved: &mut Arc<Involved>) {
+        if involved.senders.len() != self.senders.len()
+            || !involved.former_readers.iter().eq(self.former_readers.keys())
+        {
+            let former_readers = self.former_readers.keys().cloned().collect();
+            *involved = Arc::new(Involved { senders: self.senders.clone(), former_readers });
+        }
+    }
+
     /// The organisation of an origin.
     pub fn org_of(&self, node: NodeId) -> Option<&OrgId> {
         self.rights.get(&node).map(|rights| &rights.org)
@@ -199,6 +218,7 @@ impl Exchange {
             Transaction::System(_)
             | Transaction::Equivocation(_)
             | Transaction::Reconfigure(_)
+            | Transaction::Admit(_)
             | Transaction::TakeOver(_) => Outcome::Rejected(Rejection::Invalid),
         }
     }

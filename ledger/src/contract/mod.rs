@@ -11,9 +11,10 @@
 //! An organisation's private topics are registered in its [`home`] instead of on the system ledger.
 //!
 //! Two kinds of transaction work the same on every ledger and are handled first: proofs of equivocation (`evidence`)
-//! and votes for the next epoch (`epochs`).
+//! and votes for the next epoch or on who may submit (`epochs`, `admissions`).
 
 mod access;
+mod admissions;
 mod append_times;
 mod custom;
 mod demands;
@@ -35,6 +36,7 @@ mod publication;
 mod requests;
 mod retention;
 mod rights;
+mod seats;
 mod settings;
 mod sharded;
 pub mod system;
@@ -46,12 +48,13 @@ mod topics;
 mod txns;
 
 pub use access::{EXPLANATION_BYTES_MAX, PARTNER_RULES_MAX, Request};
+pub use admissions::Submitters;
 pub(crate) use custom::Custom;
 pub use custom::{FetchDenied, Fuel};
 pub use demands::{DEMANDS_PER_READER_MAX, Demands};
 pub use erasures::{ERASURES_MAX, Erasure, Erasures};
 pub use exchange::{
-    BATCHES_PER_REWRITE_MAX, ERASE_REASON_BYTES_MAX, Exchange, RECORDS_PER_BATCH_MAX, TIMESTAMP_AFTER_MAX_MS,
+    BATCHES_PER_REWRITE_MAX, ERASE_REASON_BYTES_MAX, Exchange, Involved, RECORDS_PER_BATCH_MAX, TIMESTAMP_AFTER_MAX_MS,
 };
 pub use grant::{Denied, Grant, RefuseReason, authorise, authorise_sender};
 pub use holds::{DECISION_REASON_BYTES_MAX, HOLD_MAX_MS, HOLDS_PER_ORGANISATION_MAX, Hold, Holds};
@@ -76,8 +79,9 @@ use std::sync::Arc;
 use waybill_types::digest::Hasher;
 use waybill_types::transaction::{Config, SystemChange};
 use waybill_types::{
-    ClusterId, Codec, Digest, Equivocation, Height, LedgerId, Member, Membership, NetworkId, NodeId, Offset, OrgId,
-    Origins, Outcome, PublicKey, Reconfiguration, Rejection, Rules, Takeover, Transaction, codec_enum, codec_struct,
+    Admission, ClusterId, Codec, Digest, Equivocation, Height, LedgerId, Member, Membership, NetworkId, NodeId, Offset,
+    OrgId, Origins, Outcome, PublicKey, Reconfiguration, Rejection, Rules, Takeover, Transaction, codec_enum,
+    codec_struct,
 };
 
 /// The context in which a transaction executes.
@@ -129,6 +133,8 @@ pub(crate) struct Contract {
     state: State,
     evidence: Evidence,
     epochs: Epochs,
+    /// Derived from the configuration and the epochs.
+    submitters: Arc<Submitters>,
 }
 
 #[derive(Debug)]
@@ -170,14 +176,14 @@ impl Contract {
         if !config.rules.are_known() {
             return Err(BeginError::NewerRules(config.rules));
         }
-        let config = Arc::new(config);
+        let (config, epochs) = (Arc::new(config), Epochs::new(cluster.membership.clone()));
+        let submitters = Arc::new(epochs.submitters(&config.origins));
         let state = if ledger == LedgerId::SYSTEM {
             State::System(SystemState::new(config))
         } else {
             State::Exchange(Box::new(Exchange::new(config)))
         };
-        let epochs = Epochs::new(cluster.membership.clone());
-        Ok(Contract { cluster, state, evidence: Evidence::default(), epochs })
+        Ok(Contract { cluster, state, evidence: Evidence::default(), epochs, submitters })
     }
 
     /// Called once before a block's transactions.
@@ -207,6 +213,10 @@ impl Contract {
             Transaction::Reconfigure(wanted) => {
                 let outcome = self.vote(call, wanted);
                 return (outcome.unwrap_or_else(Outcome::Rejected), Effects::default());
+            }
+            Transaction::Admit(wanted) => {
+                let outcome = self.vote_on_origins(call, wanted).unwrap_or_else(Outcome::Rejected);
+                return (outcome, Effects { config_changed: outcome == Outcome::Reconfigured, system: None });
             }
             Transaction::TakeOver(takeover) => {
                 let outcome =
@@ -287,10 +297,14 @@ impl Contract {
         self.epochs.terms()
     }
 
-    /// The nodes that may submit transactions, with their keys: those in the configuration, and every replica that
-    /// joined later. If a node rejoined with a different key, the newest key applies.
+    /// The nodes that may submit transactions, or could earlier.
+    pub fn submitters(&self) -> &Arc<Submitters> {
+        &self.submitters
+    }
+
+    /// The keys of those that may now.
     pub fn origins(&self) -> BTreeMap<NodeId, PublicKey> {
-        self.terms().origins(&self.config().origins).into_iter().map(|(node, member)| (node, member.key)).collect()
+        self.submitters.present().iter().map(|(node, member)| (*node, member.key)).collect()
     }
 
     /// The digest of exactly the state that can affect later outcomes.
@@ -329,21 +343,19 @@ impl Contract {
             StateSnapshot::Exchange(snapshot) => State::Exchange(Box::new(Exchange::restore(*snapshot))),
             StateSnapshot::System(system) => State::System(system),
         };
-        let mut contract = Contract { cluster, state, evidence: snapshot.evidence, epochs };
+        let mut contract = Contract { cluster, state, evidence: snapshot.evidence, epochs, submitters: Arc::default() };
         contract.admit();
         Some(contract)
     }
 
-    /// Applies the start of an epoch. New nodes get the rights of their organisation, and removed nodes lose theirs. On
+    /// Applies the start of an epoch, or an admission. New nodes get the rights of their organisation, and removed nodes lose theirs. On
     /// the system ledger only the rules change here: its origins come from its own state, which other nodes also
     /// compute from its blocks.
     fn admit(&mut self) {
         let rules = self.rules();
+        self.submitters = Arc::new(self.epochs.submitters(&self.config().origins));
         match &mut self.state {
-            State::Exchange(exchange) => {
-                let origins = self.epochs.terms().origins(&exchange.config().origins);
-                exchange.admit(origins.into_values().collect(), rules);
-            }
+            State::Exchange(exchange) => exchange.admit(self.submitters.present().values().cloned().collect(), rules),
             State::System(system) => system.follow(rules),
         }
     }
@@ -359,6 +371,22 @@ impl Contract {
         }
         let rules = self.rules();
         self.epochs.vote(call.origin, wanted, rules)
+    }
+
+    fn vote_on_origins(&mut self, call: &Call, wanted: &Admission) -> Result<Outcome, Rejection> {
+        let stays = |member: &Member| self.submitters.org_of(member.node).is_none_or(|org| *org == member.org);
+        let is_valid = self.rules().know_admissions()
+            && wanted.origins.len().max(wanted.left.len()) <= rights::ORIGINS_MAX
+            && wanted.origins.is_sorted_by(|left, right| left.node < right.node)
+            && wanted.origins.iter().all(stays);
+        if !is_valid {
+            return Err(Rejection::Invalid);
+        }
+        let outcome = self.epochs.admit(call.origin, wanted, &self.submitters)?;
+        if outcome == Outcome::Reconfigured {
+            self.admit();
+        }
+        Ok(outcome)
     }
 
     fn take_over(&mut self, call: &Call, takeover: &Takeover) -> Result<(), Rejection> {

@@ -3,7 +3,7 @@
 //! The setting only says what is due. The owner's nodes then ask for a fitting placement, and the replicas vote for it as for any
 //! other move.
 
-use super::{SystemState, Topic};
+use super::{SystemState, Topic, Visibility};
 use crate::placement::{BFT_FACTOR_MIN, OWN_FACTOR_MAX, shared_factor_max};
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -28,7 +28,7 @@ pub enum Ordering {
     Network,
     /// The owner's own nodes.
     Owner,
-    /// The owner until the topic is shared, and then the network if it has four organisations.
+    /// The owner until the topic is shared, and then the network if four organisations can order it.
     Auto,
 }
 
@@ -99,17 +99,26 @@ impl Codec for Consents {
 impl SystemState {
     /// Who must order a topic now. `None` if it may stay where it is.
     pub fn due_orderer(&self, topic: &Topic) -> Option<Orderer> {
-        let has_four = || self.roster().organisations().count() >= BFT_FACTOR_MIN;
+        let has_four = || self.orderers(topic).nth(BFT_FACTOR_MIN - 1).is_some();
         match Ordering::of(&topic.policy.settings).filter(|_| self.rules().know_owner_ordering())? {
             Ordering::Owner => Some(Orderer::Owner),
-            Ordering::Network => (has_four() || self.can_share_ordering()).then_some(Orderer::Network),
+            Ordering::Network => (has_four() || self.can_share_ordering(topic)).then_some(Orderer::Network),
             Ordering::Auto => (topic.is_shared() && has_four()).then_some(Orderer::Network),
         }
     }
 
+    /// The fewest replicas that a topic may have under the network's ordering. `auto` grows with the system ledger, unless that would
+    /// show its blocks to more organisations.
+    pub fn due_factor(&self, topic: &Topic) -> usize {
+        let follows = self.rules().know_members()
+            && Ordering::of(&topic.policy.settings) == Some(Ordering::Auto)
+            && topic.visibility() == Visibility::Network;
+        follows.then(|| self.core_factor()).flatten().unwrap_or(1)
+    }
+
     /// Whether two or three organisations that share trust have the nodes to order together.
-    fn can_share_ordering(&self) -> bool {
-        let nodes = self.roster().parts().map(|part| part.nodes.iter().map(|node| node.id).collect());
+    fn can_share_ordering(&self, topic: &Topic) -> bool {
+        let nodes = self.orderers(topic).map(|org| self.roster().nodes_of(org).iter().map(|node| node.id).collect());
         let nodes: Vec<Vec<NodeId>> = nodes.collect();
         self.shares_trust() && nodes.len() > 1 && shared_factor_max(&nodes) >= BFT_FACTOR_MIN
     }

@@ -19,12 +19,10 @@ impl Contract {
         if self.rules().deliver_at_once() && !request.covers_time(ordered_ms.unwrap_or(call.time_ms)) {
             return false;
         }
-        let members = self.terms().later_members().rev().chain(&config.origins);
-        let mut keys = members
-            .filter(|member| member.node == request.signer && member.org == retrieve.receiver)
-            .map(|member| &member.key);
+        let members = self.submitters.keys_of(request.signer);
+        let mut keys = members.filter(|member| member.org == retrieve.receiver).map(|member| &member.key);
         let Some(newest) = keys.next() else { return false };
         // The key may have been rotated since the pull. Trying only one older key bounds the cost of a forgery.
-        signed.verifies(newest) || keys.find(|key| *key != newest).is_some_and(|key| signed.verifies(key))
+        signed.verifies(newest) || keys.next().is_some_and(|key| signed.verifies(key))
     }
 }

@@ -18,7 +18,7 @@ use super::topic_table::{Living, Topics, Totals};
 use super::topics::check_topic_name;
 use super::{Call, Settings, conditions};
 use crate::epochs::wanted_rules;
-use crate::placement::{BFT_FACTOR_MIN, OWN_FACTOR_MAX, is_certifiable};
+use crate::placement::BFT_FACTOR_MIN;
 use crate::roster::{ChangeError, Roster};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -103,6 +103,8 @@ pub struct SystemState {
     /// The rules in force. Derived from the configuration and the ledger's epochs.
     rules: Rules,
     roster: Arc<Roster>,
+    /// The cached digest of its changes, which are a megabyte with a thousand members.
+    roster_root: Option<Digest>,
     /// Only for nodes that are currently in the network.
     sealing_keys: Arc<BTreeMap<NodeId, SealingKey>>,
     pub(super) topics: Arc<Topics>,
@@ -127,6 +129,7 @@ impl SystemState {
             founders: Arc::new(Founders { nodes: config.origins.clone(), rules: config.rules }),
             rules: config.rules,
             roster: Arc::new(roster),
+            roster_root: None,
             sealing_keys: Arc::default(),
             config,
             topics: Arc::default(),
@@ -180,15 +183,19 @@ impl SystemState {
         self.roster.owner(node)
     }
 
-    /// The `beginnings` for a topic that is created, or given more partitions, in the current state.
-    pub fn beginnings(&self, topic: Option<&Topic>) -> Vec<Beginning> {
+    /// The `beginnings` for a topic that is created in the current state, or that is given further partitions, on these nodes.
+    /// Besides those they name only the owner and the core: the replicas admit other members once these are parties.
+    pub fn beginnings(&self, owner: &OrgId, topic: Option<&Topic>, placements: &[Vec<NodeId>]) -> Vec<Beginning> {
         let next = topic.map_or(0, |topic| topic.partitions.len() as u32);
         let before = topic.map_or(self.founders(), |topic| topic.founders(next, self.founders()));
         let mut beginnings = topic.map(|topic| topic.beginnings.clone()).unwrap_or_default();
         let changed = topic.filter(|topic| *topic.policy != *topic.first_policy(next));
         let policy = changed.map(|topic| (*topic.policy).clone());
-        if (&before.nodes[..], before.rules) != (self.roster.members(), self.rules) || policy.is_some() {
-            let with = Founders { nodes: self.roster.members().to_vec(), rules: self.rules };
+        let placed: BTreeSet<&NodeId> = placements.iter().flatten().collect();
+        let begins = |it: &&Member| it.org == *owner || placed.contains(&it.node) || self.roster.is_core(&it.org);
+        let with =
+            Founders { nodes: self.roster.members().iter().filter(begins).cloned().collect(), rules: self.rules };
+        if with != *before || policy.is_some() {
             beginnings.push(Beginning { partition: next, with, policy });
         }
         beginnings
@@ -287,41 +294,6 @@ impl SystemState {
     /// Every partition that its owner has ever moved, with the requested placement.
     pub fn moves(&self) -> impl Iterator<Item = (LedgerId, &[NodeId])> {
         self.moves.iter()
-    }
-
-    /// The replicas that should follow `now`: the nodes that the owner wants, with their current keys.
-    ///
-    /// A node that has left is replaced by another node of its organisation, otherwise by a node of an organisation
-    /// without a replica, otherwise by nobody. A topic with `waybill.visibility=parties` gets a replica outside its
-    /// parties only if its owner asks for it, and one that its owner orders gets none outside that.
-    pub fn successors(&self, ledger: LedgerId, now: &Membership) -> Option<Vec<Member>> {
-        let ordering: Vec<NodeId> = now.members.iter().map(|member| member.node).collect();
-        let wanted = self.wanted(ledger).unwrap_or(&ordering);
-        let mut seats: Vec<Option<&Member>> = wanted.iter().map(|node| self.node(*node)).collect();
-        // Prefer current replicas, so that a node that joins later does not displace an earlier replacement.
-        let there = now.members.iter().filter_map(|member| self.node(member.node));
-        let candidates: Vec<&Member> = there.chain(self.roster.members()).collect();
-        let topic = self.topic(ledger.topic);
-        let may_come = |member: &Member| {
-            let is_welcome = |topic: &Arc<Topic>| topic.is_open_to(&member.org) && !self.are_own(&topic.owner, wanted);
-            topic.is_none_or(is_welcome) || now.index_of(member.node).is_some()
-        };
-        for own in [true, false] {
-            for at in (0..seats.len()).filter(|at| seats[*at].is_none()).collect::<Vec<_>>() {
-                let seated = |member: &Member| seats.iter().flatten().any(|seat| seat.node == member.node);
-                let represented = |org: &OrgId| seats.iter().flatten().any(|seat| seat.org == *org);
-                let fits = |member: &&&Member| match own {
-                    true => self.org_of(wanted[at]) == Some(&member.org) && !seated(member),
-                    false => !represented(&member.org) && may_come(member),
-                };
-                seats[at] = candidates.iter().find(fits).copied();
-            }
-        }
-        let gone = |node: &NodeId| now.members.iter().find(|member| member.node == *node);
-        let seated: Option<_> =
-            seats.into_iter().zip(wanted).map(|(seat, node)| seat.or_else(|| gone(node)).cloned()).collect();
-        // The successor of three replicas goes on alone until there are enough nodes for what the owner wants.
-        seated.or_else(|| if let [only] = &ordering[..] { Some(vec![self.node(*only)?.clone()]) } else { None })
     }
 
     /// The first replicas of a partition.
@@ -476,9 +448,12 @@ impl SystemState {
             root.update(&Hasher::digest(b"waybill-ordering-v1", &third).0);
         }
         if self.roster.revision() > 0 {
-            let mut changes = Vec::new();
-            self.roster.encode_changes(&mut changes);
-            root.update(&Hasher::digest(b"waybill-roster-v1", &changes).0);
+            let roster_root = self.roster_root.get_or_insert_with(|| {
+                let mut changes = Vec::new();
+                self.roster.encode_changes(&mut changes);
+                Hasher::digest(b"waybill-roster-v1", &changes)
+            });
+            root.update(&roster_root.0);
         }
         *self.root.insert(root.finish())
     }
@@ -491,7 +466,7 @@ impl SystemState {
 
     fn check_create(&self, org: &OrgId, create: &CreateTopic) -> Result<(), Rejection> {
         self.check_name_is_free(org, &create.name)?;
-        if create.beginnings != self.beginnings(None) {
+        if create.beginnings != self.beginnings(org, None, &create.partitions) {
             return Err(Rejection::StaleVersion);
         }
         let valid = self.is_valid_topic(org, create)
@@ -553,7 +528,7 @@ impl SystemState {
         let Some(further) = enlarged.partitions.strip_prefix(&topic.partitions[..]) else {
             return Err(Rejection::Invalid);
         };
-        if enlarged.beginnings != self.beginnings(Some(topic)) {
+        if enlarged.beginnings != self.beginnings(org, Some(topic), further) {
             return Err(Rejection::StaleVersion);
         }
         let valid = !further.is_empty()
@@ -611,27 +586,6 @@ impl SystemState {
         orgs.len() <= ORGANISATIONS_MAX
             && distinct.len() == orgs.len()
             && distinct.iter().all(|org| self.roster.part(org).is_some())
-    }
-
-    /// Whether these nodes are a valid placement: 3f + 1 distinct known nodes, spread over as many organisations as
-    /// possible, since two replicas of one organisation count as two faults at once. Under rules 0.3, also three
-    /// nodes of the topic's owner.
-    pub fn check_placement(&self, owner: &OrgId, placement: &[NodeId]) -> bool {
-        if placement.len() == OWN_FACTOR_MAX {
-            return self.are_own(owner, placement) && placement.iter().all(|node| self.node(*node).is_some());
-        }
-        if placement.len() % 3 != 1 || placement.len() > REPLICAS_MAX {
-            return false;
-        }
-        let nodes: BTreeSet<_> = placement.iter().collect();
-        let mut replicas: BTreeMap<&OrgId, usize> = BTreeMap::new();
-        for node in placement {
-            let Some(member) = self.node(*node) else { return false };
-            *replicas.entry(&member.org).or_default() += 1;
-        }
-        let is_apart = replicas.len() == placement.len();
-        let is_shared = self.shares_trust() && replicas.len() == self.roster.organisations().count();
-        nodes.len() == placement.len() && (is_apart || is_shared && is_certifiable(replicas.into_values()))
     }
 
     /// Whether the network was founded with too few organisations to tolerate a faulty one. Its founders had to allow
@@ -693,6 +647,7 @@ impl SystemState {
             }
             SystemChange::ChangeNetwork(change) => {
                 Arc::make_mut(&mut self.roster).apply(change);
+                self.roster_root = None;
                 Arc::make_mut(&mut self.sealing_keys).retain(|node, _| self.roster.member(*node).is_some());
                 // An access rule may name an organisation that joins or leaves.
                 self.renew_policies(|access, topic| access.has_rules(&topic.owner));

@@ -61,6 +61,13 @@ pub enum Level {
 }
 
 impl Level {
+    /// Whether evidence about `org` belongs into a receipt for one receiver, or for all.
+    pub(crate) fn concerns(self, org: &OrgId, receiver: Option<&OrgId>) -> bool {
+        use Level::{Erased, Rejected, Released, Rewritten, Sent, TxnAborted, TxnCommitted, TxnContradicted};
+        matches!(self, Sent | Erased | Rewritten | TxnCommitted | TxnAborted | TxnContradicted | Released | Rejected)
+            || receiver.is_none_or(|receiver| receiver == org)
+    }
+
     /// If this leaf by `actor` ends a Kafka transaction, returns the transaction and its outcome.
     pub(crate) fn of_txn(leaf: &Leaf, actor: &OrgId) -> Option<(TxnId, Level)> {
         const EXPIRED: Outcome = Outcome::Rejected(Rejection::TxnExpired);

@@ -1,8 +1,9 @@
 //! Where evidence is read from: a partition's own ledger, or its copy in the global ledger.
 
 use super::{Level, SignedLeaf};
+use crate::keyring::Keyring;
 use crate::witness::Countersigned;
-use waybill_types::{Certificate, Digest, Epoch, LedgerId, NetworkChange, Offset, OrgId, Rules};
+use waybill_types::{Certificate, Digest, Epoch, LedgerId, Offset, OrgId, Rules};
 
 /// An error from a source of evidence.
 pub type SourceError = Box<dyn std::error::Error + Send + Sync>;
@@ -30,8 +31,8 @@ pub trait LedgerSource {
 pub trait SystemSource: LedgerSource {
     /// The leaf that created, or last added partitions to, the topic that has this name now or had it last.
     fn topic_created(&self, name: &str) -> Result<Option<u64>, SourceError>;
-    /// The changes by which roots have certified keys since the genesis.
-    fn key_changes(&self) -> Vec<NetworkChange>;
+    /// The keys that roots have certified.
+    fn keyring(&self) -> Keyring;
     /// The rules in force.
     fn rules(&self) -> Rules;
 }

@@ -10,7 +10,7 @@ use super::rows::{KnownTopic, LedgerRow};
 use super::stage::Stage;
 use super::{CutError, GlobalLedger, StoreError, check_rules};
 use crate::contract::{SystemEvent, SystemState, Visibility};
-use crate::epochs::Terms;
+use crate::epochs::{Terms, admitted};
 use crate::findings::{Check, Finding, Subject};
 use crate::partition::{BlockRow, ChainEnd, Tip, VerifiedBlock, VerifyError, verify_headers, verify_range_by};
 use crate::scrutiny::{Forgery, Scrutiny};
@@ -193,7 +193,8 @@ impl GlobalLedger {
         if let Some(end) = terms.end_of(shared.height + 1).filter(|end| *end < last.height) {
             return unproved(VerifyError::CrossesEpoch(end));
         }
-        let has_newer_rules = system.rules() < self.system().rules();
+        let (has_newer_rules, scrutiny) = (system.rules() < self.system().rules(), self.shared_scrutiny(ledger));
+        let has_newer_keys = system.roster().revision() < self.system().roster().revision();
         for block in fed {
             let height = block.header.height;
             if self.block(ledger, height)?.is_some_and(|ours| ours != *block) {
@@ -204,8 +205,11 @@ impl GlobalLedger {
             {
                 return unproved(VerifyError::Undecodable(height));
             }
+            let leaves = if has_newer_keys { self.leaves(ledger, height)?.unwrap_or_default() } else { Vec::new() };
+            if let Err(forgery) = leaves.iter().try_for_each(|leaf| scrutiny.check_members(ledger, admitted(leaf))) {
+                return Ok(Err(refusal(&forgery)));
+            }
         }
-        let scrutiny = self.shared_scrutiny(ledger);
         if let Err(forgery) = self.check_keys_between(&scrutiny, (ledger, terms), shared.height, last.height) {
             return Ok(Err(refusal(&forgery)));
         }

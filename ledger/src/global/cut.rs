@@ -207,7 +207,7 @@ impl GlobalLedger {
         Ok(found)
     }
 
-    fn prove(&self, ledger: LedgerId, index: u64) -> Result<Option<Proved>, SourceError> {
+    pub(super) fn prove(&self, ledger: LedgerId, index: u64) -> Result<Option<Proved>, SourceError> {
         let view = self.view(ledger);
         let (Some(signed), Some(certificate)) = (view.signed_leaf(index)?, view.certificate_covering(index)?) else {
             return Ok(None);
@@ -261,6 +261,6 @@ impl CutLimits {
     }
 }
 
-fn ordered_by(row: &LedgerRow, terms: &Terms) -> Cluster {
+pub(super) fn ordered_by(row: &LedgerRow, terms: &Terms) -> Cluster {
     Cluster { network: row.tip.network, id: row.tip.cluster, membership: terms.at(0).membership.clone() }
 }

@@ -331,30 +331,36 @@ impl GlobalLedger {
         ledger: LedgerId,
         offsets: RangeInclusive<Offset>,
     ) -> Result<Vec<(Erasure, Leaf)>, SourceError> {
-        let (system, view, mut leaves) = (self.system(), self.view(ledger), BTreeMap::new());
-        let owner = self.topic_by_id(ledger.topic).map(|known| known.topic.owner.clone());
-        for org in system.roster().organisations_ever() {
-            for by in [Some(org)].into_iter().chain((owner.as_ref() == Some(org)).then_some(None)) {
-                let ranges =
-                    self.ranges(ledger, Track { level: Level::Erased, org, by }, offsets.clone(), usize::MAX)?;
-                leaves.extend(ranges.into_iter().map(|range| (range.leaf_index, by)));
-            }
-        }
-        let mut erasures = Vec::new();
-        for (index, sender) in leaves {
+        let (view, mut erasures) = (self.view(ledger), Vec::new());
+        for (index, sender) in self.erasing_leaves(ledger, offsets)? {
             if let Some(leaf) = view.signed_leaf(index)?.map(|signed| signed.leaf)
                 && let Transaction::Erase(erase) = &leaf.transaction
             {
-                erasures.push((
-                    Erasure { sender: sender.cloned(), first: erase.first, last: erase.last, height: leaf.height },
-                    leaf,
-                ));
+                erasures.push((Erasure { sender, first: erase.first, last: erase.last, height: leaf.height }, leaf));
             }
         }
         Ok(erasures)
     }
 
-    /// The same without the leaves.
+    /// The indices of those leaves, each with the sender if it has erased only its own records.
+    pub(super) fn erasing_leaves(
+        &self,
+        ledger: LedgerId,
+        offsets: RangeInclusive<Offset>,
+    ) -> Result<BTreeMap<u64, Option<OrgId>>, StoreError> {
+        let (system, mut leaves) = (self.system(), BTreeMap::new());
+        let owner = self.topic_by_id(ledger.topic).map(|known| known.topic.owner.clone());
+        for org in system.roster().organisations_ever() {
+            for by in [Some(org)].into_iter().chain((owner.as_ref() == Some(org)).then_some(None)) {
+                let ranges =
+                    self.ranges(ledger, Track { level: Level::Erased, org, by }, offsets.clone(), usize::MAX)?;
+                leaves.extend(ranges.into_iter().map(|range| (range.leaf_index, by.cloned())));
+            }
+        }
+        Ok(leaves)
+    }
+
+    /// The erasures that touch these offsets, without their leaves.
     pub fn erasures(&self, ledger: LedgerId, offsets: RangeInclusive<Offset>) -> Result<Vec<Erasure>, SourceError> {
         Ok(self.erasures_with_leaves(ledger, offsets)?.into_iter().map(|(erasure, _)| erasure).collect())
     }

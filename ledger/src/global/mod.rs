@@ -1,6 +1,6 @@
-//! The global ledger: the certified blocks of every ledger of the network, on every node.
+//! The global ledger: the certified blocks of every ledger of the network, on every node of the core.
 //!
-//! This is the state machine of a Raft group that spans all nodes and carries [`Command`]s. Raft only tolerates
+//! This is the state machine of a Raft group that spans those nodes and carries [`Command`]s. Raft only tolerates
 //! crashes, so nothing that it delivers is trusted. Blocks are accepted only if they continue their ledger's chain and
 //! a quorum of that ledger's replicas has certified them. The replicas are determined from data that is already applied
 //! (the genesis, the system ledger's blocks and the ledger's own reconfigurations), so every node decides alike. A
@@ -8,7 +8,7 @@
 //! group can cause delay, but cannot forge anything.
 //!
 //! A node does not wait for Raft where it keeps a ledger itself: it [feeds](feed) its copy with the same certified blocks, and then
-//! [shares](sharing) them. Its organisation's private topics are only ever fed.
+//! [shares](sharing) them. Its organisation's private topics are only ever fed, and so is all of a member's copy.
 //!
 //! For topics with `waybill.visibility=parties` (*parties-only* ledgers), commands carry only headers and certificates:
 //! see [`parties`].
@@ -24,6 +24,7 @@ mod anchor;
 mod command;
 mod countersigned;
 mod cut;
+mod deletions;
 mod deliveries;
 mod epochs;
 mod equivocations;
@@ -45,6 +46,7 @@ pub use command::{
     ANCHOR_BYTES_MAX, Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Reason, Rejected, Skip, Succession,
 };
 pub use cut::{CutError, CutLimits};
+pub use deletions::{Deletions, DeletionsWanted, Heard};
 pub use deliveries::{Covered, SentBatch};
 pub use epochs::KnownEpoch;
 pub use equivocations::RecordedEquivocation;

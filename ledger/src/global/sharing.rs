@@ -4,6 +4,7 @@
 //! reject, it would count blocks as shared that they never get. So a command is judged by the shared part of its ledger and by the
 //! shared part of the system ledger, and snapshots end there too. Private topics are in neither.
 
+use super::anchor::Change;
 use super::command::{Anchor, BLOCKS_PER_ANCHOR_MAX, Command, Headers, Skip, Succession};
 use super::keys::Key;
 use super::rows::LedgerRow;
@@ -11,6 +12,7 @@ use super::stage::{Stage, stored};
 use super::{CutError, GlobalLedger, StoreError};
 use crate::contract::Visibility;
 use crate::epochs::{Term, Terms};
+use crate::partition::ChainEnd;
 use waybill_types::{Certificate, Height, LedgerId};
 
 /// A command ends at the first certificate after about this many bytes.
@@ -73,6 +75,29 @@ impl GlobalLedger {
             true => Command::Anchor(Anchor { ledger, blocks, certificate }),
             false => Command::Headers(Headers { ledger, headers, certificate }),
         }))
+    }
+
+    /// At a member, which gets no commands: notes that the core has a ledger up to a height, or will get it from its own replicas.
+    pub fn note_shared(&self, ledger: LedgerId, height: Height) -> Result<(), StoreError> {
+        let _one_at_a_time = self.writer.lock();
+        let Some((mut row, _)) = self.known(ledger) else { return Ok(()) };
+        let height = height.min(row.tip.height);
+        if height <= row.shared().height || ledger == LedgerId::SYSTEM && height < row.tip.height {
+            return Ok(());
+        }
+        let Some(header) = self.header(ledger, height)? else { return Ok(()) };
+        row.share(ChainEnd { height, head: header.hash() });
+        self.commit_locally(row, Stage::new(&self.archive), Change::default());
+        Ok(())
+    }
+
+    /// At a member: notes that the core has taken a command of ours, and has its ledger up to a height.
+    pub fn note_taken(&self, command: Command, height: Height) -> Result<(), StoreError> {
+        if !matches!(command, Command::Succession(_)) {
+            return self.note_shared(command.ledger(), height);
+        }
+        let _one_at_a_time = self.writer.lock();
+        self.apply_decoded(None, Some(command)).map(drop)
     }
 
     /// Like [`known`](Self::known), if the shared part of the system ledger has the ledger.

@@ -7,11 +7,12 @@ use super::stage::Stage;
 use super::{GlobalLedger, StoreError};
 use crate::evidence::path::shared_path;
 use crate::evidence::{Deliveries, LedgerSource, Level, SourceError, SystemSource};
+use crate::keyring::Keyring;
 use crate::partition::{Excerpt, Proved, SignedLeaf};
 use crate::tiles::{inclusion_path, subtree_root};
 use crate::witness::Countersigned;
 use std::ops::Range;
-use waybill_types::{Certificate, Digest, Epoch, Height, LedgerId, NetworkChange, Offset, OrgId, Rules};
+use waybill_types::{Certificate, Digest, Epoch, Height, LedgerId, Offset, OrgId, Rules};
 
 /// One ledger's certified blocks.
 #[derive(Clone, Copy, Debug)]
@@ -163,8 +164,8 @@ impl SystemSource for LedgerView<'_> {
         Ok(self.global.topic(name).map(|topic| topic.leaf_index))
     }
 
-    fn key_changes(&self) -> Vec<NetworkChange> {
-        self.global.scrutiny.keyring().changes().to_vec()
+    fn keyring(&self) -> Keyring {
+        self.global.scrutiny.keyring().clone()
     }
 
     fn rules(&self) -> Rules {

@@ -35,6 +35,8 @@ pub(super) struct Known {
     /// Previous keys of nodes that links still accept.
     tolerated: BTreeSet<(NodeId, PublicKey)>,
     accepts_expired: bool,
+    /// The nodes that we link to; all if `None`.
+    linked: Option<BTreeSet<NodeId>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +101,13 @@ impl Directory {
         }
     }
 
+    /// Limits the [`link_targets`](Self::link_targets) to these nodes, or lifts that limit.
+    pub fn link_only(&self, linked: Option<BTreeSet<NodeId>>) {
+        if self.known().linked != linked {
+            self.change(|known| Known { linked, ..known.clone() });
+        }
+    }
+
     /// Also accepts expired certificates. Those of `waybill dev` cannot be renewed, because it does not keep its CA
     /// keys.
     pub fn accept_expired(&self) {
@@ -149,7 +158,7 @@ impl Directory {
         self.known().nodes.iter().map(|(id, listed)| (*id, listed.entry.clone())).collect()
     }
 
-    /// The [`LinkTarget`] of every node.
+    /// The [`LinkTarget`] of every node that we link to.
     pub fn link_targets(&self) -> BTreeMap<NodeId, LinkTarget> {
         let known = self.known();
         let target = |(node, Listed { entry, .. }): (&NodeId, &Listed)| {
@@ -159,7 +168,8 @@ impl Directory {
                 LinkTarget { org: entry.org.clone(), address: entry.peer_address.clone(), key: entry.key, authority },
             )
         };
-        known.nodes.iter().map(target).collect()
+        let is_linked = |node: &NodeId| known.linked.as_ref().is_none_or(|linked| linked.contains(node));
+        known.nodes.iter().filter(|(node, _)| is_linked(node)).map(target).collect()
     }
 
     /// Whether a node signed this message, with its current key or a tolerated previous one.

@@ -114,24 +114,7 @@ impl Cut {
         if ledger == LedgerId::SYSTEM {
             return Err(SnapshotError::OtherLedger);
         }
-        let mut terms = Terms::new(ordered_by.membership.clone());
-        for end in &self.epoch_ends {
-            let (leaf, current) = (&end.signed.leaf, terms.current());
-            if let Some(takeover) = taken_over(leaf) {
-                let follows =
-                    takeover.follows(ordered_by.id, &current.membership) && takeover.certified >= current.base;
-                terms.push(Term::after(takeover));
-                if follows && end.is_signed_by(&takeover.membership()) && end.holds(ledger, &ordered_by, &terms) {
-                    continue;
-                }
-                return Err(SnapshotError::Unproved("a takeover"));
-            }
-            let is_last = leaf.height == end.certificate.checkpoint.height && leaf.height > current.base;
-            let next = decided(leaf).filter(|next| may_follow(&current.membership, &next.membership));
-            let next = next
-                .filter(|_| is_last && end.is_signed_by(&current.membership) && end.holds(ledger, &ordered_by, &terms));
-            terms.push(Term::new(leaf.height, next.ok_or(SnapshotError::Unproved("the end of an epoch"))?));
-        }
+        let terms = Proved::follow_epochs(&self.epoch_ends, ledger, &ordered_by)?;
         let reaches = |advance: &Proved| {
             advance.log_start() >= Some(self.tip.next_offset) && advance.holds(ledger, &ordered_by, &terms)
         };
@@ -174,6 +157,33 @@ impl Proved {
         }
     }
 
+    /// A ledger's epochs, from the leaves that have ended each since the first.
+    pub(crate) fn follow_epochs(
+        ends: &[Proved],
+        ledger: LedgerId,
+        ordered_by: &Cluster,
+    ) -> Result<Terms, SnapshotError> {
+        let mut terms = Terms::new(ordered_by.membership.clone());
+        for end in ends {
+            let (leaf, current) = (&end.signed.leaf, terms.current());
+            if let Some(takeover) = taken_over(leaf) {
+                let follows =
+                    takeover.follows(ordered_by.id, &current.membership) && takeover.certified >= current.base;
+                terms.push(Term::after(takeover));
+                if follows && end.is_signed_by(&takeover.membership()) && end.holds(ledger, ordered_by, &terms) {
+                    continue;
+                }
+                return Err(SnapshotError::Unproved("a takeover"));
+            }
+            let is_last = leaf.height == end.certificate.checkpoint.height && leaf.height > current.base;
+            let next = decided(leaf).filter(|next| may_follow(&current.membership, &next.membership));
+            let next = next
+                .filter(|_| is_last && end.is_signed_by(&current.membership) && end.holds(ledger, ordered_by, &terms));
+            terms.push(Term::new(leaf.height, next.ok_or(SnapshotError::Unproved("the end of an epoch"))?));
+        }
+        Ok(terms)
+    }
+
     /// Checks the origin's signature. Receipts include it, but the leaf's hash does not cover it.
     fn is_signed_by(&self, replicas: &Membership) -> bool {
         let Some((signature, branch)) = self.signed.signed.clone() else { return false };
@@ -182,7 +192,8 @@ impl Proved {
         proof.verify(&self.certificate, &replicas.members).is_ok()
     }
 
-    fn holds(&self, ledger: LedgerId, ordered_by: &Cluster, terms: &Terms) -> bool {
+    /// Whether the replicas of its time have certified the leaf.
+    pub(crate) fn holds(&self, ledger: LedgerId, ordered_by: &Cluster, terms: &Terms) -> bool {
         let checkpoint = &self.certificate.checkpoint;
         (checkpoint.network, checkpoint.ledger, checkpoint.cluster) == (ordered_by.network, ledger, ordered_by.id)
             && verify_inclusion(

@@ -8,7 +8,7 @@ use super::head::Certified;
 use super::rows::{BlockRow, TimedEntry, Totals};
 use super::txns::Aborted;
 use super::{Boundary, Tip};
-use crate::contract::{Contract, Custom, Demands, Erasures, Marks, Notice, PendingTxns};
+use crate::contract::{Contract, Custom, Demands, Erasures, Involved, Marks, Notice, PendingTxns, Submitters};
 use crate::keys::{DeliveryKind, Track};
 use crate::tiles::MemoryTiles;
 use crate::versions::Recorded;
@@ -43,6 +43,8 @@ pub(super) struct Overlay {
     pub erasures: Erasures,
     pub pending_txns: PendingTxns,
     pub config: Option<Arc<Config>>,
+    pub submitters: Arc<Submitters>,
+    pub involved: Arc<Involved>,
     /// Ascending, without gaps, up to `height`.
     pub blocks: VecDeque<Arc<BlockRow>>,
     /// Ascending, without gaps, up to `next_offset`.
@@ -93,7 +95,9 @@ impl Overlay {
     /// Copies the parts of the contract's state that readers need.
     pub fn show(&mut self, contract: &Contract) {
         self.config = Some(contract.config().clone());
+        self.submitters = contract.submitters().clone();
         if let Some(exchange) = contract.exchange() {
+            exchange.renew(&mut self.involved);
             self.marks = exchange.marks().clone();
             self.custom = exchange.custom().clone();
             self.demands = exchange.demands().clone();

@@ -7,7 +7,7 @@ use super::rewritten::Saved;
 use super::rows::{BlockRow, TimedEntry, row_entries, tile_hashes};
 use crate::archive::Archive;
 use crate::archive::ReadError;
-use crate::contract::{Cluster, Demands, Erasure, Erasures};
+use crate::contract::{Cluster, Demands, Erasure, Erasures, Involved, Submitters};
 use crate::epochs::{Term, Terms};
 use crate::evidence::SignedLeaf;
 use crate::keys::{self, DeliveryKind, Key};
@@ -150,6 +150,16 @@ impl Reader {
     /// The configuration in force; none before the first block.
     pub fn config(&self) -> Option<Arc<Config>> {
         self.shared.overlay.read().config.clone()
+    }
+
+    /// The nodes that may submit transactions, or could earlier; none before the first block.
+    pub fn submitters(&self) -> Arc<Submitters> {
+        self.shared.overlay.read().submitters.clone()
+    }
+
+    /// The organisations that have sent batches, or could read earlier.
+    pub fn involved(&self) -> Arc<Involved> {
+        self.shared.overlay.read().involved.clone()
     }
 
     /// The newest certificate.

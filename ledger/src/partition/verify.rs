@@ -274,7 +274,7 @@ fn may_become(place: &Place, transaction: &Transaction, outcome: Outcome) -> boo
         (_, Outcome::Appended { base_offset }) => base_offset == place.next_offset && transaction.offset_count() > 0,
         (Transaction::Send(_), Outcome::Duplicate { base_offset }) => base_offset < place.next_offset,
         (Transaction::Send(_) | Transaction::Marker(_), outcome) => matches!(outcome, Outcome::Rejected(_)),
-        (Transaction::Reconfigure(_), Outcome::Reconfigured) => true,
+        (Transaction::Reconfigure(_) | Transaction::Admit(_), Outcome::Reconfigured) => true,
         (_, outcome) => matches!(outcome, Outcome::Recorded | Outcome::Rejected(_)),
     }
 }

@@ -1,5 +1,6 @@
 //! Builds a receipt from a node's ledgers.
 
+use super::carried::Carried;
 use super::verify::{VerifyError, verify_with};
 use super::{Evidence, Level, Note, Proof, Receipt, Step};
 use crate::contract::Topic;
@@ -7,7 +8,7 @@ use crate::evidence::{Deliveries, LedgerSource, SignedLeaf, SourceError, SystemS
 use crate::genesis::Genesis;
 use crate::global::KnownTopic;
 use crate::witness::Countersigned;
-use waybill_types::{Certificate, Codec, Leaf, LedgerId, Member, Membership, NetworkChange, Offset, Transaction};
+use waybill_types::{Certificate, Codec, Leaf, LedgerId, Member, Membership, Offset, Transaction};
 
 /// Why no receipt can be made.
 #[derive(Debug, thiserror::Error)]
@@ -66,10 +67,13 @@ pub fn export(
     let index = system.topic_created(topic)?.ok_or_else(unknown)?;
     let (created, leaf, certificate) = prove_created(system, index, topic)?;
     let founders = genesis.founders();
-    let mut nodes = founders.nodes.clone();
-    let (system_steps, system_membership) = steps(system, genesis.system_membership(), &certificate, &mut nodes)?;
+    let (mut nodes, mut carried) = (founders.nodes.clone(), Carried::new(system.keyring(), system.rules()));
+    let (system_steps, system_membership) =
+        steps(system, genesis.system_membership(), &certificate, &mut nodes, &mut carried)?;
+    carried.add_leaf(&leaf);
     let creator = leaf.origin.as_ref().map(|(header, _)| header.origin);
-    let creator = nodes.iter().find(|member| Some(member.node) == creator).ok_or_else(unknown)?;
+    let creator =
+        carried.keyring().keys().chain(&nodes).find(|member| Some(member.node) == creator).ok_or_else(unknown)?;
     let created_topic = Topic::from_leaf(&creator.org, &leaf).ok_or_else(unknown)?;
     let ledger = partition.ledger();
     let membership = created_topic
@@ -77,8 +81,9 @@ pub fn export(
         .filter(|_| ledger.topic == created_topic.id)
         .ok_or_else(|| ExportError::UnknownPartition { topic: topic.to_owned(), partition: ledger.partition })?;
     let (evidence, Countersigned { certificate: partition_certificate, countersignatures }) =
-        prove_deliveries(partition, offset)?;
-    let (partition_steps, membership) = steps(partition, membership, &partition_certificate, &mut nodes)?;
+        prove_deliveries(partition, offset, &mut carried)?;
+    let (partition_steps, membership) = steps(partition, membership, &partition_certificate, &mut nodes, &mut carried)?;
+    carried.add(countersignatures.iter().map(|each| &each.org));
     let receipt = Receipt {
         network_name: genesis.name.clone(),
         network: genesis.network_id(),
@@ -87,7 +92,7 @@ pub fn export(
         partition: ledger.partition,
         offset,
         owner: created_topic.owner.clone(),
-        changes: carried_changes(system),
+        changes: carried.changes(),
         system_steps,
         created,
         system_note: note(&certificate, &system_membership, system)?,
@@ -96,13 +101,8 @@ pub fn export(
         partition_note: note(&partition_certificate, &membership, partition)?,
         countersignatures,
     };
-    verify_with(&receipt.to_text(), genesis, &system.key_changes())?;
+    verify_with(&receipt.to_text(), genesis, carried.expected())?;
     Ok(receipt)
-}
-
-/// The changes that go into a receipt. Under older rules a partner may run a release that cannot read them.
-pub(super) fn carried_changes(system: &dyn SystemSource) -> Vec<NetworkChange> {
-    if system.rules().keys_need_roots() { system.key_changes() } else { Vec::new() }
 }
 
 fn prove_created(
@@ -121,7 +121,11 @@ fn prove_created(
 }
 
 /// The evidence that a certificate covers, and the certificate under which to show all of that.
-fn prove_deliveries(partition: &dyn Deliveries, offset: Offset) -> Result<(Vec<Evidence>, Countersigned), ExportError> {
+fn prove_deliveries(
+    partition: &dyn Deliveries,
+    offset: Offset,
+    carried: &mut Carried,
+) -> Result<(Vec<Evidence>, Countersigned), ExportError> {
     let mut deliveries = partition.deliveries(offset)?;
     deliveries.sort();
     let unknown =
@@ -141,7 +145,9 @@ fn prove_deliveries(partition: &dyn Deliveries, offset: Offset) -> Result<(Vec<E
     let tree_size = certificate.certificate.checkpoint.tree_size;
     let mut evidence = Vec::with_capacity(deliveries.len());
     for (level, org, index) in deliveries.into_iter().filter(|(.., index)| *index < tree_size) {
-        evidence.push(Evidence { level, org, proof: prove(partition, index, tree_size)?.0 });
+        let (proof, leaf) = prove(partition, index, tree_size)?;
+        carried.add_leaf(&leaf);
+        evidence.push(Evidence { level, org, proof });
     }
     Ok((evidence, certificate))
 }
@@ -153,8 +159,10 @@ fn steps<S: LedgerSource + ?Sized>(
     first: Membership,
     certificate: &Certificate,
     nodes: &mut Vec<Member>,
+    carried: &mut Carried,
 ) -> Result<(Vec<Step>, Membership), ExportError> {
     let missing = |what| move || ExportError::Missing { ledger: source.ledger(), what };
+    carried.add_replicas(&first);
     let (mut steps, mut membership) = (Vec::new(), first);
     while membership.epoch < certificate.checkpoint.epoch {
         let epoch = membership.epoch + 1;
@@ -172,6 +180,7 @@ fn steps<S: LedgerSource + ?Sized>(
         };
         steps.push(Step { epoch, proof, note: note(&last, &membership, source)? });
         nodes.extend(next.origins.into_iter().chain(next.membership.members.iter().cloned()));
+        carried.add_replicas(&next.membership);
         membership = next.membership;
     }
     Ok((steps, membership))

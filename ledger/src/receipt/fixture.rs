@@ -388,12 +388,15 @@ impl SystemSource for Chain {
         };
         Ok(self.leaves.iter().rposition(|leaf| leaf.outcome == Outcome::Recorded && creates(leaf)).map(|at| at as u64))
     }
-    fn key_changes(&self) -> Vec<NetworkChange> {
-        let changes = self.leaves.iter().filter_map(|leaf| match (&leaf.transaction, leaf.outcome) {
-            (Transaction::System(SystemChange::ChangeNetwork(change)), Outcome::Recorded) => Some(change.clone()),
-            _ => None,
-        });
-        changes.collect()
+    fn keyring(&self) -> crate::keyring::Keyring {
+        let mut keyring =
+            self.contract.config().founding.as_ref().map(crate::keyring::Keyring::new).unwrap_or_default();
+        for leaf in self.leaves.iter().filter(|leaf| leaf.outcome == Outcome::Recorded) {
+            if let Transaction::System(SystemChange::ChangeNetwork(change)) = &leaf.transaction {
+                keyring.learn(change);
+            }
+        }
+        keyring
     }
     fn rules(&self) -> Rules {
         self.contract.rules()
@@ -465,7 +468,8 @@ pub(crate) fn bundle(global: &GlobalLedger, offsets: std::ops::RangeInclusive<Of
         file.extend(piece);
         Ok(())
     };
-    export_bundle(global, &Selection { topic: "orders".into(), partition: None, offsets }, write).unwrap();
+    export_bundle(global, &Selection { topic: "orders".into(), partition: None, offsets, receiver: None }, write)
+        .unwrap();
     file
 }
 

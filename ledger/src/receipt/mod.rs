@@ -21,6 +21,7 @@
 //! checkpoint. A receipt also changes when its evidence is first countersigned, and when a root certifies a new key.
 
 mod bundle;
+mod carried;
 mod explain;
 mod export;
 mod json;

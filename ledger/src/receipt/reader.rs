@@ -49,8 +49,6 @@ impl Reader {
     /// Whether a node of this organisation put the leaf on the ledger.
     fn said_by(&self, index: u64, org: &OrgId) -> Result<bool, SourceError> {
         let origin = self.leaf(index)?.and_then(|leaf| leaf.origin).map(|(header, _)| header.origin);
-        let (config, terms) = (self.config(), self.terms());
-        let configured = config.iter().flat_map(|config| &config.origins);
-        Ok(configured.chain(terms.later_members()).any(|member| Some(member.node) == origin && member.org == *org))
+        Ok(origin.is_some_and(|origin| self.submitters().org_of(origin) == Some(org)))
     }
 }

@@ -3,6 +3,8 @@
 //! A key counts if its organisation's root has certified it. Receipts from before rules 0.3 carry no such certificates, so there a key
 //! also counts on the word of replicas that could not have invented it alone: those of several organisations, or of its own. A forger
 //! gains nothing by claiming old rules, since one organisation's word never counts for another's key.
+//!
+//! From rules 0.3 on, a certified key counts even if no epoch names it: replicas admit origins without one.
 
 use crate::keyring::Keyring;
 use std::sync::Arc;
@@ -25,7 +27,8 @@ pub(super) struct Signers {
 impl Signers {
     /// The signers of the system ledger in its first epoch.
     pub fn of_genesis(keyring: Keyring, nodes: Vec<Member>, rules: Rules) -> Self {
-        Signers { keyring: Arc::new(keyring), named: nodes, vouched: Vec::new(), rules }
+        let named = if rules.know_admissions() { keyring.keys().cloned().collect() } else { nodes };
+        Signers { keyring: Arc::new(keyring), named, vouched: Vec::new(), rules }
     }
 
     /// No signers yet, for a ledger that this one has created.
@@ -50,6 +53,10 @@ impl Signers {
             } else {
                 others.push(node);
             }
+        }
+        if self.rules.know_admissions() {
+            self.named.retain(|named| !self.keyring.certifies(named));
+            counting = self.keyring.keys().cloned().collect();
         }
         // Newer keys first. A node that rejoined with a different key may have signed with either.
         self.named.splice(0..0, counting);

@@ -45,12 +45,12 @@ impl Body {
         Ok(body)
     }
 
-    /// Whether the body contains a reconfiguration, which may end the epoch. Nothing may be proposed after such a body
+    /// Whether the body contains a vote that may end the epoch, or change whose envelopes count. Nothing may be proposed after such a body
     /// until it has executed. The answer depends only on the transactions, not on their outcomes, so it is known before
     /// execution.
     pub fn closes(&self) -> bool {
         let mut transactions = self.envelopes.iter().flat_map(|envelope| &envelope.transactions);
-        transactions.any(|transaction| matches!(transaction, Transaction::Reconfigure(_)))
+        transactions.any(|transaction| matches!(transaction, Transaction::Reconfigure(_) | Transaction::Admit(_)))
     }
 
     /// Whether a checkpoint follows this block regardless of its height: its flag is set, or it may be the last of its

@@ -82,7 +82,7 @@ pub use digest::{Commitment, Digest, Salt};
 pub use envelope::{Envelope, Origins};
 pub use ids::{ClusterId, Epoch, Height, LedgerId, NetworkId, NodeId, Offset, OrgId, TopicId};
 pub use keys::{PublicKey, Signature};
-pub use membership::{Member, Membership, Reconfiguration};
+pub use membership::{Admission, Member, Membership, Reconfiguration};
 pub use network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
 pub use rules::Rules;
 pub use takeover::Takeover;

@@ -33,13 +33,26 @@ pub struct Reconfiguration {
     /// The new replicas.
     pub membership: Membership,
     /// Nodes that may submit transactions from then on, in addition to the replicas and the existing origins. Listing
-    /// an existing origin replaces its key.
+    /// an existing origin replaces its key. From rules 0.3 on, an [`Admission`] does that.
     pub origins: Vec<Member>,
     /// Nodes that may no longer submit. Newer rules are also encoded here: see
     /// [`Rules::as_node`](crate::Rules::as_node).
     pub left: Vec<NodeId>,
 }
 codec_struct!(Reconfiguration { membership, origins, left });
+
+/// A change of the nodes that may submit transactions besides the replicas. Unlike a [`Reconfiguration`] it begins no epoch, so no
+/// receipt has to show it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Admission {
+    /// One more than that of the ledger's last admission, from 1.
+    pub number: u64,
+    /// Nodes that may submit from now on, in ascending order. Listing an existing origin replaces its key.
+    pub origins: Vec<Member>,
+    /// Nodes that may no longer.
+    pub left: Vec<NodeId>,
+}
+codec_struct!(Admission { number, origins, left });
 
 impl From<Membership> for Reconfiguration {
     fn from(membership: Membership) -> Self {

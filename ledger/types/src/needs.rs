@@ -27,7 +27,7 @@ impl Rules {
             Transaction::System(SystemChange::InstallContract(_))
             | Transaction::LoadContract(_)
             | Transaction::Decide(_) => true,
-            Transaction::TakeOver(_) => return Rules::THIRD,
+            Transaction::TakeOver(_) | Transaction::Admit(_) => return Rules::THIRD,
             Transaction::System(SystemChange::ChangeNetwork(change)) if change.role.is_some() => return Rules::THIRD,
             Transaction::Config(config) if config.timestamp_after_ms_max.is_some() => return Rules::THIRD,
             Transaction::Config(config) => {

@@ -8,7 +8,7 @@ use crate::conditions::{Conditions, Decide, Declaration};
 use crate::digest::{Commitment, Digest};
 use crate::holds::HoldScope;
 use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId};
-use crate::membership::{Member, Reconfiguration};
+use crate::membership::{Admission, Member, Reconfiguration};
 use crate::network::Founding;
 use crate::rules::{Rules, decode_with_rules, encode_with_rules};
 use crate::takeover::{GAP, Takeover};
@@ -74,6 +74,8 @@ pub enum Transaction {
     Answer(Answer),
     /// A successor continues the ledger. It is not ordered: the successor appends it in a block of its own.
     TakeOver(Box<Takeover>),
+    /// A member's vote on who else may submit. It [closes](crate::Body::closes) its body.
+    Admit(Admission),
 }
 codec_enum!(Transaction {
     1 => Send(it),
@@ -98,6 +100,7 @@ codec_enum!(Transaction {
     22 => NotServed(it),
     23 => Answer(it),
     35 => TakeOver(it),
+    40 => Admit(it),
 });
 
 impl Transaction {

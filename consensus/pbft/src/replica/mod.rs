@@ -121,6 +121,8 @@ impl<S: Signatures> Replica<S> {
             Input::HandedOver { from, view } => self.handle_handed_over(from, view, out),
             Input::Reclaimed { from, view } => self.handle_reclaimed(from, view, out),
             Input::SetOrigins(origins) => {
+                // What waits was verified with the old keys, and backups would refuse it.
+                self.submissions.retain(|origin| origins.get(&origin) == self.origins.get(&origin));
                 self.origins = origins;
                 self.accept_offers(out);
             }

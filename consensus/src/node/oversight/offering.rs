@@ -222,9 +222,9 @@ fn place(checkpoint: &Checkpoint) -> (Height, u64) {
     (checkpoint.height, checkpoint.tree_size)
 }
 
-/// One responding node each of some other organisations: readers, then writers, then others in an order that varies by topic.
+/// One responding node each of some other organisations: readers, then writers, then those of the core in an order that varies by topic.
 fn witnesses(topic: &Topic, roster: &Roster, own: &OrgId, responding: &BTreeSet<NodeId>) -> Vec<NodeId> {
-    let mut others: Vec<&OrgId> = roster.organisations().collect();
+    let mut others: Vec<&OrgId> = roster.core().collect();
     let turn = usize::from(topic.id.0[0]) % others.len().max(1);
     others.rotate_left(turn);
     let mut seen = BTreeSet::from([own]);

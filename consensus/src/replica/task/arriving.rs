@@ -108,7 +108,7 @@ impl Task {
             if let Some(newest) = self.execution.newest_certificate() {
                 self.announcing.tell_learners(vec![node], &newest);
             }
-        } else if is_member && self.is_learner() {
+        } else if self.is_learner() && self.participants.sources().contains(&node) {
             self.relaying.submit_again(&self.participants.current());
             self.catch_up();
         }
@@ -122,7 +122,7 @@ impl Task {
                 self.tell_learners(&newest);
             }
         }
-        self.participants.place(placement.members);
+        self.participants.place(placement.members, placement.sources);
         self.catch_up();
     }
 

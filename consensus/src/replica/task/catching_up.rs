@@ -139,13 +139,16 @@ impl Task {
         tracing::info!(ledger = %self.voting.config().ledger, height, "continuing from a cut: no peer has the blocks before it");
         self.recorder.on_skipped(height);
         self.submitting.on_skipped(ledger.tip().origins.next_of(self.participants.me()));
+        if self.is_learner() {
+            self.sign_as_known();
+        }
         self.announcing.tell_anchor();
         self.ahead.take_if(|ahead| ahead.height() <= height);
         if self.voting.is_member() && self.ahead.is_none() {
             if self.execution.has_ended(self.voting.epoch()) {
                 return self.next_epoch();
             }
-            self.voting.tell(Input::SetOrigins(ledger.origins()));
+            self.voting.tell(Input::SetOrigins(self.execution.ledger().origins()));
             self.core_follows_ledger();
         }
         self.note_progress();

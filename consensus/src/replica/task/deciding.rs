@@ -107,6 +107,11 @@ impl Task {
         if applied.config_changed && self.ahead.is_none() {
             self.voting.tell(Input::SetOrigins(self.execution.ledger().origins()));
         }
+        if applied.config_changed && self.is_learner() {
+            // This block may have admitted us, or our new key.
+            self.sign_as_known();
+            self.relaying.submit_again(&self.participants.current());
+        }
         self.note_progress();
         let noted = self.recorder.note_executed(height, applied.header.body);
         self.or_halt(noted).map(|()| applied)

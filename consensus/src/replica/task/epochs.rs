@@ -77,7 +77,7 @@ impl Task {
     }
 
     /// Switches to the key that the ledger now lists for this node.
-    fn sign_as_known(&mut self) {
+    pub(super) fn sign_as_known(&mut self) {
         let origins = self.execution.ledger().origins();
         if let Some(known_as) = origins.get(&self.participants.me()) {
             let underway = self.voting.submissions_mut().chain(self.relaying.underway_mut());

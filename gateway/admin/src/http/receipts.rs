@@ -1,4 +1,4 @@
-//! `/v1/receipts/TOPIC/PARTITION/OFFSET?format=1|2|auto` is the receipt of one offset, and `/v1/receipts/TOPIC?partition=P&from=O&to=O`
+//! `/v1/receipts/TOPIC/PARTITION/OFFSET?format=1|2|auto` is the receipt of one offset, and `/v1/receipts/TOPIC?partition=P&from=O&to=O&receiver=ORG`
 //! a bundle. `/v1/forks/TOPIC/PARTITION` is the proof of a fork.
 
 use super::call::Call;
@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use waybill_ledger::receipt::{self, ExportError, Selection};
 use waybill_node::ledgers::Ledgers;
 use waybill_tasks::spawn_blocking;
-use waybill_types::{LedgerId, Offset, Rules};
+use waybill_types::{LedgerId, Offset, OrgId, Rules};
 
 /// Sections that wait for a slow reader.
 const SECTIONS_WAITING: usize = 2;
@@ -34,7 +34,11 @@ pub(super) async fn of_offset(call: Call) -> Reply {
         Some(other) => return Err(Refused::bad_request(format!("format={other}: use 1, 2 or auto"))),
     };
     if !is_text {
-        return bundle(ledgers, Selection { topic, partition: Some(partition), offsets: offset..=offset }).await;
+        return bundle(
+            ledgers,
+            Selection { topic, partition: Some(partition), offsets: offset..=offset, receiver: None },
+        )
+        .await;
     }
     check_not_withheld(ledgers, &topic, Some(partition))?;
     let exported = spawn_blocking("http-request", move || {
@@ -65,13 +69,14 @@ pub(super) async fn of_fork(call: Call) -> Reply {
 }
 
 fn selection(topic: String, query: &str) -> Result<Selection, String> {
-    let (mut partition, mut from, mut to) = (None, 0, Offset::MAX);
+    let (mut partition, mut from, mut to, mut receiver) = (None, 0, Offset::MAX, None);
     for (name, value) in pairs(query) {
         match name {
             "partition" => partition = Some(number(name, &value)?),
             "from" => from = number(name, &value)?,
             "to" => to = number(name, &value)?,
-            _ => return Err(format!("{name}: unknown parameter; use partition, from and to")),
+            "receiver" => receiver = Some(OrgId::new(&value).map_err(|error| format!("receiver: {error}"))?),
+            _ => return Err(format!("{name}: unknown parameter; use partition, from, to and receiver")),
         }
     }
     if !(0..=to).contains(&from) {
@@ -79,13 +84,17 @@ fn selection(topic: String, query: &str) -> Result<Selection, String> {
             "from {from} to {to} is not a valid offset range: the first must lie between 0 and the last"
         ));
     }
-    Ok(Selection { topic, partition, offsets: from..=to })
+    Ok(Selection { topic, partition, offsets: from..=to, receiver })
 }
 
 /// The first section determines the status. A later error aborts the response.
 async fn bundle(ledgers: &Ledgers, selection: Selection) -> Reply {
     check_not_withheld(ledgers, &selection.topic, selection.partition)?;
     let global = ledgers.consensus.global().clone();
+    let is_unknown = |org: &&OrgId| global.system().roster().organisations_ever().all(|known| known != *org);
+    if let Some(org) = selection.receiver.as_ref().filter(is_unknown) {
+        return Err(Refused::not_found(format!("{org} has never been in the network")));
+    }
     let (sender, mut pieces) = mpsc::channel(SECTIONS_WAITING);
     spawn_blocking("http-request", move || {
         let send = |piece| sender.blocking_send(Ok(Bytes::from(piece))).map_err(|_| "the reader has gone".into());

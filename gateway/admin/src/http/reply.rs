@@ -60,7 +60,7 @@ pub(super) fn typed(content_type: &'static str, body: impl Into<Body>) -> Reply 
     Ok(response)
 }
 
-/// Refuses partitions whose blocks are not all here, because only the topic's parties get them.
+/// Refuses partitions whose blocks are not all here, because only the topic's parties get them, or only those and the core.
 pub(super) fn check_not_withheld(ledgers: &Ledgers, topic: &str, partition: Option<u32>) -> Result<(), Refused> {
     let global = ledgers.consensus.global();
     let Some(known) = global.topic(topic) else { return Ok(()) };
@@ -74,8 +74,14 @@ pub(super) fn check_not_withheld(ledgers: &Ledgers, topic: &str, partition: Opti
         kept || global.height(ledger) > 0 && global.whole_height(ledger) == global.height(ledger)
     };
     let mut asked = topic.ledgers().filter(|ledger| partition.is_none_or(|only| only == ledger.partition));
-    if topic.visibility() == Visibility::Network || asked.all(is_here) {
+    let is_for_core = topic.visibility() == Visibility::Network;
+    if is_for_core && !ledgers.consensus.is_member() || asked.all(is_here) {
         return Ok(());
+    }
+    if is_for_core {
+        let (org, name, owner) = (&ledgers.org, &topic.name, &topic.owner);
+        let reason = format!("{org} is a member, and no party to topic {name}: ask a node of {owner}, or of the core");
+        return Err(Refused::forbidden(reason));
     }
     let parties = topic.parties().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let reason =

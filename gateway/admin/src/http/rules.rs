@@ -14,6 +14,8 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 struct RulesReport {
     in_force: String,
     newest_known: String,
+    /// When newer rules stop waiting for members.
+    members_awaited_until: Option<String>,
     nodes: Vec<NodeRules>,
 }
 
@@ -21,6 +23,8 @@ struct RulesReport {
 struct NodeRules {
     node: u32,
     organisation: String,
+    core: bool,
+    orders_system_ledger: bool,
     /// `None` if this node has not heard from that one since it started.
     release: Option<String>,
     knows_rules: Option<String>,
@@ -52,6 +56,8 @@ fn told(status: &RulesStatus) -> RulesReport {
     let node = |known: &NodeStatus| NodeRules {
         node: known.node.0,
         organisation: known.org.to_string(),
+        core: known.is_core,
+        orders_system_ledger: known.orders_system_ledger,
         release: known.about.as_ref().map(|about| about.program.clone()),
         knows_rules: known.about.as_ref().map(|about| about.rules.to_string()),
         connected: known.is_there,
@@ -61,17 +67,19 @@ fn told(status: &RulesStatus) -> RulesReport {
     RulesReport {
         in_force: status.in_force.to_string(),
         newest_known: status.newest.to_string(),
+        members_awaited_until: status.members_awaited_until_ms.map(waybill_ledger::calendar::utc),
         nodes: status.nodes.iter().map(node).collect(),
     }
 }
 
 fn table(status: &RulesStatus) -> String {
-    let RulesReport { in_force, newest_known, nodes } = told(status);
+    let RulesReport { in_force, newest_known, members_awaited_until, nodes } = told(status);
     let mut out = format!("rules {in_force} are in force, and this node's program knows {newest_known}\n\n");
     let _ = writeln!(out, "{:>10}  {:24} {:10} {:8}", "NODE", "ORGANISATION", "RELEASE", "KNOWS");
-    for NodeRules { node, organisation, release, knows_rules, connected, left_out, outdated } in &nodes {
+    for NodeRules { node, organisation, core, release, knows_rules, connected, left_out, outdated, .. } in &nodes {
         let remark = match (connected, left_out, outdated) {
             (false, true, _) => "is away, and left out",
+            (.., true) if !core && in_force == newest_known => "was passed over, and has to be upgraded",
             (false, false, true) => "is away, and may have to be upgraded",
             (false, ..) => "is away",
             (true, _, true) => "has to be upgraded",
@@ -84,6 +92,12 @@ fn table(status: &RulesStatus) -> String {
     }
     if in_force == newest_known {
         return out;
+    }
+    if let Some(until) = members_awaited_until {
+        let _ = writeln!(
+            out,
+            "\nall of the core knows rules {newest_known}; members that do not are passed over at {until}"
+        );
     }
     let waits = nodes.iter().any(|node| node.outdated && !node.left_out || node.release.is_none() && node.connected);
     let _ = match (waits, nodes.iter().any(|node| node.left_out)) {

@@ -22,8 +22,7 @@ pub(super) fn listed(
     let rack = |org: &OrgId| StrBytes::from_string(org.to_string());
     let mut brokers: Vec<_> = own.into_iter().map(|(node, address)| (node, address, rack(&ledgers.org))).collect();
     if context.software.is_java() {
-        let system = ledgers.system();
-        let partners = system.roster().members().iter().filter(|member| member.org != ledgers.org);
+        let partners = ledgers.consensus.linked().into_iter().filter(|member| member.org != ledgers.org);
         brokers.extend(partners.map(|member| (member.node, context.listener.address.clone(), rack(&member.org))));
     }
     brokers.into_iter()

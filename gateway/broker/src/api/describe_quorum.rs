@@ -43,7 +43,8 @@ fn quorum(ledgers: &Ledgers) -> Option<PartitionData> {
         ReplicaState::default().with_replica_id(BrokerId(node.0 as i32)).with_log_end_offset(end)
     });
     let quorum = PartitionData::default()
-        .with_leader_id(BrokerId(status.leader? as i32))
+        // A member is not in the group.
+        .with_leader_id(BrokerId(if ledgers.consensus.is_member() { -1 } else { status.leader? as i32 }))
         .with_leader_epoch(i32::try_from(status.term).unwrap_or(i32::MAX))
         .with_high_watermark(after(status.applied_index));
     Some(quorum.with_current_voters(voters.collect()))

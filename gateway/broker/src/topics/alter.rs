@@ -87,7 +87,10 @@ impl Topics {
             }
         };
         let system = self.ledgers.system();
-        let beginnings = system.beginnings(Some(topic));
+        let on = |placements: Vec<_>| {
+            let beginnings = system.beginnings(&topic.owner, Some(topic), &placements);
+            topic.with_added_partitions(placements, beginnings)
+        };
         if let Some(assigned) = assigned {
             let added = count - now;
             if assigned.len() != added {
@@ -95,7 +98,7 @@ impl Topics {
                 return Err(Failure::new(Refusal::InvalidReplicaAssignment, reason));
             }
             assigned.iter().try_for_each(|nodes| check_ordering(&system, topic, nodes))?;
-            return Ok(topic.with_added_partitions(assigned, beginnings));
+            return Ok(on(assigned));
         }
         let (orderer, first, added) = (orderer_of(&system, topic), system.planned(topic, 0), now as u32..count as u32);
         let is_on_its_way = system.due_orderer(topic).is_some() && system.are_of_one_organisation(first);
@@ -109,7 +112,7 @@ impl Topics {
                 let placer = Placer::new(&self.ledgers, topic, orderer, factor)?;
                 added.map(|partition| placer.place(partition)).collect()
             };
-        Ok(topic.with_added_partitions(placements, beginnings))
+        Ok(on(placements))
     }
 
     /// Adds partitions to a topic of ours, and waits until this node serves them.

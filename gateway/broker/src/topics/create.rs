@@ -54,7 +54,7 @@ impl Topics {
         settings.extend(ordering.map(|ordering| (DEFAULT_ORDERING.to_owned(), ordering.to_string())));
         let begins_private = !reaches_system && default.and(ordering).is_some();
         let later_readers = begins_private.then(|| std::mem::take(&mut readers));
-        let (name, writers, beginnings) = (new.name.clone(), Vec::new(), system.beginnings(None));
+        let (name, writers, beginnings) = (new.name.clone(), Vec::new(), Vec::new());
         let mut create = CreateTopic { name, id, partitions: Vec::new(), readers, writers, settings, beginnings };
         let topic = Topic::new(self.ledgers.org.clone(), &create, 0, 0);
         let topic = if begins_private { topic } else { system.as_ruled(topic) };
@@ -68,6 +68,7 @@ impl Topics {
                 (0..partitions as u32).map(|partition| placer.place(partition)).collect()
             }
         };
+        create.beginnings = system.beginnings(&self.ledgers.org, None, &create.partitions);
         Ok((create, later_readers))
     }
 

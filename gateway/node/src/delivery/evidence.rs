@@ -31,7 +31,11 @@ impl NodeLedgers for EvidenceLedgers {
                 }
                 let Some(replica) = self.0.replica(ledger) else { continue };
                 // Only a denial waits for the outcome. Receipts show the others.
-                let executed = submit_when_ready(&replica, || transaction.clone()).await;
+                let executed = match &transaction {
+                    // The ledger takes no name of an organisation that it has never had to do with.
+                    Transaction::Refuse(refuse) if !replica.reader.submitters().include(&refuse.to) => None,
+                    _ => submit_when_ready(&replica, || transaction.clone()).await,
+                };
                 if let Transaction::Refuse(refuse) = transaction
                     && refuse.reason == RefuseReason::NotAReader as u16
                 {

@@ -9,7 +9,7 @@ use waybill_consensus::replica::{Executed, ReplicaHandle};
 use waybill_ledger::partition::Reader;
 use waybill_types::request::Request;
 use waybill_types::transaction::Retrieve;
-use waybill_types::{Member, Offset, OrgId, Outcome, PublicKey, Rejection, Rules, Transaction};
+use waybill_types::{Offset, OrgId, Outcome, PublicKey, Rejection, Rules, Transaction};
 
 /// How many markers and batches of other senders one `Retrieve` may span between two of our batches.
 const GAP_ENTRIES_MAX: usize = 16;
@@ -64,7 +64,7 @@ struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Signer {
     Known,
-    /// The network has admitted the node or its new key. The ledger follows with its next epoch.
+    /// The network has admitted the node or its new key. The ledger's replicas have yet to.
     Awaited,
     /// It was dismissed, and the ledger has no key of it.
     Gone,
@@ -83,15 +83,11 @@ impl Signer {
 impl Report {
     fn signer(&self) -> Signer {
         let reader = &self.replica.reader;
-        let config = reader.config().filter(|_| records_requests(reader));
-        let (Some(config), Request::Signed(request)) = (config, &self.retrieve.request) else { return Signer::Known };
+        let (true, Request::Signed(request)) = (records_requests(reader), &self.retrieve.request) else {
+            return Signer::Known;
+        };
         let in_network = self.node.global().system().roster().member(request.signer).map(|member| member.key);
-        let key = |member: &Member| (member.node == request.signer).then_some(member.key);
-        let mut on_ledger: Vec<_> = config.origins.iter().filter_map(key).collect();
-        // `terms` clones every epoch, so avoid it in the common case.
-        if Signer::of(in_network, &on_ledger) != Signer::Known {
-            on_ledger.extend(reader.terms().later_members().filter_map(key));
-        }
+        let on_ledger: Vec<_> = reader.submitters().keys_of(request.signer).map(|member| member.key).collect();
         Signer::of(in_network, &on_ledger)
     }
 

@@ -3,8 +3,12 @@
 //! A node can only have missed something while it was down or cut off. So it compares itself with the others after its start and
 //! whenever a peer comes back, and does nothing in between. It counts as behind only where it knows of blocks that it lacks and
 //! somebody is there to send them: the absence of others never makes it unready.
+//!
+//! A member may have been off for weeks. If it reaches the core when it starts, it lets no client in until it has caught up.
 
 use crate::ledgers::Ledgers;
+use crate::newest::{self, PROGRESS_INTERVAL, STALL_MAX};
+use futures_util::stream::{self, StreamExt};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -16,11 +20,10 @@ use waybill_types::{Height, LedgerId, NodeId};
 pub(super) const CONTACT_TIME: Duration = Duration::from_secs(3);
 /// A node that was ready stays so for this long while it catches up. All nodes check at once when a peer comes back.
 const TOLERATED: Duration = Duration::from_secs(10);
-/// A leader that names an index and then sends nothing for this long may be lying, and must not keep us unready.
-const LEADER_STALL_MAX: Duration = Duration::from_secs(30);
+/// A peer answers only 16 of our calls at a time.
+const ASKED_AT_ONCE: usize = 8;
 /// Replicas that are still behind after this time are told to fetch their blocks, again and again.
 const REMIND_EVERY: Duration = Duration::from_secs(5);
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 const PEERS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How far a node has come.
@@ -44,12 +47,12 @@ pub(super) async fn follow(ledgers: &Ledgers, stage: &watch::Sender<Stage>) {
         tokio::time::sleep_until(contact_by).await;
         ledgers.watch(node.global_status(), || knows_its_topics(node).then_some(())).await;
     };
-    tokio::select! {
-        () = ledgers.watch(node.global_status(), || has_joined(node).then_some(())) => {}
-        () = alone => {}
-    }
+    let is_alone = tokio::select! {
+        () = joined(ledgers) => false,
+        () = alone => true,
+    };
     // A node that was ready stays so when this task starts again.
-    if *stage.borrow() == Stage::Starting {
+    if *stage.borrow() == Stage::Starting && (is_alone || !node.is_member()) {
         stage.send_replace(Stage::CatchingUp);
     }
     let mut peers = online(node);
@@ -73,7 +76,15 @@ pub(super) async fn follow(ledgers: &Ledgers, stage: &watch::Sender<Stage>) {
 
 /// See [`Monitor::has_joined`](super::Monitor::has_joined).
 pub(super) fn has_joined(node: &Node) -> bool {
-    system_height(node).is_some() && node.global_leader().is_some()
+    system_height(node).is_some() && node.is_in_touch()
+}
+
+/// Waits for [`has_joined`].
+pub(super) async fn joined(ledgers: &Ledgers) {
+    let node = &ledgers.consensus;
+    let watched = || ledgers.watch(node.global_status(), || has_joined(node).then_some(()));
+    // No event tells of a new link.
+    while timeout(2 * PROGRESS_INTERVAL, watched()).await.is_err() && !has_joined(node) {}
 }
 
 /// Whether the global ledger, where clients' requests look up topics and permissions, has all that our system replica has certified.
@@ -91,24 +102,32 @@ fn online(node: &Node) -> Vec<NodeId> {
     node.contacts().into_iter().map(|contact| contact.node).collect()
 }
 
-/// Waits until the global ledger is as far as its leader's is now, and then each replica as far as the global ledger.
+/// Waits until the global ledger is as far as the network's is now, and then each replica as far as its ledger.
 pub(super) async fn catch_up(node: &Node, leader_timeout: Duration) {
     // The organisation's ledger has the private topics, and restrictions that no other ledger may have yet.
-    let (committed, _) = tokio::join!(node.global_committed(leader_timeout), node.organisation_barrier(leader_timeout));
-    if let Some(committed) = committed {
-        let applied = || node.global_status().current().applied_index.unwrap_or(0);
-        let (mut reached, mut since) = (applied(), Instant::now());
-        while (reached < committed || node.has_unstarted()) && since.elapsed() < LEADER_STALL_MAX {
-            sleep(PROGRESS_INTERVAL).await;
-            if reached < committed && applied() > reached {
-                (reached, since) = (applied(), Instant::now());
-            }
-        }
+    let (is_current, _) =
+        tokio::join!(newest::await_global(node, leader_timeout), node.organisation_barrier(leader_timeout));
+    let since = Instant::now();
+    while is_current.is_some() && node.has_unstarted() && since.elapsed() < STALL_MAX {
+        sleep(PROGRESS_INTERVAL).await;
     }
-    let (mut wanted, mut reminded_at) = (node.global().ledgers(), Instant::now());
+    let asked = stream::iter(node.replicas().into_iter().map(|replica| replica.ledger).collect::<Vec<_>>());
+    let asked = asked.map(|ledger| async move { (ledger, newest::height(node, ledger, leader_timeout).await) });
+    let mut wanted: Vec<_> = asked.buffered(ASKED_AT_ONCE).collect().await;
+    let (mut reminded_at, mut lacking) = (Instant::now(), (Height::MAX, Instant::now()));
     loop {
         let peers = online(node);
         wanted.retain(|(ledger, height)| can_get_more(node, *ledger, *height, &peers));
+        let executed = |ledger| node.replica(ledger).map_or(0, |replica| replica.progress().borrow().executed);
+        let blocks = wanted.iter().map(|(ledger, height)| height.saturating_sub(executed(*ledger)));
+        let blocks = blocks.fold(0, Height::saturating_add);
+        if blocks < lacking.0 {
+            lacking = (blocks, Instant::now());
+        }
+        // A member has only the word of others for these heights.
+        if node.is_member() && lacking.1.elapsed() > STALL_MAX {
+            return;
+        }
         let Some((first, height)) = wanted.first() else { return };
         if reminded_at.elapsed() >= REMIND_EVERY {
             reminded_at = Instant::now();
@@ -122,12 +141,15 @@ pub(super) async fn catch_up(node: &Node, leader_timeout: Duration) {
     }
 }
 
-/// Whether we keep a ledger, lack blocks up to this height, and one of its replicas is among these peers.
+/// Whether we keep a ledger, lack blocks up to this height, and one of these peers may have them.
 fn can_get_more(node: &Node, ledger: LedgerId, height: Height, peers: &[NodeId]) -> bool {
     let Some(replica) = node.replica(ledger) else { return false };
     let progress = *replica.progress().borrow();
     (progress.member || progress.learner)
         && !progress.halted
         && progress.executed < height
-        && replica.membership().members.iter().any(|member| peers.contains(&member.node))
+        && match node.is_member() {
+            true => node.sources(ledger).iter().any(|source| peers.contains(source)),
+            false => replica.membership().members.iter().any(|member| peers.contains(&member.node)),
+        }
 }

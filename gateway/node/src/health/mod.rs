@@ -75,7 +75,7 @@ impl Monitor {
         let is_off = |offset_ms: i64| offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX;
         let halted = self.halted.lock().replicas();
         let halted_partitions = halted.iter().filter(|replica| replica.ledger != LedgerId::SYSTEM).count();
-        let away: Vec<_> = peers.iter().filter(|peer| !peer.connected).collect();
+        let away: Vec<_> = peers.iter().filter(|peer| peer.counts && !peer.connected).collect();
         // Against the median, so that a node with a wrong clock does not blame all others.
         let against_median = |peer: &Peer| Some((peer.clone(), peer.clock_offset_ms?.saturating_add(offset_ms)));
         let others = peers.iter().filter(|peer| !peer.is_self);
@@ -111,11 +111,14 @@ impl Monitor {
         Health { faults: faults.into_iter().flatten().collect(), warnings: warnings.into_iter().flatten().collect() }
     }
 
-    /// Whether most organisations refuse our links. That is all that a node sees if it was removed while it was down or slow.
+    /// Whether most of the core refuses our links. That is all that a node sees if it was removed while it was down or slow.
     fn is_refused(&self, peers: &[Peer]) -> bool {
         let refuses_us = |peer: &&Peer| self.ledgers.consensus.links().refuses_us(peer.node);
-        let refusing: BTreeSet<_> = peers.iter().filter(refuses_us).map(|peer| &peer.org).collect();
-        let all: BTreeSet<_> = peers.iter().map(|peer| &peer.org).collect();
+        let counting = peers.iter().filter(|peer| peer.counts);
+        let refusing: BTreeSet<_> = counting.clone().filter(refuses_us).map(|peer| &peer.org).collect();
+        let is_member = self.ledgers.consensus.is_member();
+        let all: BTreeSet<_> =
+            counting.map(|peer| &peer.org).filter(|org| !is_member || **org != self.ledgers.org).collect();
         2 * refusing.len() > all.len()
     }
 
@@ -139,14 +142,14 @@ impl Monitor {
         let _ = self.stage.subscribe().wait_for(|stage| *stage != Stage::Starting).await;
     }
 
-    /// Whether the node has a system ledger, and the global ledger has a leader.
+    /// Whether the node has a system ledger, and is in touch with the network.
     pub fn has_joined(&self) -> bool {
         catch_up::has_joined(&self.ledgers.consensus)
     }
 
     /// Waits until the node [has joined](Self::has_joined), and a little longer if it is about to become ready.
     pub async fn joined(&self) {
-        self.ledgers.watch(self.ledgers.consensus.global_status(), || self.has_joined().then_some(())).await;
+        catch_up::joined(&self.ledgers).await;
         let mut stage = self.stage.subscribe();
         let ready = async {
             let _ = stage.wait_for(|stage| *stage == Stage::Current).await;

@@ -14,6 +14,8 @@ pub struct Peer {
     pub org: OrgId,
     /// Whether it is this node.
     pub is_self: bool,
+    /// Whether it is of the core or of our own organisation. Any other may be off for weeks, and has no say in what time it is.
+    pub counts: bool,
     /// Whether its link is up and it responds. True for this node.
     pub connected: bool,
     /// Its clock minus ours. `None` if it is not connected, or runs release 0.1.
@@ -22,14 +24,15 @@ pub struct Peer {
     pub release: Option<String>,
 }
 
-/// All nodes of the network. This one is among them unless it has left.
+/// The nodes that this one links to. It is among them unless it has left.
 pub fn peers(node: &Node) -> Vec<Peer> {
-    let mut contacts = node.contacts();
-    contacts.push(Contact { node: node.id(), clock_offset_ms: Some(0) });
+    let contacts = node.contacts().into_iter().chain([Contact { node: node.id(), clock_offset_ms: Some(0) }]);
+    let contacts: BTreeMap<NodeId, Contact> = contacts.map(|contact| (contact.node, contact)).collect();
     let peer = |status: NodeStatus| {
-        let contact = contacts.iter().find(|contact| contact.node == status.node);
+        let contact = contacts.get(&status.node);
         Peer {
             node: status.node,
+            counts: status.is_core || status.org == *node.org(),
             org: status.org,
             is_self: status.node == node.id(),
             connected: contact.is_some(),
@@ -46,7 +49,7 @@ pub fn peers(node: &Node) -> Vec<Peer> {
 /// whatever it claims and whoever else is away.
 pub fn clock_offset_ms(peers: &[Peer]) -> i64 {
     let mut by_org = BTreeMap::<&OrgId, Vec<i64>>::new();
-    for peer in peers {
+    for peer in peers.iter().filter(|peer| peer.counts) {
         by_org.entry(&peer.org).or_default().extend(peer.clock_offset_ms);
     }
     median(by_org.into_values().filter_map(median).collect()).unwrap_or(0).saturating_neg()
@@ -71,6 +74,7 @@ mod tests {
             node: NodeId(index as u32),
             org: OrgId::new(org).unwrap(),
             is_self: index == 0,
+            counts: !org.starts_with("member"),
             connected: true,
             clock_offset_ms: *clock_offset_ms,
             release: None,

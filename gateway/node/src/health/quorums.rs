@@ -84,7 +84,7 @@ impl Quorums {
     /// All stalled partitions of the topics that our organisation owns, reads or writes, by topic name.
     pub fn unwritable(&self) -> Vec<Unwritable> {
         let (online, system) = (self.online(), self.node.global().system());
-        let are_all_online = self.node.roster().members().iter().all(|member| online.contains(&member.node));
+        let are_all_online = self.node.linked().iter().all(|member| online.contains(&member.node));
         let mut suspects = if are_all_online { self.bereft.lock().replicas() } else { self.node.replicas() };
         suspects.extend(self.probes.iter().filter_map(|probe| self.node.replica(*probe.key())));
         suspects.sort_unstable_by_key(|replica| replica.ledger);

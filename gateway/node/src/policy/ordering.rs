@@ -15,9 +15,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::contract::{Orderer, Ordering, SystemState, Topic};
+use waybill_ledger::placement::BFT_FACTOR_MIN;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::transaction::{MovePartitions, SystemChange};
-use waybill_types::{LedgerId, Outcome};
+use waybill_types::{LedgerId, NodeId, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// How often to try again, and to see whether the node whose turn it is has done it.
@@ -77,8 +78,15 @@ async fn settle(ledgers: &Ledgers, topic: &Topic) -> Result<(), Failure> {
 fn misplaced(system: &SystemState, topic: &Topic, ledger: LedgerId) -> Option<Orderer> {
     let nodes = system.planned(topic, ledger.partition);
     let is_own = || system.are_own(&topic.owner, nodes);
+    // The replicas replace an organisation that has become a member, but cannot do with fewer seats than the owner has asked for.
+    let is_unwilling = |node: &NodeId| system.org_of(*node).is_some_and(|org| !system.is_willing(org, &topic.owner));
+    let are_too_many = nodes.len() > BFT_FACTOR_MIN
+        && nodes.iter().any(is_unwilling)
+        && (BFT_FACTOR_MIN..nodes.len()).contains(&system.orderers(topic).count());
     match system.due_orderer(topic) {
-        Some(Orderer::Network) => system.are_of_one_organisation(nodes).then_some(Orderer::Network),
+        Some(Orderer::Network) | None if are_too_many => Some(Orderer::Network),
+        Some(Orderer::Network) => (system.are_of_one_organisation(nodes) || nodes.len() < system.due_factor(topic))
+            .then_some(Orderer::Network),
         Some(Orderer::Owner) if !is_own() => Some(Orderer::Owner),
         // Release 0.2 put single replicas on partners' nodes too.
         _ if nodes.len() == 1 => (!is_own()).then_some(Orderer::Owner),

@@ -18,7 +18,7 @@ pub fn default_replication_factor(ledgers: &Ledgers, ordering: Ordering) -> usiz
     if ordering != Ordering::Network && system.rules().know_owner_ordering() {
         return own_factor(system.roster().nodes_of(&ledgers.org).len());
     }
-    default_factor(replicas_max(&system, &nodes_by_organisation(&system)))
+    default_factor(replicas_max(&system, &nodes_by_organisation(&system, system.roster().core().chain([&ledgers.org]))))
 }
 
 /// Two replicas would tolerate no more than one does, and need both nodes.
@@ -39,10 +39,10 @@ fn replicas_max(system: &SystemState, organisations: &[Vec<NodeId>]) -> usize {
 }
 
 /// In the order of the organisations' first nodes.
-fn nodes_by_organisation(system: &SystemState) -> Vec<Vec<NodeId>> {
-    let mut nodes: BTreeMap<&OrgId, Vec<NodeId>> = BTreeMap::new();
-    system.roster().members().iter().for_each(|member| nodes.entry(&member.org).or_default().push(member.node));
-    let mut nodes: Vec<_> = nodes.into_values().collect();
+fn nodes_by_organisation<'a>(system: &SystemState, organisations: impl Iterator<Item = &'a OrgId>) -> Vec<Vec<NodeId>> {
+    let nodes_of = |org| system.roster().nodes_of(org).iter().map(|node| node.id).collect::<Vec<_>>();
+    let mut nodes: Vec<_> = BTreeSet::from_iter(organisations).into_iter().map(nodes_of).collect();
+    nodes.retain(|nodes| !nodes.is_empty());
     nodes.sort_unstable();
     nodes
 }
@@ -64,8 +64,8 @@ pub struct Placer<'a> {
 }
 
 impl<'a> Placer<'a> {
-    /// The owner's node is a replica and the first primary. Under the network's ordering readers and writers come next, and then the
-    /// others in an order that differs from topic to topic. One that only its parties may see uses as few of those as possible.
+    /// The owner's node is a replica and the first primary. Under the network's ordering readers and writers that vote come next, and then the
+    /// rest of the core in an order that differs from topic to topic. One that only its parties may see uses as few of those as possible.
     pub fn new(
         ledgers: &'a Ledgers,
         topic: &Topic,
@@ -73,9 +73,11 @@ impl<'a> Placer<'a> {
         replication_factor: i16,
     ) -> Result<Self, Failure> {
         let system = ledgers.system();
-        let mut organisations = nodes_by_organisation(&system);
+        let mut organisations = nodes_by_organisation(&system, system.orderers(topic));
         let factor = match orderer {
-            Orderer::Network => network_factor(&system, &organisations, replication_factor)?,
+            Orderer::Network => {
+                network_factor(&system, &organisations, replication_factor)?.max(system.due_factor(topic))
+            }
             Orderer::Owner if replication_factor == -1 || (1..=BFT_FACTOR_MIN as i16).contains(&replication_factor) => {
                 own_factor(system.roster().nodes_of(&topic.owner).len())
             }
@@ -138,7 +140,9 @@ fn network_factor(
     let factor = if wanted <= default { Some(default) } else { REPLICATION_FACTORS.into_iter().rev().find(at_least) };
     factor.filter(|factor| *factor <= replicas_max).ok_or_else(|| {
         let count = organisations.len();
-        let reason = format!("replication factor {wanted}: the network has {count} organisations with nodes");
+        let reason = format!(
+            "replication factor {wanted}: the network has {count} organisations with nodes that can order this topic"
+        );
         Failure::new(Refusal::InvalidReplicationFactor, reason)
     })
 }
@@ -177,6 +181,9 @@ pub fn check_ordering(system: &SystemState, topic: &Topic, nodes: &[NodeId]) -> 
         }
         Some(Orderer::Network) if system.are_of_one_organisation(nodes) => {
             "the network orders this topic: name nodes of several organisations, or change waybill.ordering"
+        }
+        Some(Orderer::Network) if nodes.len() < system.due_factor(topic) => {
+            "with waybill.ordering=auto a topic has as many replicas as the system ledger: name that many, or set it to network"
         }
         _ => return Ok(()),
     };
@@ -233,6 +240,9 @@ pub fn assigned_to(
         let (named, instead) = (nodes[0], own[partition % own.len()].id);
         tracing::warn!(partition, %named, %instead, "a single replica always lies on a node of the topic's owner");
         return Ok(vec![instead]);
+    }
+    if let Some(org) = organisations.iter().find(|org| !system.is_willing(org, &ledgers.org)) {
+        return Err(invalid(format!("{org} is a member, and has not asked to vote on others' topics")));
     }
     if !REPLICATION_FACTORS.contains(&nodes.len()) {
         return Err(invalid(format!("{} replicas tolerate no more faults than fewer do: use 1, 4 or 7", nodes.len())));

@@ -197,6 +197,7 @@ impl Work<'_> {
         if std::mem::replace(&mut state.in_force, summary) != summary {
             state.see(in_force.iter().cloned());
         }
+        state.see(source.heard.iter().flat_map(|heard| heard.erasures.iter().cloned()));
         let (anchored, end) = if source.replica().is_some() {
             let end = global.deleted_before(self.ledger);
             (Anchored::LogStart(end), end)
@@ -211,7 +212,7 @@ impl Work<'_> {
     }
 
     /// Whether this node has ever followed the ledger, or its organisation has signed for a batch there.
-    fn may_have_copies(self) -> Result<bool, StepError> {
+    pub(super) fn may_have_copies(self) -> Result<bool, StepError> {
         Ok(self.node.replica(self.ledger).is_some()
             || self.connector.progress().filled.read::<super::fill::Cursor>(self.ledger)?.is_some()
             || self.node.global().last_received(self.ledger, self.node.org())?.is_some())

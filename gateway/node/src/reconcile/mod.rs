@@ -15,6 +15,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `source` | a partition's ledger, whether this node follows it or not |
+//! | `former` | what is erased on a ledger that it no longer follows |
 //! | `status` | what is missing or failing, and whether a new node has its payloads |
 //! | [`losses`] | giving up lost batches |
 //! | [`only_copies`] | what would be lost with a node |
@@ -24,6 +25,7 @@
 
 mod erasures;
 mod fill;
+mod former;
 mod lane;
 pub mod losses;
 pub mod only_copies;
@@ -51,6 +53,7 @@ use waybill_connector::{Connector, Lack};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::contract::Erasure;
+use waybill_ledger::global::Heard;
 use waybill_ledger::partition::ReadError;
 use waybill_ledger::receipt::SourceError;
 use waybill_tasks::Tasks;
@@ -109,14 +112,16 @@ struct Partition {
     filling: Mutex<Filling>,
     /// The erasures that this node has carried out.
     erased: Mutex<Vec<Erasure>>,
+    /// What others have proved of the ledger since this node stopped following it.
+    heard: Mutex<Arc<Heard>>,
     /// Held while this node has a transaction under way that shuts out its abandoned ones.
     fence: Arc<Semaphore>,
 }
 
 impl Partition {
     fn new(ledger: LedgerId) -> Arc<Self> {
-        let (wake, filling, erased) = Default::default();
-        Arc::new(Partition { ledger, wake, filling, erased, fence: Arc::new(Semaphore::new(1)) })
+        let (wake, filling, erased, heard) = Default::default();
+        Arc::new(Partition { ledger, wake, filling, erased, heard, fence: Arc::new(Semaphore::new(1)) })
     }
 }
 
@@ -165,10 +170,12 @@ impl Reconciler {
     /// Starts the reconciler's tasks, and answers for a node without one. Either may have proposed batches.
     pub fn start(reconciler: Option<&Arc<Self>>, node: &Node, tasks: &Tasks) {
         orphans::answer_siblings(node, reconciler, tasks);
+        former::answer_others(node);
         let Some(this) = reconciler else { return };
         erasures::answer_siblings(this);
         only_copies::answer_others(this);
         tasks.restarting("reconciling", this.clone(), Self::follow);
+        tasks.restarting("former-ledgers", this.clone(), former::follow);
         tasks.restarting("scrub", this.clone(), scrub::follow);
         tasks.restarting("stores", this.clone(), status::watch_stores);
         tasks.restarting_job("copying", this.clone(), status::await_payloads);
@@ -288,7 +295,7 @@ impl<'a> Work<'a> {
                 hurry.mark_unchanged();
                 steps.attempts.iter_mut().for_each(Retry::hurry);
             }
-            let source = Source::of(self.node, self.ledger);
+            let source = Source::of(self.node, self.ledger).with(self.partition.heard.lock().clone());
             let progress = source.replica().map(|replica| replica.progress());
             // Boxed, since a node has thousands of idle partitions.
             if !Box::pin(self.dispose(&source, &mut steps)).await {

@@ -198,8 +198,8 @@ impl Work<'_> {
     /// The height below which a node's proposals are decided on our own replica. `None` if that is not known now.
     async fn ask(self, replica: &ReplicaHandle, origin: NodeId, insists: bool) -> Option<Height> {
         // A node that has left can submit nothing. If it is admitted again, that is in a later block.
-        let (executed, terms) = (replica.reader.executed_height(), replica.reader.terms());
-        if terms.iter().any(|term| term.left.contains(&origin)) && !terms.origins(&[]).contains_key(&origin) {
+        let executed = replica.reader.executed_height();
+        if replica.reader.submitters().has_left(origin) {
             return Some(executed + 1);
         }
         let Verdict { decided_below, executed } = if origin == self.node.id() {

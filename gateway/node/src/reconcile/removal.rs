@@ -101,6 +101,8 @@ impl Work<'_> {
         let global = self.node.global();
         Ok(offsets.start < source.cut_before()?
             || global.deleted_before(self.ledger) < offsets.end && !source.is_deleted
+            // A member gets no blocks of a topic that was deleted while it was off.
+            || source.is_deleted && self.node.is_member()
             || !global.erasures(self.ledger, offsets.start..=offsets.end - 1)?.is_empty())
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use waybill_connector::Removal;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::global::{GlobalLedger, Heard};
 use waybill_types::{LedgerId, Offset};
 
 /// Batches that are looked up together.
@@ -18,6 +18,8 @@ pub(super) struct Source {
     ledger: LedgerId,
     followed: Option<ReplicaHandle>,
     pub is_deleted: bool,
+    /// What has happened after the last block of the global ledger's copy.
+    pub heard: Option<Arc<Heard>>,
 }
 
 /// Every payload that some consecutive batches have had.
@@ -34,7 +36,12 @@ impl Source {
             let progress = *replica.progress().borrow();
             (progress.member || progress.learner) && !progress.halted && !is_deleted
         });
-        Source { global, ledger, followed, is_deleted }
+        Source { global, ledger, followed, is_deleted, heard: None }
+    }
+
+    /// Adds what others have proved, which only matters without a replica.
+    pub fn with(self, heard: Arc<Heard>) -> Self {
+        Source { heard: self.followed.is_none().then_some(heard), ..self }
     }
 
     /// Our replica, if it keeps up with the ledger.
@@ -44,8 +51,9 @@ impl Source {
 
     /// The log start or, if the topic is deleted, the log's end.
     pub fn deleted_before(&self) -> Offset {
-        self.replica()
-            .map_or_else(|| self.global.deleted_before(self.ledger), |replica| replica.reader.log_start_offset())
+        let unfollowed =
+            || self.global.deleted_before(self.ledger).max(self.heard.as_ref().map_or(0, |it| it.log_start));
+        self.replica().map_or_else(unfollowed, |replica| replica.reader.log_start_offset())
     }
 
     /// The offset before which this node lacks blocks, and so may not know of erasures.

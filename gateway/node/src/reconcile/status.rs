@@ -2,6 +2,7 @@
 
 use super::Reconciler;
 use super::lane::{Lane, Open};
+use crate::newest;
 use crate::policy::settings::min_insync;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -154,10 +155,7 @@ impl Reconciler {
     /// Where each log ends that may have batches of ours. `None` until this node has all that the network had at the time of the call.
     async fn log_ends(&self) -> Option<Vec<(LedgerId, Offset)>> {
         let (node, global) = (&self.node, self.node.global());
-        let committed = node.global_committed(LEADER_TIMEOUT).await?;
-        while node.global_status().current().applied_index.unwrap_or(0) < committed {
-            sleep(LOOK_EVERY).await;
-        }
+        newest::await_global(node, LEADER_TIMEOUT).await?;
         let system = global.system();
         system.roster().member(node.id())?;
         let ours = system.topics().filter(|topic| topic.parties().any(|org| org == node.org()));
@@ -168,7 +166,7 @@ impl Reconciler {
             let asked =
                 others.filter(|other| system.is_at_home(ledger.topic) && *other != node.id() && node.responds(*other));
             let told = join_all(asked.map(|other| node.height_at(other, ledger, LEADER_TIMEOUT))).await;
-            let height = told.into_iter().flatten().fold(global.height(ledger), Ord::max);
+            let height = told.into_iter().flatten().fold(newest::height(node, ledger, LEADER_TIMEOUT).await, Ord::max);
             // The blocks of lost replicas come with the takeover, which should not wait for itself.
             let is_lost = |replicas: Arc<Membership>| system.roster().has_lost(&replicas);
             if height <= 1 || !system.is_at_home(ledger.topic) && global.membership_of(ledger).is_some_and(is_lost) {

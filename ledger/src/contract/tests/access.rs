@@ -16,7 +16,8 @@ use waybill_types::transaction::{CreateTopic, SystemChange};
 pub(super) fn begun() -> SystemState {
     let mut state = state();
     state.follow(Rules::NEWEST);
-    let create = CreateTopic { readers: vec![org("org-3")], beginnings: state.beginnings(None), ..create() };
+    let create =
+        CreateTopic { readers: vec![org("org-3")], beginnings: state.beginnings(&org("owner"), None, &[]), ..create() };
     assert_eq!(apply(&mut state, 1, SystemChange::CreateTopic(create)).0, Outcome::Recorded);
     state
 }
@@ -71,8 +72,12 @@ fn a_name_used_again_is_shared_by_rules_alone() {
     let mut state = begun();
     alter(&mut state, 1, &[], &[allow(literal("lab-results"), "org-4", Read)]);
     apply(&mut state, 1, SystemChange::DeleteTopic(create().id));
-    let again =
-        CreateTopic { id: TopicId([8; 16]), readers: Vec::new(), beginnings: state.beginnings(None), ..create() };
+    let again = CreateTopic {
+        id: TopicId([8; 16]),
+        readers: Vec::new(),
+        beginnings: state.beginnings(&org("owner"), None, &[]),
+        ..create()
+    };
     apply(&mut state, 1, SystemChange::CreateTopic(again));
     let topic = state.topic_of(&org("org-1"), "lab-results").unwrap();
     assert_eq!(topic.policy.readers, [org("org-4")]);
@@ -121,7 +126,8 @@ fn settings_change_one_by_one_and_partitions_that_come_later_begin_with_them() {
     assert_eq!(topic(&state).policy.settings, [("max.message.bytes".to_string(), "7000".to_string())]);
 
     let before = state.first_body(LedgerId::new(create().id, 0));
-    let further = topic(&state).with_added_partitions(create().partitions.pop(), state.beginnings(Some(topic(&state))));
+    let further = topic(&state)
+        .with_added_partitions(create().partitions.pop(), state.beginnings(&org("owner"), Some(topic(&state)), &[]));
     assert_eq!(apply(&mut state, 1, SystemChange::AddPartitions(further)).0, Outcome::Recorded);
     let limit = |partition| {
         let body = state.first_body(LedgerId::new(create().id, partition)).unwrap();
@@ -130,7 +136,7 @@ fn settings_change_one_by_one_and_partitions_that_come_later_begin_with_them() {
     assert_eq!((limit(2), limit(3)), (5000, 7000));
     assert_eq!(state.first_body(LedgerId::new(create().id, 0)), before);
     assert_eq!(Settings::parse(&topic(&state).policy.settings).unwrap().batch_bytes_limit, 7000);
-    assert_eq!(state.beginnings(Some(topic(&state))).len(), 2, "nothing has changed since");
+    assert_eq!(state.beginnings(&org("owner"), Some(topic(&state)), &[]).len(), 2, "nothing has changed since");
 }
 
 #[test]
@@ -185,7 +191,12 @@ fn what_one_organisation_can_have_others_compute_and_hold_is_bounded() {
     let mut changed = 0;
     let outcome = loop {
         let id = TopicId([100; 16].map(|byte: u8| byte.wrapping_add(changed)));
-        let create = CreateTopic { id, name: format!("t{changed}"), beginnings: state.beginnings(None), ..create() };
+        let create = CreateTopic {
+            id,
+            name: format!("t{changed}"),
+            beginnings: state.beginnings(&org("owner"), None, &[]),
+            ..create()
+        };
         assert_eq!(apply(&mut state, 1, SystemChange::CreateTopic(create)).0, Outcome::Recorded);
         let changes = (0..90).map(|number| (format!("k{number}"), Some("x".repeat(4_000)))).collect();
         let outcome = apply(&mut state, 1, SystemChange::AlterSettings(AlterSettings { topic: id, changes })).0;

@@ -1,6 +1,7 @@
 //! The contracts' rules, as tables.
 
 mod access;
+mod admissions;
 mod claims;
 mod epochs;
 mod evidence;
@@ -11,6 +12,7 @@ mod network;
 mod ordering;
 mod partner_holds;
 mod sealing;
+mod seats;
 mod system;
 mod txns;
 

@@ -31,7 +31,11 @@ fn a_topic_is_bound_to_its_owners_module_from_its_first_block() {
     assert_eq!([1, 6].map(|node| install(&mut state, node, "rules", b"module")), [Recorded, Rejected(AlreadyRecorded)]);
     assert_ne!(state.root(), root);
     let settings = vec![("waybill.contract".into(), binding().to_string())];
-    let topic = SystemChange::CreateTopic(CreateTopic { settings, beginnings: state.beginnings(None), ..create() });
+    let topic = SystemChange::CreateTopic(CreateTopic {
+        settings,
+        beginnings: state.beginnings(&org("owner"), None, &[]),
+        ..create()
+    });
     assert_eq!([0, 1].map(|node| apply(&mut state, node, topic.clone()).0), [Rejected(Invalid), Recorded]);
     let first = state.first_body(LedgerId::new(create().id, 0)).unwrap().config.unwrap();
     assert_eq!(first.conditions.contract, Some(binding()));

@@ -72,7 +72,7 @@ fn where_a_topic_is_for_its_parties_only_they_take_the_place_of_who_has_left() {
             readers: vec![org(reader)],
             writers: Vec::new(),
             settings: vec![("waybill.visibility".into(), visibility.into())],
-            beginnings: contract.system().unwrap().beginnings(None),
+            beginnings: contract.system().unwrap().beginnings(&org("owner"), None, &[]),
         };
         let created = Transaction::System(SystemChange::CreateTopic(create));
         assert_eq!(contract.execute(&call(NodeId(1), 0), &created).0, Outcome::Recorded);
@@ -104,7 +104,7 @@ fn rules_for_a_partner_hold_while_it_is_in_the_network_for_live_and_restored_sta
         readers: Vec::new(),
         writers: Vec::new(),
         settings: Vec::new(),
-        beginnings: state.beginnings(None),
+        beginnings: state.beginnings(&org("owner"), None, &[]),
     };
     execute(&mut state, SystemChange::CreateTopic(create));
     let rule = PartnerRule {

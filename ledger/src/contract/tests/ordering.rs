@@ -18,7 +18,7 @@ const RECORDED: HomeAnswer = HomeAnswer::Decided(Outcome::Recorded);
 fn network() -> SystemState {
     let mut state = state();
     state.follow(Rules::NEWEST);
-    let topic = CreateTopic { beginnings: state.beginnings(None), ..create() };
+    let topic = CreateTopic { beginnings: state.beginnings(&org("owner"), None, &[]), ..create() };
     assert_eq!(apply(&mut state, 0, SystemChange::CreateTopic(topic)).0, Outcome::Recorded);
     state
 }
@@ -42,7 +42,7 @@ fn private(state: &SystemState) -> CreateTopic {
         readers: Vec::new(),
         writers: Vec::new(),
         settings: vec![(ORDERING.into(), "auto".into())],
-        beginnings: state.beginnings(None),
+        beginnings: state.beginnings(&org("owner"), None, &[]),
     }
 }
 
@@ -92,7 +92,7 @@ fn a_shared_topic_leaves_the_network_only_with_every_partner_s_consent_which_is_
 fn under_earlier_rules_no_consent_is_needed_or_taken() {
     let mut state = state();
     state.follow(Rules::SECOND);
-    let topic = CreateTopic { beginnings: state.beginnings(None), ..create() };
+    let topic = CreateTopic { beginnings: state.beginnings(&org("owner"), None, &[]), ..create() };
     apply(&mut state, 0, SystemChange::CreateTopic(topic));
     let consent = SystemChange::Consent(Consent { topic: SHARED, given: true });
     assert_eq!(apply(&mut state, 1, consent).0, Outcome::Rejected(Invalid));

@@ -66,8 +66,10 @@ fn only_the_owner_holds_and_only_its_partners_are_held() {
 fn every_partition_gets_the_hold_also_one_that_is_added_later() {
     let mut state = begun();
     order(&mut state, 1, SystemChange::HoldPartner(hold("org-2", Both)));
-    let add =
-        topic(&state).with_added_partitions([create().partitions[0].clone()], state.beginnings(Some(topic(&state))));
+    let add = topic(&state).with_added_partitions(
+        [create().partitions[0].clone()],
+        state.beginnings(&org("owner"), Some(topic(&state)), &[]),
+    );
     assert_eq!(order(&mut state, 1, SystemChange::AddPartitions(add)), Recorded);
     let first = state.first_body(LedgerId::new(create().id, 3)).unwrap().config.unwrap();
     let held = topic(&state).next_config(&first, Rules::NEWEST, 0).unwrap();

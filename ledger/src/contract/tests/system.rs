@@ -73,7 +73,7 @@ fn organisations_own_topics_of_the_same_name_by_newer_rules() {
     let mut state = state();
     let named = |id, name: &str| CreateTopic { id: TopicId([id; 16]), name: name.into(), ..create() };
     let create = |state: &mut SystemState, node, mut topic: CreateTopic| {
-        topic.beginnings = state.beginnings(None);
+        topic.beginnings = state.beginnings(&org("owner"), None, &[]);
         apply(state, node, SystemChange::CreateTopic(topic)).0
     };
     assert_eq!(create(&mut state, 1, named(9, "orders")), Outcome::Recorded);

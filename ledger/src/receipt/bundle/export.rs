@@ -5,12 +5,12 @@ use super::frames::{FRAME_BYTES_MAX, FrameWriter};
 use super::verify::{CLAIMS_MAX, Verifier};
 use super::{Certified, Claim, Head, Section, Trailing};
 use crate::global::{GlobalLedger, LedgerView, Span};
-use crate::receipt::export::carried_changes;
+use crate::receipt::carried::Carried;
 use crate::receipt::{Deliveries, ExportError, LedgerSource, ParseError, SourceError, SystemSource, VerifyError};
 use crate::witness::Countersigned;
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
-use waybill_types::{Codec, Epoch, LedgerId, Offset};
+use waybill_types::{Codec, Epoch, LedgerId, Offset, OrgId};
 
 /// The offsets that a bundle covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub struct Selection {
     /// The offsets in each partition. Those without evidence here are omitted: markers, and batches that are cut off or
     /// not certified yet.
     pub offsets: RangeInclusive<Offset>,
+    /// The only organisation whose deliveries it shows; all if none.
+    pub receiver: Option<OrgId>,
 }
 
 /// Streams a format 2 receipt to `write`, verifying each piece first. Writes nothing if there is no evidence.
@@ -30,7 +32,7 @@ pub fn export_bundle(
     selection: &Selection,
     mut write: impl FnMut(Vec<u8>) -> Result<(), SourceError>,
 ) -> Result<(), ExportError> {
-    let Selection { topic, partition, offsets } = selection;
+    let Selection { topic, partition, offsets, .. } = selection;
     let known = global.topic(topic).ok_or_else(|| ExportError::UnknownTopic(topic.clone()))?;
     if let Some(partition) = partition.filter(|asked| *asked as usize >= known.topic.partitions.len()) {
         return Err(ExportError::UnknownPartition { topic: topic.clone(), partition });
@@ -38,20 +40,27 @@ pub fn export_bundle(
     if known.topic.is_at_home() {
         return Err(ExportError::AtHome(topic.clone()));
     }
-    let head = head(global, known.leaf_index)?;
-    let mut verifier = Verifier::new(&head, global.genesis(), &global.view(LedgerId::SYSTEM).key_changes())?;
+    let (first, last) = offsets.clone().into_inner();
+    let ledgers = known.topic.ledgers().filter(|ledger| partition.is_none_or(|only| only == ledger.partition));
+    let cursors: Vec<Cursor<'_>> = ledgers.map(|ledger| Cursor::new(global, ledger, selection)).collect();
+    let mut carried = carried_for(global, cursors.iter().map(|cursor| cursor.view.ledger()));
+    if carried.keyring().has_members() {
+        // The head comes first, and must certify whoever has signed anything after it.
+        cursors.iter().try_for_each(|cursor| cursor.clone().add_signers(&mut carried))?;
+    } else {
+        carried.add_all();
+    }
+    let head = head(global, known.leaf_index, &mut carried)?;
+    let mut verifier = Verifier::new(&head, global.genesis(), carried.expected())?;
     let mut frames = FrameWriter::new();
     frames.push(&head.to_bytes());
 
-    let (first, last) = offsets.clone().into_inner();
     let (mut is_empty, mut is_cut) = (true, false);
-    for ledger in known.topic.ledgers().filter(|ledger| partition.is_none_or(|only| only == ledger.partition)) {
-        let view = global.view(ledger);
-        is_cut |= (0..view.cut_before()).contains(&first);
-        // Fix the end now, or the export of a busy partition would never finish.
-        let last = last.min(global.head(ledger).map_or(0, |tip| tip.next_offset) - 1);
-        let mut cursor = Cursor { view, next: first, last, newest_leaf: 0 };
-        while let Some(section) = cursor.next_section(verifier.epoch_of(ledger.partition))? {
+    for mut cursor in cursors {
+        is_cut |= (0..cursor.view.cut_before()).contains(&first);
+        while let Some(mut section) = cursor.next_section()? {
+            // A witness may have signed since.
+            section.countersignatures.0.retain(|each| carried.has(&each.org));
             verifier.section(&section)?;
             frames.push(&section.to_bytes());
             write(frames.take())?;
@@ -66,27 +75,70 @@ pub fn export_bundle(
     }
 }
 
-/// The proof of the topic that this leaf of the system ledger has created.
-pub(super) fn head(global: &GlobalLedger, leaf_index: u64) -> Result<Head, ExportError> {
+/// Begins with the replicas that the system ledger and these ledgers have had.
+pub(super) fn carried_for(global: &GlobalLedger, ledgers: impl IntoIterator<Item = LedgerId>) -> Carried {
     let system = global.view(LedgerId::SYSTEM);
-    let (created, changes) = (prove_leaf(&system, leaf_index)?, Trailing(carried_changes(&system)));
-    Ok(Head { network: global.genesis().network_id(), steps: steps(&system, 1..created.epoch)?, created, changes })
+    let mut carried = Carried::new(system.keyring(), system.rules());
+    for terms in ledgers.into_iter().chain([LedgerId::SYSTEM]).filter_map(|ledger| global.terms_of(ledger)) {
+        terms.iter().for_each(|term| carried.add_replicas(&term.membership));
+    }
+    carried
+}
+
+/// The proof of the topic that this leaf of the system ledger has created.
+pub(super) fn head(global: &GlobalLedger, leaf_index: u64, carried: &mut Carried) -> Result<Head, ExportError> {
+    let system = global.view(LedgerId::SYSTEM);
+    let created = prove_leaf(&system, leaf_index)?;
+    add_signers(&created, carried);
+    let (steps, changes) = (steps(&system, 1..created.epoch)?, Trailing(carried.changes()));
+    Ok(Head { network: global.genesis().network_id(), steps, created, changes })
+}
+
+fn add_signers(proved: &Certified, carried: &mut Carried) {
+    for extract in &proved.extracts {
+        extract.entries.iter().for_each(|entry| carried.add_transaction(extract.origin, &entry.transaction));
+    }
 }
 
 /// The progress of one partition's export.
+#[derive(Clone)]
 struct Cursor<'a> {
     view: LedgerView<'a>,
+    receiver: Option<&'a OrgId>,
     next: Offset,
     last: Offset,
+    /// The size of the ledger's tree when the export began.
+    tree_size: u64,
     /// The newest leaf in the sections so far. Later checkpoints must cover it too, so that epochs never go back.
     newest_leaf: u64,
+    /// That of the last section.
+    epoch: Epoch,
 }
 
-impl Cursor<'_> {
-    fn next_section(&mut self, epoch: Epoch) -> Result<Option<Section>, ExportError> {
+impl<'a> Cursor<'a> {
+    /// Fixes the end now, or the export of a busy partition would never finish.
+    fn new(global: &'a GlobalLedger, ledger: LedgerId, Selection { offsets, receiver, .. }: &'a Selection) -> Self {
+        let (end, tree_size) = global.head(ledger).map_or((0, 0), |tip| (tip.next_offset, tip.tree.size()));
+        let (next, last, receiver) = (*offsets.start(), *offsets.end().min(&(end - 1)), receiver.as_ref());
+        Cursor { view: global.view(ledger), receiver, next, last, tree_size, newest_leaf: 0, epoch: 1 }
+    }
+
+    fn add_signers(mut self, carried: &mut Carried) -> Result<(), ExportError> {
+        while let Some(section) = self.next_section()? {
+            add_signers(&section.evidence, carried);
+            carried.add(section.countersignatures.0.iter().map(|each| &each.org));
+        }
+        Ok(())
+    }
+
+    fn next_section(&mut self) -> Result<Option<Section>, ExportError> {
         let mut spans = self.view.spans(self.next..=self.last, CLAIMS_MAX)?;
-        while let Some(section) = self.section(&spans, epoch)? {
+        for span in &mut spans {
+            span.evidence.retain(|(level, org, leaf)| *leaf < self.tree_size && level.concerns(org, self.receiver));
+        }
+        while let Some(section) = self.section(&spans)? {
             if section.to_bytes().len() <= FRAME_BYTES_MAX {
+                self.epoch = section.evidence.epoch;
                 self.next = section.claims.last().map_or(self.last, |claim| claim.last) + 1;
                 let leaves = section.claims.iter().flat_map(|claim| claim.leaves.iter().copied());
                 self.newest_leaf = leaves.fold(self.newest_leaf, u64::max);
@@ -101,7 +153,7 @@ impl Cursor<'_> {
     }
 
     /// The part of these spans' evidence that is certified, if any is.
-    fn section(&self, spans: &[Span], epoch: Epoch) -> Result<Option<Section>, ExportError> {
+    fn section(&self, spans: &[Span]) -> Result<Option<Section>, ExportError> {
         let view = &self.view;
         let all: BTreeSet<u64> = spans.iter().flat_map(Span::leaves).collect();
         let covering = |index: &u64| view.best_covering(self.newest_leaf.max(*index)).transpose();
@@ -121,7 +173,7 @@ impl Cursor<'_> {
         let extracts = view.map_excerpts(&leaves, |excerpt| Extract::of_excerpt(excerpt, &leaves))?;
         let extracts = extracts.ok_or_else(|| missing(view, "an entry"))?;
         let evidence = Certified::new(certificate, extracts, view.shared_path(&leaves, tree_size)?);
-        let steps = steps(view, epoch..evidence.epoch)?;
+        let steps = steps(view, self.epoch..evidence.epoch)?;
         Ok(Some(Section {
             partition: view.ledger().partition,
             steps,

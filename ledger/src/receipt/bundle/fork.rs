@@ -1,7 +1,7 @@
 //! The proof of a [`Fork`] as a file, which verifies offline like a receipt: a [`Head`] that proves the topic, then the steps to the
 //! epoch's replicas and their two certificates.
 
-use super::export::{head, steps};
+use super::export::{carried_for, head, steps};
 use super::frames::{FrameReader, FrameWriter, decode, read_up_to};
 use super::verify::{Verifier, follow};
 use super::{Certified, Head};
@@ -40,10 +40,11 @@ pub fn export_fork(global: &GlobalLedger, fork: &Fork) -> Result<Vec<u8>, Export
     let Checkpoint { ledger, epoch, .. } = fork.earlier.checkpoint;
     let known = global.topic_by_id(ledger.topic).ok_or_else(|| ExportError::UnknownTopic(ledger.topic.to_string()))?;
     let mut frames = FrameWriter::titled(TITLE);
-    frames.push(&head(global, known.leaf_index)?.to_bytes());
+    let mut carried = carried_for(global, [ledger]);
+    frames.push(&head(global, known.leaf_index, &mut carried)?.to_bytes());
     frames.push(&Proof { steps: steps(&global.view(ledger), 1..epoch)?, fork: fork.clone() }.to_bytes());
-    let (file, changes) = (frames.finish(), global.scrutiny().keyring().changes().to_vec());
-    verify_fork(&file[..], global.genesis(), &changes)?;
+    let file = frames.finish();
+    verify_fork(&file[..], global.genesis(), carried.expected())?;
     Ok(file)
 }
 

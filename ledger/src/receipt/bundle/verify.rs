@@ -10,7 +10,7 @@ use crate::receipt::verify::{Created, Trusted, event, verify_with};
 use crate::receipt::{Event, ParseError, RECEIPT_BYTES_MAX, Story, VerifyError};
 use bytes::Bytes;
 use std::io::Read;
-use waybill_types::{Certificate, DecodeError, Epoch, Leaf, Member, NetworkChange, Offset};
+use waybill_types::{Certificate, DecodeError, Leaf, Member, NetworkChange, Offset};
 
 /// The maximum number of claims per section.
 pub(super) const CLAIMS_MAX: usize = 256;
@@ -102,12 +102,6 @@ impl Verifier {
         let topic =
             Topic::from_leaf(&creator.org, &leaf).ok_or_else(|| error(SECTION, "the entry creates no topic"))?;
         Ok(Verifier { created: Created::new(genesis, topic, system, &certificate), partition: None, reached: None })
-    }
-
-    /// The epoch that a partition's next section starts from.
-    pub fn epoch_of(&self, partition: u32) -> Epoch {
-        let current = self.partition.as_ref().filter(|trusted| trusted.ledger.partition == partition);
-        current.map_or(1, |trusted| trusted.membership.epoch)
     }
 
     /// Verifies a section, and returns at least one story.

@@ -26,16 +26,16 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
     Ok(Page::new("Network", body))
 }
 
-/// A card for each organisation: whether its nodes are reachable, and which of `topics` it has to do with.
+/// A card for each organisation that we link to: whether its nodes are reachable, and which of `topics` it has to do with.
 pub(super) fn organisations(visit: &Visit, topics: &[NamedTopic]) -> Markup {
     let (ledgers, roster) = (visit.ledgers(), visit.system.roster());
     let peers = health::peers(&ledgers.consensus);
     html! {
         div.grid {
-            @for org in roster.organisations() {
+            @for org in roster.organisations().filter(|org| peers.iter().any(|peer| peer.org == **org)) {
                 @let nodes = roster.nodes_of(org);
                 @let up = peers.iter().filter(|peer| peer.org == *org && peer.connected).count();
-                @let tone = if up == nodes.len() { Tone::Good } else if up > 0 { Tone::Warning } else { Tone::Bad };
+                @let tone = if up == nodes.len() { Tone::Good } else if up > 0 || !roster.is_core(org) { Tone::Warning } else { Tone::Bad };
                 @let owned = count(topics.iter().filter(|named| named.topic.owner == *org).count(), "topic");
                 @let may = |operation| {
                     let ours = topics.iter().filter(|named| named.topic.owner == ledgers.org);
@@ -44,6 +44,9 @@ pub(super) fn organisations(visit: &Visit, topics: &[NamedTopic]) -> Markup {
                 @let its_topics = link("/ui/topics", &[("q", org.as_str())]);
                 article.card data-key=(org) {
                     header { h3 { (text(org)) } (badge(tone, &format!("{up} of {} up", count(nodes.len(), "node")))) }
+                    @if let Some(role) = roster.role(org).filter(|_| !roster.is_core(org)) {
+                        p.quiet { "A " (text(role)) " of the network, outside its core." }
+                    }
                     @if nodes.iter().all(|node| node.connector_address.is_none()) {
                         p.quiet { "Witness: keeps the ledger, and sees no payloads." }
                     } @else if *org == ledgers.org {

@@ -58,8 +58,8 @@ fn ordering(visit: &Visit, topic: &Topic) -> String {
         Some(member) if topic.is_at_home() => {
             format!("{setting}: {} orders it, and nobody else knows of it", member.org)
         }
-        Some(member) if setting != Ordering::Owner && visit.system.roster().organisations().nth(3).is_none() => {
-            format!("{setting}: {} orders it alone, since the network has fewer than four organisations", member.org)
+        Some(member) if setting != Ordering::Owner && visit.system.orderers(topic).nth(3).is_none() => {
+            format!("{setting}: {} orders it alone, since fewer than four organisations can order it", member.org)
         }
         Some(member) => format!("{setting}: {} orders it alone", member.org),
     }

@@ -28,7 +28,7 @@ pub(super) fn if_there(detection: &Detection) -> Stamp {
     let store = &detection.store;
     let path = store.dir().join("history.jsonl");
     // Before that, the node may not know all topics.
-    if path.exists() && detection.naming.ledgers.consensus.global_leader().is_some() {
+    if path.exists() && detection.naming.ledgers.consensus.is_in_touch() {
         let outcome = import(detection, &path);
         match &outcome {
             Ok(()) => tracing::info!(file = %path.display(), "the detector has imported a history"),

@@ -30,7 +30,7 @@ impl Watch {
             reader.executed_height(),
         );
         let Some(config) = reader.config().filter(|_| checked < executed) else { return Ok(Next::AfterABlock) };
-        let (terms, last) = (reader.terms(), executed.min(checked + BLOCKS_AT_ONCE));
+        let (terms, submitters, last) = (reader.terms(), reader.submitters(), executed.min(checked + BLOCKS_AT_ONCE));
         for height in (checked + 1..=last).filter(|height| terms.rules_at(*height, config.rules).evidence_is_checked())
         {
             let leaves = reader.leaves(height)?.unwrap_or_default();
@@ -38,12 +38,7 @@ impl Watch {
             {
                 let Some((header, _)) = origin else { continue };
                 // Find the organisation whose node signed the transaction. Only partners' transactions are checked.
-                let member = config
-                    .origins
-                    .iter()
-                    .find(|member| member.node == header.origin)
-                    .or_else(|| terms.later_member(header.origin));
-                let Some(partner) = member.map(|member| &member.org).filter(|org| *org != self.node.org()) else {
+                let Some(partner) = submitters.org_of(header.origin).filter(|org| *org != self.node.org()) else {
                     continue;
                 };
                 match transaction {

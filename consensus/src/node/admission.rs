@@ -1,0 +1,34 @@
+//! Who should be able to submit to a ledger: on the system ledger every node, and on a partition's those of its parties.
+//!
+//! Whoever could once stays until it leaves the network, since it may still have deliveries to report.
+
+use crate::replica::ReplicaHandle;
+use std::collections::BTreeSet;
+use waybill_ledger::contract::SystemState;
+use waybill_types::{Admission, LedgerId, NodeId, OrgId};
+
+/// The admission that brings a ledger in step with the system ledger, if it needs one.
+pub(super) fn wanted(system: &SystemState, replica: &ReplicaHandle) -> Option<Admission> {
+    let (reader, roster) = (&replica.reader, system.roster());
+    let (now, replicas, config, involved) =
+        (reader.submitters(), reader.membership(), reader.config()?, reader.involved());
+    let organisations: BTreeSet<&OrgId> = match replica.ledger {
+        LedgerId::SYSTEM => roster.organisations().collect(),
+        ledger => system
+            .topic(ledger.topic)?
+            .parties()
+            .chain(&config.readers)
+            .chain(&config.writers)
+            .chain(&involved.senders)
+            .collect(),
+    };
+    let theirs = organisations.into_iter().flat_map(|org| roster.nodes_of(org)).map(|node| node.id);
+    let mut nodes: BTreeSet<NodeId> = theirs.chain(now.present().keys().copied()).collect();
+    nodes.retain(|node| replicas.index_of(*node).is_none());
+    let there = nodes.iter().filter_map(|node| roster.member(*node));
+    let origins: Vec<_> = there.filter(|member| now.present().get(&member.node) != Some(member)).cloned().collect();
+    // Our copy of the system ledger may not have a node yet that the other replicas have admitted.
+    let has_left = |node: &NodeId| roster.member(*node).is_none() && roster.owner(*node).is_some();
+    let left: Vec<NodeId> = nodes.into_iter().filter(has_left).collect();
+    (!origins.is_empty() || !left.is_empty()).then(|| Admission { number: now.next_admission(), origins, left })
+}

@@ -1,0 +1,71 @@
+//! The way of a command to the global ledger: through our own member of its Raft group, or at a member through a node of the core.
+
+use super::network::Network;
+use super::services::Services;
+use crate::peers::{Peers, Service};
+use crate::raft::Group;
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use waybill_ledger::global::{ANCHOR_BYTES_MAX, Answer, Command};
+use waybill_types::{Codec, NodeId};
+
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Sharing {
+    network: Arc<Network>,
+    group: Group,
+    peers: Peers,
+    /// Nodes of the core take turns, so that none can keep a ledger from the others.
+    turn: AtomicUsize,
+}
+
+impl Sharing {
+    /// Also has this node write the commands of members, for the topics to which they are parties.
+    pub(super) fn new(network: Arc<Network>, group: Group, peers: Peers, services: &Services) -> Self {
+        let ours = (network.clone(), group.clone());
+        services.register(Service::Share, move |from, command| {
+            let (network, group) = ours.clone();
+            async move {
+                let is_taken = !network.is_member() && command.len() <= ANCHOR_BYTES_MAX;
+                let ledger = is_taken.then(|| Command::from_bytes(&command))?.ok()?.ledger();
+                // The last blocks of a deleted topic come after its deletion.
+                let known = network.global().topic_by_id(ledger.topic)?;
+                let system = network.system();
+                system.topic(ledger.topic).map_or(&known.topic, Arc::as_ref).parties().find(|org| **org == from.org)?;
+                group.write(command, WRITE_TIMEOUT).await.ok()
+            }
+        });
+        Sharing { turn: AtomicUsize::new(network.me().0 as usize), network, group, peers }
+    }
+
+    #[cfg(feature = "misbehave")]
+    pub(super) fn group(&self) -> &Group {
+        &self.group
+    }
+
+    /// Whether a command may get through now.
+    pub(super) fn is_open(&self) -> bool {
+        if self.network.is_member() { !self.connected_core().is_empty() } else { self.group.leader().is_some() }
+    }
+
+    /// Any answer but that of our own copy may be false.
+    pub(super) async fn write(&self, command: &Command) -> Result<Answer, Box<dyn Error + Send + Sync>> {
+        let answer = if self.network.is_member() {
+            let core = self.connected_core();
+            let turn = self.turn.fetch_add(1, Ordering::Relaxed) % core.len().max(1);
+            let node = *core.get(turn).ok_or("no node of the core is connected")?;
+            self.peers.call(node, Service::Share, command.to_bytes(), WRITE_TIMEOUT).await?
+        } else {
+            self.group.write(command.to_bytes(), WRITE_TIMEOUT).await?
+        };
+        Ok(Answer::from_bytes(&answer)?)
+    }
+
+    fn connected_core(&self) -> Vec<NodeId> {
+        let (roster, mut nodes) = (self.network.roster(), self.peers.connected());
+        nodes.retain(|node| roster.owner(*node).is_some_and(|org| roster.is_core(org)));
+        nodes
+    }
+}
