@@ -33,7 +33,7 @@ fn a_topic_is_bound_to_its_owners_module_from_its_first_block() {
     let settings = vec![("waybill.contract".into(), binding().to_string())];
     let topic = SystemChange::CreateTopic(CreateTopic {
         settings,
-        beginnings: state.beginnings(&org("owner"), None, &[]),
+        beginnings: state.beginnings(&super::org("owner"), None, &[]),
         ..create()
     });
     assert_eq!([0, 1].map(|node| apply(&mut state, node, topic.clone()).0), [Rejected(Invalid), Recorded]);
