@@ -14,6 +14,7 @@ mod earlier_versions;
 mod events;
 mod examples;
 mod exchange;
+mod firewalls;
 mod forgetting;
 mod health;
 mod independence;
