@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from crypto import sha256, tagged, verifies
+from crypto import tagged, verifies
 from wire import Member, Reader, require
 
 ROOTED_RULES = bytes([0, 3])
+ROLES = {"core": 1, "member": 2, "voter": 3}
 UNCERTIFIED = (
     "it relies on a key that its organisation's root has not certified. If the receipt was made before rules 0.3,"
     " export it again, or use a genesis file that has the network's changes"
@@ -22,6 +23,7 @@ class Part(NamedTuple):
 
 class Change(NamedTuple):
     part: Part
+    role: int | None
     signed_fields: bytes
     consents: list[tuple[str, bytes]]
 
@@ -38,7 +40,10 @@ def read_part(data: Reader) -> Part:
 def read_change(data: Reader) -> Change:
     start = data.position
     _revision, part = data.u64(), read_part(data)
-    return Change(part, data.since(start), data.many(lambda: (data.org(), data.take(64))))
+    fields, (has_role, count) = data.since(start), data.flagged()
+    role = data.tag(*ROLES.values()) if has_role else None
+    consents = [(data.org(), data.take(64)) for _ in range(count)]
+    return Change(part, role, fields if role is None else fields + bytes([role]), consents)
 
 
 class Keyring:
@@ -49,36 +54,39 @@ class Keyring:
         self.roots: dict[str, bytes] = {}
         self.all_roots: set[tuple[str, bytes]] = set()
         self.present: set[str] = set()
+        self.core: set[str] = set()
         self.owners: dict[int, str] = {}
         self.keys: set[Member] = set()
         self.taken: set[bytes] = set()
         for part in data.many(lambda: read_part(data)):
-            self.admit(part)
+            self.admit(part, is_core=True)
         self.approval_percent = data.unsigned(1)
 
     def learn(self, change: Change) -> None:
         """A change without the signatures that it needs has no effect."""
         part, message = change.part, tagged("waybill-network-change-v1", self.founding + change.signed_fields)
-        consents, digest = dict(reversed(change.consents)), sha256(repr(change).encode())
+        consents = dict(reversed(change.consents))
 
         def has_signed(org: str, root: bytes) -> bool:
             return org in consents and verifies(root, message, consents[org])
 
-        if digest in self.taken or (part.nodes and not has_signed(part.org, self.roots.get(part.org, part.root))):
+        if message in self.taken or (part.nodes and not has_signed(part.org, self.roots.get(part.org, part.root))):
             return
-        if not part.nodes or part.org not in self.present:
-            needed = min(len(self.present) * self.approval_percent // 100 + 1, len(self.present))
-            if sum(has_signed(org, self.roots[org]) for org in self.present) < needed:
+        was_member = part.org in self.present and part.org not in self.core
+        is_core = not was_member if change.role is None else change.role == ROLES["core"]
+        if not part.nodes or part.org not in self.present or is_core == was_member:
+            needed = min(len(self.core) * self.approval_percent // 100 + 1, len(self.core))
+            if sum(has_signed(org, self.roots[org]) for org in self.core) < needed:
                 return
-        before = len(self.keys), len(self.present), self.roots.get(part.org)
+        self.taken.add(message)
+        self.present.discard(part.org)
+        self.core.discard(part.org)
         if part.nodes:
-            self.admit(part)
-        else:
-            self.present.discard(part.org)
-        if before != (len(self.keys), len(self.present), self.roots.get(part.org)):
-            self.taken.add(digest)
+            self.admit(part, is_core=is_core)
 
-    def admit(self, part: Part) -> None:
+    def admit(self, part: Part, *, is_core: bool) -> None:
+        if is_core:
+            self.core.add(part.org)
         self.roots[part.org] = part.root
         self.all_roots.add((part.org, part.root))
         self.present.add(part.org)
@@ -91,13 +99,14 @@ class Signers:
     """The nodes that one ledger has named, and which of them count."""
 
     def __init__(self, keyring: Keyring, rules: bytes, nodes: list[Member]) -> None:
-        self.keyring, self.rules, self.named = keyring, rules, nodes
+        self.keyring, self.rules = keyring, rules
+        self.named = sorted(keyring.keys) if rules >= ROOTED_RULES else nodes
         self.vouched: set[Member] = set()
 
     def add(self, nodes: list[Member], orderers: set[str], rules: bytes) -> None:
         self.rules = max(self.rules, rules)
         if self.rules >= ROOTED_RULES:
-            self.vouched = set()
+            self.vouched, nodes = set(), nodes + sorted(self.keyring.keys - set(self.named))
         else:
             uncertified = set(nodes) - self.keyring.keys
             self.vouched |= {node for node in uncertified if len(orderers) > 1 or node.org in orderers}

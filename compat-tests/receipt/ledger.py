@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from crypto import sha256, tagged, verifies
-from keys import UNCERTIFIED, Change, Keyring, Signers, read_change
+from keys import ROLES, UNCERTIFIED, Change, Keyring, Signers, read_change
 from transactions import (
     APPENDED,
     RECONFIGURED,
@@ -22,7 +22,22 @@ from transactions import (
     TakeOver,
     Transaction,
 )
-from wire import FIRST_RULES, Invalid, Json, Member, Reader, ascends, blob, listing, option, require, string, u32, u64
+from wire import (
+    FIRST_RULES,
+    FLAG,
+    Invalid,
+    Json,
+    Member,
+    Reader,
+    ascends,
+    blob,
+    listing,
+    option,
+    require,
+    string,
+    u32,
+    u64,
+)
 
 SYSTEM = b"waybill-system\0\0"
 MESSAGE_BYTES_DEFAULT = 1_048_588
@@ -247,10 +262,12 @@ class Genesis:
         self.changes: list[Change] = []
         for change in file.get("changes", []):
             # A garbled one certifies nothing.
-            with suppress(ValueError, Invalid):
+            with suppress(ValueError, KeyError, Invalid):
                 part = org_entry(change["organisation"]) + listing(map(node_entry, change["nodes"]))
                 signatures = sorted(change.get("signatures", {}).items())
-                consents = listing(string(org) + bytes.fromhex(signature) for org, signature in signatures)
+                role = bytes([ROLES[change["role"]]]) if "role" in change else b""
+                consents = u32(len(signatures) | (FLAG if role else 0)) + role
+                consents += b"".join(string(org) + bytes.fromhex(signature) for org, signature in signatures)
                 self.changes.append(read_change(Reader(u64(change["revision"]) + part + consents)))
         self.system_body = first_body(
             file["created_ms"],
