@@ -38,6 +38,9 @@ pub const NODES_EVER_PER_ORGANISATION_MAX: usize = 1024;
 /// The longest CA certificate, in bytes.
 pub const CERTIFICATE_BYTES_MAX: usize = 8192;
 
+/// Approved changes that name a role count from here. With the numbers of an organisation's own changes, one that added a node could
+/// be replayed after a later one, as its own change that removes the later node.
+const ROLE_REVISIONS_AFTER: u64 = 1_000_000_000;
 /// Flag in the encoded revision. Without roles, a roster is encoded as under rules 0.1.
 const ROLES_FOLLOW: u64 = 1 << 63;
 
@@ -261,7 +264,7 @@ impl Roster {
         let org = &change.part.org.id;
         1 + match change.role {
             _ if self.is_own(change) => self.own.get(org).copied().unwrap_or(0),
-            Some(_) => self.roles.approved(org),
+            Some(_) => self.roles.approved(org).max(ROLE_REVISIONS_AFTER),
             None => self.approved,
         }
     }
@@ -597,6 +600,14 @@ pub(crate) mod tests {
         }
         assert!(refusal(&roster, roster.change_with_role(part("c8", &[8]), Role::Core)).contains("no more than 7"));
         roster.check(&signed(&roster, roster.change_to(part("c8", &[8])), &["a", "c8"])).unwrap();
+    }
+
+    #[test]
+    fn an_approved_change_cannot_be_replayed_as_the_organisations_own() {
+        let mut roster = Roster::new(&founding());
+        let second = set(&mut roster, part("a", &[1, 5]), Role::Core, &["a", "b", "c"]);
+        set(&mut roster, part("a", &[1, 5, 6]), Role::Core, &["a", "b", "c"]);
+        assert!(matches!(roster.check(&second), Err(ChangeError::Stale { .. })));
     }
 
     #[test]
