@@ -171,7 +171,7 @@ fn founded_anew(signers: &[(&str, &str)], is_admitted: bool) -> (Chain, Outcome)
         step.successor = successor.clone();
         let sign = |root| fixture::sign_as_root(root, &step.signed().0);
         let consent =
-            |(name, root): &(&str, _)| Consent { org: org(name), root: fixture::root(*root), signature: sign(*root) };
+            |&(name, root): &(&str, _)| Consent { org: org(name), root: fixture::root(root), signature: sign(root) };
         step.consents = signers.iter().map(consent).collect();
     });
     let change = fixture::change(&rooted(), &[successor], fixture::root("acme"), &[("acme", "acme")]);
