@@ -1,4 +1,4 @@
-//! The connector's share of backups. What a backup consists of is decided in `waybill-node`.
+//! The connector's side of backups. What a backup consists of is decided in `waybill-node`.
 //!
 //! | module | holds |
 //! |---|---|

@@ -3,6 +3,11 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 
+/// The wall clock, in milliseconds since 1970. Unlike a [`Clock`], it can go back.
+pub fn wall_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}
+
 /// Milliseconds since 1970, as the PBFT core and the ledgers count time.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
@@ -13,8 +18,7 @@ pub struct Clock {
 impl Clock {
     /// Reads the wall clock, once.
     pub fn start() -> Self {
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Clock { started: Instant::now(), started_ms: wall.as_millis() as u64 }
+        Clock { started_ms: wall_ms(), started: Instant::now() }
     }
 
     /// A clock that starts at this time instead of the wall clock's.

@@ -65,4 +65,4 @@ pub mod peers;
 pub mod raft;
 pub mod replica;
 
-pub use clock::Clock;
+pub use clock::{Clock, wall_ms};

@@ -151,6 +151,16 @@ impl Roster {
         self.role(org) == Some(Role::Core)
     }
 
+    /// Whether an organisation is in the network, and outside the core.
+    pub fn is_member(&self, org: &OrgId) -> bool {
+        self.role(org).is_some_and(|role| role != Role::Core)
+    }
+
+    /// Whether an organisation is in the network with this root key.
+    pub fn has_root(&self, org: &OrgId, root: PublicKey) -> bool {
+        self.part(org).is_some_and(|part| part.org.root_key == root)
+    }
+
     /// The organisations of the core, in ascending order.
     pub fn core(&self) -> impl Iterator<Item = &OrgId> {
         self.core.iter()

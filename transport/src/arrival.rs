@@ -48,11 +48,6 @@ impl Arrival {
         Some(self.hello.as_ref().ok()?.client_hello().alpn().into_iter().flatten().collect())
     }
 
-    /// Whether the client offers this ALPN name.
-    pub fn asks_for(&self, name: &[u8]) -> bool {
-        self.names().is_some_and(|names| names.contains(&name))
-    }
-
     /// Finishes the handshake. After it the connection no longer counts against the port's limit, so `config` should
     /// authenticate the client.
     pub async fn accept(self, config: Arc<ServerConfig>) -> io::Result<TlsStream<TcpStream>> {

@@ -5,7 +5,7 @@ use crate::dial::Route;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use std::collections::{HashMap, VecDeque};
-use std::net::SocketAddr;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -94,34 +94,30 @@ impl Port {
         Arrivals(receiver)
     }
 
-    /// Registers a service for clients that have no certificate of the network. `tls` is asked for each connection, and
-    /// `None` closes it. A connection counts as unauthenticated until `talk` ends, which is cancelled after `time_limit`.
-    pub fn serve_strangers<Talk: Future<Output = ()> + Send + 'static>(
+    /// Registers a service for clients that have no certificate of the network. A connection counts as unauthenticated until
+    /// `talk` ends, which is cancelled after `time_limit`.
+    pub fn serve_strangers<Talk: Future<Output = io::Result<()>> + Send + 'static>(
         &self,
         name: &'static [u8],
         tasks: &Tasks,
         time_limit: Duration,
-        tls: impl Fn() -> Option<Arc<ServerConfig>> + Send + Sync + 'static,
-        talk: impl Fn(TlsStream<TcpStream>, SocketAddr) -> Talk + Send + Sync + 'static,
+        mut tls: ServerConfig,
+        talk: impl Fn(TlsStream<TcpStream>) -> Talk + Send + Sync + 'static,
     ) {
-        let (mut arrivals, jobs, service) = (self.arrivals(&[Asks::For(name)]), tasks.clone(), Arc::new((tls, talk)));
+        tls.alpn_protocols = vec![name.to_vec()];
+        let (tls, talk) = (Arc::new(tls), Arc::new(talk));
+        let (mut arrivals, jobs) = (self.arrivals(&[Asks::For(name)]), tasks.clone());
         tasks.essential("strangers", async move {
             loop {
-                let (arrival, service) = (arrivals.next().await, service.clone());
+                let (arrival, tls, talk) = (arrivals.next().await, tls.clone(), talk.clone());
                 jobs.job("stranger", async move {
-                    let ((tls, talk), address) = (&*service, arrival.address);
-                    let Some(mut config) = tls().map(Arc::unwrap_or_clone) else { return };
-                    config.alpn_protocols = vec![name.to_vec()];
+                    let address = arrival.address;
                     let served = async {
-                        let (stream, mut place) = arrival.accept_in_place(Arc::new(config), |socket| socket).await?;
-                        let talking = async {
-                            talk(stream, address).await;
-                            Ok(())
-                        };
-                        place.hold(Instant::now() + time_limit, talking).await
+                        let (stream, mut place) = arrival.accept_in_place(tls, |socket| socket).await?;
+                        place.hold(Instant::now() + time_limit, talk(stream)).await
                     };
                     if let Err(error) = served.await {
-                        tracing::debug!(%address, %error, "a stranger's connection has failed");
+                        tracing::debug!(%address, service = %name.escape_ascii(), %error, "a stranger's connection has failed");
                     }
                 });
             }
@@ -171,7 +167,7 @@ mod tests {
     use super::*;
     use rustls::pki_types::PrivateKeyDer;
     use rustls::{ClientConfig, RootCertStore};
-    use std::io;
+    use std::net::SocketAddr;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio_rustls::{TlsConnector, client};
     use waybill_ledger::identity::tls_provider;
@@ -210,12 +206,11 @@ mod tests {
 
         /// A service for strangers that greets, and then waits for ever.
         fn serve(&self, name: &'static [u8], time_limit: Duration) {
-            let server = self.server.clone();
-            let talk = |mut stream: TlsStream<TcpStream>, _| async move {
+            let talk = |mut stream: TlsStream<TcpStream>| async move {
                 stream.write_all(b"!").await.unwrap();
-                std::future::pending::<()>().await;
+                std::future::pending().await
             };
-            self.port.serve_strangers(name, &self.tasks, time_limit, move || Some(server.clone()), talk);
+            self.port.serve_strangers(name, &self.tasks, time_limit, ServerConfig::clone(&self.server), talk);
         }
 
         async fn connect(&self, names: &[&str]) -> io::Result<client::TlsStream<TcpStream>> {

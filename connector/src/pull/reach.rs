@@ -1,5 +1,5 @@
 //! Opens TLS connections to other connectors. One that we cannot dial is asked to *dial back*: it opens the connection and is
-//! the client of TLS, and we are the client of HTTP as ever.
+//! the client of TLS, and we remain the client of HTTP.
 
 use super::{PullError, Puller, broken_off};
 use crate::model::NetworkContext;

@@ -1,4 +1,4 @@
-//! The three ways in which a connection to the server comes about, each up to the end of its handshake.
+//! Accepts the server's connections and completes their handshakes: on its own listener, on the node's port, or by dialling back.
 
 use super::Server;
 use super::gate::{Gate, Gated};

@@ -14,7 +14,6 @@ use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_ledger::roster::Roster;
 use waybill_types::digest::Hasher;
-use waybill_types::network::Role;
 use waybill_types::{Member, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey};
 
 /// Organisations that joined after the genesis get a prefix in this upper range, derived from their name.
@@ -97,7 +96,7 @@ impl Network {
 
     /// Whether our organisation is in the network, and not in the core.
     pub(super) fn is_member(&self) -> bool {
-        self.roster().role(self.org()).is_some_and(|role| role != Role::Core)
+        self.roster().is_member(self.org())
     }
 
     /// This node, and those that it should have a link to.
@@ -111,8 +110,7 @@ impl Network {
 
     /// Whether we keep a close watch on a node: it is our own, or both are in the core. Other links must cost next to nothing when idle.
     pub(super) fn watches(&self, roster: &Roster, other: &Member) -> bool {
-        let is_member = |org| roster.role(org).is_some_and(|role| role != Role::Core);
-        other.org == *self.org() || !is_member(&other.org) && !is_member(self.org())
+        other.org == *self.org() || !roster.is_member(&other.org) && !roster.is_member(self.org())
     }
 
     pub(super) fn global(&self) -> &Arc<GlobalLedger> {

@@ -119,20 +119,23 @@ impl Liveness {
             rare.retain(|peer, _| connected.contains(peer));
             interval = UNWATCHED_INTERVAL;
             for other in &others {
-                let is_watched = network.watches(&roster, other);
-                let (count, due_ms) = match rare.entry(other.node) {
-                    _ if is_watched => &mut (0, 0),
-                    entry if connected.contains(&other.node) => entry.or_default(),
-                    _ => continue,
+                let ping = |cluster| {
+                    let message = self.round_trips.lock().ping(other.node, now);
+                    peers.send(other.node, cluster, message);
                 };
-                if *due_ms <= now {
-                    let ping = self.round_trips.lock().ping(other.node, now);
-                    peers.send(other.node, if is_watched { PING } else { RARE_PING }, ping);
-                    *count = count.saturating_add(1);
-                    *due_ms = if *count < QUICK_PINGS { now } else { now + RARE_INTERVAL_MS };
-                }
-                if *count < QUICK_PINGS {
+                if network.watches(&roster, other) {
+                    ping(PING);
                     interval = INTERVAL;
+                } else if connected.contains(&other.node) {
+                    let (count, due_ms) = rare.entry(other.node).or_default();
+                    if *due_ms <= now {
+                        ping(RARE_PING);
+                        *count = count.saturating_add(1);
+                        *due_ms = if *count < QUICK_PINGS { now } else { now + RARE_INTERVAL_MS };
+                    }
+                    if *count < QUICK_PINGS {
+                        interval = INTERVAL;
+                    }
                 }
             }
             if silent.iter().any(|peer| !were_silent.contains(peer)) {

@@ -1,4 +1,4 @@
-//! The way of a command to the global ledger: through our own member of its Raft group, or at a member through a node of the core.
+//! Sends commands to the global ledger: through our own member of its Raft group, or at a member through a node of the core.
 
 use super::network::Network;
 use super::services::Services;

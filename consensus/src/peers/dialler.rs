@@ -58,7 +58,7 @@ struct Link {
     writer: Option<Admitted>,
 }
 
-/// Why no link came about.
+/// Why dialling failed.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error(transparent)]

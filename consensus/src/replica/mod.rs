@@ -142,6 +142,13 @@ pub struct Progress {
     pub relayed: Option<(u64, u64)>,
 }
 
+impl Progress {
+    /// Whether we keep the ledger, as a replica or as a learner.
+    pub fn takes_part(&self) -> bool {
+        self.member || self.learner
+    }
+}
+
 /// Why a transaction was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use waybill_broker::broker::Broker;
 use waybill_ledger::calendar::utc;
-use waybill_ledger::roster::Roster;
 use waybill_node::health::{self, Kind, Peer};
 use waybill_node::joining::{Issued, Pending, Usage};
 use waybill_node::registry::forwarding;
@@ -187,7 +186,7 @@ impl Status {
             invitations: invitations(broker),
             requests: requests.collect(),
             grants: forwarding::pending(&system).into_iter().map(grant).collect(),
-            upgrade: upgrade(broker, &roster),
+            upgrade: upgrade(broker),
             problems: health.problems().filter(|problem| problem.kind != Kind::PeersAway).map(problem).collect(),
         }
     }
@@ -225,10 +224,10 @@ pub(crate) fn invitations(broker: &Broker) -> Vec<Invited> {
     broker.invitations.all().into_iter().filter_map(invited).collect()
 }
 
-fn upgrade(broker: &Broker, roster: &Roster) -> Option<Upgrade> {
+fn upgrade(broker: &Broker) -> Option<Upgrade> {
     let rules = broker.ledgers.consensus.rules();
     let outdated = rules.outdated().filter(|node| !node.is_left_out);
-    let mut waits_for: Vec<_> = outdated.filter_map(|node| roster.owner(node.node)).map(ToString::to_string).collect();
+    let mut waits_for: Vec<_> = outdated.map(|node| node.org.to_string()).collect();
     waits_for.sort();
     waits_for.dedup();
     (rules.in_force < rules.newest).then(|| Upgrade { rules: rules.newest.to_string(), waits_for })

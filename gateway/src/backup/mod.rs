@@ -1,4 +1,4 @@
-//! `waybill backup` and `waybill restore`. The format, and the node's share, are in [`waybill_node::backup`].
+//! `waybill backup` and `waybill restore`. The format and the node's side are in [`waybill_node::backup`].
 //!
 //! | module | holds |
 //! |---|---|

@@ -277,7 +277,7 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// One attempt. Returns what is in its way.
+    /// One attempt. Returns what has prevented it.
     async fn found_anew(&self, agreement: &Agreement) -> Result<Option<Obstacle>, Failure> {
         let step = match self.node.plan_founding(self.restore.without.clone()).await {
             Ok(step) => self.sign(step),

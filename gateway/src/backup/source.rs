@@ -6,6 +6,7 @@ use crate::credentials::Root;
 use waybill_connector::backup::RootOpener;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::keyring::Keyring;
+use waybill_ledger::text_file;
 use waybill_node::backup::{Index, Piece, Signed, State};
 use waybill_types::{Codec, NodeEntry};
 
@@ -39,9 +40,8 @@ impl Source {
             state.map_err(|damage| format!("{damage}, and nothing can be restored without it: use another copy"))?;
         let state: State = opener.open(state).ok_or("the backup cannot be decrypted with this root")?;
 
-        let file = tempfile::NamedTempFile::new()?;
-        std::fs::write(&file, state.files.get("genesis").ok_or("the backup has no genesis")?)?;
-        let mut agreement = Agreement::load(file.path())?.unchanged();
+        let genesis = text_file::decode(state.files.get("genesis").ok_or("the backup has no genesis")?)?;
+        let mut agreement = Agreement::parse(&genesis)?.unchanged();
         let mut keyring = Keyring::new(&agreement.genesis.founding());
         for change in &state.changes {
             keyring.learn(change);
@@ -50,14 +50,14 @@ impl Source {
         // Anybody can encrypt to a root. Only a node that it has admitted can sign.
         let is_ours = agreement.missing().is_empty()
             && agreement.genesis.network_id() == index.network
-            && agreement.roster().part(&ours.id).is_some_and(|part| part.org.root_key == ours.root_key)
+            && agreement.roster().has_root(&ours.id, ours.root_key)
             && keyring.certifies(&signer);
         let lost = agreement.roster().node(index.node).filter(|_| is_ours).cloned();
         let lost = lost.ok_or_else(|| format!("{shelf} was not written by a node of {}: do not trust it", ours.id))?;
         Ok(Source { index, state, agreement, lost, shelf, opener, skips_damaged })
     }
 
-    /// Reads and decrypts a piece. `None` if it is damaged, and the operator has said to go on without such.
+    /// Reads and decrypts a piece. `None` if it is damaged, and the operator has chosen to skip damaged pieces.
     pub async fn read<T: Codec>(&self, piece: Piece) -> Result<Option<T>, Failure> {
         match self.shelf.piece(piece).await? {
             Ok(bytes) => Ok(Some(self.opener.open(bytes).ok_or("a piece of the backup cannot be decrypted")?)),

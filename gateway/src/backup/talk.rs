@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use waybill_ledger::address::split_address;
 use waybill_ledger::roster::Roster;
+use waybill_protocol::text::plain;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::{Port, Route, dial};
 use waybill_types::{Membership, NetworkChange, NodeId, OrgId, PublicKey, Signature, codec_struct};
@@ -70,23 +71,15 @@ pub(super) fn holder(roster: &Roster, key: PublicKey) -> Option<(&OrgId, Option<
 
 /// Answers calls until `tasks` stop.
 pub(super) fn serve<S: Side>(side: Arc<S>, port: &Port, tasks: &Tasks) {
-    let tls =
-        wire::server_config().inspect_err(|error| tracing::error!(%error, "this node answers no successors")).ok();
     let turns = Arc::new(Semaphore::new(HEARD_AT_ONCE));
-    port.serve_strangers(
-        ALPN,
-        tasks,
-        TALK_TIMEOUT,
-        move || tls.clone(),
-        move |stream, from| {
-            let (side, turns) = (side.clone(), turns.clone());
-            async move {
-                if let Err(error) = answer(&*side, stream, &turns).await {
-                    tracing::debug!(%from, %error, "a talk about a successor has ended early");
-                }
-            }
-        },
-    );
+    let talk = move |stream| {
+        let (side, turns) = (side.clone(), turns.clone());
+        async move { answer(&*side, stream, &turns).await }
+    };
+    match wire::server_config() {
+        Ok(tls) => port.serve_strangers(ALPN, tasks, TALK_TIMEOUT, tls, talk),
+        Err(error) => tracing::error!(%error, "this node answers no successors"),
+    }
 }
 
 async fn answer<S: Side>(side: &S, mut stream: TlsStream<TcpStream>, turns: &Semaphore) -> io::Result<()> {
@@ -127,7 +120,7 @@ pub(super) async fn call(side: &impl Side, address: &str, route: Route) -> Resul
         }
     };
     match tokio::time::timeout(TALK_TIMEOUT, talk).await {
-        Ok(Ok(refusal)) => refusal.map_or(Ok(()), |reason| Err(reason.replace(char::is_control, " "))),
+        Ok(Ok(refusal)) => refusal.map_or(Ok(()), |reason| Err(plain(&reason))),
         Ok(Err(error)) => Err(format!("{address}: {error}")),
         Err(_) => Err(format!("{address} has not answered in time")),
     }

@@ -1,6 +1,6 @@
 //! `waybill alerts`: failed checks and unusual behaviour.
 
-use super::client::{Preferred, get_text, post};
+use super::client::{Preferred, get_text, post_json};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
 use waybill_admin::http::Expecting;
@@ -36,8 +36,8 @@ pub(super) fn run(AlertsArguments { command, json, node }: AlertsArguments) -> R
             page.map_err(|(_, reason)| reason)?.lines().try_for_each(|line| say(format_args!("{line}")))
         }
         Some(AlertsCommand::Expect { id, node }) => {
-            let order = serde_json::to_string(&Expecting { expect: id }).map_err(|error| error.to_string())?;
-            let answer = runtime()?.block_on(post(&node.address(Preferred::Trader)?, Expecting::PATH, order))?;
+            let order = Expecting { expect: id };
+            let answer = runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, Expecting::PATH, &order))?;
             say(format_args!("{}", answer.trim_end()))
         }
     }

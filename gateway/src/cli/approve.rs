@@ -1,7 +1,7 @@
 //! `waybill approve`, `role`, `remove` and `address`: changes of the network, each with one command.
 //!
 //! What a root signs, and the words, are computed here from the change and the genesis. So a node that has been broken into cannot
-//! have an offline root sign something else than the operator has named.
+//! have an offline root sign anything other than what the operator has named.
 
 use super::client::{get_json, get_text, post_json};
 use super::node::organisation;

@@ -1,6 +1,6 @@
 //! `waybill backup` and `waybill restore`.
 
-use super::client::{Preferred, post, post_for_stream};
+use super::client::{Preferred, post_for_stream, post_json};
 use super::node::organisation;
 use super::output::complain;
 use super::{NodeArguments, Reason};
@@ -104,7 +104,7 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), Reason> {
 pub(super) fn restore(arguments: RestoreArguments) -> Result<(), Reason> {
     let (Some(source), Some(root), Some(dir)) = (&arguments.source, arguments.root, arguments.node.dir.clone()) else {
         let address = arguments.node.address(Preferred::Trader)?;
-        println!("{}", super::runtime()?.block_on(post(&address, Confirming::PATH, "{}".into()))?);
+        println!("{}", super::runtime()?.block_on(post_json(&address, Confirming::PATH, &Confirming {}))?);
         return Ok(());
     };
     let restore = Restore {
@@ -121,8 +121,7 @@ pub(super) fn restore(arguments: RestoreArguments) -> Result<(), Reason> {
     if std::env::var_os("RUST_LOG").is_some() {
         logging::log(logging::LogFormat::Human);
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| format!("the runtime does not start: {error}"))?;
+    let runtime = super::node_runtime()?;
     let restored = runtime.block_on(restore.run(&|line| println!("{line}")));
     runtime.shutdown_timeout(Duration::from_secs(1));
     restored

@@ -1,6 +1,6 @@
 //! `waybill delivery`: batches that their sender has not served in time.
 
-use super::client::{Preferred, get_text, post};
+use super::client::{Preferred, get_text, post_json};
 use super::payload::offsets;
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
@@ -56,6 +56,5 @@ pub(super) fn run(command: DeliveryCommand) -> Result<(), Reason> {
         DeliveryCommand::Skip(Target { topic, node }) => (node, DeliveryOrder::Skip { topic }),
         DeliveryCommand::Wait(Target { topic, node }) => (node, DeliveryOrder::Wait { topic }),
     };
-    let order = serde_json::to_string(&order).map_err(|error| error.to_string())?;
-    say(format_args!("{}", runtime()?.block_on(post(&node.address(Preferred::Trader)?, PATH, order))?.trim_end()))
+    say(format_args!("{}", runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, PATH, &order))?.trim_end()))
 }

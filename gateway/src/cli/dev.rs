@@ -31,10 +31,7 @@ pub(super) fn run(arguments: DevArguments) -> Result<(), Reason> {
         users: users.map_err(|error| error.to_string())?,
         ..Options::new(data_dir)
     };
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| format!("the runtime does not start: {error}"))?;
+    let runtime = super::node_runtime()?;
     runtime.block_on(async {
         let mut interrupt = signal(SignalKind::interrupt()).map_err(|error| error.to_string())?;
         let mut terminate = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;

@@ -1,6 +1,6 @@
 //! `waybill network found-anew`: roots sign that a surviving node continues the system ledger of lost ones.
 
-use super::client::{Preferred, get_text, post};
+use super::client::{Preferred, get_text, post_json};
 use super::node::organisation;
 use super::{NodeArguments, Reason};
 use std::io::ErrorKind;
@@ -73,8 +73,8 @@ pub(super) fn run(Arguments { file, root, without, node }: &Arguments) -> Result
     } else if !is_successor {
         println!("Enough roots have signed. Give {} back to {org}, who runs this command again.", file.display());
     } else {
-        let steps = serde_json::json!([founding.step]).to_string();
-        let answer = runtime.block_on(post(&node.address(Preferred::Trader)?, Planned::PATH, steps))?;
+        let steps = [founding.step];
+        let answer = runtime.block_on(post_json(&node.address(Preferred::Trader)?, Planned::PATH, &steps))?;
         let done: Vec<Planned> = serde_json::from_str(&answer).map_err(|error| error.to_string())?;
         done.into_iter().try_for_each(|done| done.step.map(drop))?;
         println!(

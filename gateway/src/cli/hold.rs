@@ -1,6 +1,6 @@
 //! `waybill hold`: holds on partners.
 
-use super::client::{Preferred, get_text, post};
+use super::client::{Preferred, get_text, post_json};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
 use waybill_admin::http::HoldOrder;
@@ -60,6 +60,5 @@ pub(super) fn run(HoldArguments { command, json, node }: HoldArguments) -> Resul
         Some(HoldCommand::Release(Target { partner, topic, reason })) => HoldOrder::Release { topic, partner, reason },
         Some(HoldCommand::Revoke(Target { partner, topic, reason })) => HoldOrder::Revoke { topic, partner, reason },
     };
-    let order = serde_json::to_string(&order).map_err(|error| error.to_string())?;
-    say(format_args!("{}", runtime.block_on(post(&address, HoldOrder::PATH, order))?.trim_end()))
+    say(format_args!("{}", runtime.block_on(post_json(&address, HoldOrder::PATH, &order))?.trim_end()))
 }

@@ -5,7 +5,7 @@ use super::output::word;
 use super::{Reason, runtime};
 use std::io::Read;
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
+use waybill_consensus::wall_ms;
 use waybill_gateway::joining::{Guest, Joined, Progress};
 use waybill_gateway::setup::{Listening, NodeDir, Ports};
 use waybill_ledger::address::split_address;
@@ -51,7 +51,7 @@ pub(super) fn init(InitArguments { org, dir, network, listening }: InitArguments
     let founded = dir.check_unfinished().and_then(|()| {
         let _lock = NodeDir::lock_known();
         let ports = listening.choose()?;
-        dir.finish(&dir.found(&org, network.clone(), &listening, now_ms())?, &ports)?;
+        dir.finish(&dir.found(&org, network.clone(), &listening, wall_ms())?, &ports)?;
         Ok(ports)
     });
     let ports = founded.map_err(|error| error.to_string())?;
@@ -120,8 +120,4 @@ fn tell_next(dir: &NodeDir, address: &str, Ports { peer, kafka, http, .. }: &Por
         );
     }
     println!("Start the node:\n  waybill node --config {}", word(&dir.config()));
-}
-
-pub(super) fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }

@@ -1,12 +1,12 @@
 //! `waybill invite`. Only the code goes to standard output, so that a script can take it.
 
 use super::client::{Preferred, get_json, post_json};
-use super::init::now_ms;
 use super::node::organisation;
 use super::output::remark;
 use super::{NodeArguments, Reason, runtime, say};
 use std::time::{Duration, Instant};
 use waybill_admin::http::{Hex, InvitationOrder, Inviter};
+use waybill_consensus::wall_ms;
 use waybill_gateway::credentials::NodeKeys;
 use waybill_ledger::address::to_dial;
 use waybill_ledger::calendar::{parse_utc, utc};
@@ -80,7 +80,7 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
 }
 
 fn expiry(until: Option<String>) -> Result<u64, Reason> {
-    let (now_ms, Some(text)) = (now_ms(), until) else { return Ok(now_ms() + VALID_MS_MAX) };
+    let (now_ms, Some(text)) = (wall_ms(), until) else { return Ok(wall_ms() + VALID_MS_MAX) };
     let until_ms = parse_utc(&text).ok_or_else(|| format!("{text} is not a time: write it like 2027-01-31"))?;
     let fits = (now_ms..=now_ms + VALID_MS_MAX).contains(&until_ms);
     if fits { Ok(until_ms) } else { Err(format!("--until {text} is not within a week from now")) }

@@ -490,6 +490,12 @@ fn runtime() -> Result<tokio::runtime::Runtime, Reason> {
     runtime.map_err(|error| format!("the runtime does not start: {error}"))
 }
 
+/// For commands that run a node.
+fn node_runtime() -> Result<tokio::runtime::Runtime, Reason> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    runtime.map_err(|error| format!("the runtime does not start: {error}"))
+}
+
 /// `EX_CONFIG` of sysexits.h: starting again would not help.
 const MISCONFIGURED: u8 = 78;
 

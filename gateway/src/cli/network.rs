@@ -6,7 +6,7 @@ use super::{NodeArguments, Reason};
 use hyper::StatusCode;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use waybill_consensus::wall_ms;
 use waybill_gateway::credentials::Root;
 use waybill_ledger::address::place_of;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError, load_part, parse_changes, render_changes};
@@ -30,7 +30,7 @@ pub(super) fn create(arguments: super::CreateArguments) -> Result<(), Reason> {
     }
     let parts = organisations.iter().map(|path| load_organisation(path)).collect::<Result<Vec<_>, _>>()?;
     check_distinct(&organisations, &parts)?;
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    let now_ms = wall_ms();
     let genesis = Genesis::of_parts(name, now_ms, parts, allow_shared_trust, approval_percent)
         .map_err(|error| error.to_string())?;
     if !rules.are_known() {

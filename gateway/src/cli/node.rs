@@ -28,8 +28,7 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(8);
 /// Runs a node or a connector until Ctrl-C or SIGTERM. SIGHUP reloads renewed keys and certificates.
 pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Failure> {
     logging::log(arguments.log_format);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| format!("the runtime does not start: {error}"))?;
+    let runtime = super::node_runtime()?;
     let ended = runtime.block_on(async {
         let mut interrupt = signal(SignalKind::interrupt()).map_err(|error| error.to_string())?;
         let mut terminate = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;

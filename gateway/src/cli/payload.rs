@@ -1,6 +1,6 @@
 //! `waybill payload`: operations on records that Kafka's tools do not offer.
 
-use super::client::{Preferred, get_text, post};
+use super::client::{Preferred, get_text, post_json};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
 use waybill_admin::http::{Erasing, GivingUp};
@@ -75,8 +75,8 @@ fn lost(LostArguments { skip, topic, without_partners, json, node }: LostArgumen
         let path = format!("{}?format={}", GivingUp::PATH, if json { "json" } else { "table" });
         return say(format_args!("{}", runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?));
     };
-    let order = serde_json::to_string(&GivingUp { topic, without_partners }).map_err(|error| error.to_string())?;
-    say(format_args!("{}", runtime.block_on(post(&address, GivingUp::PATH, order))?.trim_end()))
+    let order = GivingUp { topic, without_partners };
+    say(format_args!("{}", runtime.block_on(post_json(&address, GivingUp::PATH, &order))?.trim_end()))
 }
 
 fn erase(EraseArguments { topic, partition, offsets, reason, json, node, .. }: EraseArguments) -> Result<(), Reason> {
@@ -87,8 +87,7 @@ fn erase(EraseArguments { topic, partition, offsets, reason, json, node, .. }: E
         return say(format_args!("{answer}"));
     };
     let erasing = Erasing { topic, partition, first, last, reason };
-    let erasing = serde_json::to_string(&erasing).map_err(|error| error.to_string())?;
-    say(format_args!("{}", runtime.block_on(post(&address, PATH, erasing))?.trim_end()))
+    say(format_args!("{}", runtime.block_on(post_json(&address, PATH, &erasing))?.trim_end()))
 }
 
 pub(super) fn offsets(text: &str) -> Result<(i64, i64), Reason> {

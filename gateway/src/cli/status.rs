@@ -90,7 +90,7 @@ impl Report {
             if clients.is_empty() { "none" } else { &clients }
         ));
         report.section("Links", links(&status.links, flags));
-        report.section("Problems", status.problems.iter().map(|problem| problem.text.clone()).collect());
+        report.section("Problems", shortened(status.problems.iter().map(|problem| problem.text.clone()).collect()));
         let (ours, others): (Vec<_>, Vec<_>) = status.approvals.iter().partition(|approval| approval.needs_us);
         let (to_us, from_us): (Vec<_>, Vec<_>) = status.requests.iter().partition(|request| request.owner == *we);
         let mut for_us: Vec<_> = ours.into_iter().map(|it| approval(it, flags)).collect();
@@ -104,28 +104,31 @@ impl Report {
             format!("rules {} wait for {who}\n  more: waybill network rules{flags}", upgrade.rules)
         }));
         let is_idle = for_us.is_empty() && for_others.is_empty();
-        report.section("Waiting for you", for_us);
-        report.section("Waiting for others", for_others);
+        report.section("Waiting for you", shortened(for_us));
+        report.section("Waiting for others", shortened(for_others));
         let mut invitations: Vec<_> = status.invitations.iter().rev().collect();
         invitations.sort_by_key(|invited| invited.state != "open");
-        report.section("Invitations", invitations.into_iter().map(invited).collect());
+        report.section("Invitations", shortened(invitations.into_iter().map(invited).collect()));
         if is_idle {
             report.0 += "\nNothing waits for approval.\n";
         }
         report
     }
 
-    fn section(&mut self, title: &str, mut entries: Vec<String>) {
-        // The links have a limit of their own.
-        if title != "Links" && entries.len() > LINES_MAX {
-            let more = entries.drain(LINES_MAX - 1..).count();
-            entries.push(format!("and {more} more: --json and the web page list them"));
-        }
+    fn section(&mut self, title: &str, entries: Vec<String>) {
         if !entries.is_empty() {
             self.0 += &format!("\n{title}\n");
         }
         entries.iter().flat_map(|entry| entry.lines()).for_each(|line| self.0 += &format!("  {line}\n"));
     }
+}
+
+fn shortened(mut entries: Vec<String>) -> Vec<String> {
+    if entries.len() > LINES_MAX {
+        let more = entries.drain(LINES_MAX - 1..).count();
+        entries.push(format!("and {more} more: --json and the web page list them"));
+    }
+    entries
 }
 
 /// Many members are only counted.

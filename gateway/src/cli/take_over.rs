@@ -1,6 +1,6 @@
 //! `waybill network take-over`: the organisation's root signs that a node continues the partitions of lost ones.
 
-use super::client::{Preferred, get_text, post};
+use super::client::{Preferred, get_text, post_json};
 use super::node::organisation;
 use super::{NodeArguments, Reason};
 use std::path::PathBuf;
@@ -36,9 +36,9 @@ pub(super) fn run(Arguments { root, without, node }: &Arguments) -> Result<(), R
     }
     if let Some(root) = &root {
         let steps = planned.iter().flat_map(|planned| &planned.step).map(|step| sign(root, step));
-        let steps = serde_json::json!(steps.collect::<Result<Vec<_>, _>>()?).to_string();
+        let steps = steps.collect::<Result<Vec<_>, _>>()?;
         planned.retain(|planned| planned.step.is_err());
-        planned.splice(0..0, parse(runtime.block_on(post(&address, Planned::PATH, steps))?)?);
+        planned.splice(0..0, parse(runtime.block_on(post_json(&address, Planned::PATH, &steps))?)?);
     }
     for Planned { topic, partition, step } in &planned {
         let outcome = match step {

@@ -65,7 +65,7 @@ pub enum CredentialsError {
         /// The reason.
         reason: String,
     },
-    /// A change that a root does not sign in passing.
+    /// The root refuses to sign a proposed change, for this reason.
     #[error("{0}")]
     Unsigned(&'static str),
     /// The organisation's public file is invalid.

@@ -204,10 +204,7 @@ impl Root {
 
     /// Adds the root's signature to a change.
     pub fn consent(&self, roster: &Roster, change: &mut NetworkChange) {
-        let (org, signature) = (&self.part.org.id, self.sign(&roster.to_sign(change).0));
-        change.consents.retain(|(signer, _)| signer != org);
-        change.consents.push((org.clone(), signature));
-        change.consents.sort_by(|left, right| left.0.cmp(&right.0));
+        change.add_consent(&self.part.org.id, self.sign(&roster.to_sign(change).0));
     }
 
     /// Signs a proposed change, and certifies the node of ours that it admits.

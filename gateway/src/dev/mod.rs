@@ -25,7 +25,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::net::TcpListener;
 use waybill_admin::web::WebListener;
 use waybill_admin::{http, web};
@@ -35,6 +35,7 @@ use waybill_broker::observe::events::{self, Webhook};
 use waybill_broker::security::tls::TlsError;
 use waybill_broker::server::{self, BoundListener, NoCertificate};
 use waybill_broker::settings::Settings;
+use waybill_consensus::wall_ms;
 use waybill_groups::group;
 use waybill_ledger::contract::Ordering;
 use waybill_ledger::identity::Directory;
@@ -275,7 +276,7 @@ impl Dev {
         let claims = hosts.claim(&data_dir)?;
         Endpoints::withdraw(&data_dir, &hosts)?;
         let lock = Endpoints::lock(&data_dir)?;
-        let DevNetwork { genesis, organisations } = DevNetwork::open(&data_dir, now_ms())?;
+        let DevNetwork { genesis, organisations } = DevNetwork::open(&data_dir, wall_ms())?;
         let genesis = Arc::new(genesis);
         let mut ports = Ports::load(&data_dir, options.port);
         let (mut bound, mut addresses) = (Vec::new(), Vec::new());
@@ -491,10 +492,6 @@ async fn wait_until_ready(nodes: &[Started], ordering: Ordering) -> Result<(), D
             nodes.iter().filter(|node| !node.broker.health.has_joined()).map(|node| node.endpoint.name.as_str());
         DevError::NotReady { missing: missing.collect::<Vec<_>>().join(", ") }
     })
-}
-
-fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
 fn file_error(path: &Path, source: io::Error) -> DevError {

@@ -6,18 +6,20 @@ use super::wire::{self, INVITER_BYTES_MAX};
 use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
 use crate::setup::{Listening, NodeDir, Ports, SetupError};
 use std::convert::Infallible;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use std::{env, io};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::client::TlsStream;
+use waybill_consensus::wall_ms;
 use waybill_ledger::address::{split_address, to_dial};
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::invitation::{
     ALPN, Answer, Application, Code, Greeting, Hello, Invitation, Session, Welcome, Words,
 };
 use waybill_ledger::proposal;
+use waybill_node::health::CLOCK_OFFSET_MS_MAX;
 use waybill_protocol::text::plain;
 use waybill_transport::{DialError, Route, dial};
 use waybill_types::network::Role;
@@ -27,8 +29,6 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(15);
 const TALK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two talks grows from the first to the second.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
-/// A node whose clock is further off is not ready.
-const CLOCK_OFFSET_MS_MAX: u64 = 30_000;
 
 /// Why a guest has not joined.
 #[derive(Debug, thiserror::Error)]
@@ -288,7 +288,7 @@ impl Guest {
 }
 
 fn check_clock(inviter_ms: u64) -> Result<(), JoinError> {
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    let now_ms = wall_ms();
     let (offset_ms, relation) = (now_ms.abs_diff(inviter_ms), if now_ms < inviter_ms { "behind" } else { "ahead of" });
     let seconds = offset_ms.saturating_add(500) / 1000;
     if offset_ms > CLOCK_OFFSET_MS_MAX { Err(JoinError::Clock { seconds, relation }) } else { Ok(()) }

@@ -46,24 +46,15 @@ struct Fitting {
 
 impl Host {
     pub fn serve(self, tasks: &Tasks) {
-        let tls =
-            wire::server_config().inspect_err(|error| tracing::error!(%error, "this node answers no guests")).ok();
-        let host = Arc::new(self);
-        let port = host.broker.ledgers.consensus.port().clone();
-        port.serve_strangers(
-            ALPN,
-            tasks,
-            TALK_TIMEOUT,
-            move || tls.clone(),
-            move |stream, from| {
-                let host = host.clone();
-                async move {
-                    if let Err(error) = host.talk(stream).await {
-                        tracing::debug!(%from, %error, "a talk with a guest has ended early");
-                    }
-                }
-            },
-        );
+        let (port, host) = (self.broker.ledgers.consensus.port().clone(), Arc::new(self));
+        let talk = move |stream| {
+            let host = host.clone();
+            async move { host.talk(stream).await }
+        };
+        match wire::server_config() {
+            Ok(tls) => port.serve_strangers(ALPN, tasks, TALK_TIMEOUT, tls, talk),
+            Err(error) => tracing::error!(%error, "this node answers no guests"),
+        }
     }
 
     async fn talk(&self, mut stream: TlsStream<TcpStream>) -> io::Result<()> {

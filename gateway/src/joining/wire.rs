@@ -23,7 +23,7 @@ pub(super) const GUEST_BYTES_MAX: u32 = 32 << 10;
 /// The longest message of an inviter, which has the genesis with all its changes.
 pub(super) const INVITER_BYTES_MAX: u32 = 64 << 20;
 
-pub(crate) fn server_config() -> Result<Arc<ServerConfig>, Box<dyn std::error::Error>> {
+pub(crate) fn server_config() -> Result<ServerConfig, Box<dyn std::error::Error>> {
     let key = crate::credentials::generate_key()?;
     let certificate = rcgen::CertificateParams::new(["join.waybill".to_owned()])?.self_signed(&key)?;
     let mut config = ServerConfig::builder_with_provider(tls_provider())
@@ -31,7 +31,7 @@ pub(crate) fn server_config() -> Result<Arc<ServerConfig>, Box<dyn std::error::E
         .with_no_client_auth()
         .with_single_cert(vec![certificate.into()], PrivatePkcs8KeyDer::from(key.serialize_der()).into())?;
     config.send_tls13_tickets = 0;
-    Ok(Arc::new(config))
+    Ok(config)
 }
 
 /// The guest's side of the handshake.

@@ -104,11 +104,6 @@ impl NodeDir {
         self.0.join("root")
     }
 
-    /// The data directory, likewise.
-    pub fn data(&self) -> PathBuf {
-        self.0.join("data")
-    }
-
     /// Whether it has a node.
     pub fn is_finished(&self) -> bool {
         self.config().exists()

@@ -8,11 +8,10 @@
 
 use super::admissions::{Admissions, Submitters};
 use crate::epochs::{Term, Terms, may_follow_under};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
 use waybill_types::digest::Hasher;
-use waybill_types::membership::quorum;
 use waybill_types::{
     Admission, Digest, Height, Member, Membership, NodeId, Outcome, Reconfiguration, Rejection, Rules, Takeover,
 };
@@ -132,12 +131,8 @@ impl Epochs {
     }
 }
 
-/// The same condition as for a certificate: a quorum of the replicas, from a quorum of their organisations.
 fn is_decided<T: PartialEq>(current: &Membership, votes: &BTreeMap<NodeId, Arc<T>>, wanted: &T) -> bool {
-    let agrees = |node: &NodeId| votes.get(node).is_some_and(|vote| **vote == *wanted);
-    let agreeing: Vec<_> = current.members.iter().filter(|member| agrees(&member.node)).collect();
-    let organisations: BTreeSet<_> = agreeing.iter().map(|member| &member.org).collect();
-    agreeing.len() >= current.quorum() && organisations.len() >= quorum(current.organisations())
+    current.has_quorum(|member| votes.get(&member.node).is_some_and(|vote| **vote == *wanted))
 }
 
 /// The state apart from the first membership, which is known from the ledger's creation.

@@ -395,9 +395,10 @@ impl Contract {
             && takeover.follows(self.cluster.id, &self.terms().current().membership)
             && (call.origin, call.height - 1, call.next_offset) == (successor.node, last.height, last.next_offset)
             && self.org_of(successor.node).is_none_or(|org| *org == successor.org)
-            && self.system().map(SystemState::roster).is_none_or(|roster| {
-                takeover.roots().all(|(org, root)| roster.part(org).is_some_and(|part| part.org.root_key == root))
-            });
+            && self
+                .system()
+                .map(SystemState::roster)
+                .is_none_or(|roster| takeover.roots().all(|(org, root)| roster.has_root(org, root)));
         if !is_valid {
             return Err(Rejection::Invalid);
         }

@@ -61,7 +61,7 @@ pub enum Level {
 }
 
 impl Level {
-    /// Whether evidence about `org` belongs into a receipt for one receiver, or for all.
+    /// Whether evidence about `org` belongs in a receipt for one receiver, or for all.
     pub(crate) fn concerns(self, org: &OrgId, receiver: Option<&OrgId>) -> bool {
         use Level::{Erased, Rejected, Released, Rewritten, Sent, TxnAborted, TxnCommitted, TxnContradicted};
         matches!(self, Sent | Erased | Rewritten | TxnCommitted | TxnAborted | TxnContradicted | Released | Rejected)

@@ -259,9 +259,7 @@ impl Agreement {
             return refused(format!("the change says something else of {org} than {org}'s own organisation.json"));
         }
         let signature = sign(&self.roster.to_sign(&change).0);
-        change.consents.retain(|(signer, _)| signer != org);
-        change.consents.push((org.clone(), signature));
-        change.consents.sort_by(|left, right| left.0.cmp(&right.0));
+        change.add_consent(org, signature);
         self.propose(change)
     }
 

@@ -45,6 +45,13 @@ pub struct Filed {
     pub standing: Standing,
 }
 
+impl Filed {
+    /// Whether it is neither declined nor past.
+    pub fn can_pass(&self) -> bool {
+        matches!(self.standing, Standing::Open(_) | Standing::Signed)
+    }
+}
+
 /// Verified proposals, within bounds.
 #[derive(Clone, Debug)]
 pub struct Docket {
@@ -156,7 +163,7 @@ fn check(roster: &Roster, change: &NetworkChange) -> Result<(), ChangeError> {
     }
 }
 
-/// Adds the valid ones of those that count.
+/// Adds the consents that verify, of the core and of the change's own organisation.
 fn add_consents(roster: &Roster, change: &mut NetworkChange, consents: &[(OrgId, Signature)]) {
     for consent @ (org, _) in consents {
         let Err(at) = change.consents.binary_search_by(|(signer, _)| signer.cmp(org)) else { continue };

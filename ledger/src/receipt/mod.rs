@@ -18,7 +18,7 @@
 //! Exporting twice gives the same bytes as long as the evidence is the same. New evidence for an offset adds an entry,
 //! and the receipt then uses the first checkpoint that covers it. For each organisation and level, the earliest
 //! evidence is always the one shown. If a node has cut its ledger after the newest entry, the receipt uses the cut's
-//! checkpoint. A receipt also changes when its evidence is first countersigned, and when a root certifies a new key.
+//! checkpoint. A receipt also changes when its evidence is first countersigned, and when the root of one of its signers certifies a new key.
 
 mod bundle;
 mod carried;

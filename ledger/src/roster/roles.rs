@@ -13,7 +13,7 @@ codec_struct!(Roles { named });
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Named {
     role: Role,
-    /// The number of approved changes that named its role.
+    /// The revision of the last approved change that named its role, or 0.
     approved: u64,
     /// Its nodes after each change of them. The roster's own list has only the core's.
     generations: Vec<Vec<NodeId>>,

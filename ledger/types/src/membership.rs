@@ -76,6 +76,13 @@ impl Membership {
         quorum(self.size())
     }
 
+    /// Whether the replicas that agree could sign a certificate: they are a quorum, and of a quorum of the organisations.
+    pub fn has_quorum(&self, agrees: impl Fn(&Member) -> bool) -> bool {
+        let agreeing: Vec<_> = self.members.iter().filter(|member| agrees(member)).collect();
+        let organisations: BTreeSet<_> = agreeing.iter().map(|member| &member.org).collect();
+        agreeing.len() >= self.quorum() && organisations.len() >= quorum(self.organisations())
+    }
+
     /// The index of `node`, if it is a replica.
     pub fn index_of(&self, node: NodeId) -> Option<usize> {
         self.members.iter().position(|member| member.node == node)

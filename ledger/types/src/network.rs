@@ -114,7 +114,7 @@ impl Founding {
 pub struct NetworkChange {
     /// Prevents replay of a signed change. Counts from 1. Changes that need other organisations' approval share one
     /// counter. Each organisation has a separate counter for changes that it makes alone, so that it cannot invalidate
-    /// the others' pending changes, and another for approved changes that name its role.
+    /// the others' pending changes. Its approved changes that name a role have a third, which counts from 1,000,000,001.
     pub revision: u64,
     /// The organisation after the change. An empty list of nodes means that it leaves.
     pub part: OrganisationNodes,
@@ -144,6 +144,13 @@ impl Codec for NetworkChange {
 impl NetworkChange {
     /// Flag in the number of consents. No list is that long, so releases before 0.3 fail to decode it.
     const ROLE_FOLLOWS: u32 = 0x8000_0000;
+
+    /// Adds an organisation's signature, in place of an earlier one.
+    pub fn add_consent(&mut self, org: &OrgId, signature: Signature) {
+        self.consents.retain(|(signer, _)| signer != org);
+        self.consents.push((org.clone(), signature));
+        self.consents.sort_by(|left, right| left.0.cmp(&right.0));
+    }
 
     /// The digest that root keys sign. `founding` is the [`Founding::digest`], which binds the approval to one network.
     pub fn signed(&self, founding: &Digest) -> Digest {

@@ -18,7 +18,7 @@ use crate::digest::{Digest, Hasher};
 use crate::header::Header;
 use crate::ids::{ClusterId, Epoch, Height, LedgerId, Offset, OrgId};
 use crate::keys::{PublicKey, Signature};
-use crate::membership::{Member, Membership, quorum};
+use crate::membership::{Member, Membership};
 use alloc::collections::BTreeSet;
 use alloc::{vec, vec::Vec};
 use core::ops::RangeInclusive;
@@ -99,11 +99,11 @@ impl Takeover {
 
     /// The organisations of these replicas that have not signed, unless the others stand for a quorum.
     pub fn lacking_consent<'a>(&self, lost: &'a Membership) -> BTreeSet<&'a OrgId> {
-        let has_signed = |member: &&Member| self.roots().any(|(org, _)| *org == member.org);
-        let (signed, others): (Vec<_>, Vec<_>) = lost.members.iter().partition(has_signed);
-        let signers = signed.iter().map(|member| &member.org).collect::<BTreeSet<_>>().len();
-        let is_enough = signed.len() >= lost.quorum() && signers >= quorum(lost.organisations());
-        others.into_iter().filter(|_| !is_enough).map(|member| &member.org).collect()
+        let has_signed = |member: &Member| self.roots().any(|(org, _)| *org == member.org);
+        if lost.has_quorum(has_signed) {
+            return BTreeSet::new();
+        }
+        lost.members.iter().filter(|member| !has_signed(member)).map(|member| &member.org).collect()
     }
 
     /// The offsets that are skipped.

@@ -74,7 +74,7 @@ pub enum Transaction {
     Answer(Answer),
     /// A successor continues the ledger. It is not ordered: the successor appends it in a block of its own.
     TakeOver(Box<Takeover>),
-    /// A member's vote on who else may submit. It [closes](crate::Body::closes) its body.
+    /// A replica's vote on who else may submit. It [closes](crate::Body::closes) its body.
     Admit(Admission),
 }
 codec_enum!(Transaction {

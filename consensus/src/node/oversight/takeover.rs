@@ -99,8 +99,7 @@ impl Oversight {
         let replica = context.replicas.get(takeover.last.ledger).ok_or(Obstacle::NotLost)?;
         let (successor, lost) = check(context, &replica)?;
         let roster = context.network.roster();
-        let are_roots =
-            takeover.roots().all(|(org, root)| roster.part(org).is_some_and(|part| part.org.root_key == root));
+        let are_roots = takeover.roots().all(|(org, root)| roster.has_root(org, root));
         if takeover.successor != successor || !are_roots || !takeover.follows(replica.cluster, &lost) {
             return Err(Obstacle::NotSigned);
         }

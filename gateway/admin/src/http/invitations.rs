@@ -77,7 +77,7 @@ fn issue(broker: &Broker, invitation: Invitation, signature: &Signature) -> Resu
         check_newcomer(broker, &roster, &invitation)?;
     }
     let pin = Pin::new(ledgers.consensus.network(), &key);
-    let (_, has_replaced) = broker.invitations.issue(invitation, &pin, is_newcomer, ledgers.now_ms())?;
+    let has_replaced = broker.invitations.issue(invitation, &pin, is_newcomer, ledgers.now_ms())?;
     Ok(if has_replaced { format!("The earlier code for {org} is withdrawn.") } else { String::new() })
 }
 

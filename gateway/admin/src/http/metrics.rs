@@ -116,9 +116,8 @@ fn replicas(page: &mut Page, broker: &Broker) {
     name_those("waybill_replica_halted", |replica| replica.progress().borrow().halted);
     let in_sync = broker.health.in_sync();
     let is_under_replicated = |replica: &&ReplicaHandle| {
-        let progress = *replica.progress().borrow();
         replica.ledger != LedgerId::SYSTEM
-            && (progress.member || progress.learner)
+            && replica.progress().borrow().takes_part()
             && replica.membership().members.iter().any(|member| !in_sync.contains(replica.ledger, member.node))
     };
     page.metric("waybill_under_replicated_partitions").add(&[], replicas.iter().filter(is_under_replicated).count());

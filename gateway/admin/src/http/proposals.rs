@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::broker::Broker;
-use waybill_ledger::proposal::{Admission, Standing};
+use waybill_ledger::proposal::{Admission, Filed};
 use waybill_node::joining::{Approval, Pending};
 use waybill_types::{Digest, NetworkChange, Signature};
 
@@ -93,7 +93,7 @@ pub(super) async fn order(broker: Arc<Broker>, order: ProposalOrder) -> Result<S
         }
         ProposalOrder::Decline { id: Hex(id) } => {
             proposals.decline(&id)?;
-            return Ok(match find(id).filter(|filed| matches!(filed.standing, Standing::Open(_) | Standing::Signed)) {
+            return Ok(match find(id).filter(Filed::can_pass) {
                 Some(filed) => {
                     format!("The others can still pass it: it waits for {}.", proposals.explain(filed).waits_for)
                 }

@@ -66,10 +66,7 @@ pub(super) fn check_not_withheld(ledgers: &Ledgers, topic: &str, partition: Opti
     let Some(known) = global.topic(topic) else { return Ok(()) };
     let topic = &known.topic;
     let is_here = |ledger| {
-        let kept = ledgers.consensus.replica(ledger).is_some_and(|replica| {
-            let progress = *replica.progress().borrow();
-            progress.member || progress.learner
-        });
+        let kept = ledgers.consensus.replica(ledger).is_some_and(|replica| replica.progress().borrow().takes_part());
         // A deleted topic has no replicas, but the blocks that we had are still here.
         kept || global.height(ledger) > 0 && global.whole_height(ledger) == global.height(ledger)
     };

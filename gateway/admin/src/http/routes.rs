@@ -3,11 +3,10 @@
 use super::call::Call;
 use super::reply::{Refused, Reply, text};
 use super::{
-    BACKUP_PATH, Confirming, Deciding, Expecting, Founding, GivingUp, HoldOrder, Installing, Planned, access, alerts,
-    audit, backups, contracts, delivery, detector, erasures, events, health, losses, metrics, network, partner_holds,
-    receipts, rules, takeovers,
+    BACKUP_PATH, Confirming, Deciding, Expecting, Founding, GivingUp, HoldOrder, Installing, InvitationOrder, Planned,
+    ProposalOrder, access, alerts, audit, backups, contracts, delivery, detector, erasures, events, health,
+    invitations, losses, metrics, network, partner_holds, proposals, receipts, rules, takeovers,
 };
-use super::{InvitationOrder, ProposalOrder, invitations, proposals};
 use crate::status::Status;
 use axum::http::Method;
 use serde::de::DeserializeOwned;

@@ -107,13 +107,13 @@ impl Arrears {
     }
 
     /// Whether partners must not be served from this partition yet.
-    pub fn withhold(&self, ledger: LedgerId) -> bool {
+    pub fn withholds(&self, ledger: LedgerId) -> bool {
         self.0.as_ref().map(|it| it.debts.read()).is_some_and(|it| !it.is_confirmed && it.behind.contains(&ledger))
     }
 
-    /// The partitions that this node follows, and [withholds](Self::withhold), in words.
+    /// The partitions that this node follows, and [withholds](Self::withholds), in words.
     pub fn withheld(&self, node: &Node) -> Vec<String> {
-        let withheld = self.behind(node).into_iter().filter(|replica| self.withhold(replica.ledger));
+        let withheld = self.behind(node).into_iter().filter(|replica| self.withholds(replica.ledger));
         withheld.map(|replica| super::describe(&node.global().system(), replica.ledger)).collect()
     }
 
@@ -193,8 +193,7 @@ pub fn takeovers_since(reader: &Reader, time_ms: u64) -> Result<Vec<Takeover>, R
 }
 
 fn is_followed(replica: &ReplicaHandle) -> bool {
-    let progress = *replica.progress().borrow();
-    progress.member || progress.learner
+    replica.progress().borrow().takes_part()
 }
 
 /// Ends the open transactions of lost nodes. One is committed if the backup or any partition shows that it was, so none is aborted

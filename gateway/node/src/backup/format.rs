@@ -60,7 +60,7 @@ codec_struct!(Index { network, org, node, root, time_ms, state, ledgers });
 pub struct Kept {
     /// In the order of their offsets. Between them are no batches of ours.
     pub batches: Vec<Batches>,
-    /// The offset up to which they are all.
+    /// The offset up to which they are complete.
     pub end: Offset,
     /// They show the erasures up to this height,
     pub erased_through: Height,
@@ -82,7 +82,7 @@ pub struct Batches {
     pub end: Offset,
     /// The hash of the commitments of those that it holds. It is out of date once the ledger gives another.
     pub fingerprint: Digest,
-    /// How many it should hold besides.
+    /// How many batches within these offsets it lacks.
     pub lacking: u64,
 }
 codec_struct!(Batches { piece, first, end, fingerprint, lacking });
@@ -230,7 +230,7 @@ pub enum Frame {
     Done {
         /// The file of its index.
         index: Bytes,
-        /// What it should have, and has not.
+        /// What it lacks.
         lacking: Vec<Lacking>,
     },
     /// The run has failed for this reason.

@@ -1,4 +1,4 @@
-//! Backups, as far as a node has to do with them. The commands `waybill backup` and `waybill restore` do the rest.
+//! The node's side of backups. The commands `waybill backup` and `waybill restore` do the rest.
 //!
 //! A backup is an *index*, which the node has signed, and the *pieces* that it names by their hashes. Each piece is encrypted to the
 //! organisation's root, and never changes. So whoever carries or stores a backup can check it, but can neither read nor alter it.

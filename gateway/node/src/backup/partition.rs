@@ -132,7 +132,7 @@ impl Copier<'_> {
     /// A replica that no longer follows its ledger hears of no erasure. The stores do, from the global ledger.
     fn is_followed(&self) -> bool {
         let progress = *self.replica.progress().borrow();
-        (progress.member || progress.learner) && !progress.halted
+        progress.takes_part() && !progress.halted
     }
 
     /// Returns whether it lacks batches that will probably be here soon.
@@ -242,7 +242,7 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// The first of the batches within these offsets that a backup should have, and the offset up to which they are all.
+    /// The first of the batches within these offsets that a backup should have, and the offset up to which that list is complete.
     async fn wanted(&self, offsets: Range<Offset>) -> Result<(Vec<Arc<Entry>>, Offset), Failure> {
         let (reader, Some(connector)) = (&self.replica.reader, self.connector) else {
             return Ok((Vec::new(), offsets.end));

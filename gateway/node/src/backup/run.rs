@@ -64,7 +64,7 @@ pub struct Run {
     _turn: OwnedMutexGuard<()>,
 }
 
-/// The way to the command.
+/// The stream of frames to the command.
 pub(super) struct Output {
     /// Begins as the previous backup's. At any time it names only pieces that the destination has.
     pub index: Index,
@@ -158,7 +158,7 @@ impl Run {
 
     async fn copy(&mut self) -> Result<Frame, Failure> {
         let (node, mut lacking) = (self.of.node.clone(), Vec::new());
-        // The first of them claims the destination for this node.
+        // The first progress frame claims the destination for this node.
         self.out.note_progress().await?;
         // Without a majority of our nodes, this copy is as good as any.
         let _ = node.organisation_barrier(ORGANISATION_WITHIN).await;
@@ -178,7 +178,7 @@ impl Run {
         }
         self.out.index.ledgers.retain(|_, kept| !kept.batches.is_empty() || kept.chain.is_some() || kept.end > 0);
         if self.out.index.pieces().any(|piece| self.unusable.contains(&piece.digest)) {
-            return Err("this node has not the ledgers to write the damaged files again: see /readyz, or choose another destination".into());
+            return Err("this node lacks the ledgers to write the damaged files again: see /readyz, or choose another destination".into());
         }
         self.out.index.state = Some(self.out.piece(state).await?);
         Ok(Frame::Done { index: self.out.index.sign(&self.out.identity), lacking })

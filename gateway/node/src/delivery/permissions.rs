@@ -27,7 +27,7 @@ impl OwnLedgers {
     fn readable(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<(ReplicaHandle, Arc<Config>), Refusal> {
         let replica = self.0.replica(ledger).ok_or(Refusal::UnknownLedger)?;
         let config = replica.reader.config().ok_or(Refusal::NotReached)?;
-        if self.1.withhold(ledger) && org != self.0.org() {
+        if self.1.withholds(ledger) && org != self.0.org() {
             return Err(Refusal::NotReached);
         }
         // The owner's revocation applies at once, even before the partition has ordered it.

@@ -145,7 +145,7 @@ pub(super) async fn catch_up(node: &Node, leader_timeout: Duration) {
 fn can_get_more(node: &Node, ledger: LedgerId, height: Height, peers: &[NodeId]) -> bool {
     let Some(replica) = node.replica(ledger) else { return false };
     let progress = *replica.progress().borrow();
-    (progress.member || progress.learner)
+    progress.takes_part()
         && !progress.halted
         && progress.executed < height
         && match node.is_member() {

@@ -38,7 +38,7 @@ use waybill_types::LedgerId;
 
 /// A clock that is further off is wrong. Replicas refuse each other's blocks from 60 s on, which two clocks reach that are off by
 /// this much in opposite directions.
-const CLOCK_OFFSET_MS_MAX: u64 = 30_000;
+pub const CLOCK_OFFSET_MS_MAX: u64 = 30_000;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A problem is logged when it has lasted this long. Every start and stop of a network brings shorter ones.
 const LOG_AFTER: Duration = Duration::from_secs(3);

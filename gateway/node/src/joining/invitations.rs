@@ -3,7 +3,7 @@
 use super::file::ListFile;
 use parking_lot::Mutex;
 use std::path::Path;
-use waybill_ledger::invitation::{Invitation, Pin, VALID_MS_MAX, Words};
+use waybill_ledger::invitation::{Invitation, Pin, VALID_MS_MAX};
 use waybill_ledger::proposal::LIFETIME_MS;
 use waybill_types::{Digest, NodeId, OrgId, PublicKey, codec_enum, codec_struct};
 
@@ -69,17 +69,11 @@ impl Invitations {
     }
 
     /// Adds a code. With `replaces`, unused ones for the same organisation are withdrawn; returns whether there were any.
-    pub fn issue(
-        &self,
-        invitation: Invitation,
-        pin: &Pin,
-        replaces: bool,
-        now_ms: u64,
-    ) -> Result<(Words, bool), String> {
+    pub fn issue(&self, invitation: Invitation, pin: &Pin, replaces: bool, now_ms: u64) -> Result<bool, String> {
         if !(now_ms + 1..=now_ms + VALID_MS_MAX + CLOCK_SLACK_MS).contains(&invitation.expires_ms) {
             return Err("an invitation must expire within a week from now, by the node's clock".into());
         }
-        let words = invitation.words(pin);
+        let words = invitation.words(pin).to_string();
         self.change(|all| {
             all.retain(|issued| now_ms < issued.invitation.expires_ms + LIFETIME_MS);
             if all.iter().any(|issued| issued.invitation.key == invitation.key) {
@@ -91,8 +85,8 @@ impl Invitations {
             let earlier =
                 all.iter_mut().filter(|it| replaces && it.invitation.org == invitation.org && it.is_open(now_ms));
             let replaced = earlier.map(|issued| issued.usage = Usage::Withdrawn).count();
-            all.push(Issued { invitation, words: words.to_string(), usage: Usage::Unused });
-            Ok((words, replaced > 0))
+            all.push(Issued { invitation, words, usage: Usage::Unused });
+            Ok(replaced > 0)
         })
     }
 

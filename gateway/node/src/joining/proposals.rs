@@ -78,7 +78,7 @@ impl Proposals {
             Err(error) => return Err(error.to_string()),
         }
         let is_same = |filed: &Filed| {
-            is_alive(filed) && is_same_change(&filed.proposal.change, &change) && filed.proposal.admission == admission
+            filed.can_pass() && is_same_change(&filed.proposal.change, &change) && filed.proposal.admission == admission
         };
         let proposal = match self.all().into_iter().find(is_same) {
             Some(Filed { mut proposal, .. }) => {
@@ -119,7 +119,7 @@ impl Proposals {
 
     /// Those that can still pass, oldest first, and each change once.
     pub fn pending(&self) -> Vec<Pending> {
-        let mut alive: Vec<_> = self.all().into_iter().filter(is_alive).collect();
+        let mut alive: Vec<_> = self.all().into_iter().filter(Filed::can_pass).collect();
         alive.sort_by_key(|filed| filed.proposal.made_ms);
         let mut pending = Vec::<Pending>::new();
         for filed in alive {
@@ -169,7 +169,7 @@ impl Proposals {
     }
 
     fn alive(&self, id: &Digest) -> Result<Filed, String> {
-        let filed = self.with_docket(|docket, _| docket.find(id).cloned()).filter(is_alive);
+        let filed = self.with_docket(|docket, _| docket.find(id).cloned()).filter(Filed::can_pass);
         filed.ok_or_else(|| "this change is no longer pending: see `waybill status`".into())
     }
 
@@ -178,7 +178,7 @@ impl Proposals {
             let (id, mut next) = (proposal.id(roster), docket.clone());
             if next.merge(roster, self.ledgers.now_ms(), proposal).map_err(|error| error.to_string())? {
                 self.file.save(next.all().map(|filed| filed.proposal.clone()).collect())?;
-                if let Some(filed) = next.find(&id).filter(|filed| docket.find(&id).is_none() && is_alive(filed)) {
+                if let Some(filed) = next.find(&id).filter(|filed| docket.find(&id).is_none() && filed.can_pass()) {
                     let change = describe(roster, &filed.proposal.change);
                     tracing::info!(change, words = %filed.words, "a change of the network is proposed");
                 }
@@ -198,8 +198,4 @@ impl Proposals {
         }
         look(docket, &roster)
     }
-}
-
-pub(super) fn is_alive(filed: &Filed) -> bool {
-    matches!(filed.standing, Standing::Open(_) | Standing::Signed)
 }

@@ -34,7 +34,7 @@ impl Source {
         let (global, is_deleted) = (node.global().clone(), node.global().system().is_deleted(ledger.topic));
         let followed = node.replica(ledger).filter(|replica| {
             let progress = *replica.progress().borrow();
-            (progress.member || progress.learner) && !progress.halted && !is_deleted
+            progress.takes_part() && !progress.halted && !is_deleted
         });
         Source { global, ledger, followed, is_deleted, heard: None }
     }

@@ -1,6 +1,6 @@
 //! The part of `waybill contract` that talks to a node.
 
-use crate::cli::client::{Preferred, get_text, post};
+use crate::cli::client::{Preferred, get_text, post_json};
 use crate::cli::payload::offsets;
 use crate::cli::{NodeArguments, Reason, runtime, say};
 use base64::Engine;
@@ -99,6 +99,5 @@ fn password() -> Result<String, Reason> {
 }
 
 fn order(node: &NodeArguments, path: &str, wanted: &impl Serialize) -> Result<(), Reason> {
-    let wanted = serde_json::to_string(wanted).map_err(|error| error.to_string())?;
-    say(format_args!("{}", runtime()?.block_on(post(&node.address(Preferred::Trader)?, path, wanted))?))
+    say(format_args!("{}", runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, path, wanted))?))
 }
