@@ -161,10 +161,13 @@ impl Machine {
     }
 }
 
-/// Makes a command run in a user's home directory, and without the proxy of whoever runs the tests.
+/// Makes a command run in a user's home directory, and without the proxy and the settings of whoever runs the tests.
 pub fn at_home(command: &mut Command, home: &Path) {
     command.current_dir(home).env("HOME", home);
-    for name in ["WAYBILL_BIN", "XDG_STATE_HOME", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"] {
+    for name in ["XDG_STATE_HOME", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"] {
+        command.env_remove(name);
+    }
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"WAYBILL_")) {
         command.env_remove(name);
     }
 }
