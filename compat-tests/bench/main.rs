@@ -20,18 +20,22 @@
 //!
 //! `--distance 80` measures with so many milliseconds of round trip between organisations: see [`distance`].
 //!
+//! `--organisations 100` measures what members and the core pay in a network of that size: see [`members`].
+//!
 //! `--against kafka` compares with Apache Kafka instead, and `--against PATH` with another build of `waybill`: see [`against`].
 
 mod against;
 mod balance;
 mod distance;
 mod load;
+mod members;
 mod options;
 mod report;
 mod scenarios;
 mod sizing;
 mod soak;
 mod starts;
+mod traffic;
 
 use std::path::Path;
 
@@ -59,6 +63,9 @@ fn main() {
         let table = distance::measure(round_trip, &options).unwrap_or_else(|reason| fail(&reason));
         println!("{table}");
         return write(options.json.as_deref(), || table.to_json());
+    }
+    if let Some(organisations) = options.organisations {
+        return members::measure(organisations, &options);
     }
     if options.sizing {
         return sizing::measure();

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use crate::against::Other;
 use crate::load::Timing;
+use crate::members;
 use crate::starts::History;
 
 /// What is printed after a mistake.
 pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
              [--against kafka|PATH [--rounds N] [--plot FILE] [--three-nodes]] [--starts GB:BATCHES,...] [--soak GB]
-             [--balance [--pause-ms N]] [--sizing] [--distance MS [--loss PERCENT] [--backlog-mb N] [--minutes N]]";
+             [--balance [--pause-ms N]] [--sizing] [--distance MS [--loss PERCENT] [--backlog-mb N] [--minutes N]]
+             [--organisations N]";
 
 const WARM_UP_MAX: Duration = Duration::from_secs(3);
 
@@ -41,6 +43,8 @@ pub struct Options {
     pause: Option<Duration>,
     /// Whether disk, memory and traffic are measured.
     pub sizing: bool,
+    /// The size of a network with members.
+    pub organisations: Option<usize>,
     /// The round trip between organisations.
     pub distance: Option<Duration>,
     /// The share of the packets between them that is lost.
@@ -88,6 +92,10 @@ impl Options {
                 "--json" => options.json = Some(value()?.into()),
                 "--plot" => options.plot = Some(value()?.into()),
                 "--soak" => options.soak_gigabytes = parsed(&flag, &value()?)?,
+                "--organisations" => {
+                    let count = Some(parsed(&flag, &value()?)?).filter(|count| (members::FEW..=1_000).contains(count));
+                    options.organisations = Some(count.ok_or("--organisations must be from 10 to 1000")?);
+                }
                 "--sizing" => options.sizing = true,
                 "--starts" => options.starts = History::parse_all(&value()?)?,
                 _ => return Err(format!("unknown option {flag}")),
@@ -123,6 +131,11 @@ impl Options {
         };
         let length = self.length.unwrap_or(Duration::from_secs(seconds));
         Timing { warm_up: WARM_UP_MAX.min(length / 3), length }
+    }
+
+    /// For how long idle nodes are watched. Linux counts their processor time in hundredths of a second.
+    pub fn idle_length(&self) -> Duration {
+        Duration::from_secs(if self.short { 10 } else { 60 })
     }
 
     /// How long each sender of `--balance` pauses between batches.

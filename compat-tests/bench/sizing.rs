@@ -1,13 +1,10 @@
 //! What partitions and data cost each kind of node in disk, memory and traffic, for `docs/operations/sizing.md`.
 
-use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use waybill_compat_tests::command;
 use waybill_compat_tests::disk::used_bytes;
 use waybill_compat_tests::http::metric;
 use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all};
@@ -16,6 +13,7 @@ use waybill_compat_tests::process::resident_bytes;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use crate::load::{Pace, Target, Timing, consume, fill, produce_paced};
+use crate::traffic::Connections;
 
 /// Of the first three organisations.
 const ROLES: [&str; 3] = ["sender", "reader", "witness"];
@@ -65,7 +63,10 @@ fn run(name: &str, load: impl FnOnce(&[Network<'_>])) {
     let data = Data::new();
     let nodes = data.start_apart();
     thread::sleep(SETTLE);
-    let links_of = |index: usize| links(&nodes[index], ORGANISATIONS[index]);
+    let links_of = |index: usize| {
+        let (node, organisation) = (&nodes[index], ORGANISATIONS[index]);
+        Connections::now().links(node.pid(), [node.kafka(organisation), node.http(organisation)])
+    };
     let before = [0, 1, 2].map(links_of);
     let is_over = AtomicBool::new(false);
     let after = thread::scope(|scope| {
@@ -74,7 +75,7 @@ fn run(name: &str, load: impl FnOnce(&[Network<'_>])) {
             let mut latest = before.clone();
             while !is_over.load(Ordering::Relaxed) {
                 thread::sleep(SAMPLE_EVERY);
-                latest.iter_mut().enumerate().for_each(|(index, links)| links.extend(links_of(index)));
+                latest.iter_mut().enumerate().for_each(|(index, links)| links.update(links_of(index)));
             }
             latest
         });
@@ -84,33 +85,20 @@ fn run(name: &str, load: impl FnOnce(&[Network<'_>])) {
         loaded.unwrap_or_else(|failure| panic::resume_unwind(failure));
         sampler.join().expect("the sampler")
     });
-    let traffic = [0, 1, 2].map(|index| {
-        let since = |(link, now): (String, [u64; 2])| (now, before[index].get(&link).copied().unwrap_or_default());
-        let all = after[index].clone().into_iter().map(since);
-        all.fold([0, 0], |sum, (now, before)| [0, 1].map(|way| sum[way] + now[way].saturating_sub(before[way])))
-    });
+    let traffic = [0, 1, 2].map(|index| after[index].since(&before[index]));
     let memory = [0, 1, 2].map(|index| resident_bytes(nodes[index].pid()));
     // A clean stop writes what the archive still has in memory.
     nodes.into_iter().for_each(Network::terminate);
     for (index, role) in ROLES.into_iter().enumerate() {
         let used = |part: &str| used_bytes(&data.path().join(ORGANISATIONS[index]).join(part));
-        let [payload, ledger, memory, sent, received] =
-            [used("outbox") + used("inbox"), used("archive"), memory[index], traffic[index][0], traffic[index][1]]
-                .map(|bytes| bytes as f64 / 1e6);
+        let [payload, ledger, memory, sent, received] = [
+            used("outbox") + used("inbox"),
+            used("archive"),
+            memory[index],
+            traffic[index].sent_bytes,
+            traffic[index].received_bytes,
+        ]
+        .map(|bytes| bytes as f64 / 1e6);
         println!("{name:<36} {role:<8} {payload:>11.0} {ledger:>10.2} {memory:>10.0} {sent:>10.2} {received:>12.2}");
     }
-}
-
-/// The bytes sent and received on each open connection to another node, as the kernel counts them.
-fn links(node: &Network<'_>, organisation: &str) -> BTreeMap<String, [u64; 2]> {
-    let mut ss = Command::new("ss");
-    let sockets = command::run(ss.args(["-HOtinp", "state", "established"]), b"", LIMIT).expect_success("ss").text();
-    let link = |line: &str| {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let (local, peer) = (*words.get(2)?, *words.get(3)?);
-        let count = |name: &str| words.iter().find_map(|word| word.strip_prefix(name)?.parse().ok()).unwrap_or(0);
-        let is_link = ![node.kafka(organisation), node.http(organisation)].contains(&local);
-        is_link.then(|| (format!("{local} {peer}"), [count("bytes_acked:"), count("bytes_received:")]))
-    };
-    sockets.lines().filter(|line| line.contains(&format!("pid={},", node.pid()))).filter_map(link).collect()
 }

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
 use crate::command::{self, Finished};
+use crate::librdkafka::{produce_texts, read_all, texts, topics};
 use crate::organisations::hold_port;
 use crate::wait::{LIMIT, eventually};
 use crate::{binary, http, process};
@@ -114,6 +115,21 @@ impl Machine {
         self.run(&format!("invite {words}")).expect_success("invite").text().trim().to_owned()
     }
 
+    /// Waits until this organisation is asked about another one's change, and agrees.
+    pub fn approve(&self, name: &str) {
+        let is_asked = || self.run("status").text().contains(&format!("waybill approve {name} ")).then_some(());
+        eventually(&format!("a change of {name} waits for approval"), LIMIT, is_asked);
+        self.says(&format!("approve {name}"));
+    }
+
+    /// Grants a topic to a partner, and sends a first record that the partner reads.
+    pub fn trade(&self, (name, partner): (&str, &Machine), topic: &str) {
+        self.says(&format!("access grant {name} {topic}"));
+        produce_texts(&self.kafka(), topic, &["one book"]);
+        eventually("the partner sees the topic", LIMIT, || topics(&partner.kafka()).remove(topic));
+        assert_eq!(texts(&read_all(&partner.kafka(), topic, &[0], 1)), ["one book"]);
+    }
+
     /// Waits until `waybill status` has this text, and returns all of it.
     pub fn shows(&self, text: &str) -> String {
         let mut last = String::new();
@@ -153,6 +169,11 @@ impl Machine {
         eventually("the node is ready", LIMIT, || {
             http::get(&self.http(), "/readyz").filter(|(status, _)| *status == 200)
         });
+    }
+
+    /// The process of the node, which must be running.
+    pub fn pid(&self) -> u32 {
+        self.node.as_ref().expect("a running node").child.id()
     }
 
     /// SIGKILL for the node.

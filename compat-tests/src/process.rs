@@ -1,7 +1,7 @@
 //! A running process seen from outside: signals, memory, processor time.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -89,8 +89,7 @@ pub fn is_running(pid: u32) -> bool {
 /// The TCP ports on which a process listens, in ascending order.
 pub fn listening_ports(pid: u32) -> Vec<u16> {
     const LISTEN: &str = "0A";
-    let files = fs::read_dir(format!("/proc/{pid}/fd")).expect("a running process");
-    let open: Vec<_> = files.filter_map(|file| fs::read_link(file.ok()?.path()).ok()).collect();
+    let open = open_files(pid);
     let table = fs::read_to_string(format!("/proc/{pid}/net/tcp")).expect("a running process");
     let port = |line: &str| {
         let [_, local, _, state, _, _, _, _, _, inode, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
@@ -102,6 +101,27 @@ pub fn listening_ports(pid: u32) -> Vec<u16> {
     let mut ports: Vec<u16> = table.lines().filter_map(port).collect();
     ports.sort_unstable();
     ports
+}
+
+/// How many sockets of any kind a process has open.
+pub fn socket_count(pid: u32) -> usize {
+    let mut sockets = open_files(pid);
+    sockets.retain(|file| file.to_string_lossy().starts_with("socket:"));
+    // One socket can have several descriptors.
+    sockets.sort_unstable();
+    sockets.dedup();
+    sockets.len()
+}
+
+fn open_files(pid: u32) -> Vec<PathBuf> {
+    let files = fs::read_dir(format!("/proc/{pid}/fd")).expect("a running process");
+    files.filter_map(|file| fs::read_link(file.ok()?.path()).ok()).collect()
+}
+
+/// How many bytes a process has caused to be written to disks.
+pub fn written_bytes(pid: u32) -> u64 {
+    let io = fs::read_to_string(format!("/proc/{pid}/io")).expect("a running process");
+    io.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok()).expect("proc(5)")
 }
 
 /// Resident memory of a process, in bytes.

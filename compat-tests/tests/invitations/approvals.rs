@@ -7,8 +7,6 @@ use waybill_compat_tests::companies::{Machine, Running, words_after};
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use super::trade;
-
 /// A machine whose `waybill join` waits, and the words that it has printed for the approvers.
 fn apply(code: &str, has_address: bool) -> (Machine, Running, String) {
     let machine = Machine::default();
@@ -83,7 +81,7 @@ fn a_member_invites(acme: &Machine, globex: &Machine, initech: &mut Machine) {
     initech.start();
     joining.ends(true, "stark is a member");
     stark.start();
-    trade(&stark, ("initech", initech), "parts");
+    stark.trade(("initech", initech), "parts");
     stark.refuses("role stark voter", "has no address");
 }
 

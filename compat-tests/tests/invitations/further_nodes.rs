@@ -4,14 +4,12 @@ use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{produce_texts, read_all, texts};
 use waybill_compat_tests::turn;
 
-use super::trade;
-
 #[test]
 fn an_organisation_grows_to_three_nodes_and_removes_one() {
     let _turn = turn::take();
     let first = Machine::founder("acme");
     let globex = Machine::guest(&first.invite("globex"), false);
-    trade(&first, ("globex", &globex), "orders");
+    first.trade(("globex", &globex), "orders");
     first.refuses("invite acme --core", "a further node has the role of acme");
     let second = Machine::guest(&first.invite("acme"), true);
 
@@ -51,5 +49,5 @@ fn a_member_behind_a_firewall_gets_a_second_node() {
     globex.kill();
     globex.start();
     let second = Machine::guest(&globex.invite("globex"), false);
-    trade(&second, ("acme", &acme), "invoices");
+    second.trade(("acme", &acme), "invoices");
 }

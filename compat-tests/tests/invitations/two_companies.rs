@@ -9,8 +9,6 @@ use waybill_compat_tests::librdkafka::topics;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{clock, command, turn};
 
-use super::trade;
-
 #[test]
 fn two_companies_get_from_nothing_to_a_receipt_and_each_mistake_is_named() {
     let _turn = turn::take();
@@ -116,8 +114,8 @@ fn failures_that_leave_the_code_good(acme: &mut Machine, globex: &Machine, code:
 
 fn exchange(acme: &Machine, globex: &Machine) {
     acme.shows("member  connected");
-    trade(acme, ("globex", globex), "orders");
-    trade(globex, ("acme", acme), "invoices");
+    acme.trade(("globex", globex), "orders");
+    globex.trade(("acme", acme), "invoices");
     // Acme's genesis file was written before globex had keys.
     for (machine, topic, sender) in [(globex, "orders", "acme"), (acme, "invoices", "globex")] {
         let verified = eventually("the receipt has the delivery", LIMIT, || {
