@@ -25,6 +25,7 @@ from transactions import (
 from wire import (
     FIRST_RULES,
     FLAG,
+    SYSTEM,
     Invalid,
     Json,
     Member,
@@ -39,7 +40,6 @@ from wire import (
     u64,
 )
 
-SYSTEM = b"waybill-system\0\0"
 MESSAGE_BYTES_DEFAULT = 1_048_588
 COUNTERSIGNATURES_MAX = 8
 
@@ -109,7 +109,7 @@ class Ledger:
         self.network, self.id = network, ledger_id
         self.partition = Reader(ledger_id[16:]).u32()
         self.cluster = tagged("waybill-cluster-v1", network + ledger_id + tagged("waybill-body-v1", body))
-        name = "__system" if ledger_id == SYSTEM + u32(0) else f"{ledger_id[:16].hex()}-{self.partition}"
+        name = "__system" if ledger_id == SYSTEM else f"{ledger_id[:16].hex()}-{self.partition}"
         self.origin = f"waybill/{network.hex()}/{name}/{self.cluster.hex()}"
         self.epoch, self.signers, self.replicas = 1, signers, first
         signers.check(*self.replicas)
@@ -191,20 +191,30 @@ class Ledger:
         step = entry.transaction
         if not isinstance(step, TakeOver) or entry.outcome.kind != APPENDED:
             return
+        is_system, signed = step.ledger == SYSTEM, tagged("waybill-takeover-v1", step.signed_fields)
+        if is_system:
+            agreeing = [each for each in self.replicas if each.org in {consent.org for consent in step.consents}]
+            is_entitled = (
+                len(agreeing) >= quorum(len(self.replicas))
+                and len(organisations(agreeing)) >= quorum(len(organisations(self.replicas)))
+                and len(step.consents) <= len(self.replicas) + 1
+            )
+        else:
+            is_entitled = organisations(self.replicas) == {step.successor.org}
         follows = (
             (step.cluster, step.epoch) == (self.cluster, self.epoch + 1)
-            and step.ledger != SYSTEM + u32(0)
-            and organisations(self.replicas) == {step.successor.org}
+            and is_entitled
             and 1 <= step.certified <= step.last_height
-            and verifies(step.root, tagged("waybill-takeover-v1", step.signed_fields), step.signature)
+            and all(verifies(root, signed, signature) for _, root, signature in step.consents)
         )
         require(follows, "statement", "a takeover does not follow these replicas, or its root has not signed it")
         keyring = self.signers.keyring
-        require(step.successor in keyring.keys and (step.successor.org, step.root) in keyring.all_roots, "key", UNCERTIFIED)
+        are_roots = all((org, root) in keyring.all_roots for org, root, _ in step.consents)
+        require(are_roots and (is_system or step.successor in keyring.keys), "key", UNCERTIFIED)
         self.signers.add([step.successor], organisations(self.replicas), FIRST_RULES)
         self.earlier.append((step.last_height, self.replicas))
         self.takeovers.append(step)
-        self.epoch, self.replicas = step.epoch, [step.successor]
+        self.epoch, self.replicas, self.fault_tolerant = step.epoch, [step.successor], False
 
     def step(self, checkpoint: Checkpoint, leaf: Leaf) -> None:
         """Moves on to the epoch that a leaf decided on, unless `take_over` has."""
@@ -271,7 +281,7 @@ class Genesis:
                 self.changes.append(read_change(Reader(u64(change["revision"]) + part + consents)))
         self.system_body = first_body(
             file["created_ms"],
-            SYSTEM + u32(0) + string("__system") + string(orgs[0]["id"]),
+            SYSTEM + string("__system") + string(orgs[0]["id"]),
             everyone + everyone,
             listing(map(Member.encode, self.nodes), self.rules),
             u32(0) + b"\0",
@@ -285,7 +295,7 @@ class Genesis:
             keyring.learn(change)
         signers = Signers(keyring, self.rules, self.nodes)
         return Ledger(
-            self.network, SYSTEM + u32(0), self.system_body, signers, placed(self.nodes, self.system_replicas)
+            self.network, SYSTEM, self.system_body, signers, placed(self.nodes, self.system_replicas)
         )
 
 

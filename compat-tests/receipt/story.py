@@ -100,6 +100,15 @@ class Story:
                 }
                 for step in ledger.takeovers
             ],
+            "founded_anew": [
+                {
+                    "organisation": step.successor.org,
+                    "node": step.successor.node,
+                    "roots": [consent.org for consent in step.consents],
+                    "without": step.without,
+                }
+                for step in topic.system.takeovers
+            ],
             "events": [
                 {
                     "level": level,

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple, Union
 
-from wire import FIRST_RULES, Json, Member, Reader
+from wire import FIRST_RULES, SYSTEM, Json, Member, Reader
 
 APPENDED, DUPLICATE, RECORDED, REJECTED, RECONFIGURED = range(1, 6)
 SEALED = 1 << 14
@@ -59,6 +59,12 @@ class Reconfigure(NamedTuple):
     left: list[int]
 
 
+class Consent(NamedTuple):
+    org: str
+    root: bytes
+    signature: bytes
+
+
 class TakeOver(NamedTuple):
     cluster: bytes
     epoch: int
@@ -68,9 +74,8 @@ class TakeOver(NamedTuple):
     last_height: int
     next_offset: int
     without: list[str]
-    root: bytes
     signed_fields: bytes
-    signature: bytes
+    consents: list[Consent]  # That of the successor's own root is the last.
 
 
 class Policy(NamedTuple):
@@ -170,10 +175,12 @@ def read_reconfigure(data: Reader) -> Reconfigure:
 
 def read_take_over(data: Reader) -> TakeOver:
     start = data.position
-    step = data.digest(), data.u32(), data.member(), data.u64()
+    cluster, epoch, successor, certified = data.digest(), data.u32(), data.member(), data.u64()
     ledger, height, _, next_offset, _ = data.take(20), data.u64(), data.take(32 + 32 + 8), data.i64(), data.take(8 + 32)
     without, root = data.many(data.org), data.take(32)
-    return TakeOver(*step, ledger, height, next_offset, without, root, data.since(start), data.take(64))
+    signed_fields, own = data.since(start), Consent(successor.org, root, data.take(64))
+    others = data.many(lambda: Consent(data.org(), data.take(32), data.take(64))) if ledger == SYSTEM else []
+    return TakeOver(cluster, epoch, successor, certified, ledger, height, next_offset, without, signed_fields, [*others, own])
 
 
 def read_erase(data: Reader) -> Report:

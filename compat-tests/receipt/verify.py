@@ -55,6 +55,8 @@ def print_text(proved: Iterator[Json]) -> None:
         for each in story["takeovers"]:
             without = "".join(f"; {org} was not waited for" for org in each["without"])
             print("  TAKEN OVER by {organisation} (node {node}), with a gap from offset {first_skipped_offset}".format_map(each) + without)
+        for each in story["founded_anew"]:
+            print(f"  the system ledger was FOUNDED ANEW by {each['organisation']}, on the word of {', '.join(each['roots'])}")
         for each in story["countersigned_by"]:
             print(f"  countersigned by {each['organisation']} (node {each['node']}) at {utc(each['time_ms'])}")
         if not story["countersigned_by"] and len(last := story["ordered_by"][-1]["organisations"]) == 1:

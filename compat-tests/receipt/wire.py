@@ -11,6 +11,7 @@ Json = dict[str, Any]
 
 FLAG = 0x8000_0000
 FIRST_RULES = bytes([0, 1])
+SYSTEM = b"waybill-system\0\0" + bytes(4)  # The id of the system ledger.
 ORG = "[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 
 

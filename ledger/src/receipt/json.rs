@@ -4,11 +4,13 @@ use super::{Event, Orderers, Story};
 use crate::witness::Countersignature;
 use serde_json::{Value, json};
 use waybill_types::conditions::Ruling;
-use waybill_types::{OrgId, Takeover, Transaction};
+use waybill_types::{LedgerId, OrgId, Takeover, Transaction};
 
 impl Story {
     /// The story as a JSON object.
     pub fn to_json(&self) -> Value {
+        let takeovers = self.handovers.iter().filter_map(|step| step.takeover.as_ref());
+        let (foundings, takeovers): (Vec<_>, Vec<_>) = takeovers.partition(|it| it.last.ledger == LedgerId::SYSTEM);
         json!({
             "network": self.network,
             "topic": self.topic,
@@ -23,7 +25,8 @@ impl Story {
             "keys_certified": self.keys_are_certified,
             "ordered_by": self.orderers.iter().map(orderers).collect::<Vec<_>>(),
             "countersigned_by": self.countersignatures.iter().map(countersignature).collect::<Vec<_>>(),
-            "takeovers": self.handovers.iter().filter_map(|step| step.takeover.as_ref()).map(takeover).collect::<Vec<_>>(),
+            "takeovers": takeovers.into_iter().map(takeover).collect::<Vec<_>>(),
+            "founded_anew": foundings.into_iter().map(founding).collect::<Vec<_>>(),
             "events": self.events.iter().map(event).collect::<Vec<_>>(),
         })
     }
@@ -42,6 +45,15 @@ fn takeover(takeover: &Takeover) -> Value {
         "organisation": takeover.successor.org.as_str(),
         "node": takeover.successor.node.0,
         "first_skipped_offset": takeover.last.next_offset,
+        "without": takeover.without.iter().map(OrgId::as_str).collect::<Vec<_>>(),
+    })
+}
+
+fn founding(takeover: &Takeover) -> Value {
+    json!({
+        "organisation": takeover.successor.org.as_str(),
+        "node": takeover.successor.node.0,
+        "roots": takeover.roots().map(|(org, _)| org.as_str()).collect::<Vec<_>>(),
         "without": takeover.without.iter().map(OrgId::as_str).collect::<Vec<_>>(),
     })
 }

@@ -4,8 +4,10 @@ use super::bundles::told;
 use super::vectors::{Draft, Part, check, record};
 use super::*;
 use crate::genesis::Agreement;
-use crate::receipt::fixture::{change, countersign, member, root, rooted, sign};
+use crate::receipt::fixture::{change, countersign, member, root, rooted, sign, sign_as_root};
+use waybill_types::network::Role;
 use waybill_types::request::PullRequest;
+use waybill_types::takeover::Consent;
 use waybill_types::transaction::{Beginning, Founders, Retrieve, SystemChange};
 use waybill_types::{Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Takeover, Transaction};
 
@@ -226,4 +228,69 @@ fn a_takeover_counts_only_by_the_root_of_the_lost_replicas() {
         signed_by(draft, "globex", |it| it.successor = member(2, "globex"))
     });
     good.check("statement.takeover-not-signed", |draft| signed_by(draft, "forger", |it| it.root = root("acme")));
+}
+
+#[test]
+fn a_member_signs_without_a_step_that_names_it_and_approves_nobody() {
+    let (good, genesis) = (by_acme(rooted(), None), rooted());
+    let joins = |node, name: &str, approvers: &[&str]| {
+        let mut joins =
+            NetworkChange { role: Some(Role::Member), ..change(&genesis, &[member(node, name)], root(name), &[]) };
+        let digest = genesis.roster().to_sign(&joins).0;
+        approvers.iter().chain([&name]).for_each(|it| joins.add_consent(&org(it), sign_as_root(it, &digest)));
+        joins
+    };
+    let majority = ["acme", "initech", "umbrella"];
+    let check = |name, changes| {
+        good.check(name, |draft| {
+            draft.received_by_node_7("newcomer");
+            draft.changes = changes;
+        })
+    };
+    check("valid.member", vec![joins(7, "newcomer", &majority)]);
+    let members = [joins(8, "hooli", &majority), joins(9, "stark", &majority)];
+    let by_members = joins(7, "newcomer", &["acme", "initech", "hooli", "stark"]);
+    check("signature.approved-by-members", [&members[..], &[by_members]].concat());
+    check("signature.another-role", vec![NetworkChange { role: Some(Role::Core), ..joins(7, "newcomer", &majority) }]);
+}
+
+#[test]
+fn the_system_ledger_is_founded_anew_only_by_the_roots_of_a_quorum() {
+    let (good, mut system) = (by_acme(rooted(), None), Chain::system(&rooted()));
+    system.certify(&[0, 1, 2]);
+    // Each consent is an organisation, the root that it names, and the root that signs.
+    let found = |draft: &mut Draft, consents: [Option<[&str; 3]>; 2]| {
+        let takeover = system.takeover("acme", |takeover| {
+            let signed = takeover.signed().0;
+            let consent = |[name, named, signer]: [&str; 3]| Consent {
+                org: org(name),
+                root: root(named),
+                signature: sign_as_root(signer, &signed),
+            };
+            takeover.consents = consents.into_iter().flatten().map(consent).collect();
+        });
+        let Transaction::TakeOver(founding) = &takeover else { unreachable!() };
+        draft.created.membership = founding.membership();
+        let mut step = draft.created.clone();
+        step.leaves[0].1.leaf.outcome = Outcome::Appended { base_offset: 0 };
+        step.reissue(0, founding.successor.node.0, 1, |created| *created = takeover.clone());
+        step.certify(&[0]);
+        draft.system_steps = vec![step];
+        draft.created.certify(&[0]);
+    };
+    let globex = Some(["globex"; 3]);
+    good.check("valid.founded-anew", |draft| {
+        found(draft, [globex, Some(["umbrella"; 3])]);
+        let story = draft.story().to_json();
+        assert_eq!(story["founded_anew"][0]["roots"], serde_json::json!(["globex", "umbrella", "acme"]));
+        assert_eq!(story["takeovers"], serde_json::json!([]), "the partition has no gap");
+    });
+    good.check("statement.founded-by-two-of-four", |draft| found(draft, [globex, None]));
+    good.check("statement.one-root-twice", |draft| found(draft, [globex, globex]));
+    good.check("statement.consent-not-signed", |draft| {
+        found(draft, [globex, Some(["umbrella", "umbrella", "forger"])])
+    });
+    good.check("key.consent-of-an-invented-root", |draft| {
+        found(draft, [globex, Some(["umbrella", "forger", "forger"])])
+    });
 }

@@ -77,6 +77,7 @@ impl Part {
 pub(super) struct Draft {
     pub genesis: Genesis,
     pub offset: Offset,
+    pub system_steps: Vec<Part>,
     pub created: Part,
     pub steps: Vec<Part>,
     /// Sent, retrieved, received and committed.
@@ -107,7 +108,8 @@ impl Draft {
 
     pub fn of(genesis: Genesis, offset: Offset, created: Part, step: Part, evidence: Part) -> Self {
         let (names, changes, countersignatures) = (["acme", "globex", "globex", "globex"], Vec::new(), Vec::new());
-        Draft { genesis, offset, created, steps: vec![step], evidence, names, changes, countersignatures }
+        let (system_steps, steps) = (Vec::new(), vec![step]);
+        Draft { genesis, offset, system_steps, created, steps, evidence, names, changes, countersignatures }
     }
 
     pub fn text(&self) -> String {
@@ -116,7 +118,9 @@ impl Draft {
             org: org(name),
             proof: self.evidence.proof(which),
         });
-        let steps = (2..).zip(&self.steps).map(|(epoch, step)| Step { epoch, proof: step.proof(0), note: step.note() });
+        let steps = |parts: &[Part]| {
+            (2..).zip(parts).map(|(epoch, step)| Step { epoch, proof: step.proof(0), note: step.note() }).collect()
+        };
         let receipt = Receipt {
             network_name: self.genesis.name.clone(),
             network: self.genesis.network_id(),
@@ -127,10 +131,10 @@ impl Draft {
             owner: org("acme"),
             changes: self.changes.clone(),
             countersignatures: self.countersignatures.clone(),
-            system_steps: Vec::new(),
+            system_steps: steps(&self.system_steps),
             created: self.created.proof(0),
             system_note: self.created.note(),
-            partition_steps: steps.collect(),
+            partition_steps: steps(&self.steps),
             evidence: evidence.collect(),
             partition_note: self.evidence.note(),
         };
@@ -139,8 +143,8 @@ impl Draft {
 
     pub fn bundle(&self) -> Vec<u8> {
         let (changes, countersignatures) = (Trailing(self.changes.clone()), Trailing(self.countersignatures.clone()));
-        let head =
-            Head { network: self.genesis.network_id(), steps: Vec::new(), created: self.created.certified(), changes };
+        let steps = self.system_steps.iter().map(Part::certified).collect();
+        let head = Head { network: self.genesis.network_id(), steps, created: self.created.certified(), changes };
         let claims = vec![Claim { first: self.offset, last: self.offset, leaves: self.evidence.indices() }];
         let steps = self.steps.iter().map(Part::certified).collect();
         let mut frames = FrameWriter::new();
