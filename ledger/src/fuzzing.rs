@@ -6,10 +6,12 @@
 //! | [`global`] | commands and snapshots of the global ledger |
 //! | [`head`] | a snapshot of a partition's certified state |
 //! | [`cut`] | a ledger's cut |
+//! | [`deletions`] | questions about erasures, and their proofs |
 //! | [`joining`] | codes, the talk between guest and inviter, proposals |
 //! | [`text`] | receipts and genesis files |
 
 mod cut;
+mod deletions;
 mod execute;
 mod global;
 mod head;
@@ -23,7 +25,7 @@ use std::sync::LazyLock;
 use waybill_types::fuzzing::Target;
 
 /// All of them.
-pub const TARGETS: [Target; 8] = [
+pub const TARGETS: [Target; 9] = [
     execute::EXECUTE,
     global::COMMANDS,
     global::SNAPSHOT,
@@ -32,6 +34,7 @@ pub const TARGETS: [Target; 8] = [
     head::HEAD,
     cut::CUT,
     joining::JOINING,
+    deletions::DELETIONS,
 ];
 
 /// Allows for the database's own caches: we only measure what an input makes it hold.

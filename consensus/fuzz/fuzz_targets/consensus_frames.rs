@@ -1,3 +1,3 @@
 #![no_main]
 
-waybill_fuzz::fuzz!(waybill_consensus::fuzzing::TARGETS[0]);
+waybill_fuzz::fuzz!(waybill_consensus::fuzzing::TARGETS);

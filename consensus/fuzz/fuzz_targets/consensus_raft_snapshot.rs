@@ -1,3 +1,3 @@
 #![no_main]
 
-waybill_fuzz::fuzz!(waybill_consensus::fuzzing::TARGETS[3]);
+waybill_fuzz::fuzz!(waybill_consensus::fuzzing::TARGETS);

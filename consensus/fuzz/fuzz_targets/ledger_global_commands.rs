@@ -1,3 +1,3 @@
 #![no_main]
 
-waybill_fuzz::fuzz!(waybill_ledger::fuzzing::TARGETS[1]);
+waybill_fuzz::fuzz!(waybill_ledger::fuzzing::TARGETS);

@@ -5,12 +5,13 @@ pub mod replay;
 
 pub use libfuzzer_sys;
 
-/// The program of one target.
+/// The program of the target that has its name, among those of a crate.
 #[macro_export]
 macro_rules! fuzz {
-    ($target:expr) => {
+    ($targets:expr) => {
         $crate::libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-            $crate::replay::run(&$target, input);
+            let target = $targets.into_iter().find(|target| target.name == env!("CARGO_BIN_NAME"));
+            $crate::replay::run(&target.expect("a target of this name"), input);
         });
     };
 }

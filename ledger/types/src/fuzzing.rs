@@ -11,9 +11,9 @@ use crate::block::{Leaf, Rejection};
 use crate::claims::{Answer, Demand, Dispute, NotServed};
 use crate::conditions::{Decide, InstallContract, Ruling};
 use crate::holds::{EndPartnerHold, HoldPartner, HoldScope};
-use crate::membership::{Member, Reconfiguration};
+use crate::membership::{Admission, Member, Reconfiguration};
 use crate::merkle;
-use crate::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
+use crate::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes, Role};
 use crate::request::{CompactRequest, Request};
 use crate::sealing::SealingKey;
 use crate::transaction::{
@@ -479,7 +479,22 @@ pub fn sample_transactions() -> Vec<Transaction> {
         })),
         Transaction::Config(Config { held_partners: [(org("globex"), HoldScope::Both)].into(), ..sample_config() }),
         Transaction::Config(Config { timestamp_after_ms_max: Some(7_200_000), ..sample_config() }),
+        Transaction::Admit(Admission { number: 1, origins: sample_membership().members, left: vec![NodeId(9)] }),
+        Transaction::System(SystemChange::ChangeNetwork(NetworkChange { role: Some(Role::Member), ..sample_change() })),
+        Transaction::TakeOver(Box::new(sample_founding())),
     ]
+}
+
+/// A takeover of the system ledger.
+fn sample_founding() -> crate::Takeover {
+    let mut founding = sample_takeover();
+    founding.last.ledger = LedgerId::SYSTEM;
+    founding.consents.push(crate::takeover::Consent {
+        org: org("globex"),
+        root: PublicKey([3; 32]),
+        signature: Signature([4; 64]),
+    });
+    founding
 }
 
 fn sample_rule() -> PartnerRule {
