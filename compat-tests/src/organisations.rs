@@ -23,6 +23,9 @@ use crate::{binary, command, http, process};
 /// Acme's nodes in [`Organisations::with_three_nodes_at_acme`].
 pub const ACME_NODES: [&str; 3] = ["acme", "acme-2", "acme-3"];
 
+/// Organisations of these names have no connector, and nobody shares topics with them.
+pub const WITNESSES: [&str; 3] = ["notary", "observer", "registrar"];
+
 /// The organisations' directories, which outlive their processes.
 #[derive(Debug)]
 pub struct Organisations {
@@ -516,7 +519,7 @@ impl Place {
     }
 
     fn trades(&self) -> bool {
-        !["notary", "observer"].contains(&self.organisation)
+        !WITNESSES.contains(&self.organisation)
     }
 
     /// The organisation's name, for a configuration.

@@ -5,9 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use waybill_compat_tests::command;
+use waybill_compat_tests::companies::at_home;
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{binary, command};
 use waybill_test_servers::postgres::Postgres;
 use waybill_test_servers::s3::{BUCKET, S3};
 
@@ -41,7 +42,7 @@ impl<'round> Cluster<'round> {
             Store::Bucket | Store::AwaitedBucket => Server::Bucket(S3::start()),
             Store::Database => Server::Database(Postgres::start()),
         });
-        let running = ["notary", "observer"].map(|name| organisations.spawn(name)).into();
+        let running = plan.witnesses().iter().map(|name| organisations.spawn(name)).collect();
         let nodes = plan.sites.each_ref().map(|site| site.nodes.to_vec());
         let mut cluster = Cluster { plan, organisations, running, nodes, servers: servers.into() };
         for (site, slot) in cluster.slots() {
@@ -49,6 +50,9 @@ impl<'round> Cluster<'round> {
             cluster.spawn(site, slot);
         }
         cluster.wait_until_ready();
+        if plan.has_member {
+            organisations.set_role("globex", "member", &["globex", "acme", "notary"]);
+        }
         cluster
     }
 
@@ -70,8 +74,13 @@ impl<'round> Cluster<'round> {
         );
     }
 
+    /// What a site's processes need in their environment.
+    fn variables(&self, site: usize) -> Vec<(&'static str, String)> {
+        if let Server::Bucket(s3) = &self.servers[site] { s3.variables().into() } else { Vec::new() }
+    }
+
     pub fn spawn(&mut self, site: usize, slot: usize) {
-        let variables = if let Server::Bucket(s3) = &self.servers[site] { s3.variables().into() } else { Vec::new() };
+        let variables = self.variables(site);
         let variables: Vec<_> = variables.iter().map(|(name, value)| (*name, value.as_str())).collect();
         self.running.push(self.organisations.spawn_with(self.nodes[site][slot], &variables));
     }
@@ -103,13 +112,54 @@ impl<'round> Cluster<'round> {
         backup
     }
 
+    /// A node is killed, and loses its disk. Returns the name of its successor.
+    fn lose(&mut self, site: usize, slot: usize) -> &'static str {
+        let lost = self.nodes[site][slot];
+        self.take(site, slot).kill();
+        fs::remove_dir_all(self.organisations.data(lost)).expect("its disk");
+        self.plan.successors.iter().find(|successor| successor.2 == lost).expect("one in the plan").0
+    }
+
+    /// Runs `waybill` at a site.
+    fn waybill(&self, site: usize, line: &str) {
+        let mut command = binary::command(&line.split_whitespace().collect::<Vec<_>>());
+        at_home(command.envs(self.variables(site)), self.organisations.path());
+        print!("{}", command::run(&mut command, b"", 3 * LIMIT).expect_success(line).text());
+    }
+
+    /// Runs `waybill backup` at a site's only node.
+    pub fn back_up_by_command(&self, site: usize) {
+        let node = self.nodes[site][0];
+        self.waybill(site, &format!("backup {node}.backup --node {}", self.organisations.http(node)));
+    }
+
+    /// That node loses its disk and its payloads, and `waybill restore` makes its successor.
+    pub fn restore(&mut self, site: usize) {
+        let (organisations, lost) = (self.organisations, self.nodes[site][0]);
+        let (successor, number) = (self.lose(site, 0), organisations.number(lost));
+        match &self.servers[site] {
+            Server::None => {}
+            Server::Bucket(s3) => {
+                s3.settle();
+                let folders = networks(s3).map(|network| network.join(format!("node-{number}")));
+                folders.filter(|folder| folder.exists()).try_for_each(fs::remove_dir_all).expect("its objects");
+            }
+            Server::Database(postgres) => {
+                _ = postgres.run(&format!("DELETE FROM waybill_payloads WHERE node = {number}"))
+            }
+        }
+        fs::create_dir(organisations.path().join(successor)).expect("a directory of ours");
+        fs::copy(organisations.config(lost), organisations.config(successor)).expect("its configuration");
+        let (root, id) = (self.plan.sites[site].name, organisations.number(successor));
+        self.waybill(site, &format!("restore {lost}.backup --root {root}/root --dir {successor} --id {id}"));
+        self.nodes[site][0] = successor;
+        self.spawn(site, 0);
+    }
+
     /// A node loses its disk, and is replaced as the manual says. Returns when its successor is ready.
     pub fn replace(&mut self, site: usize, slot: usize, backup: Option<PathBuf>) {
         let (organisations, lost) = (self.organisations, self.nodes[site][slot]);
-        let (successor, ..) =
-            *self.plan.successors.iter().find(|successor| successor.2 == lost).expect("one in the plan");
-        self.take(site, slot).kill();
-        fs::remove_dir_all(organisations.data(lost)).expect("its disk");
+        let successor = self.lose(site, slot);
         organisations.dismiss(lost);
         organisations.join(successor, &[]);
         let [from, to] = [lost, successor].map(|node| organisations.number(node));
@@ -118,8 +168,8 @@ impl<'round> Cluster<'round> {
             Server::Bucket(s3) => {
                 // The lost node's last upload must move too.
                 s3.settle();
-                for network in fs::read_dir(s3.root().join(BUCKET).join("all")).into_iter().flatten().flatten() {
-                    let [from, to] = [from, to].map(|number| network.path().join(format!("node-{number}")));
+                for network in networks(s3) {
+                    let [from, to] = [from, to].map(|number| network.join(format!("node-{number}")));
                     assert!(!from.exists() || fs::rename(from, to).is_ok());
                 }
             }
@@ -163,6 +213,11 @@ impl<'round> Cluster<'round> {
         }
         places.iter().flat_map(|place| markers_below(place)).collect()
     }
+}
+
+/// The folders in a bucket below which nodes have their objects.
+fn networks(s3: &S3) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(s3.root().join(BUCKET).join("all")).into_iter().flatten().flatten().map(|network| network.path())
 }
 
 /// Files may vanish meanwhile.

@@ -36,6 +36,13 @@ pub fn inflict(fault: &Fault, cluster: &mut Cluster<'_>, workload: &Workload<'_>
                 cluster.replace(site, *slot, None);
             }
         }
+        Fault::Restore { site } if cluster.plan.uses_backup_commands => {
+            let _quiet = workload.pause_writers(site);
+            cluster.back_up_by_command(site);
+            sleep(BACKUP_AGE);
+            cluster.restore(site);
+            cluster.wait_until_ready();
+        }
         Fault::Restore { site } => {
             // What was sent after the backup would be lost.
             let _quiet = workload.pause_writers(site);

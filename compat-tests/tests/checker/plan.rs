@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use waybill_compat_tests::organisations::WITNESSES;
+
 /// Owns most topics.
 pub const ACME: usize = 0;
 /// Reads them, and owns a few.
@@ -173,6 +175,10 @@ pub struct Plan {
     pub faults: Vec<(Duration, Fault)>,
     /// In the order in which they join: name, organisation, and the first node of the slot.
     pub successors: Vec<(&'static str, &'static str, &'static str)>,
+    /// Whether globex is a member. A third witness then makes the core four.
+    pub has_member: bool,
+    /// Whether backups are made and restored with their commands, and not by hand.
+    pub uses_backup_commands: bool,
 }
 
 impl Plan {
@@ -222,13 +228,20 @@ impl Plan {
             topics.push(Topic { is_ordered_by_owner: sites[ACME].nodes.len() == 3, ..private });
             faults.insert(random.below(faults.len()), (random.millis(1_500, 3_500), Fault::Reordering("orders")));
         }
-        Plan { seed, sites, topics, faults, successors }
+        let is_new = orderings != Orderings::Network;
+        let (has_member, uses_backup_commands) = (is_new && seed % 3 == 1, is_new && !seed.is_multiple_of(3));
+        Plan { seed, sites, topics, faults, successors, has_member, uses_backup_commands }
+    }
+
+    /// The organisations that do not trade, each with one node.
+    pub fn witnesses(&self) -> &'static [&'static str] {
+        &WITNESSES[..if self.has_member { 3 } else { 2 }]
     }
 
     /// The first nodes with their organisations.
     pub fn founders(&self) -> Vec<(&'static str, &'static str)> {
         let traders = self.sites.iter().flat_map(|site| site.nodes.iter().map(|node| (*node, site.name)));
-        traders.chain(["notary", "observer"].map(|name| (name, name))).collect()
+        traders.chain(self.witnesses().iter().map(|name| (*name, *name))).collect()
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = &'static str> {

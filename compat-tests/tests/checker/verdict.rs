@@ -143,8 +143,9 @@ fn search_stores(
         }
     }
     findings.extend(patiently(|| {
-        let witnesses = ["notary", "observer"].map(|name| markers_below(&cluster.organisations.path().join(name)));
-        let found = (0..2).flat_map(|site| cluster.markers(site)).chain(witnesses.concat()).collect();
+        let witnesses = cluster.plan.witnesses().iter();
+        let at_witnesses = witnesses.flat_map(|name| markers_below(&cluster.organisations.path().join(name)));
+        let found = (0..2).flat_map(|site| cluster.markers(site)).chain(at_witnesses).collect();
         among(Kind::ErasedButStored, &found, &|marker| erased.contains(marker)).into_iter().collect()
     }));
 }
@@ -155,7 +156,7 @@ fn read_alerts_and_logs(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         faults
             .any(|(_, fault)| matches!(fault, Fault::Revocation(topics, _) if topics.iter().any(|name| topic == name)))
     };
-    for node in [cluster.nodes[0][0], cluster.nodes[1][0], "notary", "observer"] {
+    for node in [cluster.nodes[0][0], cluster.nodes[1][0]].iter().chain(cluster.plan.witnesses()) {
         // The manual announces a denied pull when access is revoked during one.
         let is_due = |alert: &Value| alert["kind"] == "denied-pull" && is_revoked(&alert["topic"]);
         let alerts = alerts::list(&cluster.organisations.http(node)).into_iter().filter(|alert| !is_due(alert));
