@@ -306,7 +306,7 @@ impl Running<'_> {
     async fn catch_up(&self) {
         let (node, deadline) = (self.node, self.deadline());
         let ledgers = Ledgers { org: node.org().clone(), node: node.id(), trades: false, consensus: node.clone() };
-        let monitor = Monitor::new(ledgers, None, Arrears::default());
+        let monitor = Monitor::new(ledgers, None, Arrears::default(), Default::default());
         while !monitor.has_joined() && Instant::now() < deadline || node.has_unstarted() {
             sleep(LOOK_EVERY).await;
         }

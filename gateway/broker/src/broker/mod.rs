@@ -32,7 +32,7 @@ use waybill_node::contracts::payloads::Checker;
 use waybill_node::delivery::dial_back;
 use waybill_node::delivery::evidence::EvidenceLedgers;
 use waybill_node::delivery::permissions::OwnLedgers;
-use waybill_node::health::Monitor;
+use waybill_node::health::{Monitor, Startup};
 use waybill_node::joining::{Invitations, Proposals};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::Naming;
@@ -195,7 +195,7 @@ impl Broker {
         tasks.restarting("copy-rule", copy_rule.clone(), CopyRule::follow);
         let (evidence, options) =
             (Arc::new(EvidenceLedgers(consensus.clone(), copy_rule.clone())), settings.payloads.clone());
-        let mut embedded = None;
+        let (mut embedded, startup) = (None, Startup::default());
         let payloads: Option<Arc<dyn Payloads>> = match (entrances, settings.connector) {
             (None, None) => None,
             (None, Some(node)) => {
@@ -207,7 +207,10 @@ impl Broker {
                 let connector = Connector::open(&dir, context, evidence, options).await?;
                 detection.count_pulls(&connector);
                 connector.use_port(&port, dial_back::asking(&consensus));
-                connector.serve(entrances, Arc::new(OwnLedgers(consensus.clone(), arrears.clone())));
+                let (arrears, startup, node) = (arrears.clone(), startup.clone(), consensus.clone());
+                let permissions = OwnLedgers::new(consensus.clone())
+                    .unless_behind(move |ledger| arrears.withholds(ledger) || startup.withholds(&node));
+                connector.serve(entrances, Arc::new(permissions));
                 dial_back::answer(&consensus, &connector);
                 embedded = Some(connector.clone());
                 Some(Arc::new(Embedded(connector)))
@@ -226,7 +229,7 @@ impl Broker {
             consensus.balance_load();
         }
         let batch_bytes = settings.batches_in_flight_bytes;
-        let health = Monitor::new(ledgers.clone(), reconciler.clone(), arrears.clone());
+        let health = Monitor::new(ledgers.clone(), reconciler.clone(), arrears.clone(), startup);
         let files = settings.own_files.clone();
         let quorums = health.quorums.clone();
         let broker = Broker {

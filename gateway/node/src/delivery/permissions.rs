@@ -1,7 +1,6 @@
 //! The sender's check of every pull, against its own ledgers.
 
 use super::Deleted;
-use crate::backup::Arrears;
 use crate::holds;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,18 +19,31 @@ use waybill_types::{Height, LedgerId, Offset, OrgId, Rules, Transaction};
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Answers the connector's permission checks from the node's own copies of the ledgers.
-pub struct OwnLedgers(pub Node, pub Arrears);
+pub struct OwnLedgers {
+    node: Node,
+    is_behind: Box<dyn Fn(LedgerId) -> bool + core::marker::Send + Sync>,
+}
 
 impl OwnLedgers {
+    /// Goes by the ledgers as they are.
+    pub fn new(node: Node) -> Self {
+        OwnLedgers { node, is_behind: Box::new(|_| false) }
+    }
+
+    /// Serves no partner from a ledger while it may lack erasures or revocations.
+    pub fn unless_behind(self, is_behind: impl Fn(LedgerId) -> bool + core::marker::Send + Sync + 'static) -> Self {
+        OwnLedgers { is_behind: Box::new(is_behind), ..self }
+    }
+
     /// The replica of a ledger whose batch at this offset `org` may have.
     fn readable(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<(ReplicaHandle, Arc<Config>), Refusal> {
-        let replica = self.0.replica(ledger).ok_or(Refusal::UnknownLedger)?;
+        let replica = self.node.replica(ledger).ok_or(Refusal::UnknownLedger)?;
         let config = replica.reader.config().ok_or(Refusal::NotReached)?;
-        if self.1.withholds(ledger) && org != self.0.org() {
+        if (self.is_behind)(ledger) && org != self.node.org() {
             return Err(Refusal::NotReached);
         }
         // The owner's revocation applies at once, even before the partition has ordered it.
-        let (system, now_ms) = (self.0.global().system(), self.0.clock().now_ms());
+        let (system, now_ms) = (self.node.global().system(), self.node.clock().now_ms());
         let topic = system.topic(ledger.topic);
         let is_revoked = topic.is_some_and(|topic| !topic.allows(org, PartnerOperation::Read, now_ms));
         let is_held = topic.is_some_and(|topic| holds::pauses(topic, &config, org, PartnerOperation::Read));
@@ -50,7 +62,7 @@ impl OwnLedgers {
             Some(entry) if deleted.has(entry.base_offset, entry.last_offset()) => Err(Refusal::Gone),
             // Our own gateways filter out erased records, and the sender needs the batch to rewrite it. Other partners
             // wait for the rewrite.
-            Some(entry) if deleted.erasures.await_rewrite(&entry) && !is_sender && org != self.0.org() => {
+            Some(entry) if deleted.erasures.await_rewrite(&entry) && !is_sender && org != self.node.org() => {
                 Err(Refusal::NotReached)
             }
             _ => Ok((replica, config)),
@@ -78,7 +90,7 @@ impl Permissions for OwnLedgers {
             Denied::Withheld(Withheld::Rejected) => Refusal::Gone,
         })?;
         if entry.sender != *org {
-            replica.reader.may_fetch(org, &entry, self.0.clock().now_ms()).map_err(|denied| match denied {
+            replica.reader.may_fetch(org, &entry, self.node.clock().now_ms()).map_err(|denied| match denied {
                 FetchDenied::NotLoaded => Refusal::NotReached,
                 FetchDenied::Because(_) => Refusal::ContractDenied,
             })?;
@@ -98,7 +110,7 @@ impl Permissions for OwnLedgers {
         limit: usize,
     ) -> BoxFuture<'a, Option<Vec<Arc<Entry>>>> {
         Box::pin(async move {
-            let mut progress = self.0.replica(ledger)?.progress();
+            let mut progress = self.node.replica(ledger)?.progress();
             loop {
                 let reader = self.readable(org, ledger, from).ok()?.0.reader;
                 let entries =
@@ -112,11 +124,11 @@ impl Permissions for OwnLedgers {
     }
 
     fn newest_erasure(&self, ledger: LedgerId) -> Height {
-        self.0.replica(ledger).map_or(0, |replica| replica.reader.erasures().newest())
+        self.node.replica(ledger).map_or(0, |replica| replica.reader.erasures().newest())
     }
 
     fn order(&self, ledger: LedgerId, sends: Vec<Send>) -> Result<Submitted, Refusal> {
-        let replica = self.0.replica(ledger).ok_or(Refusal::UnknownLedger)?;
+        let replica = self.node.replica(ledger).ok_or(Refusal::UnknownLedger)?;
         // Stop at the first one that does not fit, to keep their order.
         let submitted = sends.into_iter().map_while(|send| replica.submit(Transaction::Send(send)).ok());
         let submitted: Vec<_> = submitted.collect();

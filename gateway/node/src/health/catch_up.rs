@@ -4,7 +4,7 @@
 //! whenever a peer comes back, and does nothing in between. It counts as behind only where it knows of blocks that it lacks and
 //! somebody is there to send them: the absence of others never makes it unready.
 //!
-//! A member may have been off for weeks. If it reaches the core when it starts, it lets no client in until it has caught up.
+//! A member may have been off for weeks. If it reaches the core when it starts, it serves neither clients nor partners until it has caught up.
 
 use crate::ledgers::Ledgers;
 use crate::newest::{self, PROGRESS_INTERVAL, STALL_MAX};
@@ -36,6 +36,17 @@ pub(super) enum Stage {
     CatchingUp,
     /// It lacks nothing that it could get.
     Current,
+}
+
+/// Where a node's stage is published. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Startup(pub(super) watch::Sender<Stage>);
+
+impl Startup {
+    /// Whether this is a member that may still lack erasures and revocations from the time when it was off.
+    pub fn withholds(&self, node: &Node) -> bool {
+        *self.0.borrow() == Stage::Starting && node.is_member()
+    }
 }
 
 /// Keeps `stage` current, for ever.

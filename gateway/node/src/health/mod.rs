@@ -19,6 +19,7 @@ mod peers;
 mod problem;
 mod quorums;
 
+pub use catch_up::Startup;
 pub use in_sync::InSync;
 pub use peers::{Peer, clock_offset_ms, peers};
 pub use problem::{Health, Kind, Problem};
@@ -60,9 +61,9 @@ pub struct Monitor {
 
 impl Monitor {
     /// The node counts as starting until [`follow`](Self::follow) runs.
-    pub fn new(ledgers: Ledgers, reconciler: Option<Arc<Reconciler>>, arrears: Arrears) -> Self {
+    pub fn new(ledgers: Ledgers, reconciler: Option<Arc<Reconciler>>, arrears: Arrears, startup: Startup) -> Self {
         let halted = Selection::new(&ledgers.consensus, |_, replica| replica.progress().borrow().halted);
-        let (stage, lagging) = Default::default();
+        let (stage, lagging) = (startup.0, Default::default());
         let quorums = Arc::new(Quorums::new(ledgers.consensus.clone()));
         Monitor { quorums, ledgers, reconciler, arrears, stage, lagging, halted: Arc::new(halted.into()) }
     }

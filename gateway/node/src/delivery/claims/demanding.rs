@@ -93,8 +93,7 @@ impl Watch {
         let mut entries = reader.entries(offsets.start, ENTRIES_AT_ONCE)?;
         entries.retain(|entry| entry.base_offset < offsets.end && entry.time_ms + AGE_MIN_MS <= now_ms);
         entries.truncate(at_once(&entries));
-        let (permissions, mut owed, mut next) =
-            (OwnLedgers(self.node.clone(), Default::default()), Vec::new(), offsets.start);
+        let (permissions, mut owed, mut next) = (OwnLedgers::new(self.node.clone()), Vec::new(), offsets.start);
         for entry in entries {
             if entry.last_offset() >= next && entry.sender != *org && !has_left(&system, &entry.sender) {
                 if let Some(last) = self.settled_through(&entry)? {
