@@ -31,9 +31,11 @@ pub mod misbehave;
 mod set;
 #[cfg(test)]
 mod tests;
+mod tick;
 
 pub use backoff::Backoff;
 pub use blocking::{blocking, off_worker, spawn_blocking};
 pub use failure::{EXIT_CODE, Failed, contain, contain_now};
 pub use futures_util::future::BoxFuture;
 pub use set::{Job, Tasks};
+pub use tick::{next_tick, tick};

@@ -8,6 +8,9 @@ use waybill_tasks::spawn_blocking;
 use waybill_types::LedgerId;
 use waybill_types::codec::Codec;
 
+/// sled syncs its file this often, even if nothing has changed.
+const FLUSH_EVERY_MS: u64 = 2_000;
+
 /// A few notes per ledger on how far its payloads are removed and rewritten. Its size does not grow with history.
 #[derive(Clone, Debug)]
 pub struct Progress {
@@ -36,7 +39,8 @@ pub struct Notes(sled::Tree);
 impl Progress {
     /// Opens the notes in `dir`. Damaged ones are moved aside and the ledgers are walked again, which is harmless.
     pub fn open(dir: &Path) -> Result<Self, sled::Error> {
-        let open = || Self::trees(&sled::Config::new().path(dir).cache_capacity(1 << 20).open()?);
+        let config = sled::Config::new().path(dir).cache_capacity(1 << 20).flush_every_ms(Some(FLUSH_EVERY_MS));
+        let open = || Self::trees(&config.open()?);
         match derived::open(open) {
             Err(error) if derived::is_damage(&error) => {
                 let aside = derived::put_aside(dir)?;

@@ -58,10 +58,9 @@ impl Patience {
         Patience { base_ms, delays: Samples::default(), probe_due: None, heard, executions, round_trips_ms }
     }
 
-    /// Records that a probe has passed through this node's CPU and disk queues. The next is due [`PING_INTERVAL_MS`]
-    /// later.
-    pub fn on_probe(&mut self, now: u64) {
-        if let Some(due) = self.probe_due.replace(now + PING_INTERVAL_MS) {
+    /// Records that a probe has passed through this node's CPU and disk queues. The next is due `pause_ms` later.
+    pub fn on_probe(&mut self, now: u64, pause_ms: u64) {
+        if let Some(due) = self.probe_due.replace(now + pause_ms) {
             self.delays.add(now, now.saturating_sub(due));
         }
     }

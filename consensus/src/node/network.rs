@@ -157,7 +157,7 @@ impl Network {
                 _ = changed.changed() => {}
                 // Poll, because each replica reaches its next epoch in its own time.
                 () = tokio::time::sleep(LOOK_EVERY), if is_passing => {}
-                () = tokio::time::sleep(LOOK_FOR_PARTNERS_EVERY), if self.is_member() => {}
+                () = waybill_tasks::tick(LOOK_FOR_PARTNERS_EVERY), if self.is_member() => {}
             }
         }
     }

@@ -10,11 +10,13 @@ use crate::peers::Peers;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
 use waybill_ledger::journal::Journal;
 use waybill_pbft::patience::{PING_INTERVAL_MS, Patience};
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, next_tick, tick};
 use waybill_types::{ClusterId, Digest, NodeId};
 
 /// A ping is a message for this cluster, which does not exist. It begins with the sender's time, in milliseconds since 1970.
@@ -29,6 +31,8 @@ const RARE_INTERVAL_MS: u64 = 3_000;
 const QUICK_PINGS: u32 = 3;
 /// How often a node that watches nobody looks at its links.
 const UNWATCHED_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a node probes its delay once it has heard nothing but rare pings for this long.
+const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Which peers respond, and how long replicas wait for them.
 pub(super) struct Liveness {
@@ -36,12 +40,15 @@ pub(super) struct Liveness {
     patience: Arc<Mutex<Patience>>,
     contacts: Contacts,
     round_trips: Mutex<RoundTrips>,
+    /// When the last message came that was no rare ping.
+    busy_at_ms: AtomicU64,
 }
 
 impl Liveness {
     pub(super) fn new(view_timeout_ms: u64) -> Self {
         let patience = Arc::new(Mutex::new(Patience::new(view_timeout_ms)));
-        Liveness { clock: Clock::start(), patience, contacts: Contacts::default(), round_trips: Mutex::default() }
+        let (clock, (contacts, round_trips)) = (Clock::start(), Default::default());
+        Liveness { busy_at_ms: clock.now_ms().into(), clock, patience, contacts, round_trips }
     }
 
     pub(super) fn clock(&self) -> Clock {
@@ -97,6 +104,9 @@ impl Liveness {
             }
             if cluster == PING { patience.expect(peer, now) } else { patience.exempt(peer) }
         }
+        if cluster != RARE_PING {
+            self.busy_at_ms.store(now, Ordering::Relaxed);
+        }
         patience.on_heard(peer, now);
     }
 
@@ -105,7 +115,7 @@ impl Liveness {
         // For each link that is not watched: how many pings it has had, and when the next is due.
         let mut rare = BTreeMap::<NodeId, (u32, u64)>::new();
         loop {
-            tokio::time::sleep(interval).await;
+            tick(interval).await;
             let (roster, mut others) = (network.roster(), network.linked());
             others.retain(|other| other.node != network.me());
             let (now, mut patience) = (self.clock.now_ms(), self.patience.lock());
@@ -131,7 +141,7 @@ impl Liveness {
                     if *due_ms <= now {
                         ping(RARE_PING);
                         *count = count.saturating_add(1);
-                        *due_ms = if *count < QUICK_PINGS { now } else { now + RARE_INTERVAL_MS };
+                        *due_ms = if *count < QUICK_PINGS { now } else { now + RARE_INTERVAL_MS - PING_INTERVAL_MS };
                     }
                     if *count < QUICK_PINGS {
                         interval = INTERVAL;
@@ -148,9 +158,11 @@ impl Liveness {
     /// A probe takes the same path as a vote: through the journal's sync, and back into the task queue.
     async fn probe(self: Arc<Self>, journal: Arc<Journal>, load: Arc<Load>) {
         loop {
-            self.patience.lock().on_probe(self.clock.now_ms());
-            let due = Instant::now() + INTERVAL;
-            tokio::time::sleep(INTERVAL).await;
+            let (now, now_ms) = (Instant::now(), self.clock.now_ms());
+            let quiet_for = Duration::from_millis(now_ms.saturating_sub(self.busy_at_ms.load(Ordering::Relaxed)));
+            let due = if quiet_for < IDLE_PROBE_INTERVAL { now + INTERVAL } else { next_tick(IDLE_PROBE_INTERVAL) };
+            self.patience.lock().on_probe(now_ms, (due - now).as_millis() as u64);
+            sleep_until(due).await;
             let (woken, (done, is_done)) = (Instant::now(), oneshot::channel::<()>());
             if journal.sync(move || drop(done)).is_ok() {
                 let _ = is_done.await;

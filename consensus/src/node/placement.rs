@@ -72,7 +72,7 @@ impl Placer {
             tokio::select! {
                 Ok(()) = changed.changed() => {}
                 () = tokio::time::sleep(LOOK_AT_ENDING_EVERY), if !ending.is_empty() => {}
-                () = tokio::time::sleep(LOOK_AT_FORMER_WRITERS_EVERY), if has_former_writers => {}
+                () = waybill_tasks::tick(LOOK_AT_FORMER_WRITERS_EVERY), if has_former_writers => {}
                 () = self.tasks.stopping() => {}
             }
         }

@@ -132,7 +132,7 @@ impl Presence {
                 *known = siblings;
                 changed
             });
-            tokio::time::sleep(ASK_EVERY).await;
+            waybill_tasks::tick(if others.is_empty() { 2 * ASK_EVERY } else { ASK_EVERY }).await;
         }
     }
 }

@@ -47,7 +47,7 @@ impl Reclaimer {
     pub(super) async fn drive(self) {
         let mut due = HashMap::new();
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            waybill_tasks::tick(LOOK_EVERY).await;
             self.look(&mut due);
         }
     }

@@ -266,7 +266,7 @@ impl Shortener {
     /// Runs until `tasks` stop, and finishes the note that it is writing then.
     pub(super) async fn drive(self, tasks: Tasks) {
         let mut noted = 0;
-        while tokio::time::timeout(LOOK_EVERY, tasks.stopping()).await.is_err() {
+        while tokio::time::timeout_at(waybill_tasks::next_tick(LOOK_EVERY), tasks.stopping()).await.is_err() {
             let newest = *self.storage.journal.segment_numbers().end();
             if noted == newest {
                 continue;

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_node::ledgers::Ledgers;
@@ -42,7 +42,7 @@ impl Survivor {
     async fn seek(self: Arc<Self>, port: Port) {
         let node = &self.ledgers.consensus;
         loop {
-            sleep(SEEK_EVERY).await;
+            waybill_tasks::tick(SEEK_EVERY).await;
             let is_missed = self.ledgers.system().rules().know_backups() && !registry::reaches_system(&self.ledgers);
             let Some(system) = node.replica(LedgerId::SYSTEM).filter(|_| is_missed) else { continue };
             let (replicas, roster) = (system.reader.membership(), node.roster());

@@ -149,7 +149,7 @@ impl Machines {
     fn probe_and_ping(&mut self, at: usize) {
         let (machine, now) = (&mut self.machines[at], self.now);
         let patience = machine.patience.get_mut();
-        patience.on_probe(now);
+        patience.on_probe(now, PING_INTERVAL_MS);
         machine.probe_at = Some(now + PING_INTERVAL_MS);
         let silent_peers = (0..MACHINES).filter(|peer| patience.is_silent(NodeId(*peer as u32), now)).count();
         if core::mem::replace(&mut machine.silent_peers, silent_peers) < silent_peers && self.are_patient {

@@ -99,7 +99,7 @@ impl Forks {
                 self.stop_replicas();
             }
             self.tell_parties().await;
-            tokio::time::sleep(ROUND).await;
+            waybill_tasks::tick(ROUND).await;
         }
     }
 

@@ -58,7 +58,7 @@ struct Offering {
 pub(super) async fn drive(context: Context) {
     let mut offering = Offering { context, ledgers: BTreeMap::new(), chosen_from: Default::default() };
     for round in 1.. {
-        tokio::time::sleep(ROUND).await;
+        waybill_tasks::tick(ROUND).await;
         let turns = offering.turns(round);
         if !turns.is_empty() {
             offering.collect(&turns).await;

@@ -44,7 +44,7 @@ pub(super) async fn drive(context: Context) {
     // Those of which we have the longer history. They cannot follow their successor.
     let mut stranded = BTreeSet::new();
     loop {
-        tokio::time::sleep(ROUND).await;
+        waybill_tasks::tick(ROUND).await;
         look_for_founder(&context).await;
         if context.network.roster().revision() == 0 {
             continue;

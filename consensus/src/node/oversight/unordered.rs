@@ -13,7 +13,7 @@ pub(super) async fn drive(context: Context) {
     // Each ledger's oldest envelope of ours, and for how many rounds it has been that.
     let mut waiting: BTreeMap<LedgerId, ((u64, u64), u32)> = BTreeMap::new();
     loop {
-        tokio::time::sleep(ROUND).await;
+        waybill_tasks::tick(ROUND).await;
         let (before, responding) = (std::mem::take(&mut waiting), context.responding());
         context.replicas.for_each(|replica| {
             let progress = *replica.progress.borrow();

@@ -26,7 +26,7 @@ pub(super) async fn tell(Call { port, .. }: Call) -> Reply {
 
 pub(super) async fn aggregate(recorded: PrometheusHandle) {
     loop {
-        tokio::time::sleep(AGGREGATE_EVERY).await;
+        waybill_tasks::tick(AGGREGATE_EVERY).await;
         let recorded = recorded.clone();
         drop(spawn_blocking("metrics-upkeep", move || recorded.run_upkeep()));
     }

@@ -13,7 +13,7 @@ use waybill_node::ledgers;
 use waybill_types::txn::TxnId;
 use waybill_types::{Outcome, Rejection, Transaction};
 
-const CHECK_OWN_EVERY: Duration = Duration::from_millis(500);
+const CHECK_OWN_EVERY: Duration = Duration::from_secs(1);
 const CHECK_PARTNERS_EVERY: Duration = Duration::from_secs(10);
 /// Kafka's `transaction.remove.expired.transaction.cleanup.interval.ms`.
 const FORGET_IDS_EVERY: Duration = Duration::from_secs(3600);
@@ -59,7 +59,7 @@ impl TxnCoordinator {
 
     /// Pauses, and then waits until this node coordinates.
     async fn next_turn(&self, pause: Duration) {
-        tokio::time::sleep(pause).await;
+        waybill_tasks::tick(pause).await;
         // It fails only when the node stops.
         let _ = self.groups.state().wait_for(|state| matches!(state, CoordinatorState::Active(_))).await;
     }
@@ -84,7 +84,7 @@ impl TxnCoordinator {
             !reader.is_empty() && reader.config().is_some_and(|config| may_read(&config, node.org()))
         });
         loop {
-            tokio::time::sleep(CHECK_PARTNERS_EVERY).await;
+            waybill_tasks::tick(CHECK_PARTNERS_EVERY).await;
             let mut overdue = Vec::new();
             for replica in read_by_us.replicas() {
                 let (Some(config), pending) = (replica.reader.config(), replica.reader.pending_txns()) else {

@@ -71,7 +71,7 @@ pub(super) async fn follow(ledgers: &Ledgers, stage: &watch::Sender<Stage>) {
     loop {
         stage.send_replace(Stage::Current);
         loop {
-            sleep(PEERS_INTERVAL).await;
+            waybill_tasks::tick(PEERS_INTERVAL).await;
             let before = std::mem::replace(&mut peers, online(node));
             if peers.iter().any(|peer| !before.contains(peer)) {
                 break;

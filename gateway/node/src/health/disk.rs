@@ -25,7 +25,7 @@ pub async fn watch(dir: PathBuf) {
             }
             Err(error) => tracing::warn!(dir = %dir.display(), %error, "cannot determine the free disk space"),
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        waybill_tasks::tick(LOOK_EVERY).await;
     }
 }
 

@@ -85,7 +85,7 @@ pub(super) async fn follow(quorums: &Arc<Quorums>, lagging: &Lagging) {
     // The last certificate that was looked at. A change of the system ledger reports idle partitions as active.
     let mut seen = BTreeMap::<LedgerId, Height>::new();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        waybill_tasks::tick(INTERVAL).await;
         let now = Instant::now();
         for ledger in activity.take() {
             match signers(node, ledger) {

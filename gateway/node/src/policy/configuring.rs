@@ -65,7 +65,7 @@ pub async fn follow(node: Node) {
         configured.await;
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = waybill_tasks::tick(LOOK_EVERY) => {}
         }
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn answer_others(node: &Node) {
 pub(super) async fn follow(all: Arc<Reconciler>) {
     let (node, global, mut asked) = (&all.node, all.node.global(), 0);
     loop {
-        tokio::time::sleep(ASK_EVERY).await;
+        waybill_tasks::tick(ASK_EVERY).await;
         let mut former = all.partitions();
         former.retain(|partition| {
             let (ledger, source) = (partition.ledger, Source::of(node, partition.ledger));

@@ -191,8 +191,8 @@ impl Reconciler {
         let (node, global) = (&self.node, self.node.global());
         let (mut events, mut siblings, mut system) = (node.topic_events(), node.siblings(), node.system_changed());
         let (mut online, mut revision, mut heights) = (Vec::new(), None, HashMap::<LedgerId, Height>::new());
-        let mut looks = tokio::time::interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut looks = tokio::time::interval_at(waybill_tasks::next_tick(LOOK_EVERY), LOOK_EVERY);
+        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         let mut known = None;
         system.mark_changed();
         loop {

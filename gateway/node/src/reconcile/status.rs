@@ -276,6 +276,6 @@ pub(super) async fn watch_stores(all: Arc<Reconciler>) {
         });
         let failing = join_all(checks).await.into_iter().flatten().collect();
         all.status.lock().failing = failing;
-        sleep(CHECK_EVERY).await;
+        waybill_tasks::tick(CHECK_EVERY).await;
     }
 }

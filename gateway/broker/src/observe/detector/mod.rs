@@ -134,7 +134,7 @@ pub fn start(detection: Arc<Detection>, tasks: &Tasks) {
 
 async fn run(mut rounds: Rounds) {
     loop {
-        sleep(ROUND_EVERY).await;
+        waybill_tasks::tick(ROUND_EVERY).await;
         if let Err(error) = rounds.run().await {
             failed("the detector has failed, and starts again", error);
             sleep(RETRY_PAUSE).await;

@@ -120,7 +120,7 @@ impl Lag {
     pub(crate) async fn follow(self, naming: Naming) {
         let (mut tracker, mut pause) = (Tracker::new(naming), INTERVAL);
         loop {
-            tokio::time::sleep(pause).await;
+            waybill_tasks::tick(pause).await;
             let update = blocking(move || {
                 let started = Instant::now();
                 (tracker.update(), started.elapsed(), tracker)

@@ -91,7 +91,7 @@ pub async fn follow(node: Node, connector: Arc<Connector>, backoff: Duration, ou
     let mut states: HashMap<LedgerId, State> = HashMap::new();
     let mut cleanable = Selection::new(&node, |_, replica| may_need_cleaning(replica));
     loop {
-        tokio::time::sleep(LOOK_EVERY.min(backoff)).await;
+        waybill_tasks::tick(LOOK_EVERY.min(backoff)).await;
         states.retain(|ledger, _| node.replica(*ledger).is_some());
         for replica in &cleanable.replicas() {
             let log = Log { node: &node, connector: &connector, replica, outdated: &outdated };
