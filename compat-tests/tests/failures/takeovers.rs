@@ -131,6 +131,10 @@ fn a_new_node_continues_from_partners_and_a_longer_history_raises_alerts() {
             (alerts.contains("longer-history") && alerts.contains("1 to 1")).then_some(())
         });
     }
+    eventually("umbrella is ready, and names the partition as stopped", LIMIT, || {
+        let (status, said) = http::get(&organisations.http("umbrella"), "/readyz")?;
+        (status == 200 && said.contains("1 partition(s) have stopped on this node")).then_some(())
+    });
     let export = format!(
         "receipt export --topic orders --partition 0 --offset 1 -o r.receipt --node {}",
         organisations.http("umbrella")

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use waybill_ledger::global::{Anchor, Command, GlobalLedger};
 use waybill_ledger::journal::{Journal, Position};
-use waybill_ledger::partition::{Cut, Head, Reader, Tip, VerifiedCut};
+use waybill_ledger::partition::{Cut, Head, Reader, Tip, VerifiedCut, VerifyError};
 use waybill_ledger::scrutiny::Scrutiny;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Block, Certificate, Codec, Height, LedgerId, Membership, NodeId, codec_struct};
@@ -283,7 +283,11 @@ async fn fetch_rest(
         }
     };
     if let Err(error) = wanted.scrutiny.verify_range(&wanted.tip, &blocks, &certificate, &wanted.membership) {
-        tracing::warn!(ledger = %wanted.ledger, %peer, %error, "a peer sent invalid blocks");
+        match error {
+            // A new node does not know all keys yet. The scrutiny raises an alert if it is more than that.
+            VerifyError::Forged(_) => tracing::info!(ledger = %wanted.ledger, %peer, %error, "blocks are not taken"),
+            _ => tracing::warn!(ledger = %wanted.ledger, %peer, %error, "a peer sent invalid blocks"),
+        }
         return None;
     }
     if blocks.len() >= LOGGED_BLOCKS_MIN {

@@ -133,6 +133,9 @@ impl Restore {
         node.shutdown().await;
         finished?.finish().await?;
         self.dir.remember();
+        if directory.process().root.is_none() {
+            say("The node runs without its root: joins and changes wait for `waybill approve --root`, unless you set root.dir.".into());
+        }
         say(format!("Node {} is ready. Start it with:\n  {}", successor.id, directory.command()));
         Ok(())
     }
@@ -353,14 +356,17 @@ impl Running<'_> {
         let mut lines = BTreeSet::new();
         for replica in node.replicas() {
             let name = describe(&system, replica.ledger);
-            for Takeover { last, .. } in takeovers_since(&replica.reader, source.index.time_ms)? {
+            let takeovers = takeovers_since(&replica.reader, source.index.time_ms)?.into_iter();
+            for Takeover { last, .. } in
+                takeovers.filter(|step| step.successor.node == node.id() || replica.ledger == LedgerId::SYSTEM)
+            {
                 let (newest, next) = (utc(last.time_ms), last.next_offset);
                 lines.insert(match replica.ledger {
                     LedgerId::SYSTEM => {
                         format!("The system ledger is founded anew, from its block {} of {newest}.", last.height)
                     }
                     _ => format!(
-                        "{name}: taken over from its block of {newest}. Anything from offset {next} on is lost."
+                        "{name}: taken over from its block of {newest}. If there were records from offset {next} on, they are lost."
                     ),
                 });
             }

@@ -271,7 +271,10 @@ impl Agreement {
         let org = &own.org.id;
         let refused = |reason: String| Err(GenesisError::Content(reason));
         let Some(member) = self.genesis.organisations.iter().find(|member| member.id == *org) else {
-            return refused(format!("{org} is not among its organisations"));
+            return refused(match self.roster.part(org) {
+                Some(_) => format!("nothing in it waits for the signature of {org}"),
+                None => format!("{org} is not among its organisations"),
+            });
         };
         if *member != own.org {
             return refused(format!("it names another root or another CA of {org} than {org}'s own organisation.json"));

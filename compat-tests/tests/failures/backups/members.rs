@@ -5,6 +5,7 @@ use std::fs;
 use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{create_topic, produce_texts, read_all, texts};
 use waybill_compat_tests::turn;
+use waybill_compat_tests::wait::{LIMIT, eventually};
 
 #[test]
 fn a_member_comes_back_and_then_finds_its_founders_successor() {
@@ -43,6 +44,38 @@ fn a_member_comes_back_and_then_finds_its_founders_successor() {
     }
     share(&globex, "acme", "returns");
     reads(&acme, "returns", &["first"]);
+}
+
+#[test]
+fn a_successor_fetches_from_a_reader_that_was_revoked_after_the_backup() {
+    let _turn = turn::take();
+    let mut acme = Machine::founder("acme");
+    let mut globex = Machine::guest(&acme.invite("globex"), false);
+    // A former reader's replica runs until its node restarts. Afterwards only its copy of the global ledger has the blocks.
+    let topics = ["before-restart", "after-restart"];
+    topics.iter().for_each(|topic| acme.trade(("globex", &globex), topic));
+    acme.says("backup safe");
+    for topic in topics {
+        produce_texts(&acme.kafka(), topic, &["second"]);
+        assert_eq!(read_all(&globex.kafka(), topic, &[0], 2).len(), 2);
+        let audit = format!("receipt export --topic {topic} --partition 0 --offset 1 -o r.receipt");
+        eventually("globex has countersigned the second record", LIMIT, || {
+            let verified = acme.run(&audit).status.success().then(|| acme.says("receipt verify r.receipt"))?;
+            (verified.contains("received ") && verified.contains("Countersigned by globex")).then_some(())
+        });
+        acme.says(&format!("access revoke globex {topic}"));
+        if topic == topics[0] {
+            globex.kill();
+            globex.start();
+        }
+    }
+
+    let said = lose_and_restore(&mut acme, "safe");
+    assert!(!said.contains("NOT taken over") && !said.contains("LOST"), "{said}");
+    for topic in topics {
+        produce_texts(&acme.kafka(), topic, &["third"]);
+        assert_eq!(texts(&read_all(&acme.kafka(), topic, &[0], 3)), ["one book", "second", "third"], "{topic}");
+    }
 }
 
 /// Returns what the restore has said.

@@ -85,7 +85,7 @@ fn one_comes_back(lost: &'static str, partner: &'static str, check: impl Fn(&str
         "3 private topic(s), 1 user(s), 1 ACL(s), 1 group(s)",
         "Left out: 1 batch(es)",
         "orders, partition 0: 1 batch(es) are not in the backup, and come back from partners",
-        "Anything from offset 2 on is lost",
+        "records from offset 2 on, they are lost",
     ] {
         assert!(said.contains(line), "{line}: {said}");
     }

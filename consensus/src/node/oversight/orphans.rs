@@ -11,7 +11,6 @@ use crate::node::Services;
 use crate::peers::{CallError, Service};
 use crate::replica::ReplicaHandle;
 use futures_util::stream::{self, StreamExt};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use waybill_ledger::epochs::taken_over;
 use waybill_ledger::evidence::LedgerSource;
@@ -20,6 +19,8 @@ use waybill_types::{Certificate, Codec, Header, Height, LedgerId, Membership, No
 
 /// How many ledgers are asked about concurrently.
 pub(super) const LEDGERS_AT_A_TIME: usize = 32;
+const STRANDED: &str = "the partition was taken over without blocks that this node has, so it cannot follow. To read on, replace this \
+                        node, for example with `waybill backup` and `waybill restore`";
 
 /// Our replicas of orphans, each with its lost replicas.
 pub(super) fn all(context: &Context) -> Vec<(ReplicaHandle, Arc<Membership>)> {
@@ -41,8 +42,6 @@ pub(super) fn register(context: &Context, services: &Services) {
 }
 
 pub(super) async fn drive(context: Context) {
-    // Those of which we have the longer history. They cannot follow their successor.
-    let mut stranded = BTreeSet::new();
     loop {
         waybill_tasks::tick(ROUND).await;
         look_for_founder(&context).await;
@@ -50,11 +49,10 @@ pub(super) async fn drive(context: Context) {
             continue;
         }
         let mut looks = Vec::new();
-        for (replica, lost) in all(&context).into_iter().filter(|(replica, _)| !stranded.contains(&replica.ledger)) {
+        for (replica, lost) in all(&context).into_iter().filter(|(replica, _)| !replica.progress.borrow().halted) {
             looks.push(look_for_successor(&context, replica, lost));
         }
-        let found: Vec<_> = stream::iter(looks).buffer_unordered(LEDGERS_AT_A_TIME).collect().await;
-        stranded.extend(found.into_iter().flatten());
+        stream::iter(looks).buffer_unordered(LEDGERS_AT_A_TIME).count().await;
     }
 }
 
@@ -73,10 +71,11 @@ async fn look_for_founder(context: &Context) {
     }
 }
 
-/// Returns the ledger if it was taken over without blocks that we have.
-async fn look_for_successor(context: &Context, replica: ReplicaHandle, lost: Arc<Membership>) -> Option<LedgerId> {
+/// Stops the replica if its ledger was taken over without blocks that we have.
+async fn look_for_successor(context: &Context, replica: ReplicaHandle, lost: Arc<Membership>) {
     let (roster, responding) = (context.network.roster(), context.responding());
-    let nodes: Vec<NodeId> = roster.nodes_of(&lost.members.first()?.org).iter().map(|node| node.id).collect();
+    let nodes = lost.members.first().into_iter().flat_map(|member| roster.nodes_of(&member.org));
+    let nodes: Vec<NodeId> = nodes.map(|node| node.id).collect();
     for node in nodes.into_iter().filter(|node| responding.contains(node)) {
         let Ok(Standing { takeover, height }) = ask(context, node, &replica, &lost).await else { continue };
         let Some(takeover) = takeover else {
@@ -91,13 +90,11 @@ async fn look_for_successor(context: &Context, replica: ReplicaHandle, lost: Arc
             if reached(context, &replica)
                 .is_some_and(|ours| report_if_longer(context, &takeover, &ours, context.network.me()))
             {
-                return Some(replica.ledger);
+                return replica.inbox.forked(STRANDED.into());
             }
-            replica.inbox.fetch_from(node);
-            break;
+            return replica.inbox.fetch_from(node);
         }
     }
-    None
 }
 
 /// Asks a node how far it has a ledger, and tells it the same.

@@ -7,7 +7,9 @@
 //! counts as lost while its quorum does not respond, and the roots choose the node of the core that founds it anew.
 
 use super::orphans::{self, LEDGERS_AT_A_TIME};
+use super::wire::{Enquiry, Standing};
 use super::{Context, Oversight, registered};
+use crate::peers::Service;
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
@@ -132,13 +134,17 @@ impl Oversight {
             let shared = global.shared_height(replica.ledger);
             sources.extend(context.responding().into_iter().map(|node| (shared, node)));
         }
+        let witnessed = self.witnessed(replica.ledger).await;
+        sources.extend(witnessed.iter().filter_map(|(node, height)| Some(((*height)?, *node))));
+        // These come last: nothing proves their claims, and each false one costs time.
+        sources.extend(former_copies(context, replica, lost).await);
         for (height, node) in sources {
             fetch(replica, node, height, deadline).await;
         }
 
         let certified = certified(replica);
         let mut left_out = BTreeSet::new();
-        for (node, height) in copies.into_iter().chain(self.witnessed(replica.ledger).await) {
+        for (node, height) in copies.into_iter().chain(witnessed) {
             let Some(Member { org, .. }) = roster.member(node) else { continue };
             match height {
                 Some(height) if height <= certified => {}
@@ -240,6 +246,19 @@ async fn copies(context: &Context, replica: &ReplicaHandle, lost: &Membership) -
         }
     }
     join_all(calls).await.into_iter().collect()
+}
+
+/// The copies of nodes that no longer keep the ledger. Ours may be too old to tell who those are, so all that respond are asked.
+async fn former_copies(context: &Context, replica: &ReplicaHandle, lost: &Membership) -> Vec<(Height, NodeId)> {
+    let is_registered = registered(&context.network.system(), replica.ledger).is_some();
+    let enquiry = &Enquiry { ledger: replica.ledger, epoch: lost.epoch, reached: None };
+    let mut calls = Vec::new();
+    for node in context.responding().into_iter().filter(|node| is_registered && !replica.keeps_it(*node)) {
+        calls.push(async move {
+            Some((context.call::<Standing>(node, Service::Standing, enquiry).await.ok()?.height, node))
+        });
+    }
+    join_all(calls).await.into_iter().flatten().collect()
 }
 
 /// Fetches from a node up to a height, for as long as that brings blocks.
