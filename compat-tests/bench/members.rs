@@ -20,6 +20,8 @@ pub const FEW: usize = 10;
 const CORE: [&str; 4] = ["hub", "core-2", "core-3", "core-4"];
 /// Long enough for evidence to be ordered, and for connectors to close the connections that they no longer need.
 const SETTLE: Duration = Duration::from_secs(10);
+/// A node's archive gathers blocks for 30 s before it writes them.
+const ARCHIVED: Duration = Duration::from_secs(35);
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 const RECORDS_PER_SECOND: u32 = 100;
 
@@ -110,7 +112,7 @@ impl Network {
     }
 
     fn measure_idle(&self, length: Duration) {
-        thread::sleep(SETTLE);
+        thread::sleep(ARCHIVED);
         let costs = self.cost_of(|| thread::sleep(length));
         let (core, members) = costs.split_at(CORE.len());
         self.print("idle", &[("hub", &core[..1]), ("rest of the core", &core[1..]), ("members", members)]);

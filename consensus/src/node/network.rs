@@ -14,7 +14,7 @@ use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_ledger::roster::Roster;
 use waybill_types::digest::Hasher;
-use waybill_types::{Member, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey};
+use waybill_types::{Height, Member, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey};
 
 /// Organisations that joined after the genesis get a prefix in this upper range, derived from their name.
 const LATER_PREFIXES: u16 = 0x4000;
@@ -150,6 +150,7 @@ impl Network {
     pub(super) async fn follow(self: Arc<Self>) {
         let mut changed = self.changes();
         loop {
+            let seen = self.ledgers_revision();
             // First, so that a member never dials all the nodes of a new roster.
             self.follow_partners();
             let is_passing = self.follow_roster();
@@ -157,7 +158,24 @@ impl Network {
                 _ = changed.changed() => {}
                 // Poll, because each replica reaches its next epoch in its own time.
                 () = tokio::time::sleep(LOOK_EVERY), if is_passing => {}
-                () = waybill_tasks::tick(LOOK_FOR_PARTNERS_EVERY), if self.is_member() => {}
+                () = self.ledgers_change(seen), if self.is_member() => {}
+            }
+        }
+    }
+
+    /// Differs whenever our ledgers may name other partners.
+    fn ledgers_revision(&self) -> (u64, Height) {
+        let mut executed = 0;
+        self.replicas.for_each(|replica| executed += 1 + replica.progress.borrow().executed);
+        (self.global.revision(), executed)
+    }
+
+    /// Working out the partners takes time for every topic of the network, so an idle member does not repeat it.
+    async fn ledgers_change(&self, seen: (u64, Height)) {
+        loop {
+            waybill_tasks::tick(LOOK_FOR_PARTNERS_EVERY).await;
+            if self.ledgers_revision() != seen {
+                return;
             }
         }
     }

@@ -17,7 +17,7 @@
 //! | [`membership`], [`changes`] | the allowed membership changes; the leader's task that makes them |
 //! | [`outliving`] | how the last member goes on after the others were dismissed |
 //! | [`options`] | timeouts and limits |
-//! | [`types`] | the types that openraft is configured with; [`GroupId`] |
+//! | [`types`], [`runtime`] | the types that openraft is configured with; [`GroupId`] |
 //! | [`machine`] | [`Machine`]: what a ledger implements to be replicated |
 //! | [`machines`] | its implementations for the two ledgers |
 //! | [`wire`] | the encoding of openraft's types, for the journal and for peers |
@@ -71,6 +71,7 @@ mod proposer;
 mod read_index;
 mod record;
 mod recovery;
+mod runtime;
 mod snapshot;
 mod state_machine;
 #[cfg(test)]

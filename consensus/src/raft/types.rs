@@ -46,6 +46,7 @@ openraft::declare_raft_types!(
         Node = Generation,
         Entry = openraft::Entry<TypeConfig>,
         SnapshotData = tokio::fs::File,
+        AsyncRuntime = super::runtime::Runtime,
 );
 
 pub(super) type Entry = openraft::Entry<TypeConfig>;

@@ -180,7 +180,7 @@ impl Monitor {
         let mut known = BTreeMap::<Kind, (Instant, bool)>::new();
         let node = self.ledgers.node;
         loop {
-            waybill_tasks::tick(CHECK_INTERVAL).await;
+            waybill_tasks::tick(if known.is_empty() { LOG_AFTER } else { CHECK_INTERVAL }).await;
             let (health, now) = (self.check(), Instant::now());
             let mut before = std::mem::take(&mut known);
             for problem in health.problems() {

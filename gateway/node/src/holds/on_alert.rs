@@ -17,8 +17,8 @@ const FEATURES: [&str; 2] = ["pulled_bytes", "sent_bytes"];
 const RECENT_MS: u64 = 10 * 60_000;
 /// How long a released partner may catch up before an alert from before the release holds it again.
 const GRACE_MS: u64 = 60 * 60_000;
-/// Alerts are looked at no more often than this: the organisation's ledger changes with every commit of a consumer group.
-const PAUSE: Duration = Duration::from_millis(250);
+/// Alerts are looked at about this often at most: the organisation's ledger changes with every commit of a consumer group.
+const PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Follows the organisation's alerts until the node stops.
@@ -30,7 +30,7 @@ pub async fn follow(ledgers: Ledgers) {
             sleep(RETRY_PAUSE).await;
             continue;
         }
-        sleep(PAUSE).await;
+        waybill_tasks::tick(PAUSE).await;
         tokio::select! {
             () = alerts.next() => {}
             Ok(()) = system.changed() => {}

@@ -121,6 +121,9 @@ impl Lag {
         let (mut tracker, mut pause) = (Tracker::new(naming), INTERVAL);
         loop {
             waybill_tasks::tick(pause).await;
+            if !tracker.has_news() {
+                continue;
+            }
             let update = blocking(move || {
                 let started = Instant::now();
                 (tracker.update(), started.elapsed(), tracker)

@@ -16,8 +16,8 @@ type Commits = HashMap<LedgerId, BTreeMap<String, Offset>>;
 pub(super) struct Tracker {
     naming: Naming,
     activity: Activity,
-    /// Partitions with blocks that the global ledger lacks so far. Receipts are looked up there.
-    unanchored: BTreeSet<LedgerId>,
+    /// The partitions to measure next. One with blocks that the global ledger lacks comes back here, since receipts are looked up there.
+    due: BTreeSet<LedgerId>,
     commits: Commits,
     /// The index of the organisation's ledger at which `commits` was read.
     commits_index: Option<u64>,
@@ -27,14 +27,23 @@ pub(super) struct Tracker {
 impl Tracker {
     pub(super) fn new(naming: Naming) -> Self {
         let activity = Activity::new(&naming.ledgers.consensus);
-        let (unanchored, commits, backlogs) = Default::default();
-        Tracker { naming, activity, unanchored, commits, commits_index: None, backlogs }
+        let (due, commits, backlogs) = Default::default();
+        Tracker { naming, activity, due, commits, commits_index: None, backlogs }
     }
 
-    /// Reads from the disk. Returns `None` if nothing has changed.
+    /// Whether an update can find anything. Reads only memory.
+    pub(super) fn has_news(&mut self) -> bool {
+        self.due.append(&mut self.activity.take());
+        !self.due.is_empty() || self.commits_index != self.applied_index()
+    }
+
+    fn applied_index(&self) -> Option<u64> {
+        self.naming.ledgers.consensus.organisation_status().current().applied_index
+    }
+
+    /// Reads from the disk what [`has_news`](Self::has_news) has found. Returns `None` if nothing has changed.
     pub(super) fn update(&mut self) -> Option<Snapshot> {
-        let mut ledgers = self.activity.take();
-        ledgers.append(&mut self.unanchored);
+        let mut ledgers = std::mem::take(&mut self.due);
         ledgers.extend(self.newly_committed());
         let mut topics = BTreeMap::<TopicId, bool>::new();
         for ledger in ledgers {
@@ -53,8 +62,7 @@ impl Tracker {
 
     /// The partitions whose committed offsets differ from those of the last update.
     fn newly_committed(&mut self) -> Vec<LedgerId> {
-        let ledgers = &self.naming.ledgers;
-        let index = ledgers.consensus.organisation_status().current().applied_index;
+        let (ledgers, index) = (&self.naming.ledgers, self.applied_index());
         if std::mem::replace(&mut self.commits_index, index) == index {
             return Vec::new();
         }
@@ -85,7 +93,7 @@ impl Tracker {
             let from = known.and_then(|known| known.partition(ledger.partition)).map_or(0, |known| known.next);
             let backlog = position::of_partner(node, &replica.reader, partner, from)?;
             if backlog.records > 0 && !is_anchored {
-                self.unanchored.insert(ledger);
+                self.due.insert(ledger);
             }
             measured.insert(reader, backlog);
         }
