@@ -5,9 +5,7 @@ use crate::identity::Identity;
 use bytes::Bytes;
 use rustls::ConnectionCommon;
 use waybill_types::digest::Hasher;
-use waybill_types::{
-    Digest, NetworkChange, NetworkId, NodeEntry, PublicKey, Signature, codec_enum, codec_struct,
-};
+use waybill_types::{Digest, NetworkChange, NetworkId, NodeEntry, PublicKey, Signature, codec_enum, codec_struct};
 
 /// The name under which a guest asks for this talk in its TLS handshake.
 pub const ALPN: &[u8] = b"waybill-join/1";
@@ -188,7 +186,11 @@ pub(crate) fn samples(code: &Code, change: &NetworkChange) -> (Hello, Vec<Greeti
     let (network, now_ms) = (NetworkId(Digest::ZERO), 1);
     let welcome = |answer| Welcome { network, key, signature, now_ms, invitation: invitation.clone(), answer };
     let known = answers.map(|answer| Greeting::Known(Box::new(welcome(answer))));
-    let node = |node: &NodeEntry| Application::Node { node: node.clone(), tls_key: Bytes::copy_from_slice(&key.0), listens: false };
+    let node = |node: &NodeEntry| Application::Node {
+        node: node.clone(),
+        tls_key: Bytes::copy_from_slice(&key.0),
+        listens: false,
+    };
     let organisation = Application::Organisation { change: change.clone(), listens: true };
     (
         Hello::new(code, &Session([1; 32]), |_| Some(signature)),
