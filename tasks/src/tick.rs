@@ -1,7 +1,7 @@
-//! Pauses of periodic work that end together.
+//! Aligned timers for periodic tasks.
 //!
-//! An idle node spends its processor time on waking up, and hardly any on the work that follows. So its periodic tasks wait for
-//! multiples of their periods on one clock, and one wake-up serves them all.
+//! Wake-ups dominate an idle node's CPU time. Periodic tasks therefore sleep until a multiple of their period on a shared clock,
+//! so that one wake-up serves them all.
 
 use std::sync::LazyLock;
 use std::time::Duration;

@@ -228,8 +228,10 @@ impl Plan {
             topics.push(Topic { is_ordered_by_owner: sites[ACME].nodes.len() == 3, ..private });
             faults.insert(random.below(faults.len()), (random.millis(1_500, 3_500), Fault::Reordering("orders")));
         }
-        let is_new = orderings != Orderings::Network;
-        let (has_member, uses_backup_commands) = (is_new && seed % 3 == 1, is_new && !seed.is_multiple_of(3));
+        // Rounds that the network orders must also run on release 0.2, which has no members and no backup commands.
+        let may_use_newest_rules = orderings != Orderings::Network;
+        let has_member = may_use_newest_rules && seed % 3 == 1;
+        let uses_backup_commands = may_use_newest_rules && !seed.is_multiple_of(3);
         Plan { seed, sites, topics, faults, successors, has_member, uses_backup_commands }
     }
 

@@ -158,20 +158,21 @@ impl Network {
                 _ = changed.changed() => {}
                 // Poll, because each replica reaches its next epoch in its own time.
                 () = tokio::time::sleep(LOOK_EVERY), if is_passing => {}
-                () = self.ledgers_change(seen), if self.is_member() => {}
+                () = self.ledgers_changed(seen), if self.is_member() => {}
             }
         }
     }
 
-    /// Differs whenever our ledgers may name other partners.
+    /// Changes whenever the set of partners may have changed.
     fn ledgers_revision(&self) -> (u64, Height) {
         let mut executed = 0;
+        // Add one, so that starting an empty replica counts too.
         self.replicas.for_each(|replica| executed += 1 + replica.progress.borrow().executed);
         (self.global.revision(), executed)
     }
 
-    /// Working out the partners takes time for every topic of the network, so an idle member does not repeat it.
-    async fn ledgers_change(&self, seen: (u64, Height)) {
+    /// Waits for a revision other than `seen`. Polling for that is cheap, whereas computing the partners visits every topic.
+    async fn ledgers_changed(&self, seen: (u64, Height)) {
         loop {
             waybill_tasks::tick(LOOK_FOR_PARTNERS_EVERY).await;
             if self.ledgers_revision() != seen {

@@ -40,15 +40,16 @@ pub(super) struct Liveness {
     patience: Arc<Mutex<Patience>>,
     contacts: Contacts,
     round_trips: Mutex<RoundTrips>,
-    /// When the last message came that was no rare ping.
+    /// When the last message other than a rare ping arrived.
     busy_at_ms: AtomicU64,
 }
 
 impl Liveness {
     pub(super) fn new(view_timeout_ms: u64) -> Self {
         let patience = Arc::new(Mutex::new(Patience::new(view_timeout_ms)));
-        let (clock, (contacts, round_trips)) = (Clock::start(), Default::default());
-        Liveness { busy_at_ms: clock.now_ms().into(), clock, patience, contacts, round_trips }
+        let clock = Clock::start();
+        let busy_at_ms = AtomicU64::new(clock.now_ms());
+        Liveness { clock, patience, contacts: Contacts::default(), round_trips: Mutex::default(), busy_at_ms }
     }
 
     pub(super) fn clock(&self) -> Clock {
@@ -141,6 +142,7 @@ impl Liveness {
                     if *due_ms <= now {
                         ping(RARE_PING);
                         *count = count.saturating_add(1);
+                        // Slightly early, so that jitter does not push it to the following tick.
                         *due_ms = if *count < QUICK_PINGS { now } else { now + RARE_INTERVAL_MS - PING_INTERVAL_MS };
                     }
                     if *count < QUICK_PINGS {

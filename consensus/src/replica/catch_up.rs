@@ -284,7 +284,7 @@ async fn fetch_rest(
     };
     if let Err(error) = wanted.scrutiny.verify_range(&wanted.tip, &blocks, &certificate, &wanted.membership) {
         match error {
-            // A new node does not know all keys yet. The scrutiny raises an alert if it is more than that.
+            // Expected while a new node is still learning keys. `Scrutiny` raises an alert for a real forgery.
             VerifyError::Forged(_) => tracing::info!(ledger = %wanted.ledger, %peer, %error, "blocks are not taken"),
             _ => tracing::warn!(ledger = %wanted.ledger, %peer, %error, "a peer sent invalid blocks"),
         }

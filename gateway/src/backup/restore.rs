@@ -29,7 +29,7 @@ use waybill_ledger::genesis::Agreement;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::organisation::{Answer, Inheritance};
 use waybill_node::backup::{Arrears, Debts, describe, may_have_sent, takeovers_since};
-use waybill_node::health::Monitor;
+use waybill_node::health::{Monitor, Startup};
 use waybill_node::ledgers::Ledgers;
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
@@ -309,7 +309,7 @@ impl Running<'_> {
     async fn catch_up(&self) {
         let (node, deadline) = (self.node, self.deadline());
         let ledgers = Ledgers { org: node.org().clone(), node: node.id(), trades: false, consensus: node.clone() };
-        let monitor = Monitor::new(ledgers, None, Arrears::default(), Default::default());
+        let monitor = Monitor::new(ledgers, None, Arrears::default(), Startup::default());
         while !monitor.has_joined() && Instant::now() < deadline || node.has_unstarted() {
             sleep(LOOK_EVERY).await;
         }
@@ -356,10 +356,9 @@ impl Running<'_> {
         let mut lines = BTreeSet::new();
         for replica in node.replicas() {
             let name = describe(&system, replica.ledger);
-            let takeovers = takeovers_since(&replica.reader, source.index.time_ms)?.into_iter();
-            for Takeover { last, .. } in
-                takeovers.filter(|step| step.successor.node == node.id() || replica.ledger == LedgerId::SYSTEM)
-            {
+            let mut takeovers = takeovers_since(&replica.reader, source.index.time_ms)?;
+            takeovers.retain(|step| step.successor.node == node.id() || replica.ledger == LedgerId::SYSTEM);
+            for Takeover { last, .. } in takeovers {
                 let (newest, next) = (utc(last.time_ms), last.next_offset);
                 lines.insert(match replica.ledger {
                     LedgerId::SYSTEM => {

@@ -58,9 +58,9 @@ fn a_successor_fetches_from_a_reader_that_was_revoked_after_the_backup() {
     for topic in topics {
         produce_texts(&acme.kafka(), topic, &["second"]);
         assert_eq!(read_all(&globex.kafka(), topic, &[0], 2).len(), 2);
-        let audit = format!("receipt export --topic {topic} --partition 0 --offset 1 -o r.receipt");
+        let export = format!("receipt export --topic {topic} --partition 0 --offset 1 -o r.receipt");
         eventually("globex has countersigned the second record", LIMIT, || {
-            let verified = acme.run(&audit).status.success().then(|| acme.says("receipt verify r.receipt"))?;
+            let verified = acme.run(&export).status.success().then(|| acme.says("receipt verify r.receipt"))?;
             (verified.contains("received ") && verified.contains("Countersigned by globex")).then_some(())
         });
         acme.says(&format!("access revoke globex {topic}"));

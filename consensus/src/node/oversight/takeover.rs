@@ -136,7 +136,7 @@ impl Oversight {
         }
         let witnessed = self.witnessed(replica.ledger).await;
         sources.extend(witnessed.iter().filter_map(|(node, height)| Some(((*height)?, *node))));
-        // These come last: nothing proves their claims, and each false one costs time.
+        // Try these last: their heights are unverified, and each false one uses up part of the deadline.
         sources.extend(former_copies(context, replica, lost).await);
         for (height, node) in sources {
             fetch(replica, node, height, deadline).await;
@@ -248,7 +248,7 @@ async fn copies(context: &Context, replica: &ReplicaHandle, lost: &Membership) -
     join_all(calls).await.into_iter().collect()
 }
 
-/// The copies of nodes that no longer keep the ledger. Ours may be too old to tell who those are, so all that respond are asked.
+/// The heights claimed by nodes that no longer keep the ledger. Our copy may predate their grants, so every responding node is asked.
 async fn former_copies(context: &Context, replica: &ReplicaHandle, lost: &Membership) -> Vec<(Height, NodeId)> {
     let is_registered = registered(&context.network.system(), replica.ledger).is_some();
     let enquiry = &Enquiry { ledger: replica.ledger, epoch: lost.epoch, reached: None };

@@ -25,12 +25,12 @@ pub struct OwnLedgers {
 }
 
 impl OwnLedgers {
-    /// Goes by the ledgers as they are.
+    /// Treats every ledger as up to date.
     pub fn new(node: Node) -> Self {
         OwnLedgers { node, is_behind: Box::new(|_| false) }
     }
 
-    /// Serves no partner from a ledger while it may lack erasures or revocations.
+    /// Refuses partners while `is_behind` says that a ledger may lack erasures or revocations.
     pub fn unless_behind(self, is_behind: impl Fn(LedgerId) -> bool + core::marker::Send + Sync + 'static) -> Self {
         OwnLedgers { is_behind: Box::new(is_behind), ..self }
     }

@@ -43,7 +43,7 @@ pub(super) enum Stage {
 pub struct Startup(pub(super) watch::Sender<Stage>);
 
 impl Startup {
-    /// Whether this is a member that may still lack erasures and revocations from the time when it was off.
+    /// Whether this is a member that may have missed erasures and revocations while it was off.
     pub fn withholds(&self, node: &Node) -> bool {
         *self.0.borrow() == Stage::Starting && node.is_member()
     }

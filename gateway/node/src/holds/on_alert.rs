@@ -17,7 +17,7 @@ const FEATURES: [&str; 2] = ["pulled_bytes", "sent_bytes"];
 const RECENT_MS: u64 = 10 * 60_000;
 /// How long a released partner may catch up before an alert from before the release holds it again.
 const GRACE_MS: u64 = 60 * 60_000;
-/// Alerts are looked at about this often at most: the organisation's ledger changes with every commit of a consumer group.
+/// The pause between two checks of the alerts. The organisation's ledger changes with every commit of a consumer group.
 const PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 

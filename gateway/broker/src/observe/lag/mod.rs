@@ -121,7 +121,7 @@ impl Lag {
         let (mut tracker, mut pause) = (Tracker::new(naming), INTERVAL);
         loop {
             waybill_tasks::tick(pause).await;
-            if !tracker.has_news() {
+            if !tracker.collect_due() {
                 continue;
             }
             let update = blocking(move || {

@@ -16,7 +16,7 @@ type Commits = HashMap<LedgerId, BTreeMap<String, Offset>>;
 pub(super) struct Tracker {
     naming: Naming,
     activity: Activity,
-    /// The partitions to measure next. One with blocks that the global ledger lacks comes back here, since receipts are looked up there.
+    /// The partitions to measure next. One stays queued until the global ledger, where receipts are looked up, has its blocks.
     due: BTreeSet<LedgerId>,
     commits: Commits,
     /// The index of the organisation's ledger at which `commits` was read.
@@ -31,8 +31,8 @@ impl Tracker {
         Tracker { naming, activity, due, commits, commits_index: None, backlogs }
     }
 
-    /// Whether an update can find anything. Reads only memory.
-    pub(super) fn has_news(&mut self) -> bool {
+    /// Queues the partitions that were active, and returns whether an update is needed. Does no I/O.
+    pub(super) fn collect_due(&mut self) -> bool {
         self.due.append(&mut self.activity.take());
         !self.due.is_empty() || self.commits_index != self.applied_index()
     }
@@ -41,7 +41,7 @@ impl Tracker {
         self.naming.ledgers.consensus.organisation_status().current().applied_index
     }
 
-    /// Reads from the disk what [`has_news`](Self::has_news) has found. Returns `None` if nothing has changed.
+    /// Measures what [`collect_due`](Self::collect_due) has queued, reading from disk. Returns `None` if nothing has changed.
     pub(super) fn update(&mut self) -> Option<Snapshot> {
         let mut ledgers = std::mem::take(&mut self.due);
         ledgers.extend(self.newly_committed());
