@@ -6,11 +6,10 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::net::TcpSocket;
+use waybill_test_servers::HeldPort;
 
 use crate::command::{self, Finished};
 use crate::librdkafka::{produce_texts, read_all, texts, topics};
-use crate::organisations::hold_port;
 use crate::wait::{LIMIT, eventually};
 use crate::{binary, http, process};
 
@@ -20,7 +19,7 @@ pub struct Machine {
     node: Option<Running>,
     home: TempDir,
     /// For other nodes, Kafka clients and operators.
-    ports: [TcpSocket; 3],
+    ports: [HeldPort; 3],
 }
 
 /// A command that goes on in the background. Killed when dropped; its output is shown if the test fails.
@@ -32,7 +31,7 @@ pub struct Running {
 
 impl Default for Machine {
     fn default() -> Self {
-        Machine { node: None, home: TempDir::new().expect("a directory"), ports: [(); 3].map(|()| hold_port()) }
+        Machine { node: None, home: TempDir::new().expect("a directory"), ports: Default::default() }
     }
 }
 
@@ -80,7 +79,7 @@ impl Machine {
     }
 
     fn port(&self, index: usize) -> u16 {
-        self.ports[index].local_addr().expect("bound").port()
+        self.ports[index].number()
     }
 
     /// `waybill` with these words, which are split at white space.

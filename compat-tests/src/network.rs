@@ -4,14 +4,16 @@ use std::env;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 use tempfile::TempDir;
+use waybill_test_servers::HeldPort;
 
-use crate::wait::{LIMIT, eventually};
+use crate::wait::LIMIT;
 use crate::{binary, clock, command, process};
 
 /// The four organisations of `waybill dev`, those that trade first.
@@ -20,11 +22,15 @@ pub const ORGANISATIONS: [&str; 4] = ["acme", "globex", "notary", "observer"];
 /// How long a stop by signal may take.
 pub const STOP_LIMIT: Duration = Duration::from_secs(10);
 
+/// A node's ports, as `ports.json` names them.
+const PORTS: [&str; 8] = ["kafka", "http", "peers", "connector", "ssl", "sasl_plaintext", "sasl_ssl", "web"];
+
 /// A data directory that outlives the processes that use it, and their logs.
 #[derive(Debug)]
 pub struct Data {
     directory: TempDir,
     starts: AtomicUsize,
+    ports: OnceLock<[[HeldPort; PORTS.len()]; ORGANISATIONS.len()]>,
     /// The library that shifts the processes' clock. See [`clock`].
     clock: Option<PathBuf>,
     /// The build that runs here, if it is not the one under test.
@@ -41,7 +47,7 @@ impl Data {
     /// An empty directory, deleted in the end.
     pub fn new() -> Self {
         let directory = tempfile::Builder::new().prefix("waybill-test-").tempdir().expect("a temporary directory");
-        Self { directory, starts: AtomicUsize::new(0), clock: None, binary: None }
+        Self { directory, starts: AtomicUsize::new(0), ports: OnceLock::new(), clock: None, binary: None }
     }
 
     /// An empty directory whose nodes are run by this build of `waybill`.
@@ -142,13 +148,7 @@ impl Data {
 
     /// Starts all four organisations, each node as a process of its own, in the order of [`ORGANISATIONS`].
     pub fn start_apart(&self) -> Vec<Network<'_>> {
-        let mut nodes = Vec::new();
-        for organisation in ORGANISATIONS {
-            nodes.push(self.spawn(&["--only", organisation]));
-            // The first chooses the ports of all.
-            let ports = self.path().join("ports.json");
-            eventually("the ports of the network", LIMIT, || ports.exists().then_some(()));
-        }
+        let mut nodes = Vec::from(ORGANISATIONS.map(|organisation| self.spawn(&["--only", organisation])));
         for node in &mut nodes {
             node.wait_until_ready();
         }
@@ -180,7 +180,23 @@ impl Data {
         network.kill();
     }
 
+    /// `waybill dev` asks by number for the ports that it had before. Unless they are held while it is down, they may be
+    /// another test's by then.
+    fn hold_ports(&self) {
+        self.ports.get_or_init(|| {
+            let held: [[HeldPort; PORTS.len()]; ORGANISATIONS.len()] = Default::default();
+            let named = |node: &[HeldPort; PORTS.len()]| {
+                Value::from_iter(PORTS.into_iter().zip(node.iter().map(HeldPort::number)))
+            };
+            fs::create_dir_all(self.path()).expect("a directory of ours");
+            let ports = Value::from_iter(held.iter().map(named));
+            fs::write(self.path().join("ports.json"), ports.to_string()).expect("a file of ours");
+            held
+        });
+    }
+
     fn spawn(&self, options: &[&str]) -> Network<'_> {
+        self.hold_ports();
         let number = self.starts.fetch_add(1, Ordering::Relaxed) + 1;
         let log_file = self.beside(&format!("log-{number}.txt"));
         let log = File::create(&log_file).expect("a log file");

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
@@ -12,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tokio::net::TcpSocket;
+use waybill_test_servers::HeldPort;
 pub use waybill_test_servers::free_port;
 
 use crate::internet::{self, Internet};
@@ -54,7 +53,7 @@ struct Place {
     /// For Kafka clients, other nodes, connectors and operators.
     ports: [u16; 4],
     /// Keep other tests off the ports while the node is down.
-    _held: Vec<TcpSocket>,
+    _held: Vec<HeldPort>,
 }
 
 /// Which addresses a node has in the network.
@@ -541,7 +540,7 @@ fn on_its_machine(name: &'static str, organisation: &'static str) -> Place {
 /// The ports go into the genesis, so the processes cannot choose their own.
 fn free_ports(nodes: &[(&'static str, &'static str)], connectors: &[&str]) -> Vec<Place> {
     let place = |&(name, organisation): &(&'static str, &'static str)| {
-        let held = [(); 4].map(|()| hold_port());
+        let held = <[HeldPort; 4]>::default();
         Place {
             name,
             organisation,
@@ -549,19 +548,11 @@ fn free_ports(nodes: &[(&'static str, &'static str)], connectors: &[&str]) -> Ve
             is_connector: connectors.contains(&name),
             uses: None,
             addresses: Addresses::Two,
-            ports: held.each_ref().map(|socket| socket.local_addr().expect("bound").port()),
+            ports: held.each_ref().map(HeldPort::number),
             _held: held.into(),
         }
     };
     nodes.iter().map(place).collect()
-}
-
-/// A socket that is bound and does not listen. Linux then gives its port only to those who ask for it by number.
-pub(crate) fn hold_port() -> TcpSocket {
-    let socket = TcpSocket::new_v4().expect("a socket");
-    socket.set_reuseaddr(true).expect("a socket");
-    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
-    socket
 }
 
 /// Takes this node out of those that run.

@@ -2,6 +2,7 @@
 //!
 //! Like some servers that speak S3, it has neither conditional writes nor the request that deletes many objects.
 
+use crate::HeldPort;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -11,7 +12,7 @@ use parking_lot::Mutex;
 use s3s::Body;
 use s3s::auth::SimpleAuth;
 use s3s::service::{S3Service, S3ServiceBuilder};
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -35,7 +36,7 @@ pub enum Fault {
 pub struct S3 {
     root: TempDir,
     shared: Arc<Shared>,
-    address: SocketAddr,
+    port: HeldPort,
     serving: Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>,
 }
 
@@ -56,10 +57,8 @@ impl S3 {
         builder.set_auth(SimpleAuth::from_single("acme", "a secret"));
         let shared =
             Shared { service: builder.build().into(), fault: watch::Sender::new(None), requests: Mutex::default() };
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = listener.local_addr().expect("bound");
-        let s3 = S3 { root, shared: Arc::new(shared), address, serving: Mutex::default() };
-        s3.serve(listener);
+        let s3 = S3 { root, shared: Arc::new(shared), port: HeldPort::default(), serving: Mutex::default() };
+        s3.come_back();
         s3
     }
 
@@ -73,7 +72,7 @@ impl S3 {
 
     /// Listens again.
     pub fn come_back(&self) {
-        self.serve(TcpListener::bind(self.address).expect("the same port"));
+        self.serve(TcpListener::bind(self.port.address()).expect("the same port"));
     }
 
     /// Begins a fault, or with `None` ends it.
@@ -95,7 +94,7 @@ impl S3 {
     /// The environment variables that point a node at this server.
     pub fn variables(&self) -> [(&'static str, String); 4] {
         [
-            ("AWS_ENDPOINT_URL", format!("http://{}", self.address)),
+            ("AWS_ENDPOINT_URL", format!("http://{}", self.port.address())),
             ("AWS_REGION", "eu-central-1".into()),
             ("AWS_ACCESS_KEY_ID", "acme".into()),
             ("AWS_SECRET_ACCESS_KEY", "a secret".into()),

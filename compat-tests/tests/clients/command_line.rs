@@ -176,3 +176,16 @@ fn the_first_mistakes_with_a_running_network_are_explained() {
     }
     network.terminate();
 }
+
+#[test]
+fn a_network_that_is_down_keeps_its_ports_from_other_tests() {
+    let data = Data::new();
+    let network = data.start();
+    let addresses =
+        [network.kafka("acme"), network.http("observer")].map(|address| address.parse().expect("an address"));
+    network.kill();
+    for address in addresses {
+        let bound = tokio::net::TcpSocket::new_v4().expect("a socket").bind(address);
+        assert_eq!(bound.map_err(|error| error.kind()), Err(std::io::ErrorKind::AddrInUse), "{address}");
+    }
+}

@@ -76,7 +76,8 @@ impl Running {
 }
 
 async fn listeners(directory: &Directory) -> [TcpListener; 2] {
-    let listeners = [TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap()];
+    let listen = || TcpListener::bind(("127.0.0.1", waybill_test_servers::free_port()));
+    let listeners = [listen().await.unwrap(), listen().await.unwrap()];
     for (listener, node) in listeners.iter().zip([NodeId(1), NodeId(2)]) {
         directory.set_addresses(node, listener.local_addr().unwrap().to_string(), None);
     }

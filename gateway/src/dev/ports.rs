@@ -188,4 +188,17 @@ mod tests {
         let chosen = ports.nodes.iter().flat_map(|node| [node.kafka, node.http, node.peers, node.connector]);
         assert_eq!(chosen.collect::<BTreeSet<_>>().len(), 400);
     }
+
+    #[tokio::test]
+    async fn another_process_finds_the_ports_that_the_first_has_chosen_for_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut first = Ports::load(dir.path(), 0);
+        first.reserve(1).await.unwrap();
+        let chosen = first.of(1);
+        first.save(dir.path()).unwrap();
+        let mut second = Ports::load(dir.path(), 0);
+        second.reserve(1).await.unwrap();
+        assert_ne!(chosen.peers, 0);
+        assert_eq!((second.of(1).peers, second.of(1).connector), (chosen.peers, chosen.connector));
+    }
 }
