@@ -43,6 +43,8 @@ fn a_member_behind_a_firewall_gets_a_second_node() {
     globex.refuses("invite globex", "waybill address internal:HOST:PORT");
     let said = globex.says(&format!("address internal:{}", globex.address()));
     assert!(said.contains("It is in force.") && said.contains("restart the node"), "{said}");
+    let file = std::fs::read_to_string(globex.path("node/genesis.json")).unwrap();
+    assert!(file.contains(&format!("internal:{}", globex.address())), "a restart would open no port: {file}");
     let config = std::fs::read_to_string(globex.path("node/node.toml")).unwrap();
     std::fs::write(globex.path("node/node.toml"), format!("{config}peer.listener = \"{}\"\n", globex.address()))
         .unwrap();
@@ -50,4 +52,11 @@ fn a_member_behind_a_firewall_gets_a_second_node() {
     globex.start();
     let second = Machine::guest(&globex.invite("globex"), false);
     second.trade(("acme", &acme), "invoices");
+
+    // Where the file does not follow the network, a restart alone changes nothing.
+    let config = std::fs::read_to_string(second.path("node/node.toml")).unwrap();
+    std::fs::write(second.path("node/node.toml"), config.replace("follow.genesis = true", "")).unwrap();
+    let root = globex.path("node/root");
+    let said = second.says(&format!("address internal:{} --root {}", second.address(), root.display()));
+    assert!(said.contains("run `waybill network sync` on that file"), "{said}");
 }

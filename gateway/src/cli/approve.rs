@@ -7,6 +7,8 @@ use super::client::{get_json, get_text, post_json};
 use super::node::organisation;
 use super::{NodeArguments, Reason, runtime};
 use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use waybill_admin::http::{Hex, ProposalOrder, Proposed};
 use waybill_gateway::config::NodeConfig;
@@ -18,6 +20,10 @@ use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_node::joining::Approval;
 use waybill_types::network::Role;
 use waybill_types::{NetworkChange, NodeId, OrgId, OrganisationNodes};
+
+/// How long the node may take to write a change to its genesis file.
+const FILE_TIMEOUT: Duration = Duration::from_secs(15);
+const FILE_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Signing {
@@ -142,10 +148,20 @@ pub(super) fn address(AddressArguments { address, signing }: AddressArguments) -
         node.connector_address = node.connector_address.as_ref().map(|_| address.clone());
     }
     desk.propose(&signing, desk.roster().change_to(part), false)?;
-    let listener = Listening { address: Some(address), ..Listening::default() }.peer_listener().unwrap_or_default();
+    let listener =
+        Listening { address: Some(address.clone()), ..Listening::default() }.peer_listener().unwrap_or_default();
+    // A start takes the node's ports from the genesis file, which the node writes a moment after the change.
+    let first = match desk.config.process.follows_genesis {
+        false => Some("run `waybill network sync` on that file, once the change is in force"),
+        true if desk.file_gets_address(&address) => None,
+        true => Some("wait until that file has it"),
+    };
     println!(
         "Set peer.listener = \"{listener}\" in node.toml, or whatever that address leads to, and restart the node."
     );
+    if let Some(first) = first {
+        println!("It reads its address from {}, so first {first}.", desk.config.process.genesis.display());
+    }
     Ok(())
 }
 
@@ -176,6 +192,19 @@ impl Desk {
 
     fn part(&self, org: &OrgId) -> Result<OrganisationNodes, Reason> {
         self.roster().part(org).cloned().ok_or_else(|| format!("there is no organisation {org} in the network"))
+    }
+
+    /// Waits until the genesis file gives this node the address. False if that takes too long.
+    fn file_gets_address(&self, address: &str) -> bool {
+        let has_it = |file: Agreement| file.roster().node(self.node).is_some_and(|node| node.peer_address == address);
+        let deadline = Instant::now() + FILE_TIMEOUT;
+        while !Agreement::load(&self.config.process.genesis).is_ok_and(has_it) {
+            if Instant::now() >= deadline {
+                return false;
+            }
+            thread::sleep(FILE_POLL);
+        }
+        true
     }
 
     fn root(&self, signing: &Signing) -> Result<Root, Reason> {
