@@ -121,12 +121,16 @@ impl Machine {
         self.says(&format!("approve {name}"));
     }
 
-    /// Grants a topic to a partner, and sends a first record that the partner reads.
+    /// Grants a topic to a partner, and sends a first record that the partner reads and signs for.
     pub fn trade(&self, (name, partner): (&str, &Machine), topic: &str) {
         self.says(&format!("access grant {name} {topic}"));
         produce_texts(&self.kafka(), topic, &["one book"]);
         eventually("the partner sees the topic", LIMIT, || topics(&partner.kafka()).remove(topic));
         assert_eq!(texts(&read_all(&partner.kafka(), topic, &[0], 1)), ["one book"]);
+        eventually(&format!("{name} has signed for the record in {topic}"), LIMIT, || {
+            let (_, receipt) = http::get(&self.http(), &format!("/v1/receipts/{topic}/0/0"))?;
+            receipt.contains(&format!("\nreceived {name}\n")).then_some(())
+        });
     }
 
     /// Waits until `waybill status` has this text, and returns all of it.

@@ -71,14 +71,15 @@ impl Succession {
             self.upgrades.report_rules(&self.peers, &mut told);
             self.voted.lock().retain(|ledger, _| self.replicas.contains(*ledger));
             self.admitted.lock().retain(|ledger, _| self.replicas.contains(*ledger));
+            // Asked first, or a replica that starts meanwhile would be neither in the list nor awaited.
+            let has_unstarted = has_unstarted(&self.network, &self.replicas);
             let system = self.network.system();
             let unsettled = self.unsettled(&system);
             let admits = unsettled.iter().filter(|replica| self.vote_on_origins(&system, replica)).count() > 0;
             // Run these concurrently: each check is slow if a node is away.
             let looks = unsettled.into_iter().map(|replica| self.vote(&system, replica));
             let looks = stream::iter(looks).buffer_unordered(LOOKS_AT_A_TIME);
-            let under_way = looks.fold(admits, |some, one| async move { some || one }).await
-                || has_unstarted(&self.network, &self.replicas);
+            let under_way = looks.fold(admits || has_unstarted, |some, one| async move { some || one }).await;
             tokio::select! {
                 _ = changed.changed() => pause = FIRST_LOOK_AFTER,
                 _ = releases.changed() => {}
@@ -106,9 +107,10 @@ impl Succession {
         all.filter(|replica| moved.contains(&replica.ledger) || !newest(replica)).collect()
     }
 
-    /// Votes for the admission that a ledger needs, if we are a replica. Returns true while it needs one.
+    /// Votes for the admission that a ledger needs, if we are a replica. Returns true while it needs one, or has no block that would tell.
     fn vote_on_origins(&self, system: &SystemState, replica: &ReplicaHandle) -> bool {
-        let may_vote = replica.progress().borrow().member && replica.reader.rules().is_some_and(Rules::know_admissions);
+        let Some(rules) = replica.reader.rules() else { return true };
+        let may_vote = replica.progress().borrow().member && rules.know_admissions();
         let Some(wanted) = may_vote.then(|| admission::wanted(system, replica)).flatten() else { return false };
         let (vote, mut admitted) = ((replica.membership().epoch, wanted), self.admitted.lock());
         if admitted.get(&replica.ledger) != Some(&vote) && replica.submit(Transaction::Admit(vote.1.clone())).is_ok() {
