@@ -26,6 +26,15 @@ impl Checks {
         Checks { ledger, node, findings, settled_at_ms: 0, epoch_settled_at_ms: 0 }
     }
 
+    /// The ledger is at a block of this time, and we have not seen those before it: after a start, or at a cut. Any of them may have
+    /// been a change.
+    pub(super) fn on_unseen_blocks(&mut self, time_ms: u64) {
+        self.epoch_settled_at_ms = time_ms + SETTLING_MS;
+        if self.ledger != LedgerId::SYSTEM {
+            self.settled_at_ms = time_ms + SETTLING_MS;
+        }
+    }
+
     pub(super) fn on_block(&mut self, applied: &Applied) {
         let (height, time_ms) = (applied.header.height, applied.header.time_ms);
         for txn in &applied.contradicted {
@@ -129,6 +138,19 @@ mod tests {
             let expected =
                 expected.map(|check| Finding::failed(check, Subject::Node(NodeId(3))).on(LEDGER).with("block", 2));
             assert_eq!(findings.take().pop().map(|(finding, _)| finding), expected);
+        }
+    }
+
+    #[test]
+    fn a_restart_does_not_shorten_the_time_after_a_change() {
+        let findings = Findings::default();
+        let mut checks = Checks::new(LEDGER, NodeId(1), findings.clone());
+        checks.on_unseen_blocks(5);
+        for (time_ms, count) in [(SETTLING_MS + 4, 0), (SETTLING_MS + 5, 1)] {
+            for rejection in [Rejection::NotAuthorised, Rejection::ContractChanged, Rejection::NotRequested] {
+                checks.on_block(&block(time_ms, false, rejection));
+                assert_eq!(findings.take().len(), count, "{rejection:?} at {time_ms} ms");
+            }
         }
     }
 

@@ -133,6 +133,7 @@ impl Task {
     }
 
     fn begin(&mut self) {
+        self.checks.on_unseen_blocks(self.execution.ledger().tip().time_ms);
         self.note_progress();
         for output in std::mem::take(&mut self.outputs) {
             self.perform(output);

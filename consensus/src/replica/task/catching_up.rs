@@ -138,6 +138,7 @@ impl Task {
         let (ledger, height) = (self.execution.ledger(), self.execution.height());
         tracing::info!(ledger = %self.voting.config().ledger, height, "continuing from a cut: no peer has the blocks before it");
         self.recorder.on_skipped(height);
+        self.checks.on_unseen_blocks(ledger.tip().time_ms);
         self.submitting.on_skipped(ledger.tip().origins.next_of(self.participants.me()));
         if self.is_learner() {
             self.sign_as_known();
