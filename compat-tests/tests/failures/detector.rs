@@ -24,6 +24,7 @@ const NODES: [(&str, &str); 6] = [
 ];
 const RECORDS: usize = 40;
 const RECORD_BYTES: usize = 100_000;
+const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 const ALTER_USER_SCRAM_CREDENTIALS: i16 = 51;
 
 /// Holds every batch, and denies those of more than 500 bytes.
@@ -99,8 +100,13 @@ fn every_signal_is_gathered(organisations: &Organisations) {
         commit(reader, "audit", topic, &[1]);
     }
     let (id, epoch) = wire::new_producer(&acme);
-    for sequence in [0, 7] {
-        wire::produce_batch(&acme, "eager", 0, &wire::record_batch(Producer { id, epoch, sequence }, &["v"]));
+    for (sequence, expected) in [(0, 0), (7, OUT_OF_ORDER_SEQUENCE_NUMBER)] {
+        let batch = wire::record_batch(Producer { id, epoch, sequence }, &["v"]);
+        // Load may move the partition to the other gateway.
+        eventually("the leader answers", LIMIT, || {
+            let answer = |name| wire::produce_batch(&organisations.kafka(name), "eager", 0, &batch).0;
+            ["acme", "acme-2"].into_iter().find(|name| answer(name) == expected)
+        });
     }
     fs::write(organisations.path().join("judge.wasm"), wat::parse_str(CONTRACT).expect("a module")).expect("a file");
     create_topic(&acme, "judged", 1, &[]).expect("a topic");

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use serde_json::Value;
 use tempfile::TempDir;
 use waybill_compat_tests::librdkafka::{config, create_topic, owned, texts};
@@ -126,7 +127,10 @@ impl Librdkafka {
 impl Member for Librdkafka {
     fn poll(&mut self, read: &mut Vec<String>) -> BTreeSet<i64> {
         if let Some(Ok(message)) = self.0.poll(Duration::from_millis(50)) {
-            self.0.commit_message(&message, CommitMode::Sync).expect("a commit");
+            // A heartbeat may raise the member's epoch meanwhile, and librdkafka leaves it to the application to commit again.
+            let stale = Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::StaleMemberEpoch));
+            let commit = || Some(self.0.commit_message(&message, CommitMode::Sync)).filter(|outcome| *outcome != stale);
+            eventually("a commit in the member's epoch", LIMIT, commit).expect("a commit");
             read.extend(texts(&[owned(&message)]));
         }
         self.0.assignment().expect("an assignment").elements().iter().map(|of| of.partition().into()).collect()
