@@ -65,9 +65,13 @@ impl Story<'_> {
 
         // Globex has a copy of offset 0 alone. Offset 1 replaces it, and globex compacts its own offset 2 away.
         librdkafka::produce(acme, "state", &[], &[keyed("a", Some("old"))]);
-        assert_eq!(texts(&read_all(globex, "state", &[0], 1)), ["old"]);
-        // The consumer's last fetch waits 50 ms for offset 1, and would pull it. This one outlasts it.
-        Wire::ask(globex, &wire::fetch_request(1, "state", 0, 1, 250));
+        // No fetch may wait at the end: on a busy machine acme counts as distant, and the pull would stay open for offset 1.
+        eventually("globex's ledger has offset 0", LIMIT, || {
+            http::get(self.0.http("globex"), "/v1/receipts/state/0/0").filter(|(status, _)| *status == 200)
+        });
+        eventually("globex reads it", LIMIT, || {
+            wire::fetch_batches(globex, "state", 0, 0).ok()?.windows(3).any(|bytes| bytes == b"old").then_some(())
+        });
         librdkafka::produce(acme, "state", &[], &[keyed("a", Some("new"))]);
         for value in ["first", "second"] {
             librdkafka::produce(globex, "state", &[], &[keyed("b", Some(value))]);
