@@ -69,9 +69,11 @@ impl Story<'_> {
         eventually("globex's ledger has offset 0", LIMIT, || {
             http::get(self.0.http("globex"), "/v1/receipts/state/0/0").filter(|(status, _)| *status == 200)
         });
-        eventually("globex reads it", LIMIT, || {
-            wire::fetch_batches(globex, "state", 0, 0).ok()?.windows(3).any(|bytes| bytes == b"old").then_some(())
+        let batch = eventually("globex reads it", LIMIT, || {
+            wire::fetch_batches(globex, "state", 0, 0).ok().filter(|bytes| !bytes.is_empty())
         });
+        // The record count is at byte 57. A record ends with its key and value, each after its length, and its header count.
+        assert!(batch[57..61] == 1_i32.to_be_bytes() && batch.ends_with(b"\x02a\x06old\0"), "{batch:?}");
         librdkafka::produce(acme, "state", &[], &[keyed("a", Some("new"))]);
         for value in ["first", "second"] {
             librdkafka::produce(globex, "state", &[], &[keyed("b", Some(value))]);
