@@ -1,6 +1,6 @@
 //! Ports for servers that must know theirs before they start, or that stop and come back.
 //!
-//! A port that is merely closed may be given to another test, whose own server the first then keeps from listening.
+//! The system may give a closed port to another test, and then two servers compete for it.
 
 use socket2::{Domain, Socket, Type};
 use std::net::{Ipv4Addr, SocketAddr};

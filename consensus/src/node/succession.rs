@@ -71,7 +71,7 @@ impl Succession {
             self.upgrades.report_rules(&self.peers, &mut told);
             self.voted.lock().retain(|ledger, _| self.replicas.contains(*ledger));
             self.admitted.lock().retain(|ledger, _| self.replicas.contains(*ledger));
-            // Asked first, or a replica that starts meanwhile would be neither in the list nor awaited.
+            // Check this before listing the replicas. Otherwise one that starts in between is missed by both.
             let has_unstarted = has_unstarted(&self.network, &self.replicas);
             let system = self.network.system();
             let unsettled = self.unsettled(&system);
@@ -107,7 +107,7 @@ impl Succession {
         all.filter(|replica| moved.contains(&replica.ledger) || !newest(replica)).collect()
     }
 
-    /// Votes for the admission that a ledger needs, if we are a replica. Returns true while it needs one, or has no block that would tell.
+    /// Votes for the admission that a ledger needs, if we are a replica. Returns true while it needs one, or has no blocks yet.
     fn vote_on_origins(&self, system: &SystemState, replica: &ReplicaHandle) -> bool {
         let Some(rules) = replica.reader.rules() else { return true };
         let may_vote = replica.progress().borrow().member && rules.know_admissions();

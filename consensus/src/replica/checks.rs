@@ -26,8 +26,8 @@ impl Checks {
         Checks { ledger, node, findings, settled_at_ms: 0, epoch_settled_at_ms: 0 }
     }
 
-    /// The ledger is at a block of this time, and we have not seen those before it: after a start, or at a cut. Any of them may have
-    /// been a change.
+    /// Restarts the settling periods at `time_ms`, after a start or a cut: any block up to that time may have changed the
+    /// configuration or the epoch.
     pub(super) fn on_unseen_blocks(&mut self, time_ms: u64) {
         self.epoch_settled_at_ms = time_ms + SETTLING_MS;
         if self.ledger != LedgerId::SYSTEM {

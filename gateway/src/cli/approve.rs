@@ -150,10 +150,10 @@ pub(super) fn address(AddressArguments { address, signing }: AddressArguments) -
     desk.propose(&signing, desk.roster().change_to(part), false)?;
     let listener =
         Listening { address: Some(address.clone()), ..Listening::default() }.peer_listener().unwrap_or_default();
-    // A start takes the node's ports from the genesis file, which the node writes a moment after the change.
+    // The node reads its address from the genesis file at startup, and updates that file shortly after each change.
     let first = match desk.config.process.follows_genesis {
         false => Some("run `waybill network sync` on that file, once the change is in force"),
-        true if desk.file_gets_address(&address) => None,
+        true if desk.wait_for_address_in_file(&address) => None,
         true => Some("wait until that file has it"),
     };
     println!(
@@ -194,8 +194,8 @@ impl Desk {
         self.roster().part(org).cloned().ok_or_else(|| format!("there is no organisation {org} in the network"))
     }
 
-    /// Waits until the genesis file gives this node the address. False if that takes too long.
-    fn file_gets_address(&self, address: &str) -> bool {
+    /// Waits until the genesis file gives this node the address. Returns false on timeout.
+    fn wait_for_address_in_file(&self, address: &str) -> bool {
         let has_it = |file: Agreement| file.roster().node(self.node).is_some_and(|node| node.peer_address == address);
         let deadline = Instant::now() + FILE_TIMEOUT;
         while !Agreement::load(&self.config.process.genesis).is_ok_and(has_it) {
