@@ -6,6 +6,7 @@ mod builds;
 mod checker;
 mod clients;
 mod failures;
+mod files;
 mod invitations;
 mod matrix;
 mod suites;

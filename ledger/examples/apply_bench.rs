@@ -208,6 +208,7 @@ impl Load {
             max_timestamp_ms: 600,
             producer: self.idempotent.then_some(producer),
             declaration: None,
+            piece: None,
         })
     }
 }
@@ -322,6 +323,7 @@ fn config(nodes: u32) -> Config {
         log_append_time: false,
         retention: None,
         compacted: false,
+        has_files: false,
         conditions: Default::default(),
         held_partners: Default::default(),
         timestamp_after_ms_max: None,

@@ -1,6 +1,7 @@
 //! [`Entry`]: one batch or marker on a partition's ledger.
 
 use std::sync::Arc;
+use waybill_types::files::{Chunk, DropReason, PieceKind};
 use waybill_types::transaction::Send;
 use waybill_types::txn::Ending;
 use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId};
@@ -33,6 +34,8 @@ pub struct Entry {
     pub txn: Option<InTxn>,
     /// Why the batch was withheld from consumers when the entry was read, if it was.
     pub withheld: Option<Withheld>,
+    /// Why its file had been dropped when the entry was read, if it had.
+    pub dropped: Option<DropReason>,
 }
 
 /// One payload of a batch.
@@ -49,9 +52,9 @@ pub struct Version {
 /// Why an appended batch is withheld from all consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Withheld {
-    /// It waits for a decision.
+    /// It waits for a decision, or its file does.
     Held,
-    /// It was held, and then rejected.
+    /// It was held and then rejected, or has gone with its file.
     Rejected,
 }
 
@@ -68,6 +71,31 @@ impl Entry {
     /// Whether it ends a transaction, or is the gap of a [takeover](waybill_types::takeover). A marker has no payload.
     pub fn is_marker(&self) -> bool {
         self.send.attributes & Send::CONTROL != 0
+    }
+
+    /// The file that it is a piece of.
+    pub fn file(&self) -> Option<Offset> {
+        Some(self.send.piece.as_ref()?.file.unwrap_or(self.base_offset))
+    }
+
+    /// Where it belongs in its file, if it is a chunk.
+    pub fn chunk(&self) -> Option<Chunk> {
+        if let PieceKind::Chunk(chunk) = self.send.piece.as_ref()?.kind { Some(chunk) } else { None }
+    }
+
+    /// Whether it completes a file.
+    pub fn is_manifest(&self) -> bool {
+        self.send.piece.as_ref().is_some_and(|piece| matches!(piece.kind, PieceKind::Manifest(_)))
+    }
+
+    /// Whether Kafka's consumers pass over it: of a file they get the manifest, until it is dropped.
+    pub fn is_hidden(&self) -> bool {
+        self.send.piece.is_some() && (!self.is_manifest() || self.dropped.is_some())
+    }
+
+    /// Whether its payload goes because its file was dropped. A manifest stays for receipts, unless it is erased.
+    pub fn is_discarded(&self) -> bool {
+        self.dropped.is_some_and(|reason| reason == DropReason::Erased || !self.is_manifest())
     }
 
     /// Whether it is outside of any transaction, or in a committed one.

@@ -56,6 +56,8 @@ checks! {
     UnrequestedDelivery, "unrequested-delivery", "A node reported a delivery that the receiver did not request.";
     WrongContract, "wrong-contract", "A batch was not prepared with the topic's contract or sealing.";
     FailedCheck, "failed-check", "A partner's batch fails the contract's check, and is not delivered.";
+    BadFile, "bad-file", "A partner's file does not match its manifest, and is not delivered.";
+    FileRefused, "file-refused", "A file of ours was dropped, because another organisation's file has its name.";
     InvalidMessage, "invalid-message", "A replica sent a message that is forged or breaks the protocol.";
     Equivocation, "equivocation", "A replica signed two different votes for the same position.";
     ForgedBlocks, "forged-blocks", "The global ledger was offered blocks that no quorum has certified.";

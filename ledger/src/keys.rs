@@ -56,6 +56,10 @@ pub enum Key<'a> {
     Notices(LedgerId, Height),
     /// A held batch that was rejected, by its first offset; the value is empty. Written once.
     Rejected(LedgerId, Offset),
+    /// The drops of files in one block. Written once.
+    Drops(LedgerId, Height),
+    /// One of them again, by its file and its leaf. Written once.
+    Dropped(LedgerId, Offset, u64),
 }
 
 /// Evidence for a range of offsets, as indexed by `partition::deliveries`. The value is the index of the leaf.
@@ -125,8 +129,10 @@ mod kind {
     pub const ABORTED: u8 = 0x0b;
     pub const NOTICES: u8 = 0x0c;
     pub const REJECTED: u8 = 0x0d;
+    pub const DROPS: u8 = 0x0e;
+    pub const DROPPED: u8 = 0x0f;
     /// The first kind makes the others valid, so it is deleted first.
-    pub const ALL: [u8; 12] = [
+    pub const ALL: [u8; 14] = [
         APPLIED,
         ENTRIES,
         TILE,
@@ -139,6 +145,8 @@ mod kind {
         ABORTED,
         NOTICES,
         REJECTED,
+        DROPS,
+        DROPPED,
     ];
 }
 
@@ -154,6 +162,12 @@ impl Key<'_> {
             Key::Aborted(ledger, offset) => numbered(kind::ABORTED, *ledger, *offset as u64),
             Key::Notices(ledger, height) => numbered(kind::NOTICES, *ledger, *height),
             Key::Rejected(ledger, offset) => numbered(kind::REJECTED, *ledger, *offset as u64),
+            Key::Drops(ledger, height) => numbered(kind::DROPS, *ledger, *height),
+            Key::Dropped(ledger, file, leaf) => {
+                let mut key = numbered(kind::DROPPED, *ledger, *file as u64);
+                leaf.encode(&mut key);
+                key
+            }
             Key::Tile(ledger, level, index) => {
                 let mut key = start(kind::TILE, *ledger);
                 key.push(*level);

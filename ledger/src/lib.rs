@@ -45,6 +45,7 @@
 //! | [`archive`] | the rows of all ledgers of a node |
 //! | [`keys`] | every key in the archive |
 //! | [`entry`] | one batch or marker on a ledger |
+//! | [`manifest`] | the record that commits a file |
 //! | [`evidence`] | what a leaf says about a batch, and its proof |
 //! | [`partition`] | applies one ledger's bodies in order; reads its entries, leaves and blocks |
 //! | [`contract`] | the deterministic rules: `exchange` for topics, `system` for the network itself |
@@ -91,6 +92,7 @@ pub mod invitation;
 pub mod journal;
 pub mod keyring;
 pub mod keys;
+pub mod manifest;
 pub mod organisation;
 pub mod partition;
 pub mod placement;

@@ -200,6 +200,7 @@ async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<Entry>> {
             max_timestamp_ms: 0,
             producer: None,
             declaration: None,
+            piece: None,
         };
         entries.push(Arc::new(Entry {
             ledger: LEDGER,
@@ -213,6 +214,7 @@ async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<Entry>> {
             send,
             versions: None,
             withheld: None,
+            dropped: None,
             txn: None,
         }));
     }
@@ -241,6 +243,7 @@ impl Permissions for View {
             log_append_time: false,
             retention: None,
             compacted: false,
+            has_files: false,
             conditions: Default::default(),
             held_partners: Default::default(),
             timestamp_after_ms_max: None,

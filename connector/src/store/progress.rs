@@ -16,6 +16,8 @@ const FLUSH_EVERY_MS: u64 = 2_000;
 pub struct Progress {
     /// The first offset whose payload may still be here.
     pub removed: Notes,
+    /// The last block whose dropped files are removed.
+    pub dropped: Notes,
     /// The cleaner's progress.
     pub cleaned: Notes,
     /// The rewrite that is being submitted to the ledger.
@@ -60,6 +62,7 @@ impl Progress {
         let open = |name| notes.open_tree(name).map(Notes);
         Ok(Progress {
             removed: open("removed")?,
+            dropped: open("dropped")?,
             cleaned: open("cleaned")?,
             rewriting: open("rewriting")?,
             checked: open("checked")?,

@@ -558,6 +558,7 @@ async fn a_connector_that_was_killed_has_what_it_kept_whatever_became_of_its_ind
                 max_timestamp_ms: 0,
                 producer: None,
                 declaration: None,
+                piece: None,
             };
             view.append(Arc::new(entry(&org("acme"), 0, send)));
             let read = again.outbox().read(&view.grant("acme", 0)).await.unwrap();

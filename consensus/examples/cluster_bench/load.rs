@@ -49,6 +49,7 @@ impl Senders {
                 txn_number: None,
             }),
             declaration: None,
+            piece: None,
         })
     }
 }

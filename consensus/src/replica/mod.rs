@@ -108,6 +108,7 @@ fn bytes_if_large(transaction: &Transaction) -> usize {
         | Transaction::Reconfigure(_)
         | Transaction::Admit(_)
         | Transaction::Rewrite(_)
+        | Transaction::DropFiles(_)
         | Transaction::LoadContract(_)
         | Transaction::Decide(_) => transaction.to_bytes().len(),
         _ => 0,

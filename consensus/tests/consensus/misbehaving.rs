@@ -135,6 +135,7 @@ impl World {
                 max_timestamp_ms: 1,
                 producer: None,
                 declaration: None,
+                piece: None,
             };
             executed.push(node.replica(LEDGER).unwrap().submit(Transaction::Send(send)).unwrap());
         }

@@ -19,6 +19,7 @@ pub fn batch() -> Send {
         max_timestamp_ms: 0,
         producer: None,
         declaration: None,
+        piece: None,
     }
 }
 

@@ -22,6 +22,7 @@
 //! | [`server`] | accepting clients; one client's login, requests and responses |
 //! | [`api`] | one file per Kafka API |
 //! | [`broker`] | assembles one node, and starts its tasks |
+//! | [`files`] | topics of files, on top of the two paths |
 //! | [`topics`] | creating, altering and deleting topics on the system ledger |
 //! | [`settings`] | a gateway's settings |
 //! | [`exchange`] | the produce and fetch paths |
@@ -42,6 +43,7 @@ pub mod access;
 pub mod api;
 pub mod broker;
 pub mod exchange;
+pub mod files;
 pub mod groups;
 pub mod leaders;
 pub mod observe;

@@ -83,6 +83,7 @@ impl Cluster {
             max_timestamp_ms: 1,
             producer: None,
             declaration: None,
+            piece: None,
         };
         let (sends, before) = (vec![Transaction::Send(send); batches], self.reader().high_watermark());
         let envelope =

@@ -59,7 +59,7 @@ pub struct Batch<'a> {
     /// The number of its records.
     pub record_count: u32,
     /// Its size as stored.
-    pub size_bytes: u32,
+    pub size_bytes: u64,
     /// The latest timestamp of its records.
     pub max_timestamp_ms: i64,
 }

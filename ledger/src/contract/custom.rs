@@ -118,7 +118,8 @@ pub(super) struct Hooks<'a> {
 
 impl Hooks<'_> {
     /// Runs `on_produce` for a batch that has passed every other check. The batch is appended if this succeeds.
-    pub fn produce(mut self, send: &Send) -> Result<(), Rejection> {
+    /// For a manifest, `size_bytes` is that of its file.
+    pub fn produce(mut self, send: &Send, size_bytes: u64) -> Result<(), Rejection> {
         let module = self.custom.in_force(self.config)?;
         let declared = send.declaration.as_ref().map(|declared| (declared.module, declared.runtime));
         if declared != module.as_ref().map(|module| (module.hash(), module.runtime())) {
@@ -126,7 +127,7 @@ impl Hooks<'_> {
         }
         let Some(module) = module else { return Ok(()) };
         let (first, sender) = (self.call.next_offset, &self.rights.org);
-        let batch = batch(first, sender, send);
+        let batch = sandbox::Batch { size_bytes, ..batch(first, sender, send) };
         let verdict = if self.custom.holds.are_full_for(sender) {
             Err(format!("{HOLDS_PER_ORGANISATION_MAX} batches of {sender} are held: release or reject some first"))
         } else {
@@ -243,7 +244,7 @@ fn batch<'a>(offset: Offset, sender: &'a OrgId, send: &Send) -> sandbox::Batch<'
         sender: sender.as_str(),
         principal: send.declaration.as_ref().map_or(Digest::ZERO, |declared| declared.principal),
         record_count: send.record_count,
-        size_bytes: send.plain_bytes(),
+        size_bytes: send.plain_bytes().into(),
         max_timestamp_ms: send.max_timestamp_ms,
     }
 }

@@ -8,14 +8,15 @@ use super::producers::{self, Producers, Sequenced};
 use super::retention::Marks;
 use super::rights::{Rights, config_digest, rights_of, well_formed};
 use super::txns::{PendingTxns, Txns};
-use super::{Call, Holds, Notice, RefuseReason, may_read};
+use super::{Call, Holds, Notice, RefuseReason, Uploads, may_read};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::access::PartnerOperation;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
 use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
-use waybill_types::conditions::Sealing;
+use waybill_types::conditions::{Decide, Sealing};
 use waybill_types::digest::Hasher;
+use waybill_types::files::{DropFiles, FilesChecked, PIECE_BYTES_MAX, Piece, PieceKind};
 use waybill_types::transaction::{Advance, Commit, Config, Destroy, Erase, Receive, Refuse, Retrieve, Rewrite, Send};
 use waybill_types::txn::Marker;
 use waybill_types::{Digest, Member, NodeId, Offset, OrgId, Outcome, Rejection, Rules, Transaction};
@@ -59,6 +60,7 @@ pub struct Exchange {
     in_block: InBlock,
     demands: Demands,
     erasures: Erasures,
+    uploads: Uploads,
     /// The organisations that have ever sent a batch. They may report what they served even after losing write access.
     senders: BTreeSet<OrgId>,
     /// The highest offset that any group of each organisation has committed.
@@ -96,6 +98,7 @@ impl Exchange {
             in_block: InBlock::default(),
             demands: Demands::default(),
             erasures: Erasures::default(),
+            uploads: Uploads::default(),
             senders: BTreeSet::new(),
             committed: BTreeMap::new(),
             former_readers: BTreeMap::new(),
@@ -139,6 +142,11 @@ impl Exchange {
     /// The erased offsets.
     pub fn erasures(&self) -> &Erasures {
         &self.erasures
+    }
+
+    /// The files that are not complete.
+    pub fn uploads(&self) -> &Uploads {
+        &self.uploads
     }
 
     /// The transactions that have no marker yet.
@@ -210,7 +218,9 @@ impl Exchange {
             Transaction::Destroy(destroy) => recorded(self.destroy(&rights, destroy)),
             Transaction::Rewrite(rewrite) => recorded(self.rewrite(call, &rights, rewrite)),
             Transaction::LoadContract(module) => recorded(self.custom.load(&self.config, module)),
-            Transaction::Decide(decide) => recorded(self.hooks(call, &rights).decide(decide)),
+            Transaction::Decide(decide) => recorded(self.decide(call, &rights, decide)),
+            Transaction::DropFiles(drop) => recorded(self.drop_files(call, &rights, drop)),
+            Transaction::FilesChecked(checked) => recorded(self.files_checked(call, &rights, *checked)),
             Transaction::Marker(marker) => self.mark(call, &rights, marker).unwrap_or_else(Outcome::Rejected),
             Transaction::Expired(txn) if rights.reads => recorded(self.txns.record_expiry(txn)),
             Transaction::Expired(_) => Outcome::Rejected(Rejection::NotAuthorised),
@@ -259,6 +269,10 @@ impl Exchange {
             rest.extend_from_slice(b"append-times");
             self.append_times.encode(&mut rest);
         }
+        if self.config.has_files {
+            rest.extend_from_slice(b"uploads");
+            self.uploads.encode(&mut rest);
+        }
         Hasher::digest(b"waybill-exchange-v1", &rest)
     }
 
@@ -273,6 +287,7 @@ impl Exchange {
             custom: self.custom.clone(),
             demands: self.demands.clone(),
             erasures: self.erasures.clone(),
+            uploads: self.uploads.clone(),
             senders: self.senders.clone(),
             committed: self.committed.clone(),
             former_readers: self.former_readers.clone(),
@@ -289,6 +304,7 @@ impl Exchange {
             custom: snapshot.custom,
             demands: snapshot.demands,
             erasures: snapshot.erasures,
+            uploads: snapshot.uploads,
             senders: snapshot.senders,
             committed: snapshot.committed,
             former_readers: snapshot.former_readers,
@@ -313,7 +329,10 @@ impl Exchange {
         };
         // This check must come last: the hook may count the batches it allows, and a denied batch must change nothing
         // else.
-        self.hooks(call, rights).produce(send)?;
+        match &send.piece {
+            None => self.hooks(call, rights).produce(send, send.plain_bytes().into())?,
+            Some(piece) => self.add_piece(call, rights, send, piece)?,
+        }
         if let Some(txn) = begun {
             self.txns.begin(txn, call.next_offset, call.time_ms);
         }
@@ -324,6 +343,43 @@ impl Exchange {
             self.senders.insert(rights.org.clone());
         }
         Ok(self.append(call, send.record_count, send.size_bytes))
+    }
+
+    /// A topic's own contract judges a file once, by its manifest.
+    fn add_piece(&mut self, call: &Call, rights: &Rights, send: &Send, piece: &Piece) -> Result<(), Rejection> {
+        let size_bytes = self.uploads.admit(&rights.org, send, piece, self.log_start)?;
+        if matches!(piece.kind, PieceKind::Manifest(_)) {
+            self.hooks(call, rights).produce(send, size_bytes)?;
+        }
+        let is_held = self.holds().get(call.next_offset).is_some();
+        self.uploads.append(call, &rights.org, piece, is_held);
+        Ok(())
+    }
+
+    fn decide(&mut self, call: &Call, rights: &Rights, decide: &Decide) -> Result<(), Rejection> {
+        self.hooks(call, rights).decide(decide).map(|()| self.uploads.decide(decide.offset, decide.ruling))
+    }
+
+    /// A sender that may not write now can still erase and withdraw what is its own, but not delete it.
+    fn drop_files(&mut self, call: &Call, rights: &Rights, drop: &DropFiles) -> Result<(), Rejection> {
+        let sender = Some(&rights.org).filter(|org| **org != self.config.owner);
+        if !self.config.has_files {
+            return Err(Rejection::Invalid);
+        }
+        if sender.is_some_and(|org| !self.senders.contains(org)) || drop.guard.is_some() && !rights.writes {
+            return Err(Rejection::NotAuthorised);
+        }
+        self.uploads.drop(call, sender, drop)
+    }
+
+    fn files_checked(&self, call: &Call, rights: &Rights, checked: FilesChecked) -> Result<(), Rejection> {
+        if !self.config.has_files {
+            return Err(Rejection::Invalid);
+        }
+        if !rights.reads && !self.could_read(&rights.org, checked.last) {
+            return Err(Rejection::NotAuthorised);
+        }
+        check_range(call, checked.first, checked.last)
     }
 
     fn mark(&mut self, call: &Call, rights: &Rights, marker: &Marker) -> Result<Outcome, Rejection> {
@@ -362,7 +418,7 @@ impl Exchange {
             return Err(Rejection::NotSealed);
         }
         let size_bytes = if self.rules.know_conditions() { send.plain_bytes() } else { send.size_bytes };
-        if size_bytes > self.config.batch_bytes_limit {
+        if size_bytes > if self.config.has_files { PIECE_BYTES_MAX } else { self.config.batch_bytes_limit } {
             return Err(Rejection::TooLarge);
         }
         let kind = send.txn_number().map_or(0, |_| Send::TRANSACTIONAL);
@@ -372,7 +428,7 @@ impl Exchange {
         let sequenced =
             send.producer.is_none_or(|producer| producer.id >= 0 && producer.epoch >= 0 && producer.base_sequence >= 0);
         let fits = call.next_offset.checked_add(i64::from(send.record_count)).is_some();
-        if !(known && counted && sequenced && fits && size_bytes > 0) {
+        if !(known && counted && sequenced && fits && size_bytes > 0) || send.piece.is_some() != self.config.has_files {
             return Err(Rejection::Invalid);
         }
         let after_ms = self.config.timestamp_after_ms_max.unwrap_or(TIMESTAMP_AFTER_MAX_MS);
@@ -564,7 +620,7 @@ impl Exchange {
         let is_well_formed = (1..=BATCHES_PER_REWRITE_MAX).contains(&batches.len())
             && batches.is_sorted_by(|before, after| before.last < after.first)
             && batches.iter().all(|batch| batch.size_bytes > 0);
-        if !is_well_formed || *erased_through >= call.height {
+        if !is_well_formed || *erased_through >= call.height || self.config.has_files {
             return Err(Rejection::Invalid);
         }
         for batch in batches {
@@ -592,7 +648,7 @@ impl Exchange {
         }
         let is_of_this_ledger =
             (config.ledger, &config.topic, config.rules) == (self.config.ledger, &self.config.topic, self.config.rules);
-        if !is_of_this_ledger || !well_formed(config) {
+        if !is_of_this_ledger || config.has_files != self.config.has_files || !well_formed(config) {
             return Err(Rejection::Invalid);
         }
         if self.config.version.checked_add(1) != Some(config.version) {
@@ -648,6 +704,7 @@ pub(crate) struct Snapshot {
     custom: Custom,
     demands: Demands,
     erasures: Erasures,
+    uploads: Uploads,
     senders: BTreeSet<OrgId>,
     committed: BTreeMap<OrgId, Offset>,
     former_readers: BTreeMap<OrgId, Offset>,
@@ -667,7 +724,10 @@ const CUSTOM_FOLLOWS: u32 = 0x0800_0000;
 const DEMANDS_FOLLOW: u32 = 0x0400_0000;
 /// The same for the times of the last appends.
 const APPEND_TIMES_FOLLOW: u32 = 0x0020_0000;
+/// The same for uploads.
+const UPLOADS_FOLLOW: u32 = 0x0010_0000;
 const FLAGS: u32 = FORMER_READERS_FOLLOW
+    | UPLOADS_FOLLOW
     | MARKS_FOLLOW
     | ERASURES_FOLLOW
     | TXNS_FOLLOW
@@ -688,7 +748,8 @@ impl Codec for Snapshot {
                 | encode_unless(self.erasures.is_empty(), &self.erasures, ERASURES_FOLLOW, &mut rest)
                 | encode_unless(self.txns.is_empty(), &self.txns, TXNS_FOLLOW, &mut rest)
                 | encode_unless(self.custom.is_empty(), &self.custom, CUSTOM_FOLLOWS, &mut rest)
-                | encode_unless(self.append_times.is_empty(), &self.append_times, APPEND_TIMES_FOLLOW, &mut rest);
+                | encode_unless(self.append_times.is_empty(), &self.append_times, APPEND_TIMES_FOLLOW, &mut rest)
+                | encode_unless(!self.config.has_files, &self.uploads, UPLOADS_FOLLOW, &mut rest);
         (self.senders.len() as u32 | flags).encode(out);
         self.senders.iter().for_each(|org| org.encode(out));
         self.committed.encode(out);
@@ -714,6 +775,7 @@ impl Codec for Snapshot {
             txns: decode_if(count & TXNS_FOLLOW, input)?,
             custom: decode_if(count & CUSTOM_FOLLOWS, input)?,
             append_times: decode_if(count & APPEND_TIMES_FOLLOW, input)?,
+            uploads: decode_if(count & UPLOADS_FOLLOW, input)?,
         })
     }
 }

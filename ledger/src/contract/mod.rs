@@ -46,6 +46,7 @@ mod topic;
 mod topic_table;
 mod topics;
 mod txns;
+mod uploads;
 
 pub use access::{EXPLANATION_BYTES_MAX, PARTNER_RULES_MAX, Request};
 pub use admissions::Submitters;
@@ -65,11 +66,14 @@ pub use partner_holds::{PARTNER_HOLDS_MAX, PartnerHold};
 pub use producers::{LastBatch, PRODUCER_BATCHES_REMEMBERED, PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX};
 pub use retention::Marks;
 pub use rights::{may_read, may_write};
-pub use settings::{BATCH_BYTES_LIMIT_DEFAULT, Settings, SettingsError, Visibility, conditions, parse_binding};
+pub use settings::{
+    BATCH_BYTES_LIMIT_DEFAULT, CONTENT, Settings, SettingsError, Visibility, conditions, has_files, parse_binding,
+};
 pub use system::{SystemEvent, SystemState};
 pub use topic::Topic;
 pub use topics::{TopicNameError, check_topic_name};
 pub use txns::{PendingTxns, TXN_OPEN_MAX_MS};
+pub use uploads::{UPLOADS_PER_ORGANISATION_MAX, Upload, UploadStage, Uploads};
 
 use crate::epochs::Terms;
 use epochs::Epochs;

@@ -9,6 +9,9 @@ use waybill_types::{Digest, Rules};
 /// Kafka's default of `max.message.bytes`: 1 MiB and a record batch's overhead.
 pub const BATCH_BYTES_LIMIT_DEFAULT: u32 = 1_048_588;
 
+/// The setting that makes a topic one of files.
+pub const CONTENT: &str = "waybill.content";
+
 /// Which nodes, other than the replicas, get a topic's blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Visibility {
@@ -132,6 +135,11 @@ pub fn conditions(settings: &[(String, String)], rules: Rules) -> Conditions {
         },
         delivery_deadline_ms: value("waybill.delivery.deadline.ms").and_then(|text| text.parse().ok()),
     }
+}
+
+/// Whether these settings ask for a topic of files.
+pub fn has_files(settings: &[(String, String)]) -> bool {
+    settings.iter().any(|(name, value)| name == CONTENT && value == "files")
 }
 
 /// Reads `name@sha256`.

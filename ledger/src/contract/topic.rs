@@ -1,6 +1,6 @@
 //! A topic: its creation data, which never changes, and its policy, which its owner can change.
 
-use super::{PartnerHold, Settings, Visibility, conditions};
+use super::{PartnerHold, Settings, Visibility, conditions, has_files};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::access::PartnerOperation;
@@ -70,6 +70,11 @@ impl Topic {
     pub fn visibility(&self) -> Visibility {
         // The contract has checked the settings before it accepted the topic.
         Settings::parse(&self.created_with.settings).unwrap_or_default().visibility
+    }
+
+    /// Whether it is a topic of files. Fixed at creation.
+    pub fn has_files(&self) -> bool {
+        has_files(&self.created_with.settings)
     }
 
     /// Whether only its owner's organisation knows of it.
@@ -195,8 +200,9 @@ impl Topic {
             batch_bytes_limit: settings.batch_bytes_limit,
             log_append_time: settings.log_append_time,
             timestamp_after_ms_max: settings.timestamp_after_ms_max,
-            retention: settings.retention_for_replicas().filter(|_| rules.logs_can_be_cut()),
-            compacted: settings.compacted && rules.batches_can_be_rewritten(),
+            // Only the owner knows where a log can begin without cutting a file.
+            retention: settings.retention_for_replicas().filter(|_| rules.logs_can_be_cut() && !in_force.has_files),
+            compacted: settings.compacted && rules.batches_can_be_rewritten() && !in_force.has_files,
             conditions: conditions(&self.policy.settings, rules),
             ..in_force.clone()
         };
@@ -272,6 +278,7 @@ impl Topic {
                 log_append_time: settings.log_append_time,
                 retention: None,
                 compacted: false,
+                has_files: self.has_files() && rules.know_files(),
                 conditions: conditions(&policy.settings, rules),
                 held_partners: Default::default(),
                 timestamp_after_ms_max: None,

@@ -58,6 +58,8 @@ pub enum Level {
     Released = 17,
     /// The contract held it, and the organisation rejected it or reported that its deadline had passed.
     Rejected = 18,
+    /// It is a manifest, and the organisation has checked the whole file against it.
+    Checked = 19,
 }
 
 impl Level {

@@ -33,6 +33,7 @@ impl<'a> Report<'a> {
         let (level, org, about) = match &leaf.transaction {
             Transaction::Retrieve(served) => (Level::Retrieved, &served.receiver, Offsets(served.first, served.last)),
             Transaction::Receive(receive) => (Level::Received, actor, Offsets(receive.first, receive.last)),
+            Transaction::FilesChecked(checked) => (Level::Checked, actor, Offsets(checked.first, checked.last)),
             Transaction::Commit(commit) => (Level::Committed, actor, Offsets(0, commit.offset.saturating_sub(1))),
             Transaction::Refuse(refuse) => {
                 let by_receiver = refuse.reason == RefuseReason::FailedCheck as u16 && refuse.to == *actor;

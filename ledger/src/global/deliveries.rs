@@ -324,6 +324,22 @@ impl GlobalLedger {
         self.ranges(ledger, Track { level: Level::Received, org, by: None }, offsets, usize::MAX)
     }
 
+    /// An organisation's own evidence of one level about the batch at an offset.
+    pub fn stated(
+        &self,
+        ledger: LedgerId,
+        level: Level,
+        org: &OrgId,
+        offset: Offset,
+    ) -> Result<Option<Covered>, StoreError> {
+        let before = Stage::new(&self.archive).at_or_before::<Covered>(&Key::Delivered(
+            ledger,
+            Track { level, org, by: None },
+            offset,
+        ))?;
+        Ok(before.map(|(_, range)| range).filter(|range| range.last >= offset))
+    }
+
     /// The erasures that touch these offsets, each with its leaf. Unlike the contract's, they include those before the log start, as
     /// far as this node has their leaves.
     pub fn erasures_with_leaves(
@@ -432,6 +448,7 @@ mod tests {
                 max_timestamp_ms: 1,
                 producer: None,
                 declaration: None,
+                piece: None,
             },
         };
         let genesis = crate::receipt::fixture::four();

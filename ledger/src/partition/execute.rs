@@ -4,7 +4,7 @@ use super::chain::{Execution, Place};
 use super::overlay::Delivery;
 use super::rows::{TimedEntry, Totals};
 use super::txns::{control_batch, gap};
-use super::{Entry, InTxn};
+use super::{Dropped, Entry, InTxn};
 use crate::contract::{Call, Contract, Notice, RefuseReason, SystemEvent};
 use crate::keys::DeliveryKind;
 use crate::versions::Recorded;
@@ -88,6 +88,7 @@ pub(super) struct Executed {
     /// The first offsets of the transactions that were aborted.
     pub aborted: Vec<Offset>,
     pub notices: Vec<Notice>,
+    pub drops: Vec<Dropped>,
     contradicted: Vec<TxnId>,
     pub tile_hashes: Vec<(u8, Digest)>,
     pub config_changed: bool,
@@ -191,6 +192,7 @@ impl<'a> Executing<'a> {
                     send,
                     versions: None,
                     withheld: None,
+                    dropped: None,
                     txn,
                 };
                 let so_far = self.executed.totals.with(&entry);
@@ -207,6 +209,12 @@ impl<'a> Executing<'a> {
                 let Some(org) = org() else { return };
                 self.executed.rewrites.push(Recorded { height, leaf_index, org, node: origin.origin, rewrite });
                 return;
+            }
+            (Transaction::DropFiles(drop), Outcome::Recorded) => {
+                let Some(org) = org() else { return };
+                let (by, reason) = (Some(org).filter(|org| *org != self.contract.config().owner), drop.reason);
+                let dropped = |file| Dropped { file, reason, by: by.clone(), height, leaf_index };
+                return self.executed.drops.extend(drop.files.into_iter().map(dropped));
             }
             (Transaction::Retrieve(retrieve), Outcome::Recorded) => {
                 (DeliveryKind::Retrieved, org(), Some(retrieve.receiver), retrieve.first, retrieve.last)

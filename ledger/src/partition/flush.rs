@@ -2,6 +2,7 @@
 //! then drops the blocks from memory.
 
 use super::deliveries::new_rows;
+use super::files::Dropped;
 use super::overlay::Delivery;
 use super::rows::{AppliedRow, BlockRow, ENTRIES_PER_ROW, TimedEntry, entries_row, tile_row};
 use super::txns::Aborted;
@@ -29,6 +30,7 @@ pub struct Flush {
     pub(super) rewrites: Vec<Arc<Recorded>>,
     pub(super) aborted: Vec<Aborted>,
     pub(super) notices: Vec<Notice>,
+    pub(super) drops: Vec<Dropped>,
     pub(super) tiles: Vec<(TileId, Vec<Digest>)>,
     pub(super) certificates: Vec<Arc<Certificate>>,
     /// The encoded cut that the partition skips to.
@@ -100,6 +102,12 @@ impl Flush {
         }
         for first in self.notices.iter().filter_map(Notice::rejected) {
             put(Key::Rejected(self.ledger, first), Vec::new());
+        }
+        for of_block in self.drops.chunk_by(|one, next| one.height == next.height) {
+            put(Key::Drops(self.ledger, of_block[0].height), of_block.to_vec().to_bytes().into());
+        }
+        for dropped in &self.drops {
+            put(Key::Dropped(self.ledger, dropped.file, dropped.leaf_index), dropped.to_bytes().into());
         }
         if let Some(cut) = &self.cut {
             put(Key::Cut(self.ledger), cut.to_vec());

@@ -35,6 +35,7 @@ mod deliveries;
 mod error;
 mod excerpt;
 mod execute;
+mod files;
 mod flush;
 mod head;
 mod overlay;
@@ -56,6 +57,7 @@ pub use cut::{Boundary, Cut, VerifiedCut};
 pub use error::{ApplyError, CertifiedError, OpenError, VerifyError};
 pub(crate) use excerpt::Excerpt;
 pub use execute::{Applied, ExecutedEnvelope};
+pub use files::{Dropped, Pieces};
 pub use flush::{Flush, Flushed};
 pub use head::{Advanced, Head, SnapshotError};
 pub use reader::Reader;
@@ -292,6 +294,7 @@ impl Partition {
             rewrites: take_while(overlay.rewrites.iter(), |recorded| recorded.height <= height),
             aborted: take_while(overlay.aborted.iter(), |aborted| aborted.height <= height),
             notices: take_while(overlay.notices.iter(), |notice| notice.height <= height),
+            drops: take_while(overlay.drops.iter(), |dropped| dropped.height <= height),
             tiles: tiles.collect(),
             certificates: take_while(overlay.certificates.iter(), |found| found.checkpoint.height <= height),
             under_way: self.flush_under_way.clone(),
@@ -430,6 +433,7 @@ impl Partition {
         overlay.deliveries.extend(executed.deliveries.iter().cloned());
         let aborted = |first_offset| Aborted { height: header.height, first_offset, end: header.next_offset };
         overlay.aborted.extend(executed.aborted.iter().copied().map(aborted));
+        overlay.drops.extend(executed.drops.iter().cloned());
         overlay.notices.extend(executed.notices.iter().cloned());
         overlay.rewrites.extend(executed.rewrites.iter().cloned().map(Arc::new));
         if let Some(last) = executed.rewrites.last() {

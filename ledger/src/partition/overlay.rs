@@ -7,8 +7,8 @@
 use super::head::Certified;
 use super::rows::{BlockRow, TimedEntry, Totals};
 use super::txns::Aborted;
-use super::{Boundary, Tip};
-use crate::contract::{Contract, Custom, Demands, Erasures, Involved, Marks, Notice, PendingTxns, Submitters};
+use super::{Boundary, Dropped, Tip};
+use crate::contract::{Contract, Custom, Demands, Erasures, Involved, Marks, Notice, PendingTxns, Submitters, Uploads};
 use crate::keys::{DeliveryKind, Track};
 use crate::tiles::MemoryTiles;
 use crate::versions::Recorded;
@@ -41,6 +41,7 @@ pub(super) struct Overlay {
     pub custom: Custom,
     pub demands: Demands,
     pub erasures: Erasures,
+    pub uploads: Uploads,
     pub pending_txns: PendingTxns,
     pub config: Option<Arc<Config>>,
     pub submitters: Arc<Submitters>,
@@ -53,6 +54,7 @@ pub(super) struct Overlay {
     pub rewrites: VecDeque<Arc<Recorded>>,
     pub aborted: VecDeque<Aborted>,
     pub notices: VecDeque<Notice>,
+    pub drops: VecDeque<Dropped>,
     pub tiles: MemoryTiles,
     /// Ascending; those not yet in the archive.
     pub certificates: VecDeque<Arc<Certificate>>,
@@ -102,6 +104,7 @@ impl Overlay {
             self.custom = exchange.custom().clone();
             self.demands = exchange.demands().clone();
             self.erasures = exchange.erasures().clone();
+            self.uploads = exchange.uploads().clone();
             self.pending_txns = exchange.pending_txns().clone();
             // The `Advance` that deletes the batches before a cut may not have been executed here yet.
             self.log_start = exchange.log_start().max(self.skipped().next_offset);
@@ -147,6 +150,7 @@ impl Overlay {
         }
         self.aborted.retain(|aborted| aborted.height > height);
         self.notices.retain(|notice| notice.height > height);
+        self.drops.retain(|dropped| dropped.height > height);
         self.tiles.forget_full(tree_size);
     }
 
@@ -174,6 +178,7 @@ impl Overlay {
             + self.entries.len() * ENTRY_BYTES
             + self.deliveries.len() * DELIVERY_BYTES
             + self.notices.len() * NOTICE_BYTES
+            + self.drops.len() * size_of::<Dropped>()
             + self.tiles.bytes()
     }
 }

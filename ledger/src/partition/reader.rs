@@ -114,9 +114,10 @@ impl Reader {
         self.shared.overlay.read().erasures.clone()
     }
 
-    /// Whether an entry is a batch that is neither deleted nor erased as a whole.
+    /// Whether an entry is a batch that is not deleted, dropped or erased as a whole.
     pub fn is_live(&self, entry: &Entry) -> bool {
         !entry.is_marker()
+            && !entry.is_discarded()
             && entry.last_offset() >= self.log_start_offset()
             && !self.erasures().touch(entry.base_offset, entry.last_offset())
     }
@@ -186,8 +187,8 @@ impl Reader {
         self.as_of_now(self.entries_as_sent(from_offset, max_entries)?)
     }
 
-    fn as_of_now(&self, sent: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ReadError> {
-        self.with_holds(self.with_endings(self.with_current_payloads(sent)?)?)
+    pub(super) fn as_of_now(&self, sent: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ReadError> {
+        self.with_files(self.with_holds(self.with_endings(self.with_current_payloads(sent)?)?)?)
     }
 
     /// Entries as they were appended: without rewrites, and without the endings of transactions.

@@ -127,6 +127,7 @@ pub(super) fn row_entries(ledger: LedgerId, first: Offset, row: &Bytes) -> Resul
             send: Codec::decode(&mut input)?,
             versions: None,
             withheld: None,
+            dropped: None,
             txn: None,
         };
         if entry.send.txn_number().is_some() {

@@ -84,6 +84,8 @@ pub(crate) fn remove_before(
     remove(Key::Rewrite(ledger, 0), Key::Rewrite(ledger, tree_size))?;
     remove(Key::Notices(ledger, 0), Key::Notices(ledger, height + 1))?;
     remove(Key::Rejected(ledger, 0), Key::Rejected(ledger, next_offset))?;
+    remove(Key::Drops(ledger, 0), Key::Drops(ledger, height + 1))?;
+    remove(Key::Dropped(ledger, 0, 0), Key::Dropped(ledger, next_offset, 0))?;
     remove(Key::Tile(ledger, 0, 0), Key::Tile(ledger, 0, tree_size / TILE_WIDTH))?;
     // The certificate of an epoch's last block stays: it tells stragglers that the epoch is over.
     for term in terms.iter() {

@@ -110,6 +110,7 @@ pub(super) fn gap(origin: NodeId, time_ms: u64) -> Send {
         max_timestamp_ms: time_ms,
         producer: None,
         declaration: None,
+        piece: None,
     }
 }
 

@@ -509,6 +509,7 @@ pub(crate) fn send(node: u32, records: u32) -> Transaction {
         max_timestamp_ms: START_MS as i64,
         producer: None,
         declaration: None,
+        piece: None,
     })
 }
 

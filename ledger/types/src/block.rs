@@ -157,6 +157,12 @@ pub enum Rejection {
     NotSealed = 23,
     /// The topic's owner has placed a hold on the origin's organisation. It can be sent again after the release.
     PartnerHeld = 24,
+    /// The upload has ended, or is another organisation's.
+    UploadNotOpen = 25,
+    /// The organisation has reached its limit of open uploads on this partition.
+    TooManyUploads = 26,
+    /// The name may have changed since the block that the [guard](crate::files::Guard) names.
+    NameChanged = 27,
 }
 
 impl Codec for Rejection {

@@ -331,6 +331,7 @@ pub fn sample_transactions() -> Vec<Transaction> {
         max_timestamp_ms: 2,
         producer: Some(Producer { id: 1, epoch: 0, base_sequence: 0, txn_number: None }),
         declaration: None,
+        piece: None,
     };
     let topic = CreateTopic {
         name: String::from("orders"),
@@ -551,6 +552,7 @@ fn sample_config() -> Config {
         log_append_time: true,
         retention: None,
         compacted: false,
+        has_files: false,
         conditions: Default::default(),
         held_partners: Default::default(),
         timestamp_after_ms_max: None,

@@ -132,6 +132,7 @@ mod tests {
             log_append_time: false,
             retention: None,
             compacted: false,
+            has_files: false,
             conditions: Default::default(),
             held_partners: [(OrgId::new("globex").unwrap(), HoldScope::Writes)].into(),
             timestamp_after_ms_max: None,

@@ -29,6 +29,7 @@
 //! | [`transaction`] | the transactions that an organisation can submit |
 //! | `needs` | which rules a transaction or a body needs |
 //! | [`txn`] | identifiers and markers of Kafka transactions |
+//! | [`files`] | the pieces of a file, dropping it, and signing for it |
 //! | [`sealing`] | the flags of encrypted batches |
 //! | [`request`], [`claims`] | a receiver's signed request; demands, claims of non-delivery, disputes |
 //! | [`envelope`] | signed groups of transactions, and their execution order |
@@ -54,6 +55,7 @@ pub mod codec;
 pub mod conditions;
 pub mod digest;
 pub mod envelope;
+pub mod files;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;

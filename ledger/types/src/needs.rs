@@ -28,8 +28,12 @@ impl Rules {
             | Transaction::LoadContract(_)
             | Transaction::Decide(_) => true,
             Transaction::TakeOver(_) | Transaction::Admit(_) => return Rules::THIRD,
+            Transaction::DropFiles(_) | Transaction::FilesChecked(_) => return Rules::THIRD,
+            Transaction::Send(send) if send.piece.is_some() => return Rules::THIRD,
             Transaction::System(SystemChange::ChangeNetwork(change)) if change.role.is_some() => return Rules::THIRD,
-            Transaction::Config(config) if config.timestamp_after_ms_max.is_some() => return Rules::THIRD,
+            Transaction::Config(config) if config.timestamp_after_ms_max.is_some() || config.has_files => {
+                return Rules::THIRD;
+            }
             Transaction::Config(config) => {
                 config.rules != Rules::FIRST
                     || config.retention.is_some()
@@ -51,7 +55,8 @@ impl Rules {
 
     /// The oldest rules under which everything in this body can be decoded.
     pub fn of_body(body: &Body) -> Rules {
-        let first = body.config.iter().filter(|config| config.rules != Rules::FIRST).map(|_| Rules::SECOND);
+        let first = body.config.iter().filter(|config| config.rules != Rules::FIRST);
+        let first = first.map(|config| if config.has_files { Rules::THIRD } else { Rules::SECOND });
         let transactions = body.envelopes.iter().flat_map(|envelope| &envelope.transactions);
         first.chain(transactions.map(Rules::of)).max().unwrap_or(Rules::FIRST)
     }

@@ -6,6 +6,7 @@ use crate::claims::{Answer, Demand, Dispute, NotServed};
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::conditions::{Conditions, Decide, Declaration};
 use crate::digest::{Commitment, Digest};
+use crate::files::{DropFiles, FilesChecked, Piece};
 use crate::holds::HoldScope;
 use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId};
 use crate::membership::{Admission, Member, Reconfiguration};
@@ -76,6 +77,10 @@ pub enum Transaction {
     TakeOver(Box<Takeover>),
     /// A replica's vote on who else may submit. It [closes](crate::Body::closes) its body.
     Admit(Admission),
+    /// Files or uploads go.
+    DropFiles(DropFiles),
+    /// A receiver has checked whole files.
+    FilesChecked(FilesChecked),
 }
 codec_enum!(Transaction {
     1 => Send(it),
@@ -101,6 +106,8 @@ codec_enum!(Transaction {
     23 => Answer(it),
     35 => TakeOver(it),
     40 => Admit(it),
+    41 => DropFiles(it),
+    42 => FilesChecked(it),
 });
 
 impl Transaction {
@@ -134,8 +141,10 @@ pub struct Send {
     pub max_timestamp_ms: i64,
     /// The idempotent producer, if it is one (KIP-98).
     pub producer: Option<Producer>,
-    /// Present if and only if the topic has a contract. Boxed, since most topics have none.
+    /// Present if and only if the topic has a contract, except in chunks and notes. Boxed, since most topics have none.
     pub declaration: Option<Box<Declaration>>,
+    /// Present if and only if the topic is one of files.
+    pub piece: Option<Box<Piece>>,
 }
 
 impl Send {
@@ -149,8 +158,9 @@ impl Send {
     const NO_PRODUCER: u8 = 0;
     const IDEMPOTENT_PRODUCER: u8 = 1;
     const TRANSACTIONAL_PRODUCER: u8 = 2;
-    /// Flag in the kind byte.
+    /// Flags in the kind byte.
     const DECLARATION_FOLLOWS: u8 = 0x80;
+    const PIECE_FOLLOWS: u8 = 0x40;
 
     /// The Kafka transaction that the batch belongs to, if any. `org` is the batch's sender.
     pub fn txn(&self, org: &OrgId) -> Option<TxnId> {
@@ -174,8 +184,10 @@ impl Codec for Send {
             Some(Producer { txn_number: None, .. }) => Self::IDEMPOTENT_PRODUCER,
             Some(_) => Self::TRANSACTIONAL_PRODUCER,
         };
+        let kind = if self.piece.is_some() { kind | Self::PIECE_FOLLOWS } else { kind };
         out.push(if self.declaration.is_some() { kind | Self::DECLARATION_FOLLOWS } else { kind });
         self.declaration.iter().for_each(|declaration| declaration.encode(out));
+        self.piece.iter().for_each(|piece| piece.encode(out));
         let Some(producer) = self.producer else { return };
         (producer.id, producer.epoch).encode(out);
         producer.base_sequence.encode(out);
@@ -188,7 +200,8 @@ impl Codec for Send {
         let (base_timestamp_ms, max_timestamp_ms) = Codec::decode(input)?;
         let kind = u8::decode(input)?;
         let declaration = (kind & Self::DECLARATION_FOLLOWS != 0).then(|| Codec::decode(input)).transpose()?;
-        let producer = match kind & !Self::DECLARATION_FOLLOWS {
+        let piece = (kind & Self::PIECE_FOLLOWS != 0).then(|| Codec::decode(input)).transpose()?;
+        let producer = match kind & !(Self::DECLARATION_FOLLOWS | Self::PIECE_FOLLOWS) {
             Self::NO_PRODUCER => None,
             kind @ (Self::IDEMPOTENT_PRODUCER | Self::TRANSACTIONAL_PRODUCER) => {
                 let ((id, epoch), base_sequence) = Codec::decode(input)?;
@@ -207,6 +220,7 @@ impl Codec for Send {
             max_timestamp_ms,
             producer,
             declaration,
+            piece,
         })
     }
 }
@@ -360,6 +374,8 @@ pub struct Config {
     pub retention: Option<Retention>,
     /// Kafka's `cleanup.policy=compact`: senders may [`Rewrite`] their batches. False in the first configuration.
     pub compacted: bool,
+    /// `waybill.content=files`: every batch is a [`Piece`]. It never changes.
+    pub has_files: bool,
     /// The topic's contract, sealing and delivery deadline.
     pub conditions: Conditions,
     /// The partners on which the owner has placed a hold. The first configuration has none.
@@ -380,6 +396,7 @@ impl Config {
     const CONDITIONS_FOLLOW: u8 = 4;
     const HELD_PARTNERS_FOLLOW: u8 = 8;
     const TIMESTAMP_BOUND_FOLLOWS: u8 = 16;
+    const HAS_FILES: u8 = 32;
 
     /// Whether a hold pauses this operation of an organisation.
     pub fn is_held(&self, org: &OrgId, operation: PartnerOperation) -> bool {
@@ -405,6 +422,7 @@ impl Codec for Config {
         out.push(
             flag(self.log_append_time, Self::LOG_APPEND_TIME)
                 | flag(self.compacted, Self::COMPACTED)
+                | flag(self.has_files, Self::HAS_FILES)
                 | flag(!self.conditions.is_empty(), Self::CONDITIONS_FOLLOW)
                 | flag(!self.held_partners.is_empty(), Self::HELD_PARTNERS_FOLLOW)
                 | flag(self.timestamp_after_ms_max.is_some(), Self::TIMESTAMP_BOUND_FOLLOWS),
@@ -431,7 +449,7 @@ impl Codec for Config {
             return Err(DecodeError::Invalid("a retention without a limit must be left out"));
         }
         let flags = u8::decode(input)?;
-        if flags >= Self::TIMESTAMP_BOUND_FOLLOWS << 1 {
+        if flags >= Self::HAS_FILES << 1 {
             return Err(DecodeError::Invalid("a configuration has unknown flags"));
         }
         let conditions = (flags & Self::CONDITIONS_FOLLOW != 0).then(|| Conditions::decode(input)).transpose()?;
@@ -455,6 +473,7 @@ impl Codec for Config {
             log_append_time: flags & Self::LOG_APPEND_TIME != 0,
             retention,
             compacted: flags & Self::COMPACTED != 0,
+            has_files: flags & Self::HAS_FILES != 0,
             conditions: conditions.unwrap_or_default(),
             held_partners: held_partners.unwrap_or_default(),
             timestamp_after_ms_max: (flags & Self::TIMESTAMP_BOUND_FOLLOWS != 0)

@@ -237,6 +237,7 @@ impl View {
             log_append_time: false,
             retention: None,
             compacted: false,
+            has_files: false,
             conditions: Default::default(),
             held_partners: Default::default(),
             timestamp_after_ms_max: None,
@@ -470,6 +471,7 @@ pub fn metadata(stored: &Stored, record_count: u32) -> Send {
         max_timestamp_ms: 0,
         producer: None,
         declaration: None,
+        piece: None,
     }
 }
 
@@ -486,6 +488,7 @@ pub fn entry(sender: &OrgId, base_offset: Offset, send: Send) -> Entry {
         send,
         versions: None,
         withheld: None,
+        dropped: None,
         txn: None,
     }
 }

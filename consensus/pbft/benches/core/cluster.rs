@@ -197,5 +197,6 @@ fn transaction(connector: NodeId, number: u64) -> Transaction {
         max_timestamp_ms: 1,
         producer: None,
         declaration: None,
+        piece: None,
     })
 }

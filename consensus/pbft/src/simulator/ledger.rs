@@ -53,6 +53,7 @@ pub(crate) fn newer_transaction() -> Transaction {
         log_append_time: false,
         retention: None,
         compacted: false,
+        has_files: false,
         conditions: Default::default(),
         held_partners: Default::default(),
         timestamp_after_ms_max: None,

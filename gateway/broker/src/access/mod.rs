@@ -205,6 +205,17 @@ impl Session {
         allowed.filter_map(|topic| self.among_partners(topic, operation).ok()).collect()
     }
 
+    /// Checks that the client may erase from a topic. Like deleting records, that needs `Delete`.
+    pub fn may_erase(&self, topic: &NamedTopic) -> Result<(), Failure> {
+        let may = self.acls.may_use(AclOperation::Delete, topic);
+        if may { Ok(()) } else { Err(self.denied(AclOperation::Delete, &format!("topic '{}'", topic.name))) }
+    }
+
+    /// Whether [`Self::topic`] would let the client read. A refusal does not count as a denial.
+    pub fn may_read(&self, topic: &NamedTopic) -> bool {
+        self.acls.may_use(AclOperation::Read, topic) && self.among_partners(topic.clone(), AclOperation::Read).is_ok()
+    }
+
     /// Checks an operation on a partner's topic against what its owner allows.
     fn among_partners(&self, topic: NamedTopic, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
         if !matches!(operation, AclOperation::Describe | AclOperation::DescribeConfigs | AclOperation::Read) {

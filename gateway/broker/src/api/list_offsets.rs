@@ -217,7 +217,10 @@ async fn locate(
     let erasures = partition.replica.reader.erasures();
     // The log may start inside the batch.
     let first = entry.base_offset.max(partition.replica.reader.log_start_offset());
-    if first > entry.last_offset() || entry.withheld.is_some() || erasures.touch(entry.base_offset, entry.last_offset())
+    if first > entry.last_offset()
+        || entry.withheld.is_some()
+        || entry.is_hidden()
+        || erasures.touch(entry.base_offset, entry.last_offset())
     {
         return Ok(None);
     }

@@ -4,6 +4,7 @@ mod background;
 
 use crate::access::Gate;
 use crate::exchange::Exchange;
+use crate::files::Files;
 use crate::groups::commits::Commits;
 use crate::groups::coordinator::Coordinator;
 use crate::groups::key::GroupKey;
@@ -104,9 +105,11 @@ pub struct Broker {
     /// Who may do what.
     pub gate: Arc<Gate>,
     /// Creates, alters and deletes topics.
-    pub topics: Topics,
+    pub topics: Arc<Topics>,
     /// Partitions and payloads.
-    pub exchange: Exchange,
+    pub exchange: Arc<Exchange>,
+    /// Topics of files.
+    pub files: Arc<Files>,
     /// Consumer groups.
     pub groups: Arc<Coordinator>,
     /// Transactions.
@@ -116,7 +119,7 @@ pub struct Broker {
     /// Users and their credentials.
     pub users: Arc<Users>,
     /// How much clients may send and read.
-    pub quotas: Quotas,
+    pub quotas: Arc<Quotas>,
     /// Ids for idempotent producers.
     pub producer_ids: ProducerIds,
     /// The codes that this node has issued.
@@ -232,15 +235,25 @@ impl Broker {
         let health = Monitor::new(ledgers.clone(), reconciler.clone(), arrears.clone(), startup);
         let files = settings.own_files.clone();
         let quorums = health.quorums.clone();
+        let exchange =
+            Arc::new(Exchange::new(ledgers.clone(), payloads, checker.clone(), batch_bytes, quorums, tasks.clone()));
+        let topics = Arc::new(Topics {
+            ledgers: ledgers.clone(),
+            naming: naming.clone(),
+            settings: settings.clone(),
+            copy_rule,
+        });
+        let quotas = Arc::new(Quotas::new(ledgers.clone()));
         let broker = Broker {
-            exchange: Exchange::new(ledgers.clone(), payloads, checker.clone(), batch_bytes, quorums, tasks.clone()),
+            files: Files::new(exchange.clone(), topics.clone(), quotas.clone()),
+            exchange,
             txns: TxnCoordinator::new(ledgers.clone(), groups.clone(), commits.clone(), timeout_ms_max, tasks.clone()),
             gate: Arc::new(Gate::new(naming.clone(), settings.permissions.clone(), detection.clone())),
-            topics: Topics { ledgers: ledgers.clone(), naming: naming.clone(), settings: settings.clone(), copy_rule },
+            topics,
             events: Arc::new(Events { naming: naming.clone(), settings: settings.events.clone() }),
             users: Arc::new(Users::new(consensus.organisation().clone(), &secret)),
             decoding: Budget::new(settings.queued_requests_bytes_max),
-            quotas: Quotas::new(ledgers.clone()),
+            quotas,
             producer_ids: ProducerIds::new(ledgers.clone()),
             alerts: Alerts::new(ledgers.clone()),
             invitations: Invitations::open(&dir),

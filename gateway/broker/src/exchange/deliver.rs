@@ -9,7 +9,8 @@ use tokio::time::{Instant, timeout_at};
 use waybill_connector::outbox::OutboxError;
 use waybill_connector::pull::PullError;
 use waybill_connector::{Awaited, DeliverError, Verified};
-use waybill_ledger::contract::{Erasures, FetchDenied, authorise};
+use waybill_ledger::contract::{Erasures, FetchDenied, Grant, authorise, authorise_sender};
+use waybill_ledger::manifest::Manifest;
 use waybill_ledger::partition::{Entry, Reader};
 use waybill_node::delivery::awaiting;
 use waybill_node::delivery::claims::skip;
@@ -59,7 +60,10 @@ pub fn served_bytes(entry: &Entry, erasures: &Erasures) -> usize {
 }
 
 fn has_records(entry: &Entry, erasures: &Erasures) -> bool {
-    !entry.is_marker() && entry.withheld.is_none() && !erasures.touch(entry.base_offset, entry.last_offset())
+    !entry.is_hidden()
+        && !entry.is_marker()
+        && entry.withheld.is_none()
+        && !erasures.touch(entry.base_offset, entry.last_offset())
 }
 
 /// The part of a partition to read for a consumer.
@@ -132,6 +136,7 @@ pub async fn read(
         for entry in &entries {
             let payload = has_payload(entry).then(|| payloads.next().unwrap_or(Err(Refusal::Internal)));
             let payload = match payload.transpose() {
+                Ok(payload) if entry.is_manifest() => payload.as_ref().and_then(without_padding),
                 Ok(payload) => payload.filter(|batch| !batch.is_empty()),
                 Err(_) if is_unwanted(entry) => None,
                 Err(refusal) if batches.is_empty() => return Err(refusal),
@@ -204,6 +209,12 @@ fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &Entry) -> Resul
     })
 }
 
+/// A manifest as consumers get it. `None` if the batch holds anything else.
+fn without_padding(batch: &Canonical) -> Option<Canonical> {
+    let (name, json) = batch.as_single().filter(|(name, json)| Manifest::parse(name, json).is_ok())?;
+    Canonical::single(batch.facts().max_timestamp_ms, Some(&name), json.trim_ascii_end()).ok()
+}
+
 fn marker(entry: &Entry, leader_epoch: i32) -> Option<Stamped> {
     let (producer, ending) = (entry.send.producer?, entry.txn?.ending?);
     entry
@@ -234,10 +245,53 @@ async fn payloads(
     deadline: Instant,
 ) -> Result<Vec<Result<Canonical, Refusal>>, Refusal> {
     let config = partition.config()?;
-    let connector = exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?;
     let grants = entries.iter().map(|entry| authorise(&config, &exchange.ledgers.org, entry));
     let grants = grants.collect::<Result<Vec<_>, _>>().map_err(|_| Refusal::TopicDenied)?;
-    let payloads = connector.read(&grants, deadline).await;
+    granted(exchange, partition, entries, &grants, deadline).await
+}
+
+/// Pieces of files, each with its own outcome. The organisation gets its own also if it may only write, or while they are held.
+pub async fn pieces(
+    exchange: &Exchange,
+    partition: &Partition,
+    entries: &[Arc<Entry>],
+    deadline: Instant,
+) -> Result<Vec<Result<Canonical, Refusal>>, Refusal> {
+    let (config, org) = (partition.config()?, &exchange.ledgers.org);
+    let grant = |entry: &Arc<Entry>| {
+        if !partition.replica.reader.is_live(entry) {
+            return Err(Refusal::OffsetOutOfRange);
+        }
+        if entry.sender != *org {
+            if !partition.topic.allows(org, PartnerOperation::Read, exchange.ledgers.now_ms()) {
+                return Err(Refusal::TopicDenied);
+            }
+            if holds::pauses(&partition.topic, &config, org, PartnerOperation::Read) {
+                return Err(Refusal::PartnerHeld);
+            }
+            may_fetch(exchange, partition, entry)?;
+        }
+        authorise_sender(&config, org, entry).map_err(|_| Refusal::GatewayBehind)
+    };
+    let asked: Vec<_> = entries.iter().map(grant).collect();
+    let (entries, grants): (Vec<_>, Vec<_>) = asked.iter().flatten().map(|it| (it.entry().clone(), it.clone())).unzip();
+    let mut batches = granted(exchange, partition, &entries, &grants, deadline).await?.into_iter();
+    Ok(asked.into_iter().map(|grant| grant.and_then(|_| batches.next().ok_or(Refusal::Internal)?)).collect())
+}
+
+/// Has the connector prepare pieces that are read next.
+pub fn prepare_pieces(exchange: &Exchange, partition: &Partition, entries: &[Arc<Entry>]) {
+    read_ahead(exchange, partition, entries.iter(), usize::MAX);
+}
+
+async fn granted(
+    exchange: &Exchange,
+    partition: &Partition,
+    entries: &[Arc<Entry>],
+    grants: &[Grant],
+    deadline: Instant,
+) -> Result<Vec<Result<Canonical, Refusal>>, Refusal> {
+    let payloads = exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?.read(grants, deadline).await;
     if payloads.iter().any(Result::is_err) {
         exchange.unserved.note(&exchange.ledgers, partition, entries, &payloads);
     }

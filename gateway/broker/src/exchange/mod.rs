@@ -14,19 +14,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
+use waybill_ledger::contract::may_write;
 use waybill_node::contracts::payloads::Checker;
 use waybill_node::delivery::claims;
 use waybill_node::health::Quorums;
 use waybill_node::ledgers::{Ledgers, Partition};
 use waybill_node::names::NamedTopic;
 use waybill_node::payloads::Payloads;
-use waybill_protocol::error::Refusal;
+use waybill_node::policy::ordering;
+use waybill_node::{contracts, holds};
+use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::Tasks;
 use waybill_types::LedgerId;
+use waybill_types::access::PartnerOperation;
+use waybill_types::transaction::Config;
 
 /// After running this long, a node is assumed to have caught up with what it acknowledged before: see
 /// [`Exchange::is_settled`].
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
+/// How long a batch waits for a partition that is moving to the network's ordering.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the queues of a deleted topic stay.
 const FORGET_AFTER: Duration = Duration::from_secs(5);
 
@@ -47,7 +54,7 @@ pub struct Exchange {
     pub quorums: Arc<Quorums>,
     /// None for a witness.
     connector: Option<Arc<dyn Payloads>>,
-    checker: Arc<Checker>,
+    pub(crate) checker: Arc<Checker>,
     publishers: DashMap<LedgerId, Publisher>,
     /// Bytes of batches that are received and not yet stored.
     room: Arc<Semaphore>,
@@ -105,6 +112,40 @@ impl Exchange {
     /// Whether clients may know of more than this node has: it is not settled, or the partition has moved.
     pub fn may_trail(&self, partition: &Partition) -> bool {
         !self.is_settled(partition) || self.redirects.may_trail(partition)
+    }
+
+    /// Says why the organisation cannot write to a partition now, if it cannot.
+    pub async fn check_writable(
+        &self,
+        partition: &Partition,
+        config: &Config,
+        arrived_at: Instant,
+    ) -> Result<(), Failure> {
+        let org = &self.ledgers.org;
+        if partition.has_halted() {
+            let reason = "this node's replica of the partition has stopped: its log says why";
+            return Err(Failure::new(Refusal::StoreUnavailable, reason));
+        }
+        let node = self.quorums.node();
+        if !ordering::is_in_force(node, &partition.replica) {
+            let moved = Box::pin(ordering::await_in_force(node, &partition.replica, arrived_at + MOVE_TIMEOUT)).await;
+            moved.map_err(|reason| Failure::new(Refusal::QuorumUnavailable, reason))?;
+        }
+        self.quorums
+            .check(&partition.replica)
+            .map_err(|stall| Failure::new(Refusal::QuorumUnavailable, stall.to_string()))?;
+        // The owner's rule allows it, but the partition has not applied that yet.
+        if !may_write(config, org) {
+            return Err(Failure::new(Refusal::NotLeader, "the partition has not applied this permission yet"));
+        }
+        if holds::pauses(&partition.topic, config, org, PartnerOperation::Write) {
+            let reason = format!("{} has placed a hold on {org}'s writes: see `waybill hold`", config.owner);
+            return Err(Failure::new(Refusal::PartnerHeld, reason));
+        }
+        if !contracts::has_settings(partition) && !Box::pin(contracts::await_settings(partition)).await {
+            return Err(Failure::new(Refusal::NotLeader, "the partition does not have the topic's new settings yet"));
+        }
+        Ok(())
     }
 
     /// The queue of a partition.

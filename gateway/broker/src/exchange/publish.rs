@@ -21,6 +21,7 @@ use waybill_protocol::batch::{Canonical, Facts, HEADER_BYTES};
 use waybill_protocol::error::Refusal;
 use waybill_tasks::Tasks;
 use waybill_types::conditions::Sealing;
+use waybill_types::files::Piece;
 use waybill_types::transaction::{Producer, Send};
 use waybill_types::{Commitment, LedgerId, Outcome, Rejection};
 
@@ -34,11 +35,22 @@ pub struct Publication {
     submitted: oneshot::Receiver<Result<(Submitted, Commitment), Refusal>>,
 }
 
+/// A batch, and what goes on the ledger with it.
+pub struct Batch {
+    /// Its bytes.
+    pub canonical: Canonical,
+    /// On how many nodes it must be.
+    pub acks: Acks,
+    /// Its Kafka transaction.
+    pub txn_number: Option<u64>,
+    /// What the topic's contract is told.
+    pub declaration: Option<Declared>,
+    /// Its part in a file.
+    pub piece: Option<Box<Piece>>,
+}
+
 struct Queued {
-    canonical: Canonical,
-    acks: Acks,
-    txn_number: Option<u64>,
-    declaration: Option<Declared>,
+    batch: Batch,
     submitted: oneshot::Sender<Result<(Submitted, Commitment), Refusal>>,
     /// Its share of the node's memory budget, released when the batch is stored.
     _room: OwnedSemaphorePermit,
@@ -73,16 +85,9 @@ impl Publisher {
     }
 
     /// Appends a batch to the partition's queue.
-    pub fn publish(
-        &self,
-        canonical: Canonical,
-        acks: Acks,
-        txn_number: Option<u64>,
-        declaration: Option<Declared>,
-        room: OwnedSemaphorePermit,
-    ) -> Result<Publication, Refusal> {
+    pub fn publish(&self, batch: Batch, room: OwnedSemaphorePermit) -> Result<Publication, Refusal> {
         let (submitted, receiver) = oneshot::channel();
-        let queued = Queued { canonical, acks, txn_number, declaration, submitted, _room: room };
+        let queued = Queued { batch, submitted, _room: room };
         match self.queue.try_send(queued) {
             Ok(()) => Ok(Publication { submitted: receiver }),
             Err(mpsc::error::TrySendError::Full(_)) => Err(Refusal::QuorumUnavailable),
@@ -132,11 +137,13 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
             // When the batch is resent, the coordinator refuses it with the precise reason.
             Rejection::TxnNotOpen => Refusal::TxnEnding,
             Rejection::TxnExpired | Rejection::TxnOpen => Refusal::InvalidTxnState,
-            Rejection::TooManyTxns => Refusal::LimitReached,
+            Rejection::TooManyTxns | Rejection::TooManyUploads => Refusal::LimitReached,
             Rejection::ContractChanged => Refusal::NotLeader,
             Rejection::Invalid
             | Rejection::ContractDenied
             | Rejection::NotHeld
+            | Rejection::UploadNotOpen
+            | Rejection::NameChanged
             | Rejection::TopicExists
             | Rejection::NotRequested
             | Rejection::NotOverdue
@@ -183,12 +190,13 @@ async fn drive(
 type Kept = (Result<(Send, Stored), KeepError>, oneshot::Sender<Result<(Submitted, Commitment), Refusal>>);
 
 async fn keep(payloads: &dyn Payloads, ledger: LedgerId, sealing: Option<Sealing>, queued: Queued) -> Kept {
-    let facts = *queued.canonical.facts();
-    let (header, records): ([u8; HEADER_BYTES], Bytes) = queued.canonical.into_parts();
-    let keeping = Keeping { ledger, is_sealed: sealing.is_some(), acks: queued.acks };
+    let Batch { canonical, acks, txn_number, declaration, piece } = queued.batch;
+    let facts = *canonical.facts();
+    let (header, records): ([u8; HEADER_BYTES], Bytes) = canonical.into_parts();
+    let keeping = Keeping { ledger, is_sealed: sealing.is_some(), acks };
     let stored = payloads.keep(vec![Bytes::copy_from_slice(&header), records], keeping).await;
     (
-        stored.map(|stored| (metadata(&stored, sealing, &facts, queued.txn_number, queued.declaration), stored)),
+        stored.map(|stored| (metadata(&stored, sealing, &facts, txn_number, declaration, piece), stored)),
         queued.submitted,
     )
 }
@@ -214,6 +222,7 @@ fn metadata(
     facts: &Facts,
     txn_number: Option<u64>,
     declaration: Option<Declared>,
+    piece: Option<Box<Piece>>,
 ) -> Send {
     Send {
         connector: stored.connector(),
@@ -232,5 +241,6 @@ fn metadata(
             txn_number,
         }),
         declaration: declaration.map(|declared| declared.finish(stored.commitment())),
+        piece,
     }
 }

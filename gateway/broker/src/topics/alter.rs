@@ -5,12 +5,13 @@ use crate::access::Authorised;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{Orderer, Ordering, Topic, Visibility, conditions};
+use waybill_ledger::contract::{Orderer, Ordering, Topic, Visibility, conditions, has_files};
 use waybill_node::names::NamedTopic;
 use waybill_node::policy::placement::{self, Placer, check_ordering, orderer_of};
 use waybill_node::policy::{PARTITIONS_MAX, ordering, settings};
 use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
+use waybill_sandbox::Module;
 use waybill_types::access::AlterSettings;
 use waybill_types::transaction::{AddPartitions, MovePartitions, SystemChange};
 use waybill_types::{NodeId, OrgId, Outcome, Rejection, Rules, TopicId};
@@ -71,6 +72,9 @@ impl Topics {
         assigned: Option<Vec<Vec<NodeId>>>,
     ) -> Result<AddPartitions, Failure> {
         let topic = created(topic)?;
+        if topic.has_files() {
+            return Err(super::one_partition());
+        }
         let now = topic.partitions.len();
         let invalid = |reason: String| Failure::new(Refusal::InvalidPartitions, reason);
         let count = match usize::try_from(count) {
@@ -203,7 +207,10 @@ impl Topics {
             let reason = "waybill.contract names no contract of this organisation: `waybill contract install` installs one, and prints the setting";
             return Err(Failure::new(Refusal::InvalidConfig, reason));
         }
-        Ok(())
+        let bound = conditions(settings, Rules::NEWEST).contract.filter(|_| has_files(settings));
+        let module =
+            bound.and_then(|it| Module::load(it.runtime, self.ledgers.system().modules().get(&it.module)?).ok());
+        module.as_ref().map_or(Ok(()), super::install::check_for_files)
     }
 
     pub(crate) fn check_rules_know_conditions(&self) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use super::Topics;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{DEFAULT_ORDERING, Ordering, Topic};
+use waybill_ledger::contract::{DEFAULT_ORDERING, Ordering, Topic, has_files};
 use waybill_ledger::organisation::NameTarget;
 use waybill_node::names::events_topic;
 use waybill_node::policy::placement::{Placer, check_ordering, orderer_of};
@@ -31,12 +31,16 @@ impl Topics {
         self.check_conditions(&new.settings)?;
         let chosen = new.assigned.as_ref().map(|assigned| i32::try_from(assigned.len()).unwrap_or(i32::MAX));
         let partitions = match new.partitions {
+            -1 if has_files(&new.settings) => chosen.unwrap_or(1),
             -1 => chosen.unwrap_or(self.settings.default_partitions),
             given => given,
         };
         if !(1..=PARTITIONS_MAX).contains(&partitions) {
             let reason = format!("number of partitions must be 1 to {PARTITIONS_MAX}, or -1 for the default");
             return Err(Failure::new(Refusal::InvalidPartitions, reason));
+        }
+        if partitions > 1 && has_files(&new.settings) {
+            return Err(super::one_partition());
         }
         let id = match self.ledgers.organisation().meaning(&new.name) {
             // Clients know it by this id already, and their groups may have committed.

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use waybill_ledger::contract::{MODULE_BYTES_PER_ORGANISATION_MAX, Ordering, check_topic_name};
 use waybill_node::registry::{self, order_at_home};
 use waybill_protocol::error::{Failure, Refusal};
-use waybill_sandbox::Module;
+use waybill_sandbox::{Hook, Module};
 use waybill_types::conditions::{Binding, InstallContract, Runtime};
 use waybill_types::transaction::SystemChange;
 use waybill_types::{Outcome, Rejection};
@@ -38,6 +38,9 @@ pub async fn install(
     };
     let bound = bind.iter().map(own).collect::<Result<Vec<_>, _>>()?;
 
+    if bound.iter().any(|named| named.topic.has_files()) {
+        check_for_files(&loaded)?;
+    }
     let is_installed = || ledgers.system().modules().has(&ledgers.org, &binding.name, binding.module);
     if !is_installed() {
         let is_private = match bound.is_empty() {
@@ -70,4 +73,11 @@ pub async fn install(
         topics.replace_settings(&named.topic, settings, deadline).await?;
     }
     Ok(binding)
+}
+
+/// Checks that a topic of files can have this contract.
+pub(crate) fn check_for_files(module: &Module) -> Result<(), Failure> {
+    let reason =
+        "a topic of files cannot have a contract with `transform`, since a manifest must match its file: use `check`";
+    if module.has(Hook::Transform) { Err(Failure::new(Refusal::InvalidConfig, reason)) } else { Ok(()) }
 }

@@ -31,6 +31,11 @@ pub fn clamp_timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(timeout_ms.clamp(1_000, 120_000) as u64)
 }
 
+/// One ledger orders all changes of a topic's names, which makes conditional writes atomic.
+fn one_partition() -> Failure {
+    Failure::new(Refusal::InvalidPartitions, "a topic of files has one partition")
+}
+
 /// Refuses a request whose topics have more partitions than an organisation may. Each would be planned before the ledger refused it.
 pub fn check_total(counts: impl Iterator<Item = i32>) -> Result<(), Failure> {
     // A count that is too high by itself is refused for its topic alone.

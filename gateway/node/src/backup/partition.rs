@@ -124,9 +124,10 @@ impl Copier<'_> {
         self.out.index.ledgers.entry(self.replica.ledger).or_default()
     }
 
-    /// Whether anything was erased or rewritten after this block, which has this many leaves.
+    /// Whether anything was erased, dropped or rewritten after this block, which has this many leaves.
     fn has_changed(&self, height: Height, tree_size: u64) -> bool {
-        self.replica.reader.erasures().newest() > height || self.replica.reader.rewritten_below() > tree_size
+        let reader = &self.replica.reader;
+        reader.erasures().newest().max(reader.uploads().newest_drop()) > height || reader.rewritten_below() > tree_size
     }
 
     /// A replica that no longer follows its ledger hears of no erasure. The stores do, from the global ledger.

@@ -40,7 +40,8 @@ fn all_due(node: &Node, replicas: Vec<ReplicaHandle>, check_every: Duration) -> 
 /// A partition's new log start, if retention moves it forward.
 fn due(node: &Node, replica: &ReplicaHandle, check_every: Duration) -> Option<Offset> {
     let (reader, now_ms) = (&replica.reader, node.clock().now_ms());
-    let config = reader.config()?;
+    // Files expire whole, which takes their catalogue.
+    let config = reader.config().filter(|config| !config.has_files)?;
     if config.owner == *node.org() && node.looks_after(replica.ledger) {
         // The contract's configuration lacks `retention.bytes` of a compacted topic.
         let topic = node.global().system().topic(replica.ledger.topic).cloned()?;

@@ -24,7 +24,7 @@ pub fn sources(node: &Node, partition: &Partition, offset: Offset) -> (BTreeSet<
     let Partition { topic, replica } = partition;
     let (reader, is_lazy) = (&replica.reader, holds::pulls_lazily(node, replica.ledger));
     let is_awaited = reader.rules().is_some_and(Rules::deliver_at_once)
-        && reader.config().is_some_and(|config| may_read(&config, node.org()))
+        && reader.config().is_some_and(|config| may_read(&config, node.org()) && !config.has_files)
         && !holds::pauses_our_pulls(node, replica)
         && reader.bytes_sent_from(offset).is_ok_and(|bytes| bytes <= if is_lazy { 0 } else { BEHIND_BYTES_MAX });
     if !is_awaited {

@@ -11,6 +11,7 @@ use waybill_consensus::node::Node;
 use waybill_ledger::contract::RefuseReason;
 use waybill_ledger::findings::Findings;
 use waybill_ledger::partition::Reader;
+use waybill_types::files::DropReason;
 use waybill_types::sealing::SealingKey;
 use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId, Rules, Transaction};
 
@@ -138,7 +139,12 @@ fn fate_on(reader: &Reader, copy: BatchCopy) -> Fate {
     if deleted.has(copy.first, copy.last) {
         return if deleted.erasures.touch(copy.first, copy.last) { Fate::Erased } else { Fate::Deleted };
     }
-    let Some(Ok(Some(entry))) = reader.is_rewritten().then(|| reader.entry_at(copy.first)) else { return Fate::Kept };
+    let may_differ = reader.is_rewritten() || reader.has_files() && reader.uploads().newest_drop() > 0;
+    let Some(Ok(Some(entry))) = may_differ.then(|| reader.entry_at(copy.first)) else { return Fate::Kept };
+    if entry.is_discarded() {
+        let leaves_no_trace = matches!(entry.dropped, Some(DropReason::Erased | DropReason::Abandoned));
+        return if leaves_no_trace { Fate::Erased } else { Fate::Deleted };
+    }
     match entry.former().iter().find(|version| version.commitment == copy.commitment) {
         Some(version) if version.erased_through < deleted.erasures.newest_in(&entry) => Fate::Erased,
         Some(_) if entry.former().len() > copy.revision => Fate::Rewritten,

@@ -59,7 +59,9 @@ impl OwnLedgers {
             _ if !is_reader && !is_sender => Err(Refusal::Denied),
             _ if is_held && !is_sender => Err(Refusal::PartnerHeld),
             None if offset < deleted.before => Err(Refusal::Gone),
-            Some(entry) if deleted.has(entry.base_offset, entry.last_offset()) => Err(Refusal::Gone),
+            Some(entry) if deleted.has(entry.base_offset, entry.last_offset()) || entry.is_discarded() => {
+                Err(Refusal::Gone)
+            }
             // Our own gateways filter out erased records, and the sender needs the batch to rewrite it. Other partners
             // wait for the rewrite.
             Some(entry) if deleted.erasures.await_rewrite(&entry) && !is_sender && org != self.node.org() => {
@@ -80,6 +82,9 @@ impl Permissions for OwnLedgers {
         let entry = entry.ok_or(Refusal::NotReached)?;
         if entry.base_offset != offset {
             return Err(Refusal::NoBatch);
+        }
+        if entry.is_discarded() {
+            return Err(Refusal::Gone);
         }
         let grant = authorise_sender(&config, org, &entry).map_err(|denied| match denied {
             Denied::NotAReader => Refusal::Denied,

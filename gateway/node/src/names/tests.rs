@@ -45,6 +45,7 @@ impl Network {
             writers: Vec::new(),
             retention: None,
             compacted: false,
+            has_files: false,
             conditions: Default::default(),
             held_partners: Default::default(),
             timestamp_after_ms_max: None,

@@ -25,6 +25,7 @@ use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::audit::{self, Copies};
 use waybill_ledger::contract::{ERASURES_MAX, Erasure, authorise_sender, may_read};
+use waybill_ledger::global::SentBatch;
 use waybill_ledger::partition::{Entry, Reader};
 use waybill_protocol::batch::{Canonical, WholeRecords};
 use waybill_types::transaction::Destroy;
@@ -135,6 +136,8 @@ impl Work<'_> {
         if state.stages.values().all(|stage| *stage >= Stage::Answered) {
             return Ok(true);
         }
+        // An erased name may have had uploads that were abandoned.
+        self.remove_dropped(source).await?;
         let turn = self.all.disposing.acquire().await;
         let reached = self.destroy_erased(source, state.at(Stage::Seen)).await?;
         let count = reached.iter().filter(|(_, stage)| matches!(stage, Stage::Destroyed | Stage::CarriedOut)).count();
@@ -289,6 +292,10 @@ impl Work<'_> {
                     stage = Stage::Seen;
                 }
             }
+            for pieces in reader.pieces(entries.iter().filter_map(|entry| entry.file()), erasure.height) {
+                pending.payloads.extend(pieces?.iter().flat_map(|piece| self.discarded(piece)));
+                self.destroy(pending, AT_ONCE).await?;
+            }
             // A batch that stays may be rewritten again at any time. The cleaner destroys such payloads itself, if they are not used.
             if spared.is_empty() && stage != Stage::Seen {
                 pending.listed.extend(self.listed_within(offsets..next).await?);
@@ -321,7 +328,30 @@ impl Work<'_> {
             self.destroy(pending, AT_ONCE).await?;
             next = page.next;
         }
+        if self.all.keeps_erased.is_none() {
+            self.find_unfollowed_file(erasure, pending).await?;
+        }
         Ok(Stage::CarriedOut)
+    }
+
+    /// Gathers all pieces of the file that an erasure names by one of them.
+    async fn find_unfollowed_file(self, erasure: &Erasure, pending: &mut Pending) -> Result<(), StepError> {
+        let global = self.node.global();
+        let file_of = |batch: &SentBatch| Some(batch.send.piece.as_ref()?.file.unwrap_or(batch.base_offset));
+        let named = global.sent_at(self.ledger, erasure.last)?;
+        let named = named.filter(|batch| erasure.sender.as_ref().is_none_or(|sender| *sender == batch.sender));
+        let Some(file) = named.as_ref().and_then(file_of) else { return Ok(()) };
+        // A manifest is the last piece. An upload is named by its first.
+        let (mut next, last) = (file, if file < erasure.last { erasure.last } else { Offset::MAX });
+        while next <= last {
+            let batches = global.row_sent_from(self.ledger, next, AT_ONCE)?;
+            let Some(end) = batches.last() else { break };
+            next = end.offsets().end() + 1;
+            let pieces = batches.into_iter().filter(|batch| file_of(batch) == Some(file));
+            pending.payloads.extend(pieces.map(|it| Removal { sender: it.sender, commitment: it.send.commitment }));
+            self.destroy(pending, AT_ONCE).await?;
+        }
+        Ok(())
     }
 
     /// The keys of all that the stores have of the batches at these offsets.

@@ -296,6 +296,7 @@ impl Work<'_> {
         let holdings = if has_keys { self.connector.holdings(entries).await.map(Some) } else { Ok(None) };
         let (pulls, now_ms) = (self.node.looks_after(self.ledger), self.node.clock().now_ms());
         let need = |(place, entry): (usize, &Arc<Entry>)| match &holdings {
+            // A chunk that waits for its manifest is pulled when the file is checked.
             _ if entry.withheld.is_some() => Need::Nothing,
             Err(_) => Need::Wait(Open::Lacking(Lack::Unavailable)),
             Ok(Some(held)) if is_received(entry) && held[place].has_current && !held[place].has_key => Need::Get,

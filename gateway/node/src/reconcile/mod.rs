@@ -8,6 +8,7 @@
 //! | `fill`, `lane` | hold our organisation's batches, and the partners' that we pull ahead |
 //! | [`cleaner::replace`](crate::deletion::cleaner) | hold rewritten batches in place of the old ones |
 //! | `removal` | lose what is before the log start, or of a deleted topic |
+//! | `drops` | lose the files that are dropped |
 //! | `erasures` | lose what is erased, and confirms that |
 //! | `orphans` | lose what was proposed and can never be ordered |
 //! | `scrub` | agree after all, by slowly comparing everything again |
@@ -23,6 +24,7 @@
 //! Something is destroyed only on evidence. That no entry names a payload is none: it may be about to be ordered, or this copy of the
 //! ledger may be behind or cut.
 
+mod drops;
 mod erasures;
 mod fill;
 mod former;
@@ -280,7 +282,7 @@ struct Steps {
     removing: removal::State,
     orphans: orphans::State,
     /// The last attempt at each, in the order of [`Work::dispose`].
-    attempts: [Retry; 4],
+    attempts: [Retry; 5],
 }
 
 impl<'a> Work<'a> {
@@ -314,14 +316,16 @@ impl<'a> Work<'a> {
     /// One attempt at each step that is due. True if nothing is left to do until the ledger changes. A step that fails does not hold
     /// up the others.
     async fn dispose(self, source: &Source, steps: &mut Steps) -> bool {
-        let Steps { replacing, erasing, removing, orphans, attempts: [replaced, erased, removed, searched] } = steps;
+        let Steps { replacing, erasing, removing, orphans, attempts: [replaced, dropped, erased, removed, searched] } =
+            steps;
         let is_done = [
             self.attempt("replace rewritten batches", replaced, self.replace(source, replacing)).await,
+            self.attempt("remove dropped files", dropped, self.remove_dropped(source)).await,
             self.attempt("carry out erasures", erased, self.erase(source, erasing, orphans)).await,
             self.attempt("remove deleted batches", removed, self.remove(source, removing, erasing.has_any())).await,
             self.attempt("destroy unused payloads", searched, self.look_for_orphans(source, orphans)).await,
         ];
-        is_done == [true; 4]
+        is_done == [true; 5]
     }
 
     async fn attempt(self, what: &str, last: &mut Retry, step: impl Future<Output = Result<bool, StepError>>) -> bool {

@@ -134,6 +134,8 @@ impl Work<'_> {
             if erasures.touch(entry.base_offset, entry.last_offset()) {
                 let is_back = !keeps_erased && (holding.has_current || holding.former.is_some());
                 stale.extend(Removal::all_of(entry).filter(|_| is_back));
+            } else if entry.is_discarded() {
+                stale.extend(self.discarded(entry).filter(|_| holding.has_current));
             } else if holding.former.is_some() && !(keeps_erased && erasures.newest_in(entry) > 0) {
                 if entry.sender != *self.node.org() {
                     partners.push(entry.clone());

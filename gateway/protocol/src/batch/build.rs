@@ -13,7 +13,7 @@ pub type Compress = fn(&[u8]) -> Vec<u8>;
 /// Collects records and writes them as one version 2 batch.
 #[derive(Clone, Debug)]
 pub struct Builder {
-    header: Header,
+    pub(super) header: Header,
     records: BytesMut,
     compressed: Option<Bytes>,
 }

@@ -71,7 +71,7 @@ fn walk<E: From<RecordsError>>(
 }
 
 /// Splits a record into its head (attributes, timestamp and offset) and its content.
-fn parse(bytes: &Bytes) -> io::Result<(&[u8], Record)> {
+pub(super) fn parse(bytes: &Bytes) -> io::Result<(&[u8], Record)> {
     let rest = &mut &bytes[..];
     rest.read_exact(&mut [0])?;
     read_varlong(rest)?;

@@ -14,6 +14,7 @@
 //! - [`first_at_or_after`], for ListOffsets by timestamp;
 //! - [`RecordRules`], to check that they are readable and meet the topic's rules;
 //! - [`recompressed`] and [`renumbered`], for the few batches that are not stored as they came;
+//! - [`Canonical::as_single`], for files;
 //! - [`without`], for compaction;
 //! - [`inspect`] and [`edited`], for contracts.
 
@@ -26,6 +27,7 @@ mod recode;
 mod records;
 mod rules;
 mod search;
+mod single;
 mod stamp;
 mod thin;
 

@@ -40,7 +40,7 @@ impl Fields {
                 numbers.extend([
                     (OFFSET, batch.offset),
                     (RECORD_COUNT, batch.record_count.into()),
-                    (SIZE_BYTES, batch.size_bytes.into()),
+                    (SIZE_BYTES, i64::try_from(batch.size_bytes).unwrap_or(i64::MAX)),
                     (MAX_TIMESTAMP_MS, batch.max_timestamp_ms),
                 ]);
                 strings.extend([batch.sender.as_bytes(), &batch.principal.0]);

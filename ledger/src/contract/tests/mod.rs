@@ -70,6 +70,7 @@ pub(super) fn config() -> Config {
         log_append_time: false,
         retention: None,
         compacted: false,
+        has_files: false,
         conditions: Default::default(),
         held_partners: Default::default(),
         timestamp_after_ms_max: None,
@@ -93,6 +94,7 @@ fn batch(connector: NodeId) -> Send {
         max_timestamp_ms: 0,
         producer: None,
         declaration: None,
+        piece: None,
     }
 }
 

@@ -27,6 +27,7 @@ pub(super) fn state() -> SystemState {
         log_append_time: false,
         retention: None,
         compacted: false,
+        has_files: false,
         conditions: Default::default(),
         held_partners: Default::default(),
         timestamp_after_ms_max: None,

@@ -57,6 +57,7 @@ pub fn config() -> Config {
         log_append_time: false,
         retention: None,
         compacted: false,
+        has_files: false,
         conditions: Default::default(),
         held_partners: Default::default(),
         timestamp_after_ms_max: None,
@@ -95,6 +96,7 @@ pub fn send(connector: NodeId, record_count: u32) -> Transaction {
         max_timestamp_ms: 600,
         producer: None,
         declaration: None,
+        piece: None,
     })
 }
 

@@ -70,6 +70,7 @@ impl Stage {
             log_append_time: false,
             retention: None,
             compacted: false,
+            has_files: false,
             conditions: Default::default(),
             held_partners: Default::default(),
             timestamp_after_ms_max: None,
@@ -122,6 +123,7 @@ pub(super) fn batch(connector: NodeId, commitment: Commitment) -> Transaction {
         max_timestamp_ms: 1,
         producer: None,
         declaration: None,
+        piece: None,
     })
 }
 

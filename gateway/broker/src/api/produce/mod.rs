@@ -13,6 +13,7 @@ mod records;
 
 use crate::access::{Authorised, Session};
 use crate::exchange::Exchange;
+use crate::exchange::publish::Batch;
 use crate::exchange::starts::{Fate, Start};
 use crate::leaders::Traffic;
 use crate::observe::detector::Signal;
@@ -31,19 +32,16 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 use waybill_connector::Acks;
-use waybill_ledger::contract::may_write;
 use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
+use waybill_node::contracts;
 use waybill_node::ledgers::Partition;
 use waybill_node::names::NamedTopic;
-use waybill_node::policy::ordering;
 use waybill_node::policy::settings::min_insync;
-use waybill_node::{contracts, holds};
 use waybill_protocol::batch::{self, Codec, Header};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
 use waybill_protocol::wire::request::PRODUCE_FIRST_SERVED;
 use waybill_protocol::wire::response::Response;
-use waybill_types::access::PartnerOperation;
 use waybill_types::{LedgerId, OrgId};
 
 /// The first version in which batches may be compressed with zstd (KIP-110).
@@ -59,8 +57,6 @@ const TAKE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// How long a request waits for its producer's first batches. Nothing else on its connection moves meanwhile.
 const FIRST_BATCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for a partition that is moving to the network's ordering.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answer = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>;
 
@@ -206,30 +202,12 @@ async fn take(
     if acks != 0 {
         exchange.redirects.check(partition.replica.ledger, &context.listener, Traffic::Produce)?;
     }
-    if partition.has_halted() {
-        let reason = "this node's replica of the partition has stopped: its log says why";
-        return Err(Refused::because(Refusal::StoreUnavailable, reason));
+    if config.has_files {
+        let reason =
+            format!("'{}' is a topic of files: write to it with `waybill file send`, or through S3", topic.name);
+        return Err(Refused::because(Refusal::InvalidRecord, reason));
     }
-    let node = exchange.quorums.node();
-    if !ordering::is_in_force(node, &partition.replica) {
-        let moved = Box::pin(ordering::await_in_force(node, &partition.replica, arrived_at + MOVE_TIMEOUT)).await;
-        moved.map_err(|reason| Refused::because(Refusal::QuorumUnavailable, reason))?;
-    }
-    exchange
-        .quorums
-        .check(&partition.replica)
-        .map_err(|stall| Refused::because(Refusal::QuorumUnavailable, stall.to_string()))?;
-    // The owner's rule allows it, but the partition has not applied that yet.
-    if !may_write(&config, org) {
-        return Err(Refused::because(Refusal::NotLeader, "the partition has not applied this permission yet"));
-    }
-    if holds::pauses(&partition.topic, &config, org, PartnerOperation::Write) {
-        let reason = format!("{} has placed a hold on {org}'s writes: see `waybill hold`", config.owner);
-        return Err(Refused::because(Refusal::PartnerHeld, reason));
-    }
-    if !contracts::has_settings(&partition) && !Box::pin(contracts::await_settings(&partition)).await {
-        return Err(Refused::because(Refusal::NotLeader, "the partition does not have the topic's new settings yet"));
-    }
+    exchange.check_writable(&partition, &config, arrived_at).await?;
     let canonical = batch::produced(data.records.unwrap_or_default())?;
     let (facts, admission) = (*canonical.facts(), records::Admission::of(&exchange.ledgers, &partition)?);
     admission.check_size(facts.size_bytes)?;
@@ -269,7 +247,9 @@ async fn take(
     session.count(Some(partition.topic.id), Signal::WrittenBytes, facts.size_bytes.into());
     let after = partition.replica.reader.executed_height();
     let acks = if acks == -1 { Acks::All(min_insync(&partition.topic.policy.settings)) } else { Acks::One };
-    let mut publication = exchange.publisher(&partition)?.publish(canonical, acks, txn_number, declaration, room)?;
+    let mut publication = exchange
+        .publisher(&partition)?
+        .publish(Batch { canonical, acks, txn_number, declaration, piece: None }, room)?;
     if let Start::First(fate) = std::mem::replace(start, Start::Free) {
         publication = publication.telling(fate, &exchange.tasks);
     }

@@ -31,7 +31,7 @@ pub(super) fn of_partner(
 
 /// What a group has not read.
 pub(super) fn of_group(reader: &Reader, committed: Offset) -> Result<PartitionBacklog, StoreError> {
-    first_needed(reader, committed, |_| Ok(true))
+    first_needed(reader, committed, |entry| Ok(!entry.is_hidden()))
 }
 
 /// Passes over what nobody gets: markers, and deleted, erased or rejected batches. A marker at the end of a partition would

@@ -124,7 +124,8 @@ impl Checker {
             "a partner's batch fails the contract's check, and is not delivered");
     }
 
-    fn refuse(self: &Arc<Self>, ledger: LedgerId, offset: Offset) {
+    /// Puts on the ledger that the organisation refuses a batch, unless that is there.
+    pub fn refuse(self: &Arc<Self>, ledger: LedgerId, offset: Offset) {
         let mut refusing = self.refusing.lock();
         if refusing.len() < REFUSING_MAX && refusing.insert((ledger, offset)) {
             let this = self.clone();

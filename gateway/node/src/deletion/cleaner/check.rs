@@ -204,6 +204,7 @@ mod tests {
             max_timestamp_ms: 0,
             producer: None,
             declaration: None,
+            piece: None,
         };
         let entry = Entry {
             ledger: LedgerId::SYSTEM,
@@ -217,6 +218,7 @@ mod tests {
             send,
             versions: None,
             withheld: None,
+            dropped: None,
             txn: None,
         };
         Opened {

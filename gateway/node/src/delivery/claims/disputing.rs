@@ -91,6 +91,9 @@ impl Watch {
         if !is_well_formed {
             return Some(false);
         }
+        if entries.iter().any(|entry| entry.is_discarded()) {
+            return None;
+        }
         let config = reader.config()?;
         let grants =
             entries.iter().map(|entry| authorise_sender(&config, org, entry).ok()).collect::<Option<Vec<_>>>()?;

@@ -14,7 +14,7 @@ pub use value::{Kind, items};
 
 use std::time::Duration;
 use waybill_ledger::contract::system::setting_bytes_max;
-use waybill_ledger::contract::{DEFAULT_ORDERING, ORDERING, Ordering, TIMESTAMP_AFTER_MAX_MS};
+use waybill_ledger::contract::{CONTENT, DEFAULT_ORDERING, ORDERING, Ordering, TIMESTAMP_AFTER_MAX_MS, has_files};
 use waybill_protocol::batch::{Codec, Compression, RecordRules};
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
 use waybill_types::Rules;
@@ -68,6 +68,9 @@ pub fn stored(
     let meant =
         exceeds_a_majority(&settings).filter(|value| is_meant || given(before, MIN_INSYNC_MEANT) == Some(value));
     let meant = meant.map(|value| (MIN_INSYNC_MEANT.to_owned(), value.to_owned()));
+    if has_files(before) && given(&settings, CONTENT).is_none() {
+        settings.push((CONTENT.to_owned(), "files".to_owned()));
+    }
     // A topic whose ordering is removed must move to the network's, unlike one that never had any.
     let is_removed = given(before, ORDERING).is_some() && given(&settings, ORDERING).is_none();
     let default = given(before, DEFAULT_ORDERING).or(is_removed.then_some(Ordering::Network.name()));
@@ -132,6 +135,9 @@ pub fn check<'a>(
         if name == ORDERING && value != Ordering::Network.name() && !rules.know_owner_ordering() {
             return Err(format!("{name}={value} {NEEDS_THIRD_RULES}"));
         }
+        if name == CONTENT && value == "files" && !rules.know_files() {
+            return Err(format!("{name}={value} {NEEDS_THIRD_RULES}"));
+        }
         checked.retain(|(other, _)| other != name);
         checked.push((name.to_owned(), value));
     }
@@ -149,6 +155,9 @@ fn check_together(settings: &[(String, String)]) -> Result<(), String> {
         return Err(format!(
             "{HOLD_ON_ALERT}={scope} needs {PULL}=lazy: otherwise partners have every batch before anybody reads it"
         ));
+    }
+    if has_files(settings) && has_policy(value("cleanup.policy"), "compact") {
+        return Err("a topic of files cannot be compacted: replaced versions go by themselves".into());
     }
     let lag = |name: &str| value(name).parse::<i64>().ok();
     let (min, max) = (lag("min.compaction.lag.ms"), lag("max.compaction.lag.ms"));
@@ -209,7 +218,15 @@ pub fn compaction(settings: &[(String, String)]) -> Option<Compaction> {
 
 /// How long after their deletion the payloads of a topic with these settings are removed.
 pub fn delete_delay(settings: &[(String, String)]) -> Duration {
-    let setting = "file.delete.delay.ms";
+    duration(settings, "file.delete.delay.ms")
+}
+
+/// After how long without a batch an upload is abandoned.
+pub fn upload_timeout(settings: &[(String, String)]) -> Duration {
+    duration(settings, "waybill.upload.timeout.ms")
+}
+
+fn duration(settings: &[(String, String)], setting: &str) -> Duration {
     let value = given(settings, setting).or(topic_setting(setting).map(|setting| setting.default));
     Duration::from_millis(value.and_then(|value| value.parse().ok()).unwrap_or_default())
 }

@@ -47,7 +47,7 @@ const REPLICATION: &str = "Without effect: replicas agree on metadata by PBFT an
 const TIERED: &str = "Without effect: there is no tiered storage.";
 
 /// All settings, sorted by name.
-pub const TOPIC_SETTINGS: [TopicSetting; 42] = [
+pub const TOPIC_SETTINGS: [TopicSetting; 44] = [
     list(
         "cleanup.policy",
         "log.cleanup.policy",
@@ -204,6 +204,7 @@ pub const TOPIC_SETTINGS: [TopicSetting; 42] = [
         Some("unclean.leader.election.enable"),
         "Without effect: what a quorum has not ordered is never served.",
     ),
+    setting(waybill_ledger::contract::CONTENT, None, Kind::String, "records", Allowed::OneOf(&["records", "files"]), "Whether the topic holds producers' records, or files. It is decided when the topic is created.").obeyed(),
     setting("waybill.contract", None, Kind::String, "", Allowed::Contract, "The contract that every batch must pass, as name@sha256. `waybill contract install` prints it.").obeyed(),
     setting("waybill.contract.runtime", None, Kind::String, Runtime::Wasmi2.name(), Allowed::OneOf(&[Runtime::Wasmi2.name()]), "The release of the interpreter that runs the contract on every replica.").obeyed(),
     setting("waybill.delivery.deadline.ms", None, Kind::Long, "-1", Allowed::AtLeast(-1), "How long a sender has to serve a batch that a reader has demanded; -1 for no deadline.").obeyed(),
@@ -211,6 +212,7 @@ pub const TOPIC_SETTINGS: [TopicSetting; 42] = [
     setting(waybill_ledger::contract::ORDERING, None, Kind::String, "network", Allowed::OneOf(&["network", "owner", "auto"]), "Who orders the batches: several organisations, the owner's own nodes, or the owner until the topic is shared. A network with too few organisations leaves it to the owner.").obeyed(),
     setting(PULL, None, Kind::String, "eager", Allowed::OneOf(&["eager", "lazy"]), "Whether partners pull every batch ahead, or only what their consumers ask for.").obeyed(),
     setting("waybill.sealing", None, Kind::String, "none", Allowed::OneOf(&["none", "key-on-pull", "key-on-receipt"]), "Whether new batches are encrypted for their receivers, and when these get a batch's key.").obeyed(),
+    setting("waybill.upload.timeout.ms", None, Kind::Long, "86400000", Allowed::AtLeast(1000), "After how long without progress the upload of a file is abandoned.").obeyed(),
     setting(
         "waybill.visibility",
         None,

@@ -1,0 +1,1 @@
+//! Topics of files, through each way in and out.

@@ -1,0 +1,109 @@
+//! Offsets that wait for some work. Each sender has its own lane, and what has failed is repeated beside what is new.
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+use waybill_types::{Offset, OrgId};
+
+/// The pause after a repeated page of which nothing succeeded.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Offsets stay until their work has succeeded.
+#[derive(Default)]
+pub struct Backlog {
+    lanes: Mutex<BTreeMap<OrgId, Lane>>,
+    changed: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct Lane {
+    fresh: BTreeSet<Offset>,
+    failed: BTreeSet<Offset>,
+    /// Where the next repeated page begins, so that all get their turn.
+    retry_from: Offset,
+    retry_at: Option<Instant>,
+    /// Whether nothing of the last fresh page succeeded, and nothing since.
+    is_failing: bool,
+}
+
+impl Backlog {
+    /// Adds an offset, unless it is there.
+    pub fn add(&self, sender: &OrgId, offset: Offset) {
+        let mut lanes = self.lanes.lock();
+        let lane = lanes.entry(sender.clone()).or_default();
+        if !lane.failed.contains(&offset) && lane.fresh.insert(offset) && lane.fresh.len() == 1 {
+            self.changed.send_replace(());
+        }
+    }
+
+    /// The lowest offset that is not done.
+    pub fn first(&self) -> Option<Offset> {
+        self.lanes.lock().values().flat_map(|lane| [lane.fresh.first(), lane.failed.first()]).flatten().min().copied()
+    }
+
+    /// A sender's offsets whose last attempt has failed.
+    pub(super) fn failed(&self, sender: &OrgId) -> Vec<Offset> {
+        self.lanes.lock().get(sender).map(|lane| lane.failed.iter().copied().collect()).unwrap_or_default()
+    }
+
+    /// Waits until all before `end` have had an attempt. A sender whose attempts fail is not waited for, unless it is `own`.
+    pub(super) async fn tried(&self, end: Offset, own: &OrgId) {
+        let is_tried = |(sender, lane): (&OrgId, &Lane)| {
+            lane.fresh.first().is_none_or(|first| *first >= end) || lane.is_failing && sender != own
+        };
+        let mut changed = self.changed.subscribe();
+        while !self.lanes.lock().iter().all(is_tried) && changed.changed().await.is_ok() {}
+    }
+
+    /// Gives `work` ascending pages of one sender, and takes from it the offsets that have failed. Never returns.
+    pub async fn drive<F: Future<Output = Vec<Offset>>>(&self, page_max: usize, work: impl Fn(Vec<Offset>) -> F) {
+        let (mut changed, mut running, mut busy) = (self.changed.subscribe(), FuturesUnordered::new(), BTreeSet::new());
+        loop {
+            let (now, mut due_at, mut pages) = (Instant::now(), None, Vec::new());
+            for (sender, lane) in self.lanes.lock().iter() {
+                if !lane.fresh.is_empty() && busy.insert((sender.clone(), false)) {
+                    pages.push(((sender.clone(), false), Vec::from_iter(lane.fresh.iter().take(page_max).copied())));
+                }
+                let Some(last) = lane.failed.last() else { continue };
+                if lane.retry_at > Some(now) {
+                    due_at = due_at.into_iter().chain(lane.retry_at).min();
+                } else if busy.insert((sender.clone(), true)) {
+                    let from = if lane.retry_from > *last { 0 } else { lane.retry_from };
+                    pages.push(((sender.clone(), true), lane.failed.range(from..).take(page_max).copied().collect()));
+                }
+            }
+            for (key, page) in pages {
+                let working = work(page.clone());
+                running.push(async move { (key, page, working.await) });
+            }
+            tokio::select! {
+                Some((key, page, failed)) = running.next() => {
+                    busy.remove(&key);
+                    self.lanes.lock().entry(key.0).or_default().note(key.1, &page, failed);
+                    self.changed.send_replace(());
+                    tokio::task::yield_now().await;
+                }
+                _ = changed.changed() => {}
+                () = sleep_until(due_at.unwrap_or(now)), if due_at.is_some() => {}
+            }
+        }
+    }
+}
+
+impl Lane {
+    fn note(&mut self, is_repeated: bool, page: &[Offset], failed: Vec<Offset>) {
+        let has_failed = failed.len() == page.len();
+        let from = if is_repeated { &mut self.failed } else { &mut self.fresh };
+        page.iter().for_each(|offset| _ = from.remove(offset));
+        self.failed.extend(failed);
+        self.is_failing = has_failed && (self.is_failing || !is_repeated);
+        if is_repeated {
+            self.retry_from = page.last().map_or(0, |last| last + 1);
+            self.retry_at = has_failed.then(|| Instant::now() + RETRY_PAUSE);
+        }
+    }
+}

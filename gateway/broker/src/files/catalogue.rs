@@ -1,0 +1,201 @@
+//! Which file each name stands for.
+//!
+//! It is kept in memory and built from the manifests at each start, so that no disk has a name that sealing or erasure should
+//! have taken from it. The result does not depend on the order in which names become known.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+use waybill_ledger::manifest::Manifest;
+use waybill_types::{Offset, OrgId};
+
+/// How many files a topic can have, with the replaced versions that are still there.
+pub const FILES_MAX: usize = 2_000_000;
+
+/// A file in a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// Its name.
+    pub name: Arc<str>,
+    /// The offset of its manifest.
+    pub offset: Offset,
+    /// Its size in bytes.
+    pub size: u64,
+    /// S3's ETag, without quotes.
+    pub etag: Box<str>,
+    /// The organisation that sent it.
+    pub sender: OrgId,
+    /// When it was completed, in milliseconds since 1970.
+    pub time_ms: u64,
+}
+
+/// Which names to list, as in S3.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Listing<'a> {
+    /// Only those that begin so.
+    pub prefix: &'a str,
+    /// Unless this is empty, names that have it after the prefix are listed as one folder.
+    pub delimiter: &'a str,
+    /// Only the names and folders that sort after this, by their bytes.
+    pub after: &'a str,
+    /// The most files and folders.
+    pub limit: usize,
+}
+
+/// One page of a listing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Page {
+    /// In the order of their names.
+    pub files: Vec<Listed>,
+    /// The same. Each ends with the delimiter.
+    pub folders: Vec<String>,
+    /// The `after` of the next page, if there is one.
+    pub next: Option<String>,
+}
+
+/// A file whose manifest is on the ledger, and that is not dropped.
+#[derive(Clone, Debug)]
+pub(super) struct Version {
+    pub file: Offset,
+    pub manifest: Offset,
+    pub sender: OrgId,
+    pub time_ms: u64,
+    /// What all its batches take.
+    pub stored_bytes: u64,
+    /// `None` until the manifest is read.
+    pub named: Option<Named>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Named {
+    pub name: Arc<str>,
+    pub etag: Box<str>,
+    size: u64,
+}
+
+/// The versions of one name.
+#[derive(Debug, Default)]
+pub(super) struct History<'a> {
+    pub current: Option<&'a Version>,
+    pub replaced: Vec<&'a Version>,
+    /// Those from an organisation that could not replace the version before.
+    pub refused: Vec<&'a Version>,
+}
+
+#[derive(Debug)]
+pub(super) struct Catalogue {
+    owner: OrgId,
+    /// By their first offsets. Boxed, since a tree that grows at its end stays half empty.
+    versions: BTreeMap<Offset, Box<Version>>,
+    /// The first offset for each name and offset of a manifest.
+    names: BTreeMap<(Arc<str>, Offset), Offset>,
+    /// The names with more than one version.
+    pub repeated: BTreeSet<Arc<str>>,
+}
+
+impl Catalogue {
+    pub fn new(owner: OrgId) -> Self {
+        Catalogue { owner, versions: BTreeMap::new(), names: BTreeMap::new(), repeated: BTreeSet::new() }
+    }
+
+    pub fn add(&mut self, version: Version) {
+        self.versions.entry(version.file).or_insert_with(|| Box::new(version));
+    }
+
+    /// Takes note of a version's manifest, unless it has gone meanwhile.
+    pub fn name(&mut self, file: Offset, manifest: &Manifest) {
+        let Some(version) = self.versions.get_mut(&file) else { return };
+        let name: Arc<str> = manifest.name.as_str().into();
+        version.named = Some(Named { name: name.clone(), etag: manifest.etag().into(), size: manifest.size });
+        self.names.insert((name.clone(), version.manifest), file);
+        if self.of_name(&name).nth(1).is_some() {
+            self.repeated.insert(name);
+        }
+    }
+
+    /// Takes a version out of listings. It still counts for retention.
+    pub fn unname(&mut self, file: Offset) {
+        let Some(version) = self.versions.get_mut(&file) else { return };
+        let Some(Named { name, .. }) = version.named.take() else { return };
+        self.names.remove(&(name.clone(), version.manifest));
+        if self.of_name(&name).nth(1).is_none() {
+            self.repeated.remove(&name);
+        }
+    }
+
+    pub fn remove(&mut self, file: Offset) {
+        self.unname(file);
+        self.versions.remove(&file);
+    }
+
+    pub fn get(&self, file: Offset) -> Option<&Version> {
+        self.versions.get(&file).map(|version| &**version)
+    }
+
+    /// In the order of their first offsets.
+    pub fn versions(&self) -> impl ExactSizeIterator<Item = &Version> {
+        self.versions.values().map(|version| &**version)
+    }
+
+    /// Oldest first.
+    pub fn of_name(&self, name: &str) -> impl Iterator<Item = &Version> + use<'_> {
+        let name: Arc<str> = name.into();
+        self.names.range((name.clone(), 0)..=(name, Offset::MAX)).filter_map(|(_, file)| self.get(*file))
+    }
+
+    pub fn history(&self, name: &str) -> History<'_> {
+        let mut history = History::default();
+        for version in self.of_name(name) {
+            match history.current {
+                Some(current) if !self.may_change(&version.sender, current) => history.refused.push(version),
+                _ => history.replaced.extend(history.current.replace(version)),
+            }
+        }
+        history
+    }
+
+    pub fn may_change(&self, org: &OrgId, version: &Version) -> bool {
+        *org == version.sender || *org == self.owner
+    }
+
+    pub fn list(&self, Listing { prefix, delimiter, after, limit }: Listing) -> Page {
+        let behind = |name: &str| self.names.range((Bound::Excluded((name.into(), Offset::MAX)), Bound::Unbounded));
+        let mut names = if after < prefix { self.names.range((prefix.into(), 0)..) } else { behind(after) };
+        let (mut page, mut last) = (Page::default(), after);
+        while let Some(((name, _), file)) = names.next()
+            && let Some(rest) = name.strip_prefix(prefix)
+        {
+            let end = rest.find(delimiter).filter(|_| !delimiter.is_empty());
+            let folder = end.map(|end| &name[..prefix.len() + end + delimiter.len()]);
+            if let Some(folder) = folder {
+                names = behind(format!("{folder}{}", char::MAX).as_str().max(name));
+            }
+            if folder.unwrap_or(name) <= last {
+                continue;
+            }
+            if page.files.len() + page.folders.len() == limit {
+                page.next = Some(last.to_owned());
+                break;
+            }
+            last = folder.unwrap_or(name);
+            match folder {
+                Some(folder) => page.folders.push(folder.to_owned()),
+                None if self.repeated.contains(name) => page.files.extend(self.history(name).current.and_then(listed)),
+                None => page.files.extend(self.get(*file).and_then(listed)),
+            }
+        }
+        page
+    }
+}
+
+fn listed(version: &Version) -> Option<Listed> {
+    let Named { name, etag, size } = version.named.clone()?;
+    Some(Listed {
+        name,
+        offset: version.manifest,
+        size,
+        etag,
+        sender: version.sender.clone(),
+        time_ms: version.time_ms,
+    })
+}

@@ -1,0 +1,278 @@
+//! Reads a complete file, and says who has it.
+
+use super::layout::{Layout, Note, Run};
+use super::log::Log;
+use super::{FileError, FileTopic, TIMEOUT, checking};
+use crate::exchange::deliver;
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use waybill_ledger::evidence::Level;
+use waybill_ledger::manifest::Manifest;
+use waybill_ledger::partition::Entry;
+use waybill_node::ledgers::Partition;
+use waybill_protocol::error::Refusal;
+use waybill_types::access::PartnerOperation;
+use waybill_types::digest::Hasher;
+use waybill_types::merkle::leaf_hash;
+use waybill_types::{Offset, OrgId};
+
+/// What one reader has in memory.
+pub(super) const CHUNKS_AT_ONCE: usize = 8;
+const LAYOUTS_MAX: usize = 16;
+/// From this size on, hashing is worth another thread.
+const ELSEWHERE_BYTES: usize = 128 << 10;
+
+/// Bytes of a file, in order. It ends with the first error.
+pub type Content = BoxStream<'static, Result<Bytes, FileError>>;
+
+/// One version of a file.
+#[derive(Clone)]
+pub struct File {
+    /// What it is.
+    pub manifest: Arc<Manifest>,
+    /// The manifest's batch: offset, sender and time, and whether it was held or dropped when it was looked up.
+    pub entry: Arc<Entry>,
+    pub(super) topic: FileTopic,
+    /// The file's first batch, if that is a chunk and has been read.
+    pub(super) first_chunk: Option<(Arc<Entry>, Bytes)>,
+}
+
+/// Whether a reader has a file, by certified evidence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// It signed at this time, in milliseconds since 1970, that it had checked the whole file.
+    Checked(u64),
+    /// It refuses the file, which fails the contract's `check` or does not match its manifest.
+    Refused,
+    /// It pulls ahead, and has not signed yet.
+    Due,
+    /// The topic is lazy, and nobody there has read the whole file.
+    Unread,
+}
+
+impl File {
+    pub(super) fn new(topic: FileTopic, entry: Arc<Entry>, manifest: Manifest) -> Self {
+        File { manifest: Arc::new(manifest), entry, topic, first_chunk: None }
+    }
+
+    /// The offset of its first batch, which was its upload's id.
+    pub fn id(&self) -> Offset {
+        self.entry.file().unwrap_or(self.entry.base_offset)
+    }
+
+    /// Looks [`entry`](Self::entry) up again.
+    pub fn refresh(&mut self) -> Result<(), FileError> {
+        self.entry = self.topic.log.entries(&[self.entry.base_offset])?.pop().ok_or(FileError::NoFile)?;
+        Ok(())
+    }
+
+    /// Each organisation but the sender that may read the topic, or has signed for the file when it could.
+    pub fn deliveries(&self) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
+        deliveries(&self.topic.log, &self.topic.log.partition()?, self.entry.base_offset, &self.entry.sender)
+    }
+
+    /// The bytes in a range, as far as the file has them. Needs `Read`.
+    ///
+    /// Each chunk is verified against the ledger and the manifest's root. Of a partner's whole file, the last bytes come only if
+    /// its SHA-256 is right too, and the organisation then signs for it.
+    pub fn read(&self, range: Range<u64>) -> Content {
+        let range = range.start..range.end.min(self.manifest.size);
+        let checks = range == (0..self.manifest.size) && self.entry.sender != *self.topic.log.org();
+        let hasher = checks.then(Hasher::untagged);
+        let reading = Reading { file: self.clone(), layout: None, range, hasher };
+        let pages = stream::try_unfold(Some(reading), |reading| async move {
+            let Some(mut reading) = reading else { return Ok::<_, FileError>(None) };
+            let page = reading.next().await.map_err(|error| reading.file.failed(error))?;
+            Ok(Some((stream::iter(page).map(Ok), Some(reading).filter(|reading| !reading.range.is_empty()))))
+        });
+        let topic = self.topic.clone();
+        let charged = move |bytes: Bytes| {
+            let topic = topic.clone();
+            async move {
+                topic.charge(PartnerOperation::Read, bytes.len()).await;
+                Ok(bytes)
+            }
+        };
+        pages.try_flatten().and_then(charged).boxed()
+    }
+
+    /// Reads it whole for nothing but the signature.
+    pub async fn check(&self) -> Result<(), FileError> {
+        let mut content = self.read(0..u64::MAX);
+        while content.try_next().await?.is_some() {}
+        Ok(())
+    }
+
+    pub(super) async fn layout(&self) -> Result<Arc<Layout>, FileError> {
+        let (log, manifest) = (&self.topic.log, &self.manifest);
+        if let Some((_, layout)) = log.layouts.lock().iter().find(|(file, _)| *file == self.id()) {
+            return Ok(layout.clone());
+        }
+        let runs = match manifest.layout {
+            None => vec![Run { count: manifest.chunks.try_into().map_err(|_| FileError::Mismatch)?, ..Run::default() }],
+            Some(offset) => {
+                let mut note = log.entries(&[offset])?;
+                note.retain(|note| note.file() == Some(self.id()));
+                match log.notes(&note, TIMEOUT).await?.pop().transpose()? {
+                    Some(Note::Layout(runs)) => runs,
+                    _ => return Err(FileError::Mismatch),
+                }
+            }
+        };
+        let layout = Arc::new(Layout::find(&log.reader()?, self.id(), &runs).await?);
+        if (layout.root, layout.size(), layout.chunks.len() as u64) != (manifest.root, manifest.size, manifest.chunks) {
+            return Err(FileError::Mismatch);
+        }
+        if layout.chunks.len() > 1 {
+            let mut layouts = log.layouts.lock();
+            layouts.push_front((self.id(), layout.clone()));
+            layouts.truncate(LAYOUTS_MAX);
+        }
+        Ok(layout)
+    }
+
+    /// The whole file, if that is the chunk which was read with its manifest.
+    fn only_chunk(&self) -> Option<Bytes> {
+        let ((entry, bytes), manifest) = (self.first_chunk.as_ref()?, &self.manifest);
+        let is_all = (manifest.chunks, manifest.layout, manifest.size) == (1, None, bytes.len() as u64)
+            && manifest.root == leaf_hash(&entry.send.commitment.0.0)
+            && entry.chunk().is_some_and(|it| (it.writer, it.index, it.size_bytes as usize) == (0, 0, bytes.len()));
+        is_all.then(|| bytes.clone())
+    }
+
+    /// Refuses a file that does not match. One that has gone during the read is nobody's fault.
+    pub(super) fn failed(&self, error: FileError) -> FileError {
+        let log = &self.topic.log;
+        if log.entries(&[self.entry.base_offset]).is_ok_and(|now| now.iter().all(|it| it.dropped.is_some())) {
+            return FileError::NoFile;
+        }
+        if error == FileError::Mismatch {
+            log.catalogue.write().unname(self.id());
+            checking::refuse(log, &self.entry, "its chunks are not those of its manifest");
+        }
+        error
+    }
+}
+
+struct Reading {
+    file: File,
+    layout: Option<Arc<Layout>>,
+    /// What is left.
+    range: Range<u64>,
+    hasher: Option<Hasher>,
+}
+
+impl Reading {
+    async fn next(&mut self) -> Result<Vec<Bytes>, FileError> {
+        let partition = self.file.topic.allow(PartnerOperation::Read)?;
+        if self.file.entry.withheld.is_some() || self.file.entry.dropped.is_some() {
+            return Err(FileError::NoFile);
+        }
+        let (mut start, mut page) = match self.file.only_chunk() {
+            Some(bytes) => (0, vec![bytes]),
+            None => self.next_chunks(&partition).await?,
+        };
+        for bytes in &mut page {
+            let within = |position: u64| position.saturating_sub(start).min(bytes.len() as u64) as usize;
+            let (from, to) = (within(self.range.start), within(self.range.end));
+            start += bytes.len() as u64;
+            *bytes = bytes.slice(from.min(to)..to);
+        }
+        self.range.start = self.range.start.max(start);
+        let File { topic, entry, manifest, .. } = &self.file;
+        let Some(hasher) = self.hasher.take() else {
+            checking::touch(&topic.log, entry);
+            return Ok(page);
+        };
+        match hash(hasher, page.clone()).await? {
+            hasher if !self.range.is_empty() => self.hasher = Some(hasher),
+            hasher if hasher.clone().finish() == manifest.sha256 => checking::pass(&topic.log, entry),
+            _ => return Err(FileError::Mismatch),
+        }
+        Ok(page)
+    }
+
+    /// The chunks with the next bytes, and the position of the first.
+    async fn next_chunks(&mut self, partition: &Partition) -> Result<(u64, Vec<Bytes>), FileError> {
+        let layout = match &self.layout {
+            Some(layout) => layout,
+            None => self.layout.insert(self.file.layout().await?),
+        };
+        if self.range.is_empty() {
+            return Ok((0, Vec::new()));
+        }
+        let (log, place_of) = (&self.file.topic.log, |at| layout.chunks.partition_point(|(_, end)| *end <= at));
+        let first = place_of(self.range.start);
+        let mut pages = layout.chunks[first..=place_of(self.range.end - 1)].chunks(CHUNKS_AT_ONCE);
+        let page = chunks(log, pages.next().unwrap_or_default()).await?;
+        if let Some(next) = pages.next() {
+            deliver::prepare_pieces(&log.exchange, partition, &entries(log, next)?);
+        }
+        Ok((first.checked_sub(1).map_or(0, |before| layout.chunks[before].1), page))
+    }
+}
+
+/// The bytes of some chunks of a layout.
+pub(super) async fn chunks(log: &Log, chunks: &[(Offset, u64)]) -> Result<Vec<Bytes>, FileError> {
+    let entries = entries(log, chunks)?;
+    let sized = entries.iter().zip(log.records(&entries, TIMEOUT).await?).map(|(entry, record)| {
+        let has_size = |bytes: &Bytes| entry.chunk().is_some_and(|chunk| chunk.size_bytes as usize == bytes.len());
+        Some(record?.1).filter(has_size).ok_or(FileError::Mismatch)
+    });
+    sized.collect()
+}
+
+fn entries(log: &Log, chunks: &[(Offset, u64)]) -> Result<Vec<Arc<Entry>>, FileError> {
+    let entries = log.entries(&Vec::from_iter(chunks.iter().map(|(offset, _)| *offset)))?;
+    if entries.len() == chunks.len() { Ok(entries) } else { Err(FileError::NoFile) }
+}
+
+pub(super) async fn hash(mut hasher: Hasher, page: Vec<Bytes>) -> Result<Hasher, FileError> {
+    let size_bytes = page.iter().map(Bytes::len).sum();
+    let hashing = move || {
+        page.iter().for_each(|bytes| hasher.update(bytes));
+        hasher
+    };
+    compute(size_bytes, hashing).await
+}
+
+/// Keeps work on many bytes off the threads that serve requests.
+pub(super) async fn compute<T: Send + 'static>(
+    size_bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, FileError> {
+    if size_bytes < ELSEWHERE_BYTES {
+        return Ok(work());
+    }
+    waybill_tasks::spawn_blocking("hashing", work).await.map_err(|_| Refusal::Internal.into())
+}
+
+pub(super) fn deliveries(
+    log: &Log,
+    Partition { topic, replica }: &Partition,
+    manifest: Offset,
+    sender: &OrgId,
+) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
+    let (node, involved, mut deliveries) = (&log.ledgers().consensus, replica.reader.involved(), BTreeMap::new());
+    let (roster, now_ms) = (node.roster(), log.ledgers().now_ms());
+    for org in
+        topic.policy.readers.iter().chain([&topic.owner]).chain(&involved.former_readers).filter(|org| *org != sender)
+    {
+        let stated = |level| node.global().stated(log.ledger, level, org, manifest);
+        let can_read = topic.allows(org, PartnerOperation::Read, now_ms)
+            && roster.nodes_of(org).iter().any(|node| node.connector_address.is_some());
+        let delivery = match stated(Level::Checked)? {
+            Some(checked) => Delivery::Checked(checked.time_ms),
+            None if !can_read => continue,
+            None if stated(Level::FailedCheck)?.is_some() => Delivery::Refused,
+            None if topic.is_lazy() && *org != topic.owner => Delivery::Unread,
+            None => Delivery::Due,
+        };
+        deliveries.insert(org.clone(), delivery);
+    }
+    Ok(deliveries)
+}

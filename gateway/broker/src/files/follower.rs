@@ -1,0 +1,132 @@
+//! Keeps a topic's catalogue up to date. The ledger says which files there are, and their manifests what they are called.
+//! So manifests are pulled ahead on lazy topics too.
+
+use super::catalogue::Version;
+use super::log::{AT_ONCE, Log, concerns};
+use super::{FILES_MAX, FileError, checking};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::partition::{Entry, Reader, Withheld};
+use waybill_types::files::DropReason;
+use waybill_types::{Height, Offset};
+
+/// How long a request can wait for the names from a partner that has just gone.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// How far the ledger has been read.
+#[derive(Default)]
+struct Position {
+    next: Offset,
+    /// The last block whose drops are applied. Those before the first look show in the entries.
+    dropped: Option<Height>,
+    /// What the batches of each upload take so far.
+    uploads: BTreeMap<Offset, u64>,
+}
+
+/// Returns when the topic is deleted, or the organisation has no part in it any more.
+pub(super) async fn follow(log: &Log) {
+    let following = async {
+        // After a panic, the catalogue has files whose drops must still be found.
+        let dropped = Some(log.seen.borrow().0).filter(|seen| *seen > 0);
+        let mut position = Position { dropped, ..Position::default() };
+        while concerns(log.ledgers(), log.ledger.topic) {
+            let replica = log.partition().ok().map(|partition| partition.replica);
+            let progress = replica.as_ref().map(|replica| replica.progress());
+            if let Some(replica) = replica
+                && let Err(error) = position.advance(log, &replica.reader).await
+            {
+                tracing::error!(ledger = %log.ledger, %error, "the list of files is not up to date");
+            }
+            tokio::select! {
+                Some(Ok(())) = async { Some(progress?.changed().await) } => {}
+                () = waybill_tasks::tick(LOOK_EVERY) => {}
+            }
+        }
+    };
+    tokio::select! {
+        () = following => {}
+        () = log.unread.drive(AT_ONCE, |page| async move { read_names(log, &page).await.unwrap_or(page) }) => {}
+    }
+}
+
+impl Position {
+    async fn advance(&mut self, log: &Log, reader: &Reader) -> Result<(), FileError> {
+        let (height, end, log_start) = (reader.executed_height(), reader.log_end_offset(), reader.log_start_offset());
+        let mut dropped_through = *self.dropped.get_or_insert(height);
+        while self.next < end {
+            let entries = reader.entries(self.next.max(log_start), AT_ONCE)?;
+            self.next = entries.last().map_or(end, |last| last.last_offset() + 1);
+            entries.iter().filter(|entry| entry.dropped.is_none()).for_each(|entry| self.add(log, entry));
+            if self.next < end {
+                tokio::task::yield_now().await;
+            }
+        }
+        while let drops @ [.., last] = &reader.drops_after(dropped_through)?[..] {
+            for dropped in drops {
+                // The contract has checked who drops an upload.
+                self.uploads.remove(&dropped.file);
+                let mut catalogue = log.catalogue.write();
+                if catalogue.get(dropped.file).is_some_and(|version| dropped.counts_for(&version.sender)) {
+                    catalogue.remove(dropped.file);
+                }
+                drop(catalogue);
+                if dropped.reason == DropReason::Refused
+                    && dropped.by.is_none()
+                    && reader.entry_at(dropped.file)?.is_some_and(|first| first.sender == *log.org())
+                {
+                    let finding = Finding::failed(Check::FileRefused, Subject::Topic).on(log.ledger);
+                    log.ledgers().consensus.findings().raise(finding.with("offset", dropped.file));
+                }
+            }
+            dropped_through = *self.dropped.insert(last.height);
+        }
+        let mut catalogue = log.catalogue.write();
+        let cut: Vec<_> =
+            catalogue.versions().map(|it| (it.file, it.manifest)).take_while(|it| it.0 < log_start).collect();
+        for (file, manifest) in cut {
+            catalogue.remove(file);
+            log.truncated.lock().extend((manifest >= log_start).then_some(file));
+        }
+        log.seen.send_if_modified(|seen| std::mem::replace(seen, (height, self.next)) != *seen);
+        Ok(())
+    }
+
+    fn add(&mut self, log: &Log, entry: &Entry) {
+        let Some(file) = entry.file() else { return };
+        *self.uploads.entry(file).or_default() += u64::from(entry.send.size_bytes);
+        if !entry.is_manifest() {
+            return;
+        }
+        let (stored_bytes, mut catalogue) = (self.uploads.remove(&file).unwrap_or(0), log.catalogue.write());
+        // Only a partner whose gateway ignores the limit gets this far.
+        if catalogue.versions().len() >= 2 * FILES_MAX && entry.sender != *log.org() {
+            return checking::refuse(log, entry, "the topic has too many files");
+        }
+        let (manifest, sender, time_ms) = (entry.base_offset, entry.sender.clone(), entry.time_ms);
+        catalogue.add(Version { file, manifest, sender, time_ms, stored_bytes, named: None });
+        log.unread.add(&entry.sender, manifest);
+    }
+}
+
+/// Returns the manifests that cannot be read now.
+async fn read_names(log: &Log, offsets: &[Offset]) -> Result<Vec<Offset>, FileError> {
+    let mut entries = log.entries(offsets)?;
+    entries.retain(|entry| entry.dropped.is_none() && entry.withheld != Some(Withheld::Rejected));
+    let mut failed: Vec<_> = entries.extract_if(.., |it| it.withheld.is_some()).map(|it| it.base_offset).collect();
+    for (entry, manifest) in entries.iter().zip(log.manifests(&entries, READ_TIMEOUT).await?) {
+        match (entry.file(), manifest) {
+            (Some(file), Ok(manifest)) => {
+                log.catalogue.write().name(file, &manifest);
+                if entry.sender != *log.org() {
+                    log.checks.unchecked.add(&entry.sender, entry.base_offset);
+                }
+            }
+            (_, Err(FileError::Mismatch)) => checking::refuse(log, entry, "its manifest is malformed"),
+            (_, Err(FileError::NoFile)) => {}
+            _ => failed.push(entry.base_offset),
+        }
+    }
+    Ok(failed)
+}

@@ -1,0 +1,96 @@
+//! The notes of an upload, and the order of a file's chunks. Notes are payloads, which the topic's readers can see.
+
+use super::FileError;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, HashMap};
+use waybill_ledger::manifest::Metadata;
+use waybill_ledger::partition::Reader;
+use waybill_types::merkle::{Frontier, leaf_hash};
+use waybill_types::{Digest, Height, Offset};
+
+/// The most parts of one upload, as in S3.
+pub const PARTS_MAX: u16 = 10_000;
+
+/// What is known of a file before its bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Description {
+    /// Its name.
+    pub name: String,
+    /// What goes into its manifest.
+    pub metadata: Metadata,
+    /// What only the upload keeps, such as a token by which its client finds it again.
+    pub attributes: Metadata,
+}
+
+/// A finished part of an upload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Part {
+    /// From 1 to [`PARTS_MAX`].
+    pub number: u16,
+    /// In bytes.
+    pub size: u64,
+    /// Whatever its writer has noted, such as checksums.
+    pub attributes: Metadata,
+    /// When it was finished, in milliseconds since 1970.
+    pub time_ms: u64,
+    pub(super) run: Run,
+}
+
+/// Consecutive chunks of one writer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Run {
+    pub writer: u64,
+    pub first: u32,
+    pub count: u32,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Note {
+    /// The first batch of a file, unless that has at most one chunk.
+    Opening(Description),
+    Part(Part),
+    /// No writer appears twice.
+    Layout(Vec<Run>),
+}
+
+/// Where a file's bytes are.
+#[derive(Debug)]
+pub(super) struct Layout {
+    /// The offset of each chunk, and the position in the file after its last byte.
+    pub chunks: Vec<(Offset, u64)>,
+    pub root: Digest,
+    pub in_place: bool,
+}
+
+impl Layout {
+    /// Looks the chunks up on the ledger. Of two with one position the first counts, so a later one changes nothing.
+    pub async fn find(reader: &Reader, file: Offset, runs: &[Run]) -> Result<Self, FileError> {
+        let places: HashMap<u64, usize> = runs.iter().enumerate().map(|(place, run)| (run.writer, place)).collect();
+        let count: u64 = runs.iter().map(|run| u64::from(run.count)).sum();
+        let (mut found, mut pieces) = (BTreeMap::new(), reader.pieces([file], Height::MAX));
+        while (found.len() as u64) < count {
+            for entry in pieces.next().ok_or(FileError::Mismatch)?? {
+                if let Some(chunk) = entry.chunk()
+                    && let Some(&place) = places.get(&chunk.writer)
+                    && chunk.index.checked_sub(runs[place].first).is_some_and(|index| index < runs[place].count)
+                {
+                    found.entry((place, chunk.index)).or_insert((entry.base_offset, chunk, entry.send.commitment));
+                }
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        let (mut chunks, mut tree, mut end, mut in_place) = (Vec::new(), Frontier::default(), 0, false);
+        for (offset, chunk, commitment) in found.into_values() {
+            end += u64::from(chunk.size_bytes);
+            in_place |= chunk.in_place;
+            chunks.push((offset, end));
+            tree.push(leaf_hash(&commitment.0.0));
+        }
+        Ok(Layout { chunks, root: tree.root(), in_place })
+    }
+
+    pub fn size(&self) -> u64 {
+        self.chunks.last().map_or(0, |(_, end)| *end)
+    }
+}

@@ -1,0 +1,187 @@
+//! One topic of files at this node: what its tasks and requests share, and reading its batches.
+
+use super::catalogue::Catalogue;
+use super::checking::Checks;
+use super::layout::{Layout, Note};
+use super::{Backlog, FileError, TIMEOUT};
+use crate::exchange::{Exchange, deliver};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use parking_lot::{Mutex, RwLock};
+use ring::hmac;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use waybill_consensus::peers::Service;
+use waybill_ledger::manifest::Manifest;
+use waybill_ledger::partition::{Entry, Reader};
+use waybill_node::ledgers::{Ledgers, Partition, order};
+use waybill_protocol::error::Refusal;
+use waybill_types::files::{DropFiles, DropReason, Guard};
+use waybill_types::{Codec, Height, LedgerId, Offset, OrgId, Outcome, TopicId, Transaction};
+
+/// How many manifests or notes are read together.
+pub(super) const AT_ONCE: usize = 512;
+const SIBLING_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct Log {
+    pub exchange: Arc<Exchange>,
+    pub ledger: LedgerId,
+    pub catalogue: RwLock<Catalogue>,
+    /// The last block that the catalogue has, and where the log ended then or later.
+    pub seen: watch::Sender<(Height, Offset)>,
+    /// The manifests whose names the catalogue lacks.
+    pub unread: Backlog,
+    pub checks: Checks,
+    /// Files of which a new log start has left the end.
+    pub truncated: Mutex<Vec<Offset>>,
+    /// Those of the large files that were read last, for clients that read in ranges.
+    pub layouts: Mutex<VecDeque<(Offset, Arc<Layout>)>>,
+    /// When the organisation's other nodes were last asked for their heights, and the highest.
+    siblings: tokio::sync::Mutex<(Instant, Height)>,
+}
+
+/// Whether the organisation has a part in a topic.
+pub(super) fn concerns(ledgers: &Ledgers, id: TopicId) -> bool {
+    ledgers.system().topic(id).is_some_and(|topic| topic.parties().any(|party| *party == ledgers.org))
+}
+
+impl Log {
+    pub fn new(exchange: Arc<Exchange>, id: TopicId) -> Self {
+        let ledgers = &exchange.ledgers;
+        let owner = ledgers.system().topic(id).map_or(&ledgers.org, |topic| &topic.owner).clone();
+        let (seen, unread, checks, truncated, layouts) = Default::default();
+        let (catalogue, siblings) = (Catalogue::new(owner).into(), (Instant::now(), 0).into());
+        Log { exchange, ledger: LedgerId::new(id, 0), catalogue, seen, unread, checks, truncated, layouts, siblings }
+    }
+
+    pub fn ledgers(&self) -> &Ledgers {
+        &self.exchange.ledgers
+    }
+
+    pub fn org(&self) -> &OrgId {
+        &self.ledgers().org
+    }
+
+    pub fn partition(&self) -> Result<Partition, FileError> {
+        let system = self.ledgers().system();
+        let topic = system.topic(self.ledger.topic).ok_or_else(|| FileError::NoTopic(self.ledger.topic.to_string()))?;
+        Ok(self.ledgers().partition(topic, 0)?)
+    }
+
+    pub fn reader(&self) -> Result<Reader, FileError> {
+        Ok(self.partition()?.replica.reader)
+    }
+
+    /// Waits until the catalogue has all that any of the organisation's nodes has acknowledged, and the names from those partners
+    /// that answer. Returns a block up to which that holds.
+    pub async fn settle(&self) -> Result<Height, FileError> {
+        let height = self.height_of_siblings().await.max(self.reader()?.executed_height());
+        let settled = async {
+            let (seen, end) = *self.seen.subscribe().wait_for(|(seen, _)| *seen >= height).await.ok()?;
+            self.unread.tried(end, self.org()).await;
+            Some(seen)
+        };
+        let loading = || FileError::Unavailable("this node is still reading the topic's manifests".into());
+        timeout(TIMEOUT, settled).await.ok().flatten().ok_or_else(loading)
+    }
+
+    /// Requests that arrive during one question share the next.
+    async fn height_of_siblings(&self) -> Height {
+        let (node, arrived_at) = (&self.ledgers().consensus, Instant::now());
+        let mut others: Vec<_> = node.roster().nodes_of(self.org()).iter().map(|other| other.id).collect();
+        others.retain(|other| *other != node.id() && node.responds(*other));
+        if others.is_empty() {
+            return 0;
+        }
+        let mut known = self.siblings.lock().await;
+        if known.0 <= arrived_at {
+            let ask = |other| node.call(other, Service::Height, self.ledger.to_bytes(), SIBLING_TIMEOUT);
+            let (asked_at, answers) = (Instant::now(), join_all(others.into_iter().map(ask)).await);
+            *known = (asked_at, answers.iter().flatten().flat_map(Height::from_bytes).max().unwrap_or(0));
+        }
+        known.1
+    }
+
+    /// The slot of a name. Its key stays within the organisation, so the ledger cannot be searched for a name.
+    pub fn slot(&self, name: &str) -> Result<u16, FileError> {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.ledgers().organisation().secret().ok_or(Refusal::NotLeader)?);
+        // Group names are hashed with the same key. They are UTF-8, and this prefix is not.
+        let tag = hmac::sign(&key, &[&b"\xfffile"[..], &self.ledger.topic.0, name.as_bytes()].concat());
+        Ok(u16::from_be_bytes([tag.as_ref()[0], tag.as_ref()[1]]) % Guard::SLOTS)
+    }
+
+    /// The entries at these offsets, without those that are cut off. Ascending neighbours are looked up together.
+    pub fn entries(&self, offsets: &[Offset]) -> Result<Vec<Arc<Entry>>, FileError> {
+        let (reader, mut entries) = (self.reader()?, Vec::with_capacity(offsets.len()));
+        for near in offsets.chunk_by(|before, after| (1..16).contains(&(after - before))) {
+            let found = reader.entries(near[0], (near[near.len() - 1] - near[0] + 1) as usize)?;
+            entries.extend(found.into_iter().filter(|entry| near.binary_search(&entry.base_offset).is_ok()));
+        }
+        Ok(entries)
+    }
+
+    /// The key and the value of each batch. They must fit into memory together.
+    pub async fn records(
+        &self,
+        entries: &[Arc<Entry>],
+        within: Duration,
+    ) -> Result<Vec<Result<(Bytes, Bytes), FileError>>, FileError> {
+        let partition = self.partition()?;
+        let batches = Box::pin(deliver::pieces(&self.exchange, &partition, entries, Instant::now() + within)).await?;
+        let records = batches.into_iter().map(|batch| match batch? {
+            // It is erased, has failed the contract's `check`, or was given up.
+            batch if batch.is_empty() => Err(FileError::NoFile),
+            batch => batch.as_single().ok_or(FileError::Mismatch),
+        });
+        Ok(records.collect())
+    }
+
+    pub async fn manifests(
+        &self,
+        entries: &[Arc<Entry>],
+        within: Duration,
+    ) -> Result<Vec<Result<Manifest, FileError>>, FileError> {
+        let parse = |(name, json): (Bytes, Bytes)| Manifest::parse(&name, &json).map_err(|_| FileError::Mismatch);
+        Ok(self.records(entries, within).await?.into_iter().map(|record| record.and_then(parse)).collect())
+    }
+
+    pub async fn notes(
+        &self,
+        mut entries: &[Arc<Entry>],
+        within: Duration,
+    ) -> Result<Vec<Result<Note, FileError>>, FileError> {
+        let parse = |(_, json): (Bytes, Bytes)| serde_json::from_slice(&json).map_err(|_| FileError::Mismatch);
+        let mut notes = Vec::with_capacity(entries.len());
+        while let Some(page) = entries.split_off(..waybill_node::payloads::at_once(entries)).filter(|it| !it.is_empty())
+        {
+            notes.extend(self.records(page, within).await?.into_iter().map(|record| record.and_then(parse)));
+        }
+        Ok(notes)
+    }
+
+    /// Drops files, oldest first. Stops at the first transaction that is rejected, and returns the last outcome.
+    pub async fn drop_files(
+        &self,
+        mut files: Vec<Offset>,
+        reason: DropReason,
+        guard: Option<Guard>,
+    ) -> Result<Outcome, FileError> {
+        let replica = self.partition()?.replica;
+        files.sort_unstable();
+        files.dedup();
+        for some in files.chunks(DropFiles::FILES_MAX) {
+            let drop = DropFiles { files: some.to_vec(), reason, guard };
+            match order(&replica, Transaction::DropFiles(drop)).await.ok_or(Refusal::RequestTimedOut)? {
+                Outcome::Recorded => {
+                    metrics::counter!("waybill_files_dropped_total", "reason" => reason.to_string())
+                        .increment(some.len() as u64);
+                }
+                rejected => return Ok(rejected),
+            }
+        }
+        Ok(Outcome::Recorded)
+    }
+}

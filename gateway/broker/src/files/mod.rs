@@ -1,0 +1,171 @@
+//! Topics of files. Commands, the S3 endpoint, sources, sinks and the web page all use a [`FileTopic`].
+//!
+//! Files have no data path of their own. Each piece is a batch that goes through [`publish`](crate::exchange::publish) and
+//! [`deliver`](crate::exchange::deliver):
+//!
+//! ```text
+//! in:   bytes -> Writer -> note with the name -> chunks -> manifest
+//! out:  name -> catalogue -> manifest -> layout, checked against its root -> chunks -> SHA-256 -> FilesChecked
+//! ```
+//!
+//! | module | holds |
+//! |---|---|
+//! | `topic` | who may do what; finding and listing files |
+//! | `writer`, `upload` | cutting bytes into chunks; parts, resuming, and the manifest |
+//! | `file` | reading a file, and who has it |
+//! | `removal` | deleting, erasing and withdrawing |
+//! | `follower`, `catalogue` | which file each name stands for |
+//! | `checking` | reading partners' files whole, and signing for them |
+//! | `upkeep` | dropping what is replaced, expired or abandoned |
+//! | `log` | one topic's state at this node, and reading its batches |
+//! | `layout` | notes, and the order of a file's chunks |
+//! | `backlog` | work that one absent sender does not hold up |
+
+mod backlog;
+mod catalogue;
+mod checking;
+mod error;
+mod file;
+mod follower;
+mod layout;
+mod log;
+mod removal;
+mod topic;
+mod upkeep;
+mod upload;
+mod writer;
+
+pub use backlog::Backlog;
+pub use catalogue::{FILES_MAX, Listed, Listing, Page};
+pub use error::FileError;
+pub use file::{Content, Delivery, File};
+pub use layout::{Description, PARTS_MAX, Part};
+pub use removal::Erased;
+pub use topic::{Condition, FileTopic, SinkGuard};
+pub use upload::{Commit, Upload};
+pub use writer::Writer;
+
+use crate::access::Session;
+use crate::exchange::Exchange;
+use crate::quotas::Quotas;
+use crate::topics::Topics;
+use log::Log;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use waybill_ledger::contract::CONTENT;
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::names::NamedTopic;
+use waybill_node::policy::{NewTopic, settings};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::TopicId;
+
+/// The chunks of all uploads that are in memory and not stored yet.
+const ROOM_BYTES: usize = 24 << 20;
+/// How long one step may take: ordering a batch, pulling a few, or catching up with the ledger.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A node's topics of files.
+pub struct Files {
+    exchange: Arc<Exchange>,
+    topics: Arc<Topics>,
+    quotas: Arc<Quotas>,
+    room: Arc<Semaphore>,
+    logs: Mutex<HashMap<TopicId, Arc<Log>>>,
+}
+
+impl Files {
+    pub(crate) fn new(exchange: Arc<Exchange>, topics: Arc<Topics>, quotas: Arc<Quotas>) -> Arc<Self> {
+        Arc::new(Files { exchange, topics, quotas, room: Arc::new(Semaphore::new(ROOM_BYTES)), logs: Mutex::default() })
+    }
+
+    /// A topic as a user may use it or, without a session, as the organisation may. Each operation is authorised by itself.
+    pub async fn open(self: &Arc<Self>, session: Option<&Session>, name: &str) -> Result<FileTopic, FileError> {
+        let (ledgers, named) = (&self.exchange.ledgers, self.find(session, name, AclOperation::Describe)?);
+        if !ledgers.trades {
+            return Err(FileError::Denied(format!("{} has no connector: it only witnesses", ledgers.org)));
+        }
+        let started = || ledgers.partition(&named.topic, 0).ok();
+        let partition = match started() {
+            _ if !named.topic.has_files() => None,
+            Some(partition) => Some(partition),
+            None => Some(ledgers.wait_for(Instant::now() + TIMEOUT, started).await?),
+        };
+        if !partition.is_some_and(|partition| partition.replica.reader.has_files()) {
+            return Err(FileError::NotOfFiles(name.to_owned()));
+        }
+        self.topics.naming.bind_names(std::iter::once(&named)).await;
+        Ok(FileTopic::new(self.clone(), self.log(named.id()), session.cloned(), name))
+    }
+
+    /// Creates a topic of files with these further settings. False if a topic has the name already.
+    pub async fn create(
+        &self,
+        session: Option<&Session>,
+        name: &str,
+        given: &[(String, String)],
+    ) -> Result<bool, FileError> {
+        let given = given.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
+        let settings = settings::check(given.chain([(CONTENT, Some("files"))]), self.exchange.ledgers.system().rules());
+        let new = NewTopic { settings: settings.map_err(FileError::Invalid)?, ..NewTopic::named(name) };
+        session.map(|session| session.new_topic(new.clone())).transpose()?;
+        match Box::pin(self.topics.create(&new, TIMEOUT)).await {
+            Ok(_) => Ok(true),
+            Err(Failure { refusal: Refusal::TopicExists, .. }) => {
+                let is_known = || self.find(None, name, AclOperation::Describe).ok();
+                Ok(self.exchange.ledgers.wait_for(Instant::now() + TIMEOUT, is_known).await.map(|_| false)?)
+            }
+            Err(failure) => Err(failure.into()),
+        }
+    }
+
+    /// Follows each topic of files in which the organisation has a part.
+    pub(crate) async fn follow(self: Arc<Self>) {
+        let ledgers = &self.exchange.ledgers;
+        let mut events = ledgers.consensus.topic_events();
+        loop {
+            for replica in events.next().await.replicas(&ledgers.consensus) {
+                if ledgers.trades && replica.reader.has_files() && log::concerns(ledgers, replica.ledger.topic) {
+                    self.log(replica.ledger.topic);
+                }
+            }
+        }
+    }
+
+    fn find(&self, session: Option<&Session>, name: &str, operation: AclOperation) -> Result<NamedTopic, FileError> {
+        let found = match session.map(|session| session.topic(name, operation)) {
+            Some(Err(Failure { refusal: Refusal::UnknownTopicOrPartition, .. })) => None,
+            Some(authorised) => Some(NamedTopic::clone(&*authorised?)),
+            None => self.topics.naming.names().find(name).ok(),
+        };
+        found.filter(|named| !named.is_awaited()).ok_or_else(|| FileError::NoTopic(name.to_owned()))
+    }
+
+    fn log(self: &Arc<Self>, id: TopicId) -> Arc<Log> {
+        let start = || {
+            let log = Arc::new(Log::new(self.exchange.clone(), id));
+            self.exchange.tasks.restarting_job("files", (self.clone(), log.clone()), move |(files, log)| async move {
+                let tasks = files.exchange.tasks.group();
+                let _stopping = StopOnDrop(tasks.clone());
+                let check_every = files.topics.settings.retention_check_interval;
+                tasks.restarting("file-checks", FileTopic::new(files.clone(), log.clone(), None, ""), checking::follow);
+                tasks.restarting("file-upkeep", log.clone(), move |log| upkeep::follow(log, check_every));
+                follower::follow(&log).await;
+                files.logs.lock().remove(&id);
+            });
+            log
+        };
+        self.logs.lock().entry(id).or_insert_with(start).clone()
+    }
+}
+
+struct StopOnDrop(waybill_tasks::Tasks);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}

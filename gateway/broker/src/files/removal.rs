@@ -1,0 +1,141 @@
+//! Deletes, erases and withdraws files.
+
+use super::layout::Note;
+use super::log::AT_ONCE;
+use super::writer::rejected;
+use super::{Condition, File, FileError, FileTopic, TIMEOUT};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use waybill_ledger::contract::UploadStage;
+use waybill_ledger::organisation::AclOperation;
+use waybill_ledger::partition::{Entry, Withheld};
+use waybill_node::deletion::erase::{check_reason, erase_files};
+use waybill_types::access::PartnerOperation;
+use waybill_types::files::DropReason;
+use waybill_types::{Offset, OrgId, Outcome, Rejection};
+
+/// How long a search by name waits for a sender, or for a small file's manifest.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What the erasure of a name has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Erased {
+    /// The versions and uploads that are erased now.
+    pub versions: usize,
+    /// Those whose names cannot be read now, because they are held or their senders are away. The erasure should be repeated.
+    pub unknown: usize,
+}
+
+impl FileTopic {
+    /// Drops a name's file and its replaced versions. Needs `Write`.
+    pub async fn delete(&self, name: &str, condition: &Condition) -> Result<(), FileError> {
+        let condition = if *condition == Condition::None { &Condition::Present } else { condition };
+        let deadline = Instant::now() + TIMEOUT;
+        while Instant::now() < deadline {
+            Box::pin(self.writable()).await?;
+            let guard = Box::pin(self.guard(name, condition)).await?;
+            let files = {
+                let catalogue = self.log.catalogue.read();
+                let ours = catalogue.of_name(name).filter(|version| catalogue.may_change(self.log.org(), version));
+                ours.map(|version| version.file).collect()
+            };
+            match self.log.drop_files(files, DropReason::Deleted, Some(guard)).await? {
+                Outcome::Rejected(Rejection::NameChanged) => {}
+                Outcome::Rejected(rejection) => return Err(rejected(rejection)),
+                _ => return Ok(()),
+            }
+        }
+        Err(FileError::Unavailable("too many others are changing the topic's files".into()))
+    }
+
+    /// Erases every version and upload that has had a name: all if the organisation owns the topic, and else its own. Needs
+    /// `Write` and `Delete`.
+    pub async fn erase(&self, name: &str, reason: &str) -> Result<Erased, FileError> {
+        let (partition, org) = (self.allow(PartnerOperation::Write)?, self.log.org());
+        if let Some(session) = &self.session {
+            session.may_erase(&self.files.find(Some(session), &self.name, AclOperation::Write)?)?;
+        }
+        check_reason(reason).map_err(FileError::Invalid)?;
+        let sender = Some(org).filter(|org| **org != partition.topic.owner);
+        self.log.settle().await?;
+        // Uploads first: one that is completed meanwhile is then among the versions.
+        let (mut files, unknown_uploads) = Box::pin(self.uploads_of(name, sender)).await?;
+        let (versions, unknown) = Box::pin(self.versions_ever(name, sender)).await?;
+        files.extend(versions.iter().filter_map(|manifest| manifest.file()));
+        let erased = Erased { versions: files.len(), unknown: unknown + unknown_uploads };
+        if files.is_empty() && erased.unknown == 0 {
+            return self.guard(name, &Condition::None).await.and(Err(FileError::NoFile));
+        }
+        let erasing = erase_files(&partition, org, files, reason, Instant::now() + TIMEOUT);
+        Box::pin(erasing).await.map(|()| erased).map_err(FileError::Unavailable)
+    }
+
+    /// The manifests with this name, oldest first, and how many others cannot be read now.
+    pub(super) async fn versions_ever(
+        &self,
+        name: &str,
+        sender: Option<&OrgId>,
+    ) -> Result<(Vec<Arc<Entry>>, usize), FileError> {
+        let (reader, mut found, mut unknown) = (self.log.reader()?, Vec::new(), 0);
+        let (mut next, end) = (reader.log_start_offset(), reader.log_end_offset());
+        while next < end {
+            let mut entries = reader.entries(next, 4 * AT_ONCE)?;
+            next = entries.last().map_or(end, |last| last.last_offset() + 1);
+            entries.retain(|entry| {
+                let catalogue = self.log.catalogue.read();
+                let known = entry.file().and_then(|file| catalogue.get(file)?.named.as_ref());
+                // A partner never serves what was rejected.
+                let can_read =
+                    entry.sender == *self.log.org() || sender.is_none() && entry.withheld != Some(Withheld::Rejected);
+                entry.is_manifest() && can_read && known.is_none_or(|known| *known.name == *name)
+            });
+            for (entry, manifest) in entries.iter().zip(self.log.manifests(&entries, SEARCH_TIMEOUT).await?) {
+                match manifest {
+                    Ok(manifest) if manifest.name == name => found.push(entry.clone()),
+                    Ok(_) | Err(FileError::NoFile | FileError::Mismatch) => {}
+                    Err(_) => unknown += 1,
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok((found, unknown))
+    }
+
+    /// The same for open uploads. A small file has no name until its manifest, so one that is stuck before it is abandoned.
+    async fn uploads_of(&self, name: &str, sender: Option<&OrgId>) -> Result<(BTreeSet<Offset>, usize), FileError> {
+        let reader = self.log.reader()?;
+        let is_open = |file: &Offset| reader.uploads().get(*file).is_some_and(|it| it.stage == UploadStage::Open);
+        let files: Vec<_> = reader.uploads().iter().map(|(file, _)| file).filter(is_open).collect();
+        let mut firsts = self.log.entries(&files)?;
+        firsts.retain(|first| sender.is_none_or(|sender| *sender == first.sender));
+        let nameless: Vec<_> =
+            firsts.extract_if(.., |first| first.chunk().is_some()).map(|it| it.base_offset).collect();
+        let mut seen = self.log.seen.subscribe();
+        if timeout(SEARCH_TIMEOUT, seen.wait_for(|_| !nameless.iter().any(is_open))).await.is_err() {
+            self.log
+                .drop_files(nameless.iter().copied().filter(is_open).collect(), DropReason::Abandoned, None)
+                .await?;
+        }
+        let (mut found, mut unknown) = (BTreeSet::new(), nameless.into_iter().filter(is_open).count());
+        for (first, note) in firsts.iter().zip(self.log.notes(&firsts, SEARCH_TIMEOUT).await?) {
+            match note {
+                Ok(Note::Opening(description)) if description.name == name => _ = found.insert(first.base_offset),
+                Ok(_) | Err(FileError::NoFile | FileError::Mismatch) => {}
+                Err(_) => unknown += 1,
+            }
+        }
+        Ok((found, unknown))
+    }
+}
+
+impl File {
+    /// Drops this version of a file of ours, whose original has changed.
+    pub async fn withdraw(&self) -> Result<(), FileError> {
+        match self.topic.log.drop_files(vec![self.id()], DropReason::Withdrawn, None).await? {
+            Outcome::Rejected(rejection) => Err(rejected(rejection)),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! A topic of files as one user may use it: authorisation, and finding files.
+
+use super::log::{AT_ONCE, Log};
+use super::{Delivery, File, FileError, Files, Listed, Listing, Page, TIMEOUT, file};
+use crate::access::Session;
+use crate::observe::detector::Signal;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use waybill_ledger::organisation::{AclOperation, QuotaKey};
+use waybill_ledger::partition::{Entry, Withheld};
+use waybill_node::ledgers::Partition;
+use waybill_types::access::PartnerOperation;
+use waybill_types::files::{Guard, PieceKind};
+use waybill_types::{LedgerId, Offset, OrgId};
+
+/// [`FileTopic::files_at`] reads files up to this size together.
+const SMALL_BYTES: u32 = 64 << 10;
+
+/// A topic of files, and who uses it. Cheap to clone.
+#[derive(Clone)]
+pub struct FileTopic {
+    pub(super) files: Arc<Files>,
+    pub(super) log: Arc<Log>,
+    /// `None` for the node's own work.
+    pub(super) session: Option<Arc<Session>>,
+    pub(super) name: Arc<str>,
+}
+
+/// What a name must be for a change to take effect. Among the organisation's nodes that is atomic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Condition {
+    /// Anything.
+    #[default]
+    None,
+    /// It has no file.
+    Absent,
+    /// It has a file.
+    Present,
+    /// Its file has this ETag.
+    Matches(String),
+}
+
+/// See [`FileTopic::attach_sink`].
+#[derive(Debug)]
+pub struct SinkGuard {
+    _counted: Arc<()>,
+}
+
+impl FileTopic {
+    pub(super) fn new(files: Arc<Files>, log: Arc<Log>, session: Option<Session>, name: &str) -> Self {
+        FileTopic { files, log, session: session.map(Arc::new), name: name.into() }
+    }
+
+    /// The topic's one partition.
+    pub fn ledger(&self) -> LedgerId {
+        self.log.ledger
+    }
+
+    /// Whether it must be opened again: the topic was deleted, or the organisation has lost its access since.
+    pub fn is_closed(&self) -> bool {
+        !self.files.logs.lock().get(&self.ledger().topic).is_some_and(|log| Arc::ptr_eq(log, &self.log))
+    }
+
+    /// One page of names. Needs `Read`.
+    pub async fn list(&self, listing: Listing<'_>) -> Result<Page, FileError> {
+        self.allow(PartnerOperation::Read)?;
+        self.log.settle().await?;
+        Ok(self.log.catalogue.read().list(listing))
+    }
+
+    /// Who has a file of a listing. See [`File::deliveries`].
+    pub fn deliveries(&self, listed: &Listed) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
+        file::deliveries(&self.log, &self.allow(PartnerOperation::Read)?, listed.offset, &listed.sender)
+    }
+
+    /// The file that a name stands for. Needs `Read`.
+    pub async fn get(&self, name: &str) -> Result<File, FileError> {
+        self.allow(PartnerOperation::Read)?;
+        self.current(name).await
+    }
+
+    /// Like [`get`](Self::get), for evidence: `Write` is enough for the organisation's own files, though not to read their bytes.
+    pub async fn current(&self, name: &str) -> Result<File, FileError> {
+        self.visible_sender()?;
+        self.log.settle().await?;
+        let current = self.log.catalogue.read().history(name).current.map(|version| version.manifest);
+        self.version(current.ok_or(FileError::NoFile)?).await
+    }
+
+    /// The [current](Self::current) file or else the last that had this name, which takes a search through the topic's history.
+    pub async fn latest(&self, name: &str) -> Result<File, FileError> {
+        match self.current(name).await {
+            Err(FileError::NoFile) => {
+                let (versions, _) = self.versions_ever(name, self.visible_sender()?).await?;
+                self.version(versions.last().ok_or(FileError::NoFile)?.base_offset).await
+            }
+            found => found,
+        }
+    }
+
+    /// The file whose manifest is at this offset, also if it is held or dropped. Authorised like [`current`](Self::current).
+    pub async fn version(&self, offset: Offset) -> Result<File, FileError> {
+        let (sender, mut entries) = (self.visible_sender()?, self.log.entries(&[offset])?);
+        entries.retain(|entry| entry.is_manifest() && sender.is_none_or(|sender| *sender == entry.sender));
+        let manifest = self.log.manifests(&entries, TIMEOUT).await?.pop().ok_or(FileError::NoFile)??;
+        Ok(File::new(self.clone(), entries.remove(0), manifest))
+    }
+
+    /// Waits until the log has passed `from`. Returns the manifests of the next files, perhaps none, and where to go on.
+    pub async fn arrivals(&self, from: Offset) -> Result<(Vec<Arc<Entry>>, Offset), FileError> {
+        let passed =
+            async { self.log.seen.subscribe().wait_for(|(_, end)| *end > from).await.map_or(from, |seen| seen.1) };
+        let end = tokio::time::timeout(TIMEOUT / 6, passed).await.unwrap_or(from);
+        let reader = self.allow(PartnerOperation::Read)?.replica.reader;
+        let mut entries = reader.entries(from.max(reader.log_start_offset()), 4 * AT_ONCE)?;
+        entries.retain(|entry| entry.base_offset < end);
+        let next = entries.last().map_or(end, |last| last.last_offset() + 1);
+        entries.retain(|entry| entry.is_manifest() && entry.dropped.is_none());
+        Ok((entries, next))
+    }
+
+    /// The files whose manifests are at up to a few hundred ascending offsets, with replaced ones. Small files are read at once.
+    /// [`FileError::NoFile`] and [`FileError::Mismatch`] are final.
+    pub async fn files_at(&self, offsets: &[Offset]) -> Result<Vec<Result<File, FileError>>, FileError> {
+        self.allow(PartnerOperation::Read)?;
+        self.log.unread.tried(offsets.last().map_or(0, |last| last + 1), self.log.org()).await;
+        let mut entries = self.log.entries(offsets)?;
+        entries.retain(|it| it.is_manifest() && it.dropped.is_none() && it.withheld != Some(Withheld::Rejected));
+        let mut firsts: Vec<_> = entries.iter().filter_map(|entry| entry.file()).collect();
+        firsts.sort_unstable();
+        let mut small = self.log.entries(&firsts)?;
+        small.retain(|first| first.chunk().is_some() && first.send.size_bytes <= SMALL_BYTES);
+        let (manifests, chunks) =
+            tokio::try_join!(self.log.manifests(&entries, TIMEOUT), self.log.records(&small, TIMEOUT))?;
+        let mut chunks: BTreeMap<_, _> = small.into_iter().zip(chunks).map(|it| (it.0.base_offset, it)).collect();
+        let mut open = |entry: &Arc<Entry>, manifest| {
+            let mut file = File::new(self.clone(), entry.clone(), manifest);
+            if entry.withheld.is_some() || self.is_contested(&file) {
+                return Err(FileError::Unavailable("the file waits for the topic's owner".into()));
+            }
+            if let Some((first, record)) = chunks.remove(&file.id()) {
+                file.first_chunk = record.map(|(_, bytes)| Some((first, bytes))).map_err(|error| file.failed(error))?;
+            }
+            Ok(file)
+        };
+        let files =
+            entries.iter().zip(manifests).map(|(it, manifest)| (it.base_offset, manifest.and_then(|m| open(it, m))));
+        let mut files: BTreeMap<_, _> = files.collect();
+        Ok(offsets.iter().map(|offset| files.remove(offset).unwrap_or(Err(FileError::NoFile))).collect())
+    }
+
+    /// While the result lives, this node leaves partners' files to the caller, which reads or [checks](File::check) each until
+    /// the organisation has [signed](File::deliveries) for it.
+    pub fn attach_sink(&self) -> SinkGuard {
+        SinkGuard { _counted: self.log.checks.sinks.clone() }
+    }
+
+    /// Whether two organisations claim the file's name. The owner drops the files of one.
+    fn is_contested(&self, file: &File) -> bool {
+        let mut catalogue = self.log.catalogue.upgradable_read();
+        if catalogue.get(file.id()).is_some_and(|version| version.named.is_none()) {
+            catalogue.with_upgraded(|catalogue| catalogue.name(file.id(), &file.manifest));
+        }
+        let name = file.manifest.name.as_str();
+        catalogue.repeated.contains(name) && !catalogue.history(name).refused.is_empty()
+    }
+
+    /// Asks the gate, each time, so that a revocation also ends a transfer that is under way.
+    pub(super) fn allow(&self, operation: PartnerOperation) -> Result<Partition, FileError> {
+        let (acl, verb) = match operation {
+            PartnerOperation::Read => (AclOperation::Read, "read"),
+            PartnerOperation::Write => (AclOperation::Write, "write to"),
+        };
+        let named =
+            self.session.as_deref().map(|session| self.files.find(Some(session), &self.name, acl)).transpose()?;
+        if named.is_some_and(|named| named.id() != self.ledger().topic) || self.is_closed() {
+            return Err(FileError::NoTopic(self.name.to_string()));
+        }
+        let (partition, org) = (self.log.partition()?, self.log.org());
+        if !partition.topic.allows(org, operation, self.log.ledgers().now_ms()) {
+            return Err(FileError::Denied(format!(
+                "{} does not let {org} {verb} '{}'",
+                partition.topic.owner, self.name
+            )));
+        }
+        Ok(partition)
+    }
+
+    /// The only sender whose manifests the user may see, unless it may read.
+    fn visible_sender(&self) -> Result<Option<&OrgId>, FileError> {
+        let may_read = match &self.session {
+            Some(session) => session.may_read(&self.files.find(Some(session), &self.name, AclOperation::Describe)?),
+            None => self.allow(PartnerOperation::Read).is_ok(),
+        };
+        if may_read { Ok(None) } else { self.allow(PartnerOperation::Write).map(|_| Some(self.log.org())) }
+    }
+
+    /// Checks that the organisation may change a name, and returns the guard that keeps `condition` true until the change.
+    pub(super) async fn guard(&self, name: &str, condition: &Condition) -> Result<Guard, FileError> {
+        let (log, slot, is_conditional) = (&self.log, self.log.slot(name)?, *condition != Condition::None);
+        let may_collide = log.partition()?.topic.owner != *log.org();
+        let seen = if is_conditional || may_collide { Some(log.settle().await?) } else { None };
+        let is_in_slot = |it: &Arc<Entry>| {
+            let kind = it.send.piece.as_ref().filter(|_| it.dropped.is_none()).map(|piece| piece.kind);
+            matches!(kind, Some(PieceKind::Manifest(guard)) if guard.slot == slot)
+        };
+        if is_conditional && log.entries(&log.unread.failed(log.org()))?.iter().any(is_in_slot) {
+            return Err(FileError::Unavailable("a file that may have this name is held, or cannot be read now".into()));
+        }
+        let catalogue = log.catalogue.read();
+        let current = catalogue.history(name).current;
+        if let Some(other) = current.filter(|current| !catalogue.may_change(log.org(), current)) {
+            let sender = &other.sender;
+            return Err(FileError::Denied(format!(
+                "{sender} has sent a file of this name, which only it or the topic's owner can replace or delete"
+            )));
+        }
+        match (condition, current.and_then(|current| current.named.as_ref())) {
+            (Condition::Present | Condition::Matches(_), None) => Err(FileError::NoFile),
+            (Condition::Absent, Some(_)) => Err(FileError::ConditionFailed),
+            (Condition::Matches(etag), Some(named)) if **etag != *named.etag => Err(FileError::ConditionFailed),
+            _ => Ok(Guard { slot, seen: seen.filter(|_| is_conditional) }),
+        }
+    }
+
+    /// Counts a user's bytes, and waits as long as its quota demands.
+    pub(super) async fn charge(&self, operation: PartnerOperation, bytes: usize) {
+        let Some(session) = &self.session else { return };
+        let (key, signal) = match operation {
+            PartnerOperation::Read => (QuotaKey::ConsumerByteRate, Signal::ReadBytes),
+            PartnerOperation::Write => (QuotaKey::ProducerByteRate, Signal::WrittenBytes),
+        };
+        session.count(Some(self.ledger().topic), signal, bytes as u64);
+        let throttle_time = self.files.quotas.charge(&session.context, key, bytes);
+        if !throttle_time.is_zero() {
+            tokio::time::sleep(throttle_time).await;
+        }
+    }
+}

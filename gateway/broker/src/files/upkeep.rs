@@ -1,0 +1,146 @@
+//! Drops what is abandoned, replaced or expired. Only the owner can read every name, so all but the first is its work.
+
+use super::catalogue::Version;
+use super::log::Log;
+use super::{Delivery, FileError, TIMEOUT, checking, file};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_ledger::contract::{Settings, UploadStage};
+use waybill_node::deletion::retention::delete_before;
+use waybill_node::holds;
+use waybill_node::ledgers::Partition;
+use waybill_node::policy::settings::{delete_delay, upload_timeout};
+use waybill_types::Offset;
+use waybill_types::files::DropReason;
+use waybill_types::transaction::Retention;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Names with several versions take turns.
+const NAMES_PER_LOOK: usize = 1024;
+/// An upload that began without a note cannot be continued, so it is abandoned after this long.
+const NAMELESS_MS: u64 = 4 * TIMEOUT.as_millis() as u64;
+
+pub(super) async fn follow(log: Arc<Log>, check_every: Duration) {
+    let (node, mut after, mut expired_at, mut skips_checks) = (&log.ledgers().consensus, None, Instant::now(), true);
+    loop {
+        waybill_tasks::tick(LOOK_EVERY).await;
+        let skips_now = holds::pulls_lazily(node, log.ledger) || Arc::strong_count(&log.checks.sinks) > 1;
+        if std::mem::replace(&mut skips_checks, skips_now) && !skips_now {
+            for version in log.catalogue.read().versions().filter(|it| it.named.is_some() && it.sender != *log.org()) {
+                log.checks.unchecked.add(&version.sender, version.manifest);
+            }
+        }
+        let truncated = std::mem::take(&mut *log.truncated.lock());
+        let Some(partition) = log.partition().ok().filter(|_| node.looks_after(log.ledger)) else { continue };
+        let looking = async {
+            abandon(&log, &partition).await?;
+            if partition.topic.owner == *log.org() {
+                log.drop_files(truncated, DropReason::Expired, None).await?;
+                drop_superseded(&log, &partition, &mut after).await?;
+                if expired_at.elapsed() >= check_every {
+                    expire(&log, &partition).await?;
+                    expired_at = Instant::now();
+                }
+            }
+            Ok::<(), FileError>(())
+        };
+        if let Err(error) = looking.await {
+            tracing::debug!(ledger = %log.ledger, %error, "files cannot be dropped now");
+        }
+    }
+}
+
+async fn abandon(log: &Log, Partition { topic, replica }: &Partition) -> Result<(), FileError> {
+    let (timeout_ms, now_ms) = (upload_timeout(&topic.policy.settings).as_millis() as u64, log.ledgers().now_ms());
+    let (reader, mut due) = (&replica.reader, Vec::new());
+    for (file, upload) in reader.uploads().iter().filter(|(_, it)| [&it.sender, &topic.owner].contains(&log.org())) {
+        let idle_ms = now_ms.saturating_sub(upload.touched_ms);
+        let is_due = match upload.stage {
+            UploadStage::Held(_) => false,
+            UploadStage::Rejected => true,
+            UploadStage::Open if idle_ms >= timeout_ms || file < reader.log_start_offset() => true,
+            // Only for a while, so that idle uploads cost no lookups.
+            UploadStage::Open => {
+                idle_ms / NAMELESS_MS == 1 && reader.entry_at(file)?.is_some_and(|first| first.chunk().is_some())
+            }
+        };
+        due.extend(is_due.then_some(file));
+    }
+    log.drop_files(due, DropReason::Abandoned, None).await.map(drop)
+}
+
+/// Leaves each name one version, as far as readers have the others.
+async fn drop_superseded(log: &Log, partition: &Partition, after: &mut Option<Arc<str>>) -> Result<(), FileError> {
+    let from = (after.take().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+    let names: Vec<_> = log.catalogue.read().repeated.range(from).take(NAMES_PER_LOOK).cloned().collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    *after = names.get(NAMES_PER_LOOK - 1).cloned();
+    log.settle().await?;
+    // Somebody may be reading it.
+    let old_ms =
+        log.ledgers().now_ms().saturating_sub(delete_delay(&partition.topic.policy.settings).as_millis() as u64);
+    let (mut refused, mut replaced) = (Vec::new(), Vec::new());
+    for name in names {
+        let catalogue = log.catalogue.read();
+        let history = catalogue.history(&name);
+        let Some(current) = history.current else { continue };
+        let is_taken = |version: &&Version| version.sender == *log.org() || checking::is_signed(log, version.manifest);
+        // Otherwise a partner could displace a file by disclosing an earlier manifest of its own late.
+        if history.refused.iter().any(is_taken) && !history.replaced.iter().chain([&current]).any(is_taken) {
+            refused.extend(history.replaced.iter().chain([&current]).map(|version| version.file));
+            continue;
+        }
+        refused.extend(history.refused.iter().map(|version| version.file));
+        let successors = history.replaced.iter().skip(1).chain([&current]);
+        for (version, _) in history.replaced.iter().zip(successors).take_while(|(_, next)| next.time_ms <= old_ms) {
+            let mut deliveries = file::deliveries(log, partition, version.manifest, &version.sender)?.into_iter();
+            if !deliveries.any(|(_, delivery)| delivery == Delivery::Due) {
+                replaced.push(version.file);
+            }
+        }
+    }
+    // In this order, or a refused version could become the oldest, and so get the name.
+    log.drop_files(refused, DropReason::Refused, None).await?;
+    log.drop_files(replaced, DropReason::Replaced, None).await.map(drop)
+}
+
+async fn expire(log: &Log, Partition { topic, replica }: &Partition) -> Result<(), FileError> {
+    let Some(retention) = Settings::parse(&topic.policy.settings).ok().and_then(|it| it.retention) else {
+        return Ok(());
+    };
+    let (reader, now_ms) = (&replica.reader, log.ledgers().now_ms());
+    // Read in this order, each file is behind `end`, an upload, or in the catalogue. Manifests of dropped files stay as long as
+    // records would.
+    let (end, uploads) = (reader.tail_start(retention, now_ms)?, reader.uploads());
+    log.settle().await?;
+    let (mut expired, first_kept) =
+        split(log.catalogue.read().versions().filter(|it| uploads.get(it.file).is_none()), retention, now_ms);
+    let log_start = uploads.iter().map(|(file, _)| file).take(1).chain(first_kept).fold(end, Offset::min);
+    expired.retain(|(_, manifest)| *manifest >= log_start);
+    log.drop_files(expired.into_iter().map(|(file, _)| file).collect(), DropReason::Expired, None).await?;
+    if log_start > reader.log_start_offset() {
+        delete_before(replica, log_start, Instant::now() + TIMEOUT).await?;
+    }
+    Ok(())
+}
+
+/// The first and last offsets of the files that have expired, and the first offset of all others. As with Kafka's segments, a
+/// file goes for its size only if the newer ones fill the limit.
+fn split<'a>(
+    versions: impl Iterator<Item = &'a Version>,
+    retention: Retention,
+    now_ms: u64,
+) -> (Vec<(Offset, Offset)>, Option<Offset>) {
+    let (mut versions, mut newer_bytes) = (Vec::from_iter(versions), 0);
+    versions.sort_by_key(|version| std::cmp::Reverse(version.manifest));
+    let (expired, kept): (Vec<_>, Vec<_>) = versions.into_iter().partition(|version| {
+        let is_excess = retention.bytes.is_some_and(|kept| newer_bytes >= kept);
+        newer_bytes += version.stored_bytes;
+        is_excess || retention.time_ms.is_some_and(|kept_ms| version.time_ms.saturating_add(kept_ms) < now_ms)
+    });
+    (expired.iter().map(|it| (it.file, it.manifest)).collect(), kept.iter().map(|it| it.file).min())
+}

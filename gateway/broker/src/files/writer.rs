@@ -1,0 +1,244 @@
+//! Cuts bytes into chunks, and publishes the pieces of a file.
+
+use super::file::compute;
+use super::layout::{Note, Run};
+use super::{Commit, Description, File, FileError, FileTopic, PARTS_MAX, Part, TIMEOUT};
+use crate::exchange::publish::{Batch, acknowledge};
+use crate::topics::install::check_for_files;
+use bytes::{Bytes, BytesMut};
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+use waybill_connector::Acks;
+use waybill_ledger::contract::UPLOADS_PER_ORGANISATION_MAX;
+use waybill_ledger::manifest::{self, Metadata};
+use waybill_node::contracts;
+use waybill_node::ledgers::Partition;
+use waybill_node::policy::ordering;
+use waybill_node::policy::settings::min_insync;
+use waybill_protocol::batch::Canonical;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_tasks::Job;
+use waybill_types::access::PartnerOperation;
+use waybill_types::digest::Hasher;
+use waybill_types::files::{CHUNK_BYTES, Chunk, DropReason, Piece, PieceKind};
+use waybill_types::{Offset, Outcome, Rejection};
+
+/// How many of a writer's chunks may be stored and not yet ordered. They take no memory, and cover a long round trip.
+const ORDERING_MAX: usize = 256;
+/// How long a piece waits for a partition that has yet to apply a permission, or to find its quorum.
+const WRITABLE_WITHIN: Duration = Duration::from_secs(5);
+const WRITABLE_POLL: Duration = Duration::from_millis(50);
+
+/// Resolves to a piece's offset once this node has it on its ledger.
+pub(super) struct Ordering(Job<Result<Offset, FileError>>);
+
+impl Ordering {
+    pub async fn offset(self) -> Result<Offset, FileError> {
+        self.0.await.map_err(|_| Refusal::NotLeader)?
+    }
+}
+
+/// Takes the bytes of a file, or of one part. After an error, or a call that was cancelled, it is of no further use.
+pub struct Writer {
+    pub(super) topic: FileTopic,
+    pub(super) description: Description,
+    /// `None` before the file's first batch.
+    pub(super) file: Option<Offset>,
+    /// Whether the upload ends with this writer.
+    is_alone: bool,
+    /// The chunks of earlier writers that it continues.
+    pub(super) earlier: Vec<Run>,
+    pub(super) run: Run,
+    /// Of all bytes so far. A part has none.
+    pub(super) hasher: Option<Hasher>,
+    pub(super) position: u64,
+    /// A full chunk waits here until more comes, so that a file of one chunk needs no note.
+    buffer: Bytes,
+    ordering: VecDeque<Ordering>,
+}
+
+impl Writer {
+    pub(super) fn new(topic: FileTopic, description: Description, file: Option<Offset>) -> Self {
+        let (earlier, run, buffer, ordering) = Default::default();
+        let (is_alone, hasher) = (file.is_none(), Some(Hasher::untagged()));
+        Writer { topic, description, file, is_alone, earlier, run, hasher, position: 0, buffer, ordering }
+    }
+
+    /// How many bytes it has, with those from before it [resumed](super::Upload::resume).
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// Appends bytes. It waits for memory and for the user's quota, but not until they are durable.
+    pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), FileError> {
+        const FULL: usize = CHUNK_BYTES as usize;
+        self.position += bytes.len() as u64;
+        while !bytes.is_empty() {
+            if self.buffer.len() == FULL {
+                if self.file.is_none() {
+                    self.file = Some(self.topic.note(None, &Note::Opening(self.description.clone())).await?);
+                }
+                Box::pin(self.send_chunk()).await?;
+            }
+            let more = bytes.split_to(bytes.len().min(FULL - self.buffer.len()));
+            self.buffer = match std::mem::take(&mut self.buffer) {
+                buffer if buffer.is_empty() => more,
+                buffer => {
+                    let mut buffer = BytesMut::from(buffer);
+                    buffer.extend_from_slice(&more);
+                    buffer.freeze()
+                }
+            };
+        }
+        Ok(())
+    }
+
+    /// Makes the file appear, unless the topic's contract [holds](File::entry) it.
+    pub async fn commit(mut self, commit: Commit) -> Result<File, FileError> {
+        Box::pin(self.flush()).await?;
+        let runs: Vec<_> = self.earlier.iter().copied().chain([self.run]).filter(|run| run.count > 0).collect();
+        let file = Box::pin(self.topic.commit(self.file, &self.description, runs, self.hasher.take(), commit)).await?;
+        self.is_alone = false;
+        Ok(file)
+    }
+
+    /// Makes the bytes a part of their upload, in place of an earlier one with this number.
+    pub async fn finish_part(mut self, number: u16, attributes: Metadata) -> Result<Part, FileError> {
+        if !(1..=PARTS_MAX).contains(&number) {
+            return Err(FileError::Invalid(format!("parts are numbered from 1 to {PARTS_MAX}")));
+        }
+        Box::pin(self.flush()).await?;
+        let time_ms = self.topic.log.ledgers().now_ms();
+        let part = Part { number, size: self.position, attributes, time_ms, run: self.run };
+        self.topic.note(self.file, &Note::Part(part.clone())).await.map(|_| part)
+    }
+
+    async fn flush(&mut self) -> Result<(), FileError> {
+        if !self.buffer.is_empty() {
+            self.send_chunk().await?;
+        }
+        while let Some(ordering) = self.ordering.pop_front() {
+            self.file.get_or_insert(ordering.offset().await?);
+        }
+        Ok(())
+    }
+
+    async fn send_chunk(&mut self) -> Result<(), FileError> {
+        while (self.ordering.len() >= ORDERING_MAX || self.ordering.front().is_some_and(|first| first.0.is_finished()))
+            && let Some(ordering) = self.ordering.pop_front()
+        {
+            ordering.offset().await?;
+        }
+        let (bytes, mut hasher, now_ms) = (std::mem::take(&mut self.buffer), self.hasher.take(), self.topic.now_ms());
+        let Run { writer, first, count } = self.run;
+        let chunk = Chunk { writer, index: first + count, size_bytes: bytes.len() as u32, in_place: false };
+        let (batch, hasher) = compute(bytes.len(), move || {
+            hasher.iter_mut().for_each(|hasher| hasher.update(&bytes));
+            (Canonical::single(now_ms, None, &bytes), hasher)
+        })
+        .await?;
+        let piece = Piece { file: self.file, kind: PieceKind::Chunk(chunk) };
+        self.ordering.push_back(self.topic.publish(batch.map_err(Refusal::from)?, piece).await?);
+        (self.hasher, self.run.count) = (hasher, count + 1);
+        Ok(())
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        if let Some(file) = self.file.filter(|_| self.is_alone) {
+            let log = self.topic.log.clone();
+            let abandoning = async move { log.drop_files(vec![file], DropReason::Abandoned, None).await };
+            self.topic.log.exchange.tasks.job("file-abandon", abandoning);
+        }
+    }
+}
+
+impl FileTopic {
+    pub(super) fn now_ms(&self) -> i64 {
+        self.log.ledgers().now_ms() as i64
+    }
+
+    pub(super) async fn note(&self, file: Option<Offset>, note: &Note) -> Result<Offset, FileError> {
+        let batch = Canonical::single(self.now_ms(), None, &manifest::padded(note, 0)).map_err(Refusal::from)?;
+        Box::pin(self.publish(batch, Piece { file, kind: PieceKind::Note })).await?.offset().await
+    }
+
+    /// Queues a piece as a producer's batch with `acks=all`. A guard that has failed is [`FileError::ConditionFailed`].
+    pub(super) async fn publish(&self, mut canonical: Canonical, piece: Piece) -> Result<Ordering, FileError> {
+        let (exchange, size_bytes) = (self.log.exchange.clone(), canonical.facts().size_bytes);
+        self.charge(PartnerOperation::Write, size_bytes as usize).await;
+        let (partition, mut declaration) = (self.writable().await?, None);
+        if let (PieceKind::Manifest(_), Some(module)) = (piece.kind, partition.replica.reader.contract()) {
+            check_for_files(&module)?;
+            let user = self.session.as_ref().and_then(|session| session.context.principal.logged_in());
+            let count = |series, tally| _ = self.session.as_ref().map(|session| session.detection().add(series, tally));
+            let prepared = contracts::payloads::prepare(&exchange.ledgers, &partition, module, user, canonical, &count);
+            (canonical, declaration) = Box::pin(prepared).await.map(|(batch, declared)| (batch, Some(declared)))?;
+        }
+        let room = self.files.room.clone().acquire_many_owned(size_bytes).await.map_err(|_| Refusal::Internal)?;
+        let (acks, after) =
+            (Acks::All(min_insync(&partition.topic.policy.settings)), partition.replica.reader.executed_height());
+        let batch = Batch { canonical, acks, txn_number: None, declaration, piece: Some(Box::new(piece)) };
+        let publication = exchange.publisher(&partition)?.publish(batch, room)?;
+        metrics::counter!("waybill_produced_bytes_total").increment(size_bytes.into());
+        // A job of its own, since erasures wait for undecided batches, and a client may pause for long.
+        Ok(Ordering(self.log.exchange.tasks.job("file-piece", async move {
+            let (since, deadline, replica) = (Instant::now(), Instant::now() + TIMEOUT, &partition.replica);
+            let executed = exchange.quorums.wait(&partition, (since, deadline), publication.executed()).await;
+            let (executed, commitment) = executed.map_err(FileError::Unavailable)??;
+            let offset = match executed.outcome {
+                Outcome::Rejected(Rejection::ContractDenied) => {
+                    return Err(FileError::Denied(Box::pin(contracts::denial(replica, after, commitment)).await));
+                }
+                Outcome::Rejected(rejection) => return Err(rejected(rejection)),
+                outcome => acknowledge(outcome)?,
+            };
+            let node = &exchange.ledgers.consensus;
+            if !ordering::is_in_force(node, replica) {
+                Box::pin(ordering::await_in_force(node, replica, deadline))
+                    .await
+                    .map_err(|reason| FileError::Unavailable(reason.into()))?;
+            }
+            // A separate connector can know the outcome before our replica does.
+            let mut progress = replica.progress();
+            while replica.reader.log_end_offset() <= offset {
+                timeout_at(deadline, progress.changed())
+                    .await
+                    .ok()
+                    .and_then(Result::ok)
+                    .ok_or(Refusal::RequestTimedOut)?;
+            }
+            Ok(offset)
+        })))
+    }
+
+    pub(super) async fn writable(&self) -> Result<Partition, FileError> {
+        let arrived_at = Instant::now();
+        loop {
+            let partition = self.allow(PartnerOperation::Write)?;
+            let writable = self.log.exchange.check_writable(&partition, &*partition.config()?, arrived_at).await;
+            // A new organisation first agrees on the key of its slots.
+            match writable.and(self.log.ledgers().organisation().secret().ok_or(Refusal::NotLeader.into())) {
+                Err(Failure { refusal: Refusal::NotLeader | Refusal::QuorumUnavailable, .. })
+                    if arrived_at.elapsed() < WRITABLE_WITHIN =>
+                {
+                    sleep(WRITABLE_POLL).await
+                }
+                writable => return Ok(writable.map(|_| partition)?),
+            }
+        }
+    }
+}
+
+pub(super) fn rejected(rejection: Rejection) -> FileError {
+    match rejection {
+        Rejection::UploadNotOpen => FileError::NoUpload,
+        Rejection::NameChanged => FileError::ConditionFailed,
+        Rejection::TooManyUploads => FileError::Invalid(format!(
+            "the organisation has {UPLOADS_PER_ORGANISATION_MAX} open uploads on this topic: complete or abort some"
+        )),
+        _ => acknowledge(Outcome::Rejected(rejection)).err().unwrap_or(Refusal::Internal).into(),
+    }
+}

@@ -1,0 +1,159 @@
+//! Read access to files.
+//!
+//! Stored entries never change. Uploads are listed in the contract's state, dropped files have a row each, and all others are
+//! complete.
+
+use super::{Entry, ReadError, Reader, Withheld};
+use crate::contract::{UploadStage, Uploads};
+use crate::keys::Key;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use waybill_types::files::DropReason;
+use waybill_types::{Codec, Height, Offset, OrgId, codec_struct};
+
+/// [`Reader::drops_after`] ends with the block that brings it to this many.
+const DROPS_AT_ONCE: usize = 4096;
+/// A search for pieces reads twice as many entries with each step, since most files have two.
+const STEP_MIN: usize = 4;
+const STEP_MAX: usize = 1024;
+
+/// One file of a recorded [`DropFiles`](waybill_types::files::DropFiles).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Dropped {
+    /// The file.
+    pub file: Offset,
+    /// Why.
+    pub reason: DropReason,
+    /// Who dropped it, unless that was the topic's owner.
+    pub by: Option<OrgId>,
+    /// The block.
+    pub height: Height,
+    pub(super) leaf_index: u64,
+}
+codec_struct!(Dropped { file, reason, by, height, leaf_index });
+
+impl Dropped {
+    /// Whether it counts, if the file is from this sender.
+    pub fn counts_for(&self, sender: &OrgId) -> bool {
+        self.by.as_ref().is_none_or(|by| by == sender)
+    }
+}
+
+/// The batches of some files in the order of their offsets, a page at a time. A page may be empty.
+#[derive(Debug)]
+pub struct Pieces {
+    reader: Reader,
+    /// Those whose manifests have not come yet.
+    files: BTreeSet<Offset>,
+    next: Offset,
+    through: Height,
+    step: usize,
+}
+
+impl Iterator for Pieces {
+    type Item = Result<Vec<Arc<Entry>>, ReadError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let mut entries = match self.reader.entries_as_sent(self.next.max(*self.files.first()?), self.step) {
+            Ok(entries) => entries,
+            Err(error) => return Some(Err(error)),
+        };
+        entries.retain(|entry| entry.height <= self.through);
+        (self.next, self.step) = (entries.last()?.last_offset() + 1, STEP_MAX.min(2 * self.step));
+        entries.retain(|entry| {
+            if entry.file() != Some(entry.base_offset) {
+                // A drop can name any offset.
+                self.files.remove(&entry.base_offset);
+            }
+            entry
+                .file()
+                .is_some_and(|it| if entry.is_manifest() { self.files.remove(&it) } else { self.files.contains(&it) })
+        });
+        Some(self.reader.as_of_now(entries))
+    }
+}
+
+impl Reader {
+    /// Whether the topic is one of files.
+    pub fn has_files(&self) -> bool {
+        self.shared.overlay.read().config.as_ref().is_some_and(|config| config.has_files)
+    }
+
+    /// The files that are not complete.
+    pub fn uploads(&self) -> Uploads {
+        self.shared.overlay.read().uploads.clone()
+    }
+
+    /// The batches that these files had by the end of a block.
+    pub fn pieces(&self, files: impl IntoIterator<Item = Offset>, through: Height) -> Pieces {
+        Pieces { reader: self.clone(), files: files.into_iter().collect(), next: 0, through, step: STEP_MIN }
+    }
+
+    /// The drops of the next blocks after this one that have any, in order. None only if there are no more.
+    pub fn drops_after(&self, height: Height) -> Result<Vec<Dropped>, ReadError> {
+        // Read memory first, so that a row moving to the archive is not missed.
+        let recent: Vec<_> = {
+            let overlay = self.shared.overlay.read();
+            if overlay.uploads.newest_drop() <= height {
+                return Ok(Vec::new());
+            }
+            overlay.drops.iter().filter(|dropped| dropped.height > height).cloned().collect()
+        };
+        let (mut drops, key) = (Vec::<Dropped>::new(), |height| Key::Drops(self.ledger(), height).encode());
+        for row in self.shared.archive.range(key(height + 1)..=key(Height::MAX)) {
+            drops.extend(decode::<Vec<_>>(&row?.1)?);
+            if drops.len() >= DROPS_AT_ONCE {
+                return Ok(drops);
+            }
+        }
+        let stored = drops.last().map_or(0, |last| last.height);
+        drops.extend(recent.into_iter().filter(|dropped| dropped.height > stored));
+        Ok(drops)
+    }
+
+    /// Fills in what has become of the files of these entries.
+    pub(super) fn with_files(&self, mut entries: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ReadError> {
+        if entries.iter().all(|entry| entry.send.piece.is_none()) {
+            return Ok(entries);
+        }
+        let mut drops: BTreeMap<_, _> = entries.iter().filter_map(|entry| Some((entry.file()?, Vec::new()))).collect();
+        let files: Vec<_> = drops.keys().copied().collect();
+        let mut add = |dropped: &Dropped| _ = drops.get_mut(&dropped.file).map(|of_file| of_file.push(dropped.clone()));
+        let (uploads, log_start, has_contract) = {
+            let overlay = self.shared.overlay.read();
+            overlay.drops.iter().for_each(&mut add);
+            let has_contract = overlay.config.as_ref().is_some_and(|config| config.conditions.contract.is_some());
+            (overlay.uploads.clone(), overlay.log_start, has_contract)
+        };
+        if uploads.newest_drop() >= entries[0].height {
+            let key = |file, leaf| Key::Dropped(self.ledger(), file, leaf).encode();
+            for near in files.chunk_by(|before, after| after - before < STEP_MAX as Offset) {
+                for row in self.shared.archive.range(key(near[0], 0)..=key(near[near.len() - 1], u64::MAX)) {
+                    add(&decode(&row?.1)?);
+                }
+            }
+        }
+        for entry in &mut entries {
+            let Some(file) = entry.file() else { continue };
+            let valid = drops[&file].iter().filter(|dropped| dropped.counts_for(&entry.sender));
+            let first = valid.min_by_key(|dropped| (dropped.reason != DropReason::Erased, dropped.leaf_index));
+            if let Some(reason) = first.map(|it| it.reason).or((file < log_start).then_some(DropReason::Expired)) {
+                Arc::make_mut(entry).dropped = Some(reason);
+            }
+            let withheld = match uploads.get(file).map(|upload| upload.stage) {
+                _ if entry.is_discarded() => Withheld::Rejected,
+                Some(UploadStage::Rejected) => Withheld::Rejected,
+                Some(UploadStage::Held(_)) => Withheld::Held,
+                Some(UploadStage::Open) if has_contract => Withheld::Held,
+                Some(UploadStage::Open) | None => continue,
+            };
+            Arc::make_mut(entry).withheld = Some(withheld);
+        }
+        Ok(entries)
+    }
+}
+
+fn decode<T: Codec>(row: &[u8]) -> Result<T, ReadError> {
+    T::from_bytes(&Bytes::copy_from_slice(row)).map_err(|_| ReadError::Corrupt("a dropped file"))
+}

@@ -1,0 +1,115 @@
+//! What a ledger knows of files. It never sees a name.
+//!
+//! A file is a run of batches from one sender, interleaved with those of other files: notes and chunks, then the manifest that
+//! commits them. Each batch has one record, and the offset of the first identifies the file.
+
+use crate::ids::{Height, Offset};
+use crate::{codec_enum, codec_struct};
+use alloc::vec::Vec;
+
+/// The most bytes of a file in one chunk.
+pub const CHUNK_BYTES: u32 = 1 << 20;
+/// The largest batch of a chunk or a note. `max.message.bytes` does not apply to files.
+pub const PIECE_BYTES_MAX: u32 = CHUNK_BYTES + 128;
+/// The largest batch of a manifest.
+pub const MANIFEST_BYTES_MAX: u32 = 8192 + 128;
+
+/// The part that a batch plays in a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Piece {
+    /// The file, or `None` if this batch begins one.
+    pub file: Option<Offset>,
+    /// What it holds.
+    pub kind: PieceKind,
+}
+codec_struct!(Piece { file, kind });
+
+/// What a batch of a file holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PieceKind {
+    /// What gateways need to continue an upload, or to put its chunks in order.
+    Note,
+    /// Some of the file's bytes.
+    Chunk(Chunk),
+    /// Name, size and hashes. It ends the upload.
+    Manifest(Guard),
+}
+codec_enum!(PieceKind { 1 => Note, 2 => Chunk(chunk), 3 => Manifest(guard) });
+
+/// Where a chunk belongs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Chunk {
+    /// Tells the writers of one upload apart: its parts, and repeated attempts. 0 is the one that began it.
+    pub writer: u64,
+    /// Its position among that writer's chunks.
+    pub index: u32,
+    /// How many bytes of the file it has.
+    pub size_bytes: u32,
+    /// The sender keeps no copy, and reads it from the original.
+    pub in_place: bool,
+}
+codec_struct!(Chunk { writer, index, size_bytes, in_place });
+
+/// Makes a change conditional on what its gateway has seen of a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Guard {
+    /// A keyed hash of the name, below [`Guard::SLOTS`]. Names that share a slot only cost each other a retry.
+    pub slot: u16,
+    /// If set, the change is rejected if the slot has changed after this block.
+    pub seen: Option<Height>,
+}
+codec_struct!(Guard { slot, seen });
+
+impl Guard {
+    /// How many slots a partition has.
+    pub const SLOTS: u16 = 1024;
+}
+
+/// Files or uploads go. It counts for those that the origin's organisation has sent, or for all if it owns the topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DropFiles {
+    /// In ascending order.
+    pub files: Vec<Offset>,
+    /// Why.
+    pub reason: DropReason,
+    /// Present if a user deletes a name.
+    pub guard: Option<Guard>,
+}
+codec_struct!(DropFiles { files, reason, guard });
+
+impl DropFiles {
+    /// The most files in one transaction.
+    pub const FILES_MAX: usize = 1024;
+}
+
+/// Why a file was dropped. Its manifest stays for receipts, unless it is erased. The numbers are stored on ledgers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr, strum::Display)]
+#[strum(serialize_all = "lowercase")]
+#[repr(u8)]
+pub enum DropReason {
+    /// A user has deleted it.
+    Deleted = 1,
+    /// A newer version has its name.
+    Replaced = 2,
+    /// Retention has ended.
+    Expired = 3,
+    /// Its upload was never completed, or the contract has rejected it.
+    Abandoned = 4,
+    /// It was sent in place, and the original changed before every reader had it.
+    Withdrawn = 5,
+    /// Its name belongs to another organisation's file.
+    Refused = 6,
+    /// Its name was erased.
+    Erased = 7,
+}
+codec_enum!(DropReason as u8);
+
+/// The origin's organisation has read each file whose manifest is at `first..=last`, and found the size and SHA-256 stated there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FilesChecked {
+    /// The first offset.
+    pub first: Offset,
+    /// The last offset.
+    pub last: Offset,
+}
+codec_struct!(FilesChecked { first, last });
