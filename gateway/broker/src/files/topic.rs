@@ -61,6 +61,11 @@ impl FileTopic {
         !self.files.logs.lock().get(&self.ledger().topic).is_some_and(|log| Arc::ptr_eq(log, &self.log))
     }
 
+    /// Waits until this node knows the files that the organisation's other nodes have acknowledged. Searches by name do so anyway.
+    pub async fn settle(&self) -> Result<(), FileError> {
+        self.log.settle().await.map(drop)
+    }
+
     /// One page of names. Needs `Read`.
     pub async fn list(&self, listing: Listing<'_>) -> Result<Page, FileError> {
         self.allow(PartnerOperation::Read)?;
