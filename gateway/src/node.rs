@@ -16,7 +16,7 @@ use std::io;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use waybill_admin::web::WebListener;
-use waybill_admin::{http, web};
+use waybill_admin::{http, remote, web};
 use waybill_broker::broker::{Broker, BrokerError, BrokerParts};
 use waybill_broker::server::{self, BoundListener, NoCertificate};
 use waybill_broker::settings::Settings;
@@ -155,7 +155,7 @@ impl Node {
             tracing::info!(listener = %listener.protocol, address = %listener.address, "Kafka clients are let in");
         }
         if !doors.is_empty() {
-            server::serve(&self.broker, doors, &self.serving);
+            server::serve(&self.broker, doors, &remote::handler(self.broker.clone()), &self.serving);
         }
     }
 

@@ -5,6 +5,7 @@
 //! | [`http`] | the HTTP port: health, metrics, receipts, audits, and orders from this machine |
 //! | [`web`] | the web page, read-only on the HTTP port and with a sign-in on `web.listener` |
 //! | [`orders`] | the operator's orders that both of these take |
+//! | [`remote`] | what commands ask as a user, after a login on a Kafka listener |
 //! | [`status`] | who is connected, and what waits for whom |
 //! | [`telemetry`] | the metrics of the process |
 #![deny(clippy::unwrap_used, clippy::panic)]
@@ -12,6 +13,7 @@
 
 pub mod http;
 pub mod orders;
+pub mod remote;
 pub mod status;
 pub mod telemetry;
 pub mod web;

@@ -1,14 +1,26 @@
-//! This crate's fuzz target. Only built with the `fuzzing` feature, and not part of the API.
+//! This crate's fuzz targets. Only built with the `fuzzing` feature, and not part of the API.
 
 use crate::batch::build::{Builder, Compress, every_codec};
 use crate::batch::{
     Canonical, RecordRules, RecordsError, edited, first_at_or_after, inspect, renumbered, taken_out, without,
 };
+use crate::properties;
 use bytes::Bytes;
 use waybill_types::fuzzing::Target;
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 1] = [BATCHES];
+pub const TARGETS: [Target; 2] = [BATCHES, PROPERTIES];
+
+/// The input is a client's properties, each of which is also read as a login.
+const PROPERTIES: Target = Target {
+    name: "gateway_properties",
+    run: |input| {
+        let parsed = properties::parse(&String::from_utf8_lossy(input)).unwrap_or_default();
+        parsed.values().filter_map(|value| properties::jaas_options(value)).count() > 0
+    },
+    seeds: || vec![b"# a\nsasl.jaas.config=M required \\\n  username=a password=\"\\u00e4\";".to_vec()],
+    memory_bytes: (1 << 20, 128),
+};
 
 /// The input is a time and a partner's batch, of which only the header's form is validated. Checks that a search of the
 /// records terminates and finds none before that time or outside the batch, that removing records gives a valid

@@ -13,6 +13,7 @@
 //! | [`error`] | one table from our refusals to Kafka's codes |
 //! | [`fetch`] | Fetch responses and sessions |
 //! | [`pattern`] | regular expressions that clients send |
+//! | [`properties`] | the files that configure Kafka's clients |
 //! | [`text`] | text for people: control characters, long numbers |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
@@ -26,5 +27,6 @@ pub mod fetch;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod pattern;
+pub mod properties;
 pub mod text;
 pub mod wire;

@@ -16,6 +16,7 @@ mod contract;
 mod delivery;
 mod dev;
 mod evidence;
+mod file;
 mod fork;
 mod found_anew;
 mod hold;
@@ -26,6 +27,7 @@ mod node;
 mod output;
 mod payload;
 mod receipt;
+mod remote;
 mod status;
 mod take_over;
 
@@ -83,6 +85,8 @@ enum Command {
     /// Create, join or leave a network by passing files round, for roots that stay offline.
     #[command(subcommand)]
     Network(NetworkCommand),
+    /// Send, fetch, list and remove files of any size.
+    File(file::FileArguments),
     /// Grant and revoke access to topics; list, offer, request, approve and decline it.
     Access(access::AccessArguments),
     /// List failed checks and unusual behaviour; mark an alert as expected.
@@ -468,6 +472,7 @@ pub fn run() -> ExitCode {
         Command::Backup(arguments) => backup::back_up(&arguments),
         Command::Restore(arguments) => backup::restore(arguments),
         Command::Alerts(arguments) => alerts::run(arguments),
+        Command::File(arguments) => file::run(arguments),
         Command::Hold(arguments) => hold::run(arguments),
         Command::Contract(command) => contract::run(command),
         Command::Delivery(command) => delivery::run(command),

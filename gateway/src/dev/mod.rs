@@ -330,7 +330,7 @@ impl Dev {
             if let Some(listener) = node.web {
                 web::serve(node.broker.clone(), listener, &serving);
             }
-            server::serve(&node.broker, node.doors, &serving);
+            server::serve(&node.broker, node.doors, &waybill_admin::remote::handler(node.broker.clone()), &serving);
         }
         let endpoints = Endpoints::announce(organisations, &data_dir, &hosts)?;
         Ok(Dev { data_dir, hosts, endpoints, brokers, serving, _claims: claims })

@@ -26,7 +26,7 @@ mod partner_holds;
 mod proposals;
 mod query;
 mod receipts;
-mod reply;
+pub(crate) mod reply;
 mod routes;
 mod rules;
 mod takeovers;

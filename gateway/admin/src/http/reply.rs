@@ -9,13 +9,13 @@ use waybill_ledger::contract::Visibility;
 use waybill_node::ledgers::Ledgers;
 use waybill_tasks::Failed;
 
-pub(super) const TEXT: &str = "text/plain; charset=utf-8";
-pub(super) const JSON: &str = "application/json";
+pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
+pub(crate) const JSON: &str = "application/json";
 
-pub(super) type Reply = Result<Response, Refused>;
+pub(crate) type Reply = Result<Response, Refused>;
 
 /// An error status, and the reason, which is sent as text.
-pub(super) struct Refused(pub StatusCode, pub String);
+pub(crate) struct Refused(pub StatusCode, pub String);
 
 impl Refused {
     pub fn bad_request(reason: impl ToString) -> Self {
@@ -46,22 +46,22 @@ impl From<Failed> for Refused {
     }
 }
 
-pub(super) fn text(body: impl Into<Body>) -> Reply {
+pub(crate) fn text(body: impl Into<Body>) -> Reply {
     typed(TEXT, body)
 }
 
-pub(super) fn json(value: &impl Serialize) -> Reply {
+pub(crate) fn json(value: &impl Serialize) -> Reply {
     typed(JSON, serde_json::to_string_pretty(value).unwrap_or_default() + "\n")
 }
 
-pub(super) fn typed(content_type: &'static str, body: impl Into<Body>) -> Reply {
+pub(crate) fn typed(content_type: &'static str, body: impl Into<Body>) -> Reply {
     let mut response = Response::new(body.into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     Ok(response)
 }
 
 /// Refuses partitions whose blocks are not all here, because only the topic's parties get them, or only those and the core.
-pub(super) fn check_not_withheld(ledgers: &Ledgers, topic: &str, partition: Option<u32>) -> Result<(), Refused> {
+pub(crate) fn check_not_withheld(ledgers: &Ledgers, topic: &str, partition: Option<u32>) -> Result<(), Refused> {
     let global = ledgers.consensus.global();
     let Some(known) = global.topic(topic) else { return Ok(()) };
     let topic = &known.topic;

@@ -28,12 +28,14 @@ mod plain;
 mod remembered;
 pub mod sasl;
 mod scram;
+mod scram_client;
 pub mod tls;
 mod turns;
 mod users;
 
 pub(crate) use credential::from_salted_password;
 pub use credential::{NoRandomness, derive};
+pub use scram_client::ScramClient;
 pub use users::Users;
 
 use std::net::{IpAddr, Ipv6Addr};

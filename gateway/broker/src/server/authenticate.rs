@@ -7,6 +7,7 @@ use crate::api::{self, sasl_authenticate, sasl_handshake};
 use crate::security::sasl::{AuthenticationError, Dialogue};
 use crate::security::{Authenticated, FAILURE_DELAY, Users};
 use crate::server::connection::Incoming;
+use crate::server::handover;
 use crate::session::{Caller, ConnectionError, Context};
 use bytes::{BufMut, Bytes};
 use std::sync::Arc;
@@ -92,6 +93,9 @@ async fn request<W: AsyncWrite + Unpin>(
     let (header, body) = RequestHeader::read(frame)?;
     // Check before decoding, so that an unauthenticated client can reach only three decoders.
     if SERVED.iter().all(|api| api.key() != header.api_key) {
+        if header.api_key == handover::API_KEY {
+            handover::answer(writer, &header, handover::NOT_LOGGED_IN).await?;
+        }
         return Err(ConnectionError::NotLoggedIn(header.api_key));
     }
     let context = Context::new(&header, caller);

@@ -19,7 +19,7 @@ use waybill_tasks::Tasks;
 use crate::api::{self, Begun};
 use crate::broker::Broker;
 use crate::security::sasl::{AuthenticationError, Dialogue};
-use crate::server::authenticate;
+use crate::server::{authenticate, handover};
 use crate::session::Context;
 use waybill_ledger::organisation::QuotaKey;
 use waybill_protocol::wire::frame::{FrameError, REQUEST_BYTES_MAX, RequestHeader, Share};
@@ -90,7 +90,8 @@ impl Times {
 }
 
 impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
-    async fn serve(&mut self) -> Result<(), ConnectionError> {
+    /// Returns the context of the request for a [`handover`], if that is what ends it.
+    async fn serve(&mut self) -> Result<Option<Context>, ConnectionError> {
         let mut in_flight = InFlight::new();
         let stop = self.stop.clone();
         let idle_max = self.broker.settings.connection_idle_max;
@@ -103,7 +104,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
                     self.answer(response?, &mut in_flight).await?;
                 }
                 () = stop.stopping() => {
-                    return self.drain(&mut in_flight).await;
+                    return self.drain(&mut in_flight).await.map(|()| None);
                 }
                 () = tokio::time::sleep_until(muted_until.unwrap_or_else(tokio::time::Instant::now)),
                     if muted_until.is_some() =>
@@ -120,11 +121,23 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
                     }
                     // The frame holds its share of the budget until the request is answered, or its batches have their
                     // own.
-                    let Some((frame, _place)) = frame? else { return self.drain(&mut in_flight).await };
+                    let Some((frame, _place)) = frame? else { return self.drain(&mut in_flight).await.map(|()| None) };
+                    if frame.starts_with(&handover::API_KEY.to_be_bytes()) {
+                        self.drain(&mut in_flight).await?;
+                        return Box::pin(self.hand_over(&frame)).await;
+                    }
                     self.request(frame, &mut in_flight).await?;
                 }
             }
         }
+    }
+
+    async fn hand_over(&mut self, frame: &Bytes) -> Result<Option<Context>, ConnectionError> {
+        let (header, body) = RequestHeader::read(frame)?;
+        let is_known = header.api_version == handover::VERSION && body.is_empty();
+        let answering = handover::answer(&mut self.writer, &header, if is_known { 0 } else { handover::UNSUPPORTED });
+        unless_idle(self.broker.settings.connection_idle_max, answering).await?;
+        Ok(is_known.then(|| Context::new(&header, &self.caller)))
     }
 
     /// Whether to read another request.

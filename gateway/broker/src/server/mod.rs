@@ -8,6 +8,7 @@ use tokio::sync::Semaphore;
 use waybill_tasks::Tasks;
 
 use crate::broker::Broker;
+use handover::Handler;
 use tokio_rustls::TlsAcceptor;
 use waybill_node::listener::{Listener, SecurityProtocol};
 use waybill_protocol::wire::frame::Budget;
@@ -15,6 +16,7 @@ use waybill_protocol::wire::frame::Budget;
 mod authenticate;
 pub mod connection;
 mod descriptors;
+pub mod handover;
 
 /// How long connections have to finish in-flight requests when the node stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,12 +65,14 @@ impl BoundListener {
 
 /// Serves clients on all listeners until `tasks` stop, then drains in-flight requests. The limits on connections and
 /// request memory are per node, across its listeners. All nodes of a process share its file descriptors.
-pub fn serve(broker: &Arc<Broker>, listeners: Vec<BoundListener>, tasks: &Tasks) {
+/// `commands` gets the connections that ask for a [`handover`].
+pub fn serve(broker: &Arc<Broker>, listeners: Vec<BoundListener>, commands: &Handler, tasks: &Tasks) {
     let slots = Arc::new(Semaphore::new(broker.settings.connections_max));
     let budget = Budget::new(broker.settings.queued_requests_bytes_max);
     broker.ledgers.consensus.open();
     for bound in listeners {
-        tasks.graceful("kafka", serve_listener(broker.clone(), bound, (slots.clone(), budget.clone()), tasks.clone()));
+        let limits = (slots.clone(), budget.clone());
+        tasks.graceful("kafka", serve_listener(broker.clone(), bound, limits, commands.clone(), tasks.clone()));
     }
 }
 
@@ -76,6 +80,7 @@ async fn serve_listener(
     broker: Arc<Broker>,
     bound: BoundListener,
     (slots, budget): (Arc<Semaphore>, Arc<Budget>),
+    commands: Handler,
     stop: Tasks,
 ) {
     // No group of `stop`, which would cancel them before they are drained.
@@ -101,8 +106,9 @@ async fn serve_listener(
             continue;
         };
         let (broker, acceptor, budget, stop) = (broker.clone(), bound.acceptor.clone(), budget.clone(), stop.clone());
+        let commands = commands.clone();
         connections.job("kafka-connection", async move {
-            connection::drive(broker, acceptor, stream, address, &budget, stop).await;
+            connection::drive(broker, acceptor, stream, address, &budget, &commands, stop).await;
             drop((slot, descriptor));
         });
     }

@@ -1,10 +1,12 @@
 //! Sets up a new connection: the TLS handshake and authentication, if its listener requires them.
 
 use super::{Connection, Incoming, Times};
+use crate::access::Session;
 use crate::broker::Broker;
 use crate::security::Principal;
 use crate::server::Acceptor;
 use crate::server::authenticate::authenticate;
+use crate::server::handover::{Handler, Handover};
 use crate::session::{Caller, ConnectionError};
 use std::future::Future;
 use std::net::SocketAddr;
@@ -26,6 +28,7 @@ pub(crate) async fn drive(
     stream: TcpStream,
     address: SocketAddr,
     budget: &Arc<Budget>,
+    commands: &Handler,
     stop: Tasks,
 ) {
     // Send responses immediately, since the client waits for each.
@@ -44,12 +47,12 @@ pub(crate) async fn drive(
     let served = match acceptor.tls {
         None => {
             let (reader, writer) = stream.into_split();
-            serve(broker, caller, (Incoming::new(reader, share), writer), deadline, stop).await
+            serve(broker, caller, (Incoming::new(reader, share), writer), deadline, commands, stop).await
         }
         Some(acceptor) => match within(deadline, stop.clone(), acceptor.accept(stream)).await {
             Some(Ok(Ok(stream))) => {
                 let (reader, writer) = tokio::io::split(stream);
-                serve(broker, caller, (Incoming::new(reader, share), writer), deadline, stop).await
+                serve(broker, caller, (Incoming::new(reader, share), writer), deadline, commands, stop).await
             }
             Some(Ok(Err(error))) => Err(ConnectionError::Tls(error)),
             Some(Err(too_slow)) => Err(too_slow),
@@ -96,11 +99,12 @@ async fn serve<R, W>(
     mut caller: Caller,
     (mut incoming, mut writer): (Incoming<R>, W),
     deadline: Instant,
+    commands: &Handler,
     stop: Tasks,
 ) -> Result<(), ConnectionError>
 where
-    R: AsyncRead + Unpin,
-    W: AsyncWrite + Unpin,
+    R: AsyncRead + Send + Unpin + 'static,
+    W: AsyncWrite + Send + Unpin + 'static,
 {
     let mut dialogue = None;
     if caller.listener.protocol.uses_sasl() {
@@ -122,8 +126,14 @@ where
     let decoding = broker.decoding.share_of(caller.host());
     let mut connection = Connection { broker, incoming, decoding, writer, caller, dialogue, stop, times, muted_until };
     let served = connection.serve().await;
+    if let Ok(Some(context)) = served {
+        let Connection { broker, incoming, writer, stop, .. } = connection;
+        let ((reader, share), session) = (incoming.into_parts(), Session::new(broker.gate.clone(), context));
+        commands(Handover { socket: Box::new(tokio::io::join(reader, writer)), session, share, stop }).await;
+        return Ok(());
+    }
     farewell(&mut connection.writer).await;
-    served
+    served.map(drop)
 }
 
 /// Sends TLS `close_notify`, so that the client knows that nothing was truncated.

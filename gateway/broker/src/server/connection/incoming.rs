@@ -62,6 +62,11 @@ impl<R: AsyncRead + Unpin> Incoming<R> {
         }
     }
 
+    /// For another protocol. What the client has sent without waiting for the handover's response is lost.
+    pub(crate) fn into_parts(self) -> (R, Share) {
+        (self.reader, self.share)
+    }
+
     /// After a frame was too large: reads it [without its records](without_records), if it is a Produce request.
     pub(crate) async fn oversized_produce(&mut self, frame_bytes: usize) -> Option<Bytes> {
         let arrived = self.cutter.take_oversized();

@@ -1,0 +1,122 @@
+//! The requests that look at a topic of files.
+
+use super::{BYTES_AT_ONCE, FILES_AT_ONCE, Fate, Find, List, Listed, Read, ReadSmall, Row, Version, Watch, pack};
+use crate::http::Hex;
+use crate::http::reply::{Refused, Reply, typed};
+use crate::remote::call::Call;
+use axum::body::Body;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_broker::files::{Delivery, File, FileError, Listing};
+use waybill_ledger::calendar::utc;
+use waybill_ledger::partition::Withheld;
+use waybill_types::OrgId;
+use waybill_types::files::DropReason;
+
+const BYTES: &str = "application/octet-stream";
+const PAGE_FILES: usize = 1000;
+const WATCH_FOR: Duration = Duration::from_secs(3);
+const WATCH_EVERY: Duration = Duration::from_millis(25);
+
+pub(in crate::remote) async fn find(
+    call: Call,
+    Find { topic, name, only_own }: Find,
+) -> Result<Option<Version>, FileError> {
+    let topic = call.files(&topic).await?;
+    match if only_own { topic.current(&name).await } else { topic.get(&name).await } {
+        Ok(file) => Ok((!only_own || file.entry.sender == call.broker.ledgers.org).then(|| version(&file))),
+        Err(FileError::NoFile) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+pub(in crate::remote) async fn list(call: Call, List { topic, prefix, after }: List) -> Result<Listed, FileError> {
+    let (topic, mut files) = (call.files(&topic).await?, Vec::new());
+    let page = topic.list(Listing { prefix: &prefix, delimiter: "", after: &after, limit: PAGE_FILES }).await?;
+    for file in page.files {
+        let received_by = those(&topic.deliveries(&file)?, |it| matches!(it, Delivery::Checked(_)));
+        let (name, sender, time) = (file.name.to_string(), file.sender.to_string(), utc(file.time_ms));
+        files.push(Row { name, size: file.size, sender, offset: file.offset, time, received_by });
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(Listed { files, next: page.next })
+}
+
+pub(in crate::remote) async fn read(mut call: Call) -> Reply {
+    let Read { topic, offset, from } = call.json().await?;
+    let mut content = call.files(&topic).await?.version(offset).await?.read(from..u64::MAX);
+    // A command whose transfer broke asks for the rest, and so learns the reason.
+    let first = content.try_next().await?;
+    typed(BYTES, Body::from_stream(stream::iter(first.map(Ok)).chain(content)))
+}
+
+pub(in crate::remote) async fn read_small(mut call: Call) -> Reply {
+    let ReadSmall { topic, offsets } = call.json().await?;
+    if offsets.len() > FILES_AT_ONCE || !offsets.is_sorted() || offsets.last() == Some(&waybill_types::Offset::MAX) {
+        return Err(Refused::bad_request(format!("ask for up to {FILES_AT_ONCE} files, in ascending order")));
+    }
+    let (mut versions, mut contents, mut room) = (Vec::new(), Vec::new(), BYTES_AT_ONCE as u64);
+    for file in call.files(&topic).await?.files_at(&offsets).await? {
+        if let Ok(file) = file
+            && file.manifest.size <= room.min(ReadSmall::BYTES_MAX)
+            && let Ok(bytes) = file.read(0..u64::MAX).try_collect::<Vec<_>>().await
+        {
+            room -= file.manifest.size;
+            contents.extend(bytes);
+            versions.push(Some(version(&file)));
+        } else {
+            versions.push(None);
+        }
+    }
+    typed(BYTES, pack(&versions, &contents))
+}
+
+pub(in crate::remote) async fn watch(call: Call, Watch { topic, offsets }: Watch) -> Result<Vec<Fate>, FileError> {
+    if offsets.len() > FILES_AT_ONCE {
+        return Err(FileError::Invalid(format!("ask for up to {FILES_AT_ONCE} files")));
+    }
+    let (topic, deadline, mut fates) = (call.files(&topic).await?, Instant::now() + WATCH_FOR, Vec::new());
+    // Another node may have taken the files.
+    topic.settle().await?;
+    for mut file in join_all(offsets.into_iter().map(|offset| topic.version(offset))).await {
+        fates.push(loop {
+            match file.as_mut().map_err(|error| error.clone()).and_then(fate) {
+                Ok(Fate::Awaits(_)) if Instant::now() < deadline => sleep(WATCH_EVERY).await,
+                Err(FileError::NoFile) => break Fate::Failed("it was rejected or erased, or has expired".into()),
+                fate => break fate?,
+            }
+        });
+    }
+    Ok(fates)
+}
+
+fn fate(file: &mut File) -> Result<Fate, FileError> {
+    file.refresh()?;
+    let deliveries = file.deliveries()?;
+    let received = those(&deliveries, |it| matches!(it, Delivery::Checked(_)));
+    let [refusing, due, unread] =
+        [Delivery::Refused, Delivery::Due, Delivery::Unread].map(|it| those(&deliveries, |is| is == it).join(", "));
+    Ok(match (file.entry.dropped, file.entry.withheld) {
+        (Some(DropReason::Refused), _) => Fate::Failed("another organisation's file has its name".into()),
+        _ if !refusing.is_empty() => Fate::Failed(format!("it was refused by {refusing}")),
+        _ if !received.is_empty() && received.len() == deliveries.len() => Fate::Received(received),
+        (Some(DropReason::Abandoned), _) | (None, Some(Withheld::Rejected)) => Fate::Failed("it was rejected".into()),
+        (Some(reason), _) => Fate::Failed(format!("it was {reason} before every partner had it")),
+        (None, Some(Withheld::Held)) => Fate::Awaits("a release (see `waybill contract holds`)".into()),
+        _ if !due.is_empty() => Fate::Awaits(due),
+        _ if !unread.is_empty() => Fate::Awaits(format!("a reader at {unread}, since the topic is lazy")),
+        _ => Fate::Received(received),
+    })
+}
+
+fn those(deliveries: &BTreeMap<OrgId, Delivery>, counts: impl Fn(Delivery) -> bool) -> Vec<String> {
+    deliveries.iter().filter(|(_, delivery)| counts(**delivery)).map(|(org, _)| org.to_string()).collect()
+}
+
+fn version(File { manifest, entry, .. }: &File) -> Version {
+    let (sha256, metadata) = (Hex(manifest.sha256), manifest.metadata.clone());
+    Version { offset: entry.base_offset, size: manifest.size, sha256, metadata }
+}

@@ -1,0 +1,44 @@
+//! The client's side of SCRAM (RFC 5802), for Waybill's commands.
+
+use super::credential::{NoRandomness, hash, keyed, salted_password};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ring::rand::{SystemRandom, generate};
+use waybill_ledger::organisation::{SCRAM_ITERATIONS_MAX, SCRAM_ITERATIONS_MIN, ScramMechanism};
+
+/// One login.
+pub struct ScramClient {
+    mechanism: ScramMechanism,
+    nonce: String,
+    /// `client-first-message-bare`.
+    bare: String,
+}
+
+impl ScramClient {
+    /// Also returns the first message.
+    pub fn begin(mechanism: ScramMechanism, user: &str) -> Result<(Self, String), NoRandomness> {
+        let nonce = STANDARD.encode(generate::<[u8; 32]>(&SystemRandom::new()).map_err(|_| NoRandomness)?.expose());
+        let bare = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
+        let first = format!("n,,{bare}");
+        Ok((ScramClient { mechanism, nonce, bare }, first))
+    }
+
+    /// The final message, and the answer of a server that knows the user. `None` if the challenge is malformed or too weak.
+    pub fn prove(self, password: &str, challenge: &[u8]) -> Option<(String, String)> {
+        let (mechanism, challenge) = (self.mechanism, str::from_utf8(challenge).ok()?);
+        let mut fields = challenge.split(',');
+        let mut field = |name: &str| fields.next()?.strip_prefix(name);
+        let (nonce, salt, iterations) = (field("r=")?, STANDARD.decode(field("s=")?).ok()?, field("i=")?.parse().ok()?);
+        if !nonce.starts_with(&self.nonce) || !(SCRAM_ITERATIONS_MIN..=SCRAM_ITERATIONS_MAX).contains(&iterations) {
+            return None;
+        }
+        let salted = salted_password(mechanism, password.as_bytes(), &salt, iterations);
+        let last = format!("c=biws,r={nonce}");
+        let sign = |key: &[u8]| keyed(mechanism, key, format!("{},{challenge},{last}", self.bare).as_bytes());
+        let client_key = keyed(mechanism, &salted, b"Client Key");
+        let signature = sign(hash(mechanism, client_key.as_ref()).as_ref());
+        let proof: Vec<u8> = client_key.as_ref().iter().zip(signature.as_ref()).map(|(key, it)| key ^ it).collect();
+        let expected = sign(keyed(mechanism, &salted, b"Server Key").as_ref());
+        Some((format!("{last},p={}", STANDARD.encode(proof)), format!("v={}", STANDARD.encode(expected))))
+    }
+}

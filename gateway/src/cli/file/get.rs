@@ -1,0 +1,72 @@
+//! `waybill file get`.
+
+use super::download::Download;
+use super::inputs::{at, is_dash};
+use super::progress::Progress;
+use crate::cli::Reason;
+use crate::cli::remote::{Remote, RemoteError};
+use indicatif::DecimalBytes;
+use std::fs::{self, File};
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use waybill_admin::remote::files::Find;
+use waybill_protocol::text::plain;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// The topic.
+    topic: String,
+    /// A file, a folder, or '' for all files.
+    name: String,
+    /// The file to write, the folder to write into, or - for standard output.
+    #[arg(short, long, value_name = "PATH")]
+    output: PathBuf,
+}
+
+pub(super) async fn run(remote: &mut Remote, Arguments { topic, name, output }: &Arguments) -> Result<(), Reason> {
+    let found = remote.insist(&Find { topic: topic.clone(), name: name.clone(), only_own: false }).await?;
+    let Some(version) = found.filter(|_| !name.ends_with('/')) else {
+        return Err(format!("{topic} has no file {name}"));
+    };
+    let progress = Progress::new(Some(version.size));
+    let download = Download { topic, name, version: &version, progress: &progress };
+    let failed = |error| format!("{name}: {}", Reason::from(error));
+    if let Some(stream) = stream(output).map_err(|error| at(output, error))? {
+        if stream.is_terminal() {
+            progress.clear();
+        }
+        return download.to_stream(remote, &stream).await.map_err(failed);
+    }
+    let target = if output.is_dir() || output.to_string_lossy().ends_with('/') {
+        fs::create_dir_all(output).map_err(|error| at(output, error))?;
+        output.join(Path::new(name).file_name().ok_or("this name is no file's on a disk: give -o one")?)
+    } else if output.is_symlink() {
+        // The user has named it, so it is followed.
+        fs::canonicalize(output).map_err(|error| at(output, error))?
+    } else {
+        output.clone()
+    };
+    replace(remote, &download, &target).await.map_err(failed)?;
+    progress.clear();
+    println!("Fetched {} ({}).", plain(&target.to_string_lossy()), DecimalBytes(version.size));
+    Ok(())
+}
+
+/// Standard output, a pipe or a device, none of which a rename may replace.
+fn stream(output: &Path) -> io::Result<Option<File>> {
+    if is_dash(output) || output == Path::new("/dev/stdout") {
+        return Ok(Some(io::stdout().as_fd().try_clone_to_owned()?.into()));
+    }
+    let is_special = fs::metadata(output).is_ok_and(|it| !it.is_file() && !it.is_dir());
+    is_special.then(|| File::options().write(true).open(output)).transpose()
+}
+
+async fn replace(remote: &mut Remote, download: &Download<'_>, target: &Path) -> Result<(), RemoteError> {
+    let folder = target.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let partial = download.to_partial(remote, folder, target.file_name().unwrap_or_default()).await?;
+    if let Some(old) = fs::metadata(target).ok().filter(|it| it.is_file()) {
+        partial.file.set_permissions(old.permissions())?;
+    }
+    Ok(fs::rename(&partial.path, target)?)
+}

@@ -1,0 +1,82 @@
+//! Which files `send` was given, and their names. A mistake here stops the command before anything is sent.
+
+use crate::cli::Reason;
+use crate::cli::output::remark;
+use std::ffi::OsStr;
+use std::fs;
+use std::path::{Path, PathBuf};
+use waybill_ledger::manifest::{self, Metadata};
+use waybill_protocol::text::plain;
+
+pub(super) struct Input {
+    pub name: String,
+    pub path: PathBuf,
+    /// `None` for standard input and pipes, which can be read only once.
+    pub size: Option<u64>,
+}
+
+pub(super) fn is_dash(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
+/// In the order of their names.
+pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str) -> Result<Vec<Input>, Reason> {
+    if name.is_some() && paths.len() > 1 {
+        return Err("--name is for one file or folder: use --prefix for several".into());
+    }
+    let mut inputs = Vec::new();
+    for path in paths {
+        let found = (!is_dash(path)).then(|| fs::metadata(path).map_err(|error| at(path, error))).transpose()?;
+        let found = found.filter(|it| it.is_file() || it.is_dir());
+        let name = match (name, &found) {
+            (Some(name), _) => name,
+            (None, None) => return Err("standard input and pipes need --name".into()),
+            (None, Some(_)) if path.to_string_lossy().ends_with("/.") => "",
+            (None, Some(_)) => text(path, path.file_name().unwrap_or_default())?,
+        };
+        match found {
+            Some(found) if found.is_dir() => {
+                let slash = if name.is_empty() || name.ends_with('/') { "" } else { "/" };
+                walk(path, &format!("{prefix}{name}{slash}"), &mut inputs)?;
+            }
+            _ => inputs.push(Input {
+                name: format!("{prefix}{name}"),
+                path: path.clone(),
+                size: found.map(|it| it.len()),
+            }),
+        }
+    }
+    for input in &inputs {
+        manifest::check(&input.name, &Metadata::new()).map_err(|error| at(&input.path, error))?;
+    }
+    inputs.sort_by(|one, other| one.name.cmp(&other.name));
+    inputs.dedup_by(|one, other| (&one.name, &one.path) == (&other.name, &other.path));
+    if let Some([one, other]) = inputs.windows(2).find(|pair| pair[0].name == pair[1].name) {
+        let (name, one, other) = (&one.name, one.path.display(), other.path.display());
+        return Err(format!("{one} and {other} would both be called {name}: send one of them with --name"));
+    }
+    Ok(inputs)
+}
+
+fn walk(folder: &Path, prefix: &str, inputs: &mut Vec<Input>) -> Result<(), Reason> {
+    for entry in fs::read_dir(folder).map_err(|error| at(folder, error))? {
+        let entry = entry.map_err(|error| at(folder, error))?;
+        let path = entry.path();
+        let name = format!("{prefix}{}", text(&path, &entry.file_name())?);
+        match entry.metadata().map_err(|error| at(&path, error))? {
+            found if found.is_dir() => walk(&path, &format!("{name}/"), inputs)?,
+            found if found.is_file() => inputs.push(Input { name, path, size: Some(found.len()) }),
+            // A link could send a partner what is not in the folder.
+            _ => remark(&plain(&at(&path, "skipped, since it is a link or a special file"))),
+        }
+    }
+    Ok(())
+}
+
+fn text<'a>(path: &Path, name: &'a OsStr) -> Result<&'a str, Reason> {
+    name.to_str().ok_or_else(|| at(path, "its name is not UTF-8: rename it"))
+}
+
+pub(super) fn at(path: &Path, reason: impl std::fmt::Display) -> Reason {
+    format!("{}: {reason}", path.display())
+}

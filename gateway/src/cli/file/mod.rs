@@ -1,0 +1,81 @@
+//! `waybill file`. Bytes are only read, hashed and copied here in large pieces, since this crate is built without optimisation.
+
+mod download;
+mod get;
+mod inputs;
+mod names;
+mod progress;
+mod send;
+mod upload;
+
+use super::remote::{LoginArguments, RemoteError};
+use super::{Reason, runtime};
+use std::fs::File;
+use std::io::{self, Read};
+use std::time::Duration;
+use waybill_protocol::text::{grouped, plain};
+use waybill_types::digest::Hasher;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct FileArguments {
+    #[command(subcommand)]
+    command: FileCommand,
+    #[command(flatten)]
+    login: LoginArguments,
+    /// How long to keep trying after the node has gone, or while it cannot serve the topic.
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, global = true)]
+    retry_for: u64,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum FileCommand {
+    /// Send files and folders. Run it again to go on where it stopped.
+    Send(send::Arguments),
+    /// Fetch a file or a folder. Run it again to go on where it stopped.
+    Get(get::Arguments),
+    /// List files, and who has received each.
+    Ls(names::ListArguments),
+    /// Delete files, or erase them everywhere.
+    Rm(names::RemoveArguments),
+}
+
+pub(super) fn run(FileArguments { command, login, retry_for }: FileArguments) -> Result<(), Reason> {
+    let runtime = runtime()?;
+    let done = runtime.block_on(async {
+        let mut remote = login.connect().await?;
+        remote.patience = Duration::from_secs(retry_for);
+        match command {
+            FileCommand::Send(arguments) => send::run(&mut remote, &arguments).await,
+            FileCommand::Get(arguments) => get::run(&mut remote, &arguments).await,
+            FileCommand::Ls(arguments) => names::list(&mut remote, arguments).await,
+            FileCommand::Rm(arguments) => names::remove(&mut remote, arguments).await,
+        }
+    });
+    // A thread may still wait for standard input.
+    runtime.shutdown_background();
+    done.map_err(|reason| plain(&reason))
+}
+
+/// A file on this machine has failed.
+impl From<io::Error> for RemoteError {
+    fn from(error: io::Error) -> Self {
+        RemoteError::Refused(error.to_string())
+    }
+}
+
+/// Hashes up to `bytes` from the file's position on, on another thread.
+async fn hash(file: &File, bytes: u64) -> io::Result<Hasher> {
+    let mut file = file.try_clone()?.take(bytes);
+    waybill_tasks::blocking(move || {
+        let (mut hasher, mut buffer) = (Hasher::untagged(), vec![0; bytes.min(1 << 20) as usize]);
+        while let count @ 1.. = file.read(&mut buffer)? {
+            hasher.update(&buffer[..count]);
+        }
+        Ok(hasher)
+    })
+    .await
+}
+
+fn files(count: usize) -> String {
+    format!("{} file{}", grouped(count as u64), if count == 1 { "" } else { "s" })
+}

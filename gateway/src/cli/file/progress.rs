@@ -1,0 +1,90 @@
+//! The progress bar, which only a terminal gets, and the files that have failed.
+
+use super::files;
+use crate::cli::Reason;
+use crate::cli::output::{complain, remark};
+use crate::cli::remote::RemoteError;
+use indicatif::{ProgressBar, ProgressStyle};
+use std::cell::Cell;
+use waybill_protocol::text::plain;
+
+pub(super) struct Progress {
+    bar: ProgressBar,
+    failures: Cell<usize>,
+}
+
+/// One file's part of the bar.
+pub(super) struct Meter<'a> {
+    pub progress: &'a Progress,
+    position: u64,
+}
+
+impl Progress {
+    pub fn new(total_bytes: Option<u64>) -> Self {
+        let (bar, template) = match total_bytes {
+            Some(total) => (
+                ProgressBar::new(total),
+                "{wide_bar} {decimal_bytes} of {decimal_total_bytes}, {decimal_bytes_per_sec}, {eta} left",
+            ),
+            None => (ProgressBar::no_length(), "{decimal_bytes}, {decimal_bytes_per_sec}"),
+        };
+        bar.set_style(ProgressStyle::with_template(template).expect("a valid template"));
+        Progress { bar, failures: Cell::new(0) }
+    }
+
+    pub fn meter(&self) -> Meter<'_> {
+        Meter { progress: self, position: 0 }
+    }
+
+    pub fn advance(&self, bytes: u64) {
+        self.bar.inc(bytes);
+    }
+
+    pub fn remark(&self, text: &str) {
+        self.bar.suspend(|| remark(&plain(text)));
+    }
+
+    /// Reports a file. The others go on.
+    pub fn fail(&self, name: &str, reason: &str) {
+        self.failures.set(self.failures.get() + 1);
+        self.bar.suspend(|| complain(&plain(&format!("{name}: {reason}"))));
+    }
+
+    /// None if this file has failed, and an error if the others would too.
+    pub fn outcome<T>(&self, name: &str, outcome: Result<T, RemoteError>) -> Result<Option<T>, Reason> {
+        match outcome {
+            Ok(done) => return Ok(Some(done)),
+            Err(RemoteError::Refused(reason)) => self.fail(name, &reason),
+            Err(RemoteError::Unavailable(reason)) => return Err(format!("{name}: {reason}")),
+        }
+        Ok(None)
+    }
+
+    pub fn clear(&self) {
+        self.bar.finish_and_clear();
+    }
+
+    /// Fails if any file has.
+    pub fn finish(&self) -> Result<(), Reason> {
+        if self.failures.get() == 0 { Ok(()) } else { Err(format!("{} failed", files(self.failures.get()))) }
+    }
+}
+
+impl Meter<'_> {
+    /// Whether the file has got further than ever.
+    pub fn reach(&mut self, position: u64) -> bool {
+        let more = position.saturating_sub(self.position);
+        self.position += more;
+        self.progress.advance(more);
+        more > 0
+    }
+
+    /// Says that an earlier attempt has left so much.
+    pub fn resume(&mut self, name: &str, position: u64) {
+        if position > 0 {
+            self.progress.remark(&format!("{name}: resuming after {}", indicatif::DecimalBytes(position)));
+            self.reach(position);
+            self.progress.bar.reset_eta();
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! The client of commands that act as a user. It logs in on a Kafka listener, and then asks the routes of
+//! [`waybill_admin::remote`].
+
+mod config;
+mod login;
+mod trust;
+
+use super::Reason;
+use super::output::complain;
+use bytes::Bytes;
+use config::Config;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use waybill_admin::remote::Question;
+use waybill_protocol::text::plain;
+use waybill_tasks::{Backoff, Tasks};
+
+/// An answer may take any time, as under a quota. After this long we check that the node still takes connections.
+const PROBE_EVERY: Duration = Duration::from_secs(30);
+
+/// Where a command logs in, and as whom.
+#[derive(Debug, clap::Args)]
+pub(super) struct LoginArguments {
+    /// Kafka listeners of your organisation, separated by commas. The default is bootstrap.servers of --command-config, or else
+    /// 127.0.0.1:9092.
+    #[arg(long, value_name = "HOST:PORT", global = true)]
+    pub bootstrap_server: Option<String>,
+    /// A Kafka client's properties, with security.protocol, the login and the trusted certificates.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub command_config: Option<PathBuf>,
+}
+
+/// Why a request has failed.
+#[derive(Debug)]
+pub(super) enum RemoteError {
+    /// Repeating it may help. It may have taken effect.
+    Unavailable(Reason),
+    /// Repeating it will not help.
+    Refused(Reason),
+}
+
+impl From<RemoteError> for Reason {
+    fn from((RemoteError::Unavailable(reason) | RemoteError::Refused(reason)): RemoteError) -> Self {
+        reason
+    }
+}
+
+/// One connection at a time, which is made when it is needed.
+pub(super) struct Remote {
+    /// How long [`Remote::retrying`] goes on without progress.
+    pub patience: Duration,
+    config: Arc<Config>,
+    /// Which of the servers is tried first.
+    server: usize,
+    link: Option<Link>,
+    failing_since: Option<Instant>,
+}
+
+struct Link {
+    sender: SendRequest<Full<Bytes>>,
+    tasks: Tasks,
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        self.tasks.stop();
+    }
+}
+
+impl LoginArguments {
+    /// Logs in at the first server that answers.
+    pub async fn connect(&self) -> Result<Remote, Reason> {
+        let config = Arc::new(Config::load(self)?);
+        let mut remote = Remote { patience: Duration::ZERO, config, server: 0, link: None, failing_since: None };
+        remote.link = Some(remote.dial().await?);
+        Ok(remote)
+    }
+}
+
+impl Remote {
+    /// The same login, for a further connection.
+    pub fn another(&self) -> Remote {
+        Remote { config: self.config.clone(), link: None, failing_since: None, ..*self }
+    }
+
+    /// Asks once.
+    pub async fn ask<Q: Question>(&mut self, question: &Q) -> Result<Q::Answer, RemoteError> {
+        from_json(&self.post(Q::PATH, to_json(question)).await?)
+    }
+
+    /// Returns a whole response.
+    pub async fn post(&mut self, path: &str, body: Bytes) -> Result<Bytes, RemoteError> {
+        let response = self.open(path, body).await?;
+        Ok(self.watched(response.collect()).await?.to_bytes())
+    }
+
+    /// Returns a response that is read with [`Remote::next`].
+    pub async fn open(&mut self, path: &str, body: Bytes) -> Result<Incoming, RemoteError> {
+        let request = Request::post(path).header("host", "waybill").body(Full::new(body));
+        let request = request.map_err(|error| RemoteError::Refused(error.to_string()))?;
+        let mut link = match self.link.take().filter(|link| !link.sender.is_closed()) {
+            Some(link) => link,
+            None => self.dial().await?,
+        };
+        self.watched(link.sender.ready()).await?;
+        let (head, response) = self.watched(link.sender.send_request(request)).await?.into_parts();
+        self.link = Some(link);
+        if head.status.is_success() {
+            return Ok(response);
+        }
+        let reason = self.watched(response.collect()).await?.to_bytes();
+        let reason = plain(&String::from_utf8_lossy(&reason));
+        Err(match head.status {
+            StatusCode::SERVICE_UNAVAILABLE => RemoteError::Unavailable(reason),
+            _ => RemoteError::Refused(reason),
+        })
+    }
+
+    /// The next bytes of a response.
+    pub async fn next(&self, response: &mut Incoming) -> Result<Option<Bytes>, RemoteError> {
+        let frame = self.watched(async { response.frame().await.transpose() }).await?;
+        Ok(frame.and_then(|frame| frame.into_data().ok()))
+    }
+
+    /// Repeats work that may be done twice, at one server after the other.
+    pub async fn retrying<T>(
+        &mut self,
+        mut work: impl AsyncFnMut(&mut Remote) -> Result<T, RemoteError>,
+    ) -> Result<T, RemoteError> {
+        let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+        self.note_progress();
+        loop {
+            match work(self).await {
+                Err(RemoteError::Unavailable(reason))
+                    if self.failing_since.map_or(Duration::ZERO, |since| since.elapsed()) < self.patience =>
+                {
+                    if self.failing_since.is_none() {
+                        complain(&format!("{reason}; trying again for {} s", self.patience.as_secs()));
+                        self.failing_since = Some(Instant::now());
+                    }
+                    (self.link, self.server) = (None, (self.server + 1) % self.config.servers.len());
+                    tokio::time::sleep(backoff.pause()).await;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// Asks until there is an answer, or our patience ends.
+    pub async fn insist<Q: Question>(&mut self, question: &Q) -> Result<Q::Answer, RemoteError> {
+        self.retrying(async |remote| remote.ask(question).await).await
+    }
+
+    /// Renews the patience for the work that is being repeated.
+    pub fn note_progress(&mut self) {
+        self.failing_since = None;
+    }
+
+    async fn dial(&mut self) -> Result<Link, RemoteError> {
+        let mut reasons = Vec::new();
+        for _ in &self.config.servers {
+            let server = &self.config.servers[self.server];
+            match login::connect(&self.config, server).await {
+                Ok(socket) => {
+                    let (sender, connection) = self.watched(handshake(TokioIo::new(socket))).await?;
+                    let tasks = Tasks::default();
+                    tasks.job("command-connection", connection);
+                    return Ok(Link { sender, tasks });
+                }
+                Err(RemoteError::Unavailable(reason)) => reasons.push(format!("{server} {reason}")),
+                Err(RemoteError::Refused(reason)) => return Err(RemoteError::Refused(format!("{server} {reason}"))),
+            }
+            self.server = (self.server + 1) % self.config.servers.len();
+        }
+        Err(RemoteError::Unavailable(reasons.join("; ")))
+    }
+
+    async fn watched<T>(&self, step: impl Future<Output = hyper::Result<T>>) -> Result<T, RemoteError> {
+        let server = &self.config.servers[self.server];
+        let silence = async {
+            loop {
+                tokio::time::sleep(PROBE_EVERY).await;
+                if Box::pin(login::is_silent(&self.config, server)).await {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            done = step => done.map_err(|_| RemoteError::Unavailable(format!("the connection to {server} broke"))),
+            () = silence => Err(RemoteError::Unavailable(format!("{server} does not answer"))),
+        }
+    }
+}
+
+pub(super) fn to_json(request: &impl Serialize) -> Bytes {
+    serde_json::to_vec(request).expect("all keys are strings").into()
+}
+
+pub(super) fn from_json<T: DeserializeOwned>(response: &[u8]) -> Result<T, RemoteError> {
+    serde_json::from_slice(response).map_err(|_| malformed())
+}
+
+pub(super) fn malformed() -> RemoteError {
+    RemoteError::Refused("the node's answer cannot be read: use the command of the node's release".into())
+}

@@ -1,0 +1,100 @@
+//! Which certificates of listeners a command accepts.
+
+use crate::cli::Reason;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+use tokio_rustls::TlsConnector;
+use waybill_ledger::identity::{expiry_unix_s, tls_provider};
+use waybill_ledger::text_file;
+
+type Certificates = Vec<CertificateDer<'static>>;
+
+/// Those of a PEM file, or of a folder of them.
+pub(super) fn from_path(path: &Path) -> Result<Certificates, Reason> {
+    match text_file::read(path) {
+        Err(_) if path.is_dir() => Ok(rustls_native_certs::load_certs_from_paths(None, Some(path)).certs),
+        Err(error) if error.kind() != ErrorKind::InvalidData => Err(error.to_string()),
+        text => text.ok().and_then(|text| from_pem(&text)).ok_or_else(|| {
+            "it has no certificates in PEM form: convert a JKS or PKCS#12 store with `keytool -list -rfc -keystore FILE > ca.pem`"
+                .into()
+        }),
+    }
+}
+
+/// At least one. PEM in a property has lost its line breaks, which other parsers need.
+pub(super) fn from_pem(text: &str) -> Option<Certificates> {
+    let certificates = text.split("-----BEGIN CERTIFICATE-----").skip(1).map(|section| {
+        let encoded: String = section.split_once("-----END")?.0.split_whitespace().collect();
+        STANDARD.decode(encoded).ok().map(CertificateDer::from)
+    });
+    certificates.collect::<Option<Certificates>>().filter(|all| !all.is_empty())
+}
+
+pub(super) fn connector(trusted: Certificates, checks_name: bool) -> Result<TlsConnector, Reason> {
+    let (provider, mut roots) = (tls_provider(), RootCertStore::empty());
+    roots.add_parsable_certificates(trusted.iter().cloned());
+    let verifier = Verifier { trusted, roots, checks_name, algorithms: provider.signature_verification_algorithms };
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder = builder.map_err(|error| error.to_string())?.dangerous();
+    Ok(Arc::new(builder.with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth()).into())
+}
+
+/// Unlike that of rustls, and like Kafka's clients, it can trust a listener's own certificate, and leave its name unchecked.
+#[derive(Debug)]
+struct Verifier {
+    trusted: Certificates,
+    roots: RootCertStore,
+    checks_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let parsed = ParsedCertificate::try_from(shown)?;
+        if !self.trusted.iter().any(|it| it == shown && expiry_unix_s(it) > Some(now.as_secs())) {
+            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, issuers, now, self.algorithms.all)?;
+        }
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, shown, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, shown, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
