@@ -1,4 +1,4 @@
-"""The two file formats: text for one offset, and binary bundles."""
+"""The file formats: text for one offset, and binary bundles with or without content."""
 
 from __future__ import annotations
 
@@ -6,19 +6,21 @@ import re
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import groupby
 from typing import BinaryIO, TypeVar
 
+from content import Opened
 from crypto import merkle_root, sha256, tagged
 from keys import read_change
 from ledger import Checkpoint, Countersignature, Genesis, Leaf, Ledger, Topic
-from story import LEVELS, tell
+from story import LEVELS, Story, tell
 from transactions import Entry
 from wire import ORG, Invalid, Json, Reader, require, u32, u64
 
 T = TypeVar("T")
 
-TITLE_1, TITLE_2 = b"waybill-receipt@v1\n", b"waybill-receipt@v2\n"
-TEXT_BYTES_MAX, FRAME_BYTES_MAX, CLAIMS_MAX = 1 << 20, 4 << 20, 256
+TITLE_1, TITLE_2, TITLE_3 = b"waybill-receipt@v1\n", b"waybill-receipt@v2\n", b"waybill-receipt@v3\n"
+TEXT_BYTES_MAX, FRAME_BYTES_MAX, CONTENT_BYTES_MAX, CLAIMS_MAX = 1 << 20, 4 << 20, 128 << 20, 256
 NUMBER = "(0|[1-9][0-9]{0,19})"
 HEX = "[0-9a-f]"
 DIGEST = "([A-Za-z0-9+/]{43}=)"
@@ -150,7 +152,7 @@ def read_text(file: bytes, genesis: Genesis) -> Json:
     countersigners = ledger.countersigners(checkpoint, list(read_countersignatures(text)))
     text.take("")
     require(text.position == len(text.text), "malformed", "text follows the last checkpoint")
-    story = tell(int(offset), int(offset), [proof.verify(ledger, checkpoint) for _, proof in sections])
+    story = tell(topic, int(offset), int(offset), [proof.verify(ledger, checkpoint) for _, proof in sections])
     require([label for label, _ in sections] == list(story.events), "statement", "a label does not fit its entry")
     return story.to_json(topic, ledger, witnesses, countersigners)
 
@@ -218,24 +220,35 @@ def read_countersignature(data: Reader) -> Countersignature:
     return Countersignature(data.u32(), data.org(), data.take(4), data.u64(), data.take(64))
 
 
-def read_frames(file: BinaryIO) -> Iterator[Reader]:
-    checksum = bytes(8)
-    while True:
-        length = Reader(file.read(4)).u32()
-        require(length <= FRAME_BYTES_MAX, "malformed", "a frame is too large")
-        body = file.read(length)
-        checksum = tagged("waybill-receipt-v2", checksum + body)[:8]
-        require(file.read(8) == checksum, "malformed", "the file is damaged or cut short: a checksum does not fit")
-        if not body:
-            require(not file.read(1), "malformed", "the file goes on after its end")
-            return
-        yield Reader(body)
+class Frames:
+    def __init__(self, file: BinaryIO) -> None:
+        self.file, self.checksum = file, bytes(8)
+
+    def read(self, bytes_max: int = FRAME_BYTES_MAX) -> Reader:
+        """The next body, which is empty at the end."""
+        length = Reader(self.file.read(4)).u32()
+        require(length <= bytes_max, "malformed", "a frame is too large")
+        body = self.file.read(length)
+        self.checksum = tagged("waybill-receipt-v2", self.checksum + body)[:8]
+        is_intact = self.file.read(8) == self.checksum
+        require(is_intact, "malformed", "the file is damaged or cut short: a checksum does not fit")
+        require(body or not self.file.read(1), "malformed", "the file goes on after its end")
+        return Reader(body)
 
 
-def read_bundle(file: BinaryIO, genesis: Genesis) -> Iterator[Json]:
-    """Verifies what follows the title of format 2, one frame at a time."""
-    frames = read_frames(file)
-    head = next(frames, Reader(b""))
+def read_contents(frames: Frames, stories: list[Story]) -> Iterator[Json]:
+    """What the batches after a section add to each of its stories."""
+    for _, group in groupby(stories, lambda story: story.batch):
+        of_batch, data = list(group), frames.read(CONTENT_BYTES_MAX)
+        opened = Opened(data, of_batch[0]) if data.boolean() else None
+        data.finish()
+        yield from (opened.to_json(story) if opened else {} for story in of_batch)
+
+
+def read_bundle(file: BinaryIO, genesis: Genesis, *, has_content: bool) -> Iterator[Json]:
+    """Verifies what follows the title of format 2 or 3, one frame at a time."""
+    frames = Frames(file)
+    head = frames.read()
     require(head.digest() == genesis.network, "network", OTHER_NETWORK)
     # The changes come last, and are needed first.
     start = head.position
@@ -248,7 +261,7 @@ def read_bundle(file: BinaryIO, genesis: Genesis) -> Iterator[Json]:
     topic = Topic(genesis, system, read_single(head, system)[1])
 
     ledger, reached = None, (-1, 0)
-    for data in frames:
+    while (data := frames.read()).left():
         partition = data.u32()
         if ledger is None or ledger.partition != partition:
             ledger = topic.partition(partition)
@@ -258,11 +271,12 @@ def read_bundle(file: BinaryIO, genesis: Genesis) -> Iterator[Json]:
         claims = [(data.offsets(), data.many(data.u64)) for _ in range(data.u32())]
         countersigners = ledger.countersigners(checkpoint, read_trailing(data, partial(read_countersignature, data)))
         require(1 <= len(claims) <= CLAIMS_MAX, "malformed", "a section has no claims, or too many")
+        stories = []
         for (first, last), indices in claims:
             require(reached < (partition, first) and first <= last, "malformed", "claims overlap or are out of order")
             require(leaves.keys() >= set(indices), "statement", "an entry is missing")
             reached = partition, last
-            yield tell(first, last, [leaves[index] for index in indices]).to_json(
-                topic, ledger, witnesses, countersigners
-            )
+            stories.append(tell(topic, first, last, [leaves[index] for index in indices]))
+        for story, content in zip(stories, read_contents(frames, stories) if has_content else [{}] * len(stories)):
+            yield story.to_json(topic, ledger, witnesses, countersigners) | content
     require(ledger, "malformed", "the file has no evidence")

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from crypto import sha256, tagged, verifies
-from keys import ROLES, UNCERTIFIED, Change, Keyring, Signers, read_change
+from keys import ROLES, ROOTED_RULES, UNCERTIFIED, Change, Keyring, Signers, read_change
 from transactions import (
     APPENDED,
     RECONFIGURED,
@@ -318,6 +318,7 @@ class Topic:
         limit = parse_unsigned(settings.get("max.message.bytes", ""), 31)
         conditions = b"" if rules == FIRST_RULES else encode_conditions(settings)
         flags = (1 if settings.get("message.timestamp.type") == "LogAppendTime" else 0) | (4 if conditions else 0)
+        flags |= 32 if self.created.policy.has_files and rules >= ROOTED_RULES else 0
         body = first_body(
             self.created_ms,
             ledger_id + string(self.created.name) + string(self.owner),

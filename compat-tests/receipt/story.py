@@ -25,6 +25,8 @@ LEVELS = [
     "failed-check",
     "released",
     "rejected",
+    "checked",
+    "dropped",
 ]
 FAILED_CHECK = 5
 TXN_EXPIRED = Outcome(REJECTED, 14)
@@ -33,13 +35,20 @@ TXN_EXPIRED = Outcome(REJECTED, 14)
 class Story:
     """The events of offsets `first` to `last`, which lie in the batch that `sent` has."""
 
-    def __init__(self, first: int, last: int, sent: Leaf) -> None:
+    def __init__(self, topic: Topic, first: int, last: int, sent: Leaf) -> None:
         if not isinstance(sent.transaction, Send) or sent.outcome.kind != APPENDED:
             raise Invalid("statement", "a story starts with the sending")
         self.first, self.last, self.sender, self.txn = first, last, sent.signer.org, sent.transaction.txn
         self.batch = range(sent.outcome.number, sent.outcome.number + sent.transaction.details["record_count"])
         require(first in self.batch and last in self.batch, "statement", "the batch does not have these offsets")
         self.events: dict[tuple[str, str], Leaf] = {("sent", self.sender): sent}
+        self.owner, self.sent = topic.owner, sent.transaction.details
+        self.piece: Json = self.sent.get("piece", {})
+        if self.piece:
+            is_allowed = topic.created.policy.has_files and len(self.batch) == 1
+            require(is_allowed, "statement", "a piece of a file is one record on a topic of files")
+            if self.piece["file"] is None:
+                self.piece["file"] = first
 
     def add(self, leaf: Leaf) -> None:
         label = self.label(leaf)
@@ -59,11 +68,17 @@ class Story:
         if isinstance(said, Report) and outcome.kind == RECORDED and self.is_named_by(said):
             if said.level == "refused" and said.details["reason"] == FAILED_CHECK and said.org == signer:
                 return "failed-check", signer
+            may_say = said.level != "dropped" or signer in (self.sender, self.owner)
+            require(may_say, "statement", "only its sender or the topic's owner drops a file")
             if signer == self.sender or not said.senders_word:
                 return said.level, said.org or signer
         raise Invalid("statement", "an entry was rejected, is about other offsets, or has the wrong signer")
 
     def is_named_by(self, report: Report) -> bool:
+        if report.level == "dropped":
+            return self.piece.get("file") in report.files
+        if report.level == "checked" and self.piece.get("kind") != "manifest":
+            return False
         if report.batch is not None:
             return report.batch in self.batch
         return any(first <= self.first and self.last <= last for first, last in report.ranges)
@@ -128,9 +143,9 @@ def rank(label: tuple[str, str]) -> tuple[int, str]:
     return LEVELS.index(label[0]), label[1]
 
 
-def tell(first: int, last: int, leaves: list[Leaf]) -> Story:
+def tell(topic: Topic, first: int, last: int, leaves: list[Leaf]) -> Story:
     require(leaves, "statement", "a story starts with the sending")
-    story = Story(first, last, leaves[0])
+    story = Story(topic, first, last, leaves[0])
     for leaf in leaves[1:]:
         story.add(leaf)
     return story

@@ -10,6 +10,8 @@ from wire import FIRST_RULES, SYSTEM, Json, Member, Reader
 
 APPENDED, DUPLICATE, RECORDED, REJECTED, RECONFIGURED = range(1, 6)
 SEALED = 1 << 14
+DECLARED, PIECE = 0x80, 0x40
+DROP_REASONS = dict(enumerate(["deleted", "replaced", "expired", "abandoned", "withdrawn", "refused", "erased"], 1))
 
 
 class Outcome(NamedTuple):
@@ -31,7 +33,7 @@ class Request(NamedTuple):
 
 @dataclass
 class Report:
-    """A statement about ranges of offsets, or about the whole batch that has one offset."""
+    """A statement about ranges of offsets, about the whole batch that has one offset, or about files."""
 
     level: str
     org: str | None = None  # None: the signer's own.
@@ -40,6 +42,8 @@ class Report:
     senders_word: bool = False
     details: Json = field(default_factory=dict)
     request: Request | None = None
+    files: list[int] = field(default_factory=list)
+    payloads: list[tuple[range, bytes]] = field(default_factory=list)  # Rewritten batches, and their new commitments.
 
 
 class Marker(NamedTuple):
@@ -82,6 +86,7 @@ class Policy(NamedTuple):
     readers: list[str]
     writers: list[str]
     settings: dict[str, str]
+    has_files: bool
 
 
 class Beginning(NamedTuple):
@@ -108,15 +113,41 @@ def read_send(data: Reader) -> Send:
     details: Json = {"commitment": data.digest().hex(), "size_bytes": data.u32(), "record_count": data.u32()}
     details.update(sealed=bool(data.unsigned(2) & SEALED), module=None, input=None)
     data.take(8 + 8)  # Timestamps.
-    is_declared, producer_kind = divmod(data.tag(0, 1, 2, 0x80, 0x81, 0x82), 0x80)
-    if is_declared:
+    kind = data.tag(*(flags | producer for flags in (0, DECLARED, PIECE, DECLARED | PIECE) for producer in range(3)))
+    if kind & DECLARED:
         module, _runtime, _principal = data.digest(), data.tag(1), data.digest()
         details.update(module=module.hex(), input=data.digest().hex() if data.boolean() else None)
+    if kind & PIECE:
+        details["piece"] = read_piece(data)
     txn = None
-    if producer_kind:
+    if producer_kind := kind % PIECE:
         producer, _epoch, _sequence = data.i64(), data.take(2), data.take(4)
         txn = (producer, data.u64()) if producer_kind == 2 else None
     return Send(txn, {**details, "transactional": txn is not None})
+
+
+def read_piece(data: Reader) -> Json:
+    file, kind = data.i64() if data.boolean() else None, ["note", "chunk", "manifest"][data.tag(1, 2, 3) - 1]
+    if kind == "chunk":
+        data.take(8 + 4 + 4)  # Writer, index and size.
+    if kind == "manifest":
+        skip_guard(data)
+    return {"kind": kind, "file": file, "in_place": kind != "note" and data.boolean()}
+
+
+def skip_guard(data: Reader) -> None:
+    _slot, _seen = data.take(2), data.boolean() and data.u64()
+
+
+def read_drop_files(data: Reader) -> Report:
+    files, reason = data.many(data.i64), DROP_REASONS[data.tag(*DROP_REASONS)]
+    if data.boolean():
+        skip_guard(data)
+    return Report("dropped", files=files, details={"reason": reason})
+
+
+def read_files_checked(data: Reader) -> Report:
+    return Report("checked", ranges=[data.offsets()])
 
 
 def read_retrieve(data: Reader) -> Report:
@@ -147,7 +178,9 @@ def read_refuse(data: Reader) -> Report:
 
 def read_topic(data: Reader) -> CreateTopic:
     def policy() -> Policy:
-        return Policy(data.many(data.org), data.many(data.org), dict(data.many(lambda: (data.string(), data.string()))))
+        readers, writers = data.many(data.org), data.many(data.org)
+        settings = data.many(lambda: (data.string(), data.string()))
+        return Policy(readers, writers, dict(settings), ("waybill.content", "files") in settings)
 
     def beginning() -> Beginning:
         (has_policy, partition), (has_rules, count) = data.flagged(), data.flagged()
@@ -193,8 +226,9 @@ def read_destroy(data: Reader) -> Report:
 
 
 def read_rewrite(data: Reader) -> Report:
-    _height, batches = data.u64(), data.many(lambda: (data.offsets(), data.take(32 + 32 + 4)))
-    return Report("rewritten", ranges=[offsets for offsets, _ in batches], senders_word=True)
+    _height, batches = data.u64(), data.many(lambda: (data.offsets(), data.digest(), data.digest(), data.u32()))
+    payloads = [(range(first, last + 1), after) for (first, last), _before, after, _size in batches]
+    return Report("rewritten", ranges=[batch[0] for batch in batches], senders_word=True, payloads=payloads)
 
 
 def read_marker(data: Reader) -> Marker:
@@ -244,6 +278,8 @@ READERS: dict[int, Callable[[Reader], Transaction]] = {
     22: read_not_served,
     23: read_answer,
     35: read_take_over,
+    41: read_drop_files,
+    42: read_files_checked,
 }
 
 

@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
 """Verifies a Waybill receipt offline, as docs/receipt-format.md specifies.
 
-It shares no code with Waybill, and needs only Python 3.9 or later. The exit status is 0 for a valid receipt, 1 for an
-invalid one, and 2 if a file cannot be used.
+It shares no code with Waybill, and needs only Python 3.9 or later, and the program `zstd` for content in that codec.
+The exit status is 0 for a valid receipt, 1 for an invalid one, and 2 if a file cannot be used.
 """
 
 from __future__ import annotations
 
 import argparse
+import hashlib
 import json
 import sys
 from collections.abc import Iterator
@@ -25,10 +26,38 @@ def stories(file: BinaryIO, genesis: Genesis) -> Iterator[Json]:
     title = file.read(len(formats.TITLE_1))
     if title == formats.TITLE_1:
         yield formats.read_text(title + file.read(formats.TEXT_BYTES_MAX), genesis)
-    elif title == formats.TITLE_2:
-        yield from formats.read_bundle(file, genesis)
+    elif title in (formats.TITLE_2, formats.TITLE_3):
+        yield from formats.read_bundle(file, genesis, has_content=title == formats.TITLE_3)
     else:
-        raise Invalid("malformed", "its first line is neither waybill-receipt@v1 nor waybill-receipt@v2")
+        raise Invalid("malformed", "its first line is neither waybill-receipt@v1 nor waybill-receipt@v2 or @v3")
+
+
+def compared(proved: Iterator[Json], path: Path) -> Iterator[Json]:
+    """Passes the stories on, and fails at their end unless one has this file."""
+    digest, size, is_found = hashlib.sha256(), 0, False
+    with path.open("rb") as file:
+        while part := file.read(1 << 20):
+            digest.update(part)
+            size += len(part)
+    for story in proved:
+        is_found |= "file" in story and (story["file"]["size"], story["file"]["sha256"]) == (size, digest.hexdigest())
+        yield story
+    if not is_found:
+        raise Invalid("file", f"{path} is NOT the file of this receipt: none has its SHA-256, {digest.hexdigest()}")
+
+
+def print_content(story: Json) -> None:
+    """Other people's text is printed as JSON, so that it cannot forge a line."""
+    if file := story.get("file"):
+        print(f"  file {json.dumps(file['name'])}, {file['size']} bytes, SHA-256 {file['sha256']}")
+        print(f"  the whole file was checked by {', '.join(file['checked_by']) or 'NOBODY'}")
+    if story["events"][0]["details"].get("piece", {}).get("in_place"):
+        print("  SENT IN PLACE: erasure does not touch the sender's original of the file")
+    if content := story.get("content"):
+        if content["rewritten"]:
+            print("  REWRITTEN: that these records were in the original batch rests on its sender's word")
+        for record in content["records"]:
+            print(f"  record {json.dumps(record)}")
 
 
 def orderers(organisations: list[str], replicas: int) -> str:
@@ -49,6 +78,7 @@ def print_text(proved: Iterator[Json]) -> None:
         print("Topic {topic}, partition {partition}, offsets {first_offset} to {last_offset}".format_map(story))
         for event in story["events"]:
             print("  {level:16} {organisation}, by {time_ms} ms since 1970, signed by {signed_by}".format_map(event))
+        print_content(story)
         warning = "" if story["fault_tolerant"] else " (NOT FAULT TOLERANT)"
         print(f"  ordered by {', then by '.join(orderers(**each) for each in story['ordered_by'])}")
         print(f"  witnessed by {', '.join(story['witnesses'])}{warning}")
@@ -82,6 +112,7 @@ def main() -> int:
     parser.add_argument("file", type=Path, help="the receipt")
     parser.add_argument("--genesis", type=Path, required=True, help="the network's genesis file")
     parser.add_argument("--json", action="store_true", help="print what `waybill receipt verify --json` prints")
+    parser.add_argument("--file", type=Path, dest="sent", help="fail unless this is the file that was sent")
     arguments = parser.parse_args()
     try:
         genesis = Genesis(json.loads(arguments.genesis.read_text(encoding="utf-8-sig")))
@@ -89,12 +120,16 @@ def main() -> int:
         parser.error(f"{arguments.genesis} is not a readable genesis file ({type(error).__name__}: {error})")
     try:
         with arguments.file.open("rb") as file:
-            (print_json if arguments.json else print_text)(stories(file, genesis))
+            proved = compared(stories(file, genesis), arguments.sent) if arguments.sent else stories(file, genesis)
+            (print_json if arguments.json else print_text)(proved)
     except OSError as error:
         parser.error(str(error))
     except Invalid as error:
-        print(f"{arguments.file} proves nothing: {error} ({error.reason})", file=sys.stderr)
+        verdict = "" if error.reason == "file" else f"{arguments.file} proves nothing: "
+        print(f"{verdict}{error} ({error.reason})", file=sys.stderr)
         return 1
+    if arguments.sent and not arguments.json:
+        print(f"{arguments.sent} is the file that was sent.")
     return 0
 
 

@@ -75,11 +75,14 @@ class Reader:
 
     def take(self, count: int) -> bytes:
         self.position += count
-        require(self.position <= len(self.data), "malformed", "the input ends inside a value")
+        require(count >= 0 and self.position <= len(self.data), "malformed", "the input ends inside a value")
         return self.data[self.position - count : self.position]
 
     def since(self, start: int) -> bytes:
         return self.data[start : self.position]
+
+    def left(self) -> int:
+        return len(self.data) - self.position
 
     def finish(self) -> None:
         require(self.position == len(self.data), "malformed", "bytes are left over")
@@ -95,6 +98,19 @@ class Reader:
 
     def i64(self) -> int:
         return int.from_bytes(self.take(8), "big", signed=True)
+
+    def varint(self) -> int:
+        number = 0
+        for shift in range(0, 64, 7):
+            goes_on, bits = divmod(self.unsigned(1), 128)
+            number |= bits << shift
+            if not goes_on:
+                return number % 2**64
+        raise Invalid("malformed", "a number has no end")
+
+    def zigzag(self) -> int:
+        half, is_negative = divmod(self.varint(), 2)
+        return ~half if is_negative else half
 
     def tag(self, *known: int) -> int:
         tag = self.unsigned(1)

@@ -75,7 +75,7 @@ impl Entry {
 
     /// The file that it is a piece of.
     pub fn file(&self) -> Option<Offset> {
-        Some(self.send.piece.as_ref()?.file.unwrap_or(self.base_offset))
+        self.send.file(self.base_offset)
     }
 
     /// Where it belongs in its file, if it is a chunk.
@@ -85,7 +85,7 @@ impl Entry {
 
     /// Whether it completes a file.
     pub fn is_manifest(&self) -> bool {
-        self.send.piece.as_ref().is_some_and(|piece| matches!(piece.kind, PieceKind::Manifest(_)))
+        self.send.is_manifest()
     }
 
     /// Whether Kafka's consumers pass over it: of a file they get the manifest, until it is dropped.

@@ -64,6 +64,9 @@ fn an_offset_a_range_and_a_topic_are_exported_across_epochs() {
 #[ignore = "needs Python"]
 fn the_independent_verifier_agrees_on_vectors_and_exports() {
     command::require(&["python3", "--version"], "Python");
+    let mut own_tests = Command::new("python3");
+    own_tests.args(["-S", "-B", "-m", "unittest", "test_content"]).current_dir(FOLDER);
+    command::run(&mut own_tests, b"", LIMIT).expect_success("the verifier's own tests");
     check_vectors(by_both);
     export_across_epochs(by_both);
 }

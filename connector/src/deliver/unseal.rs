@@ -52,10 +52,11 @@ impl Delivery {
         let keys = self.keys(&seals, deadline).await;
         for (((place, payload), key), seal) in sealed.into_iter().zip(keys).zip(seals) {
             payloads[place] = async {
+                let key = key?;
                 let plain =
-                    cipher::open(key?, payload.parts().to_vec()).await.map_err(|_| DeliverError::ShuttingDown)?;
-                Ok(payload
-                    .with_plaintext(plain.ok_or_else(|| self.wrong_key(seal.batch.connector, seal.batch.ledger))?))
+                    cipher::open(key, payload.parts().to_vec()).await.map_err(|_| DeliverError::ShuttingDown)?;
+                let plain = plain.ok_or_else(|| self.wrong_key(seal.batch.connector, seal.batch.ledger))?;
+                Ok(payload.with_plaintext(plain, key.bytes))
             }
             .await;
         }

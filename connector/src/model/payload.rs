@@ -5,6 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
+use waybill_ledger::receipt::Opening;
 use waybill_tasks::spawn_blocking;
 use waybill_types::digest::Committer;
 use waybill_types::{Commitment, Salt};
@@ -71,18 +72,24 @@ pub struct Verified {
     parts: Arc<[Bytes]>,
     salt: Salt,
     commitment: Commitment,
-    /// Separate from `parts`, so that plaintext is never stored or served.
-    plaintext: Option<Bytes>,
+    /// Separate from `parts`, so that plaintext is never stored or served. It comes with its data key.
+    plaintext: Option<Arc<(Bytes, [u8; 32])>>,
 }
 
 impl Verified {
     /// The decrypted batch, if it is sealed. All other methods are then about the ciphertext.
     pub fn plaintext(&self) -> Option<&Bytes> {
-        self.plaintext.as_ref()
+        self.plaintext.as_deref().map(|(plaintext, _)| plaintext)
     }
 
-    pub(crate) fn with_plaintext(self, plaintext: Bytes) -> Self {
-        Verified { plaintext: Some(plaintext), ..self }
+    /// What proves the batch to anybody, for a receipt with content.
+    pub fn opening(&self) -> Opening {
+        let (batch, key) = self.plaintext.as_deref().cloned().unzip();
+        Opening { salt: self.salt, key, batch: batch.unwrap_or_else(|| self.to_bytes()) }
+    }
+
+    pub(crate) fn with_plaintext(self, plaintext: Bytes, key: [u8; 32]) -> Self {
+        Verified { plaintext: Some(Arc::new((plaintext, key))), ..self }
     }
 
     /// The canonical batch in consecutive pieces, as received or read. Suited to vectored writes.

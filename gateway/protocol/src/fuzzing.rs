@@ -2,7 +2,8 @@
 
 use crate::batch::build::{Builder, Compress, every_codec};
 use crate::batch::{
-    Canonical, RecordRules, RecordsError, edited, first_at_or_after, inspect, renumbered, taken_out, without,
+    Canonical, RecordRules, RecordsError, edited, first_at_or_after, inspect, read_for_receipt, renumbered, taken_out,
+    without,
 };
 use crate::properties;
 use bytes::Bytes;
@@ -34,6 +35,13 @@ fn run_batch(input: &[u8]) -> bool {
     let Ok(batch) = Canonical::from_stored(Bytes::copy_from_slice(batch)) else { return false };
     if let Ok(Some(thinned)) = without(&batch, |record| (time_ms >> (record.offset_delta & 63)) & 1 == 1) {
         assert!(matches!(taken_out(&batch, &thinned), Ok(Some(removed)) if !removed.is_empty()));
+    }
+    // With a correct checksum, as a dishonest sender would write it.
+    let mut summed = batch.to_bytes().to_vec();
+    let crc = crc32c::crc32c(&summed[21..]);
+    summed[17..21].copy_from_slice(&crc.to_be_bytes());
+    if let Ok(records) = read_for_receipt(&summed.into()) {
+        assert_eq!(records.len(), batch.header().record_count as usize, "a receipt shows every record");
     }
     let swapped = edited::<RecordsError>(&batch, |_, record| {
         std::mem::swap(&mut record.key, &mut record.value);

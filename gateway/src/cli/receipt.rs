@@ -1,8 +1,11 @@
 //! `waybill receipt`.
 
+mod compare;
+
 use super::client::{Preferred, find_dir, get};
 use super::output::Stdout;
 use super::{NodeArguments, Reason, runtime, say, unwritten};
+use compare::Comparison;
 use hyper::StatusCode;
 use serde_json::json;
 use std::fs::File;
@@ -11,6 +14,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::receipt::{self, Story, Summary, VerifyError};
+use waybill_protocol::batch::read_for_receipt;
 
 /// How long an export waits for a certificate to cover the evidence.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,10 +22,6 @@ const EXPORT_PAUSE: Duration = Duration::from_millis(200);
 
 const CONVERTED: &str = ". Its line ends or its encoding were changed, perhaps by an editor or a mail program. A receipt must \
                          arrive byte for byte: have it sent again in an archive";
-
-const CLOSING_WORDS: &str = "\
-The receipt is genuine: every signature in it leads back to the genesis file that you gave.
-It does not show what the data says. What it does not mention may have happened all the same.";
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ReceiptCommand {
@@ -73,6 +73,9 @@ pub(super) struct VerifyArguments {
     /// Your node's directory, if this machine has several.
     #[arg(long, value_name = "DIR", conflicts_with = "genesis")]
     dir: Option<PathBuf>,
+    /// Also say whether this is the file that was sent, and fail if it is not.
+    #[arg(long = "file", value_name = "FILE")]
+    sent: Option<PathBuf>,
     /// Print one JSON object, for programs.
     #[arg(long)]
     json: bool,
@@ -95,12 +98,26 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), Reason> {
         (false, true) => print_explanation,
         (false, false) => print_summary,
     };
+    let mut comparison = arguments.sent.as_deref().map(Comparison::read).transpose()?;
     let verdict = match receipt::stories_with(file, &genesis, &changes) {
-        Ok(mut stories) => print(&mut stories, &mut out),
+        Ok(stories) => {
+            let mut stories = stories.reading(read_for_receipt);
+            let compared = || match (stories.next(), &mut comparison) {
+                (Some(story), Some(comparison)) => Some(story.inspect(|story| comparison.add(story))),
+                (None, Some(comparison)) => comparison.verdict().err().map(Err),
+                (story, None) => story,
+            };
+            print(&mut std::iter::from_fn(compared), &mut out)
+        }
         Err(error) => print(&mut std::iter::once(Err(error)), &mut out),
     };
     let verdict = out.flush().and(verdict).map_err(unwritten)?;
-    verdict.map_err(|error| format!("{name} proves nothing: {error}{remedy}"))
+    match verdict.and_then(|()| comparison.as_ref().map(Comparison::verdict).transpose()) {
+        Ok(Some(sentence)) if !arguments.json => say(format_args!("{sentence}")),
+        Ok(_) => Ok(()),
+        Err(VerifyError::OtherFile(reason)) => Err(reason),
+        Err(error) => Err(format!("{name} proves nothing: {error}{remedy}")),
+    }
 }
 
 impl VerifyArguments {
@@ -138,6 +155,7 @@ fn each(stories: Stories<'_>, mut take: impl FnMut(Story) -> io::Result<()>) -> 
 fn print_summary(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> {
     let mut summary = Summary::default();
     let verdict = each(stories, |story| {
+        story.show_content().iter().try_for_each(|content| writeln!(out, "{content}\n"))?;
         summary.add(story);
         Ok(())
     })?;
@@ -148,9 +166,19 @@ fn print_summary(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdic
 }
 
 fn print_explanation(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> {
-    let verdict = each(stories, |story| writeln!(out, "{}\n", story.explain()))?;
+    let mut has_content = false;
+    let verdict = each(stories, |story| {
+        has_content |= story.content.is_some();
+        writeln!(out, "{}\n", story.explain())
+    })?;
     if verdict.is_ok() {
-        writeln!(out, "{CLOSING_WORDS}")?;
+        let data = if has_content {
+            "The content that it shows is what was signed."
+        } else {
+            "It does not show what the data says."
+        };
+        writeln!(out, "The receipt is genuine: every signature in it leads back to the genesis file that you gave.")?;
+        writeln!(out, "{data} What it does not mention may have happened all the same.")?;
     }
     Ok(verdict)
 }

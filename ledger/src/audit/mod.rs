@@ -26,6 +26,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use waybill_types::files::DropReason;
 use waybill_types::{LedgerId, Offset, Rules};
 
 /// How many separate reports about one batch are examined, per organisation and level. Normal use stays below this.
@@ -120,6 +121,12 @@ pub struct Row {
     pub record_count: u32,
     /// The commitment to its bytes, in hexadecimal.
     pub commitment: String,
+    /// On a topic of files: the first offset of the batch's file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<Offset>,
+    /// Its part in that file: `note`, `chunk` or `manifest`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub piece: Option<String>,
     /// The delivery status by organisation name. Organisations with nothing to report are omitted.
     pub organisations: BTreeMap<String, Delivery>,
 }
@@ -176,6 +183,12 @@ pub struct Delivery {
     /// The organisation rejected it while it was held, or reported that the hold had expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejected: Option<Event>,
+    /// It is a manifest, and the organisation has checked the whole file against it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checked: Option<Event>,
+    /// The organisation, as the sender or the topic's owner, has dropped its file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dropped: Option<Event>,
 }
 
 impl Delivery {
@@ -204,7 +217,7 @@ pub struct Event {
     pub records: u32,
     /// Whether that is the whole batch.
     pub complete: bool,
-    /// Why, if it is a refusal.
+    /// Why, if it is a refusal or a drop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
@@ -299,7 +312,7 @@ impl<'a> Rows<'a> {
         let ledger = walk.ledger();
         // Release 0.1 showed the recorded times, and an upgrade must not change an audit.
         let reconciles_times = !self.is_under_first_rules(ledger, batch);
-        let mut organisations = BTreeMap::new();
+        let (mut organisations, drops) = (BTreeMap::new(), self.global.drops(ledger, batch)?);
         for org in self.system.roster().organisations_ever() {
             let mut event = |level| -> Result<Option<Event>, AuditError> {
                 Ok(summary(batch, level, &walk.covered(batch, level, org, REPORTS_PER_BATCH_MAX)?))
@@ -319,6 +332,11 @@ impl<'a> Rows<'a> {
                 failed_check: event(Level::FailedCheck)?,
                 released: event(Level::Released)?,
                 rejected: event(Level::Rejected)?,
+                checked: if batch.send.is_manifest() { event(Level::Checked)? } else { None },
+                dropped: drops.get(org).map(|&Covered { time_ms, reason, .. }| {
+                    let reason = DropReason::from_repr(reason as u8).map(|reason| reason.to_string());
+                    Event { time_ms, time: utc(time_ms), records: 1, complete: true, reason }
+                }),
             };
             if reconciles_times {
                 delivery.reconcile_times();
@@ -345,6 +363,8 @@ impl<'a> Rows<'a> {
             size_bytes: batch.send.size_bytes,
             record_count: batch.send.record_count,
             commitment: batch.send.commitment.to_string(),
+            file: batch.send.file(first_offset),
+            piece: batch.send.piece.as_ref().map(|piece| piece.kind.to_string()),
             organisations,
         })
     }

@@ -47,10 +47,14 @@ fn write_row(row: &Row, out: &mut dyn Write) -> io::Result<()> {
     let offsets = format!("{}-{}", row.first_offset, row.last_offset);
     // Enough digits to tell batches apart. JSON has all of them.
     let commitment = row.commitment.get(..16).unwrap_or(&row.commitment);
+    let what = match row.piece.as_ref().zip(row.file) {
+        Some((piece, file)) => format!("{piece} of file {file}"),
+        None => format!("{} record(s)", row.record_count),
+    };
     writeln!(
         out,
-        "{place:<24} {offsets:>17}  {:<24}  sent by {}: {} record(s), {} bytes, commitment {commitment}",
-        row.sent, row.sender, row.record_count, row.size_bytes
+        "{place:<24} {offsets:>17}  {:<24}  sent by {}: {what}, {} bytes, commitment {commitment}",
+        row.sent, row.sender, row.size_bytes
     )?;
     for (org, delivery) in &row.organisations {
         for (verb, event) in told(delivery) {
@@ -83,6 +87,8 @@ fn told(delivery: &Delivery) -> impl Iterator<Item = (&'static str, &Event)> {
         ("failed the contract's check, and refused by", &delivery.failed_check),
         ("released by", &delivery.released),
         ("rejected, as reported by", &delivery.rejected),
+        ("checked whole by", &delivery.checked),
+        ("dropped by", &delivery.dropped),
     ];
     events.into_iter().filter_map(|(verb, event)| Some((verb, event.as_ref()?)))
 }

@@ -348,7 +348,7 @@ impl Exchange {
     /// A topic's own contract judges a file once, by its manifest.
     fn add_piece(&mut self, call: &Call, rights: &Rights, send: &Send, piece: &Piece) -> Result<(), Rejection> {
         let size_bytes = self.uploads.admit(&rights.org, send, piece, self.log_start)?;
-        if matches!(piece.kind, PieceKind::Manifest(_)) {
+        if matches!(piece.kind, PieceKind::Manifest { .. }) {
             self.hooks(call, rights).produce(send, size_bytes)?;
         }
         let is_held = self.holds().get(call.next_offset).is_some();

@@ -73,7 +73,9 @@ impl Uploads {
             PieceKind::Chunk(chunk) => {
                 send.declaration.is_none() && (1..=CHUNK_BYTES.min(send.size_bytes)).contains(&chunk.size_bytes)
             }
-            PieceKind::Manifest(guard) => self.check(guard).map(|()| send.plain_bytes() <= MANIFEST_BYTES_MAX)?,
+            PieceKind::Manifest { guard, .. } => {
+                self.check(guard).map(|()| send.plain_bytes() <= MANIFEST_BYTES_MAX)?
+            }
         };
         if !is_well_formed || send.record_count != 1 || send.producer.is_some() {
             return Err(Rejection::Invalid);
@@ -97,7 +99,7 @@ impl Uploads {
         match piece.kind {
             PieceKind::Note => {}
             PieceKind::Chunk(chunk) => upload.size_bytes = upload.size_bytes.saturating_add(chunk.size_bytes.into()),
-            PieceKind::Manifest(guard) => {
+            PieceKind::Manifest { guard, .. } => {
                 if is_held {
                     upload.stage = UploadStage::Held(call.next_offset);
                 } else {

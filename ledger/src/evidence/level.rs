@@ -60,6 +60,8 @@ pub enum Level {
     Rejected = 18,
     /// It is a manifest, and the organisation has checked the whole file against it.
     Checked = 19,
+    /// It is a piece of a file that its sender or the topic's owner has dropped. The index has the file's first offset only.
+    Dropped = 20,
 }
 
 impl Level {
@@ -67,6 +69,7 @@ impl Level {
     pub(crate) fn concerns(self, org: &OrgId, receiver: Option<&OrgId>) -> bool {
         use Level::{Erased, Rejected, Released, Rewritten, Sent, TxnAborted, TxnCommitted, TxnContradicted};
         matches!(self, Sent | Erased | Rewritten | TxnCommitted | TxnAborted | TxnContradicted | Released | Rejected)
+            || self == Level::Dropped
             || receiver.is_none_or(|receiver| receiver == org)
     }
 

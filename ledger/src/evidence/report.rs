@@ -23,7 +23,7 @@ pub(crate) enum About {
 }
 
 impl<'a> Report<'a> {
-    /// What a leaf by `actor` reports. Returns `None` for sends, rewrites and the ends of transactions, which are
+    /// What a leaf by `actor` reports. Returns `None` for sends, rewrites, drops and the ends of transactions, which are
     /// handled separately.
     pub fn of(leaf: &'a Leaf, actor: &'a OrgId) -> Option<Self> {
         use About::{Batch, Offsets};

@@ -3,14 +3,19 @@
 use super::{STORY, with_archive};
 use crate::fork::Fork;
 use crate::genesis::Genesis;
-use crate::receipt::fixture::{Chain, anchored, bundle, four, handed_over};
-use crate::receipt::{Receipt, Summary, export, export_fork, stories, verify, verify_fork, with_checksums};
+use crate::manifest::Manifest;
+use crate::receipt::content_fixture::{Stocked, manifest, read};
+use crate::receipt::fixture::{Chain, anchored, bundle, four, handed_over, rooted};
+use crate::receipt::{
+    Extent, ReadBatch, Receipt, Summary, export, export_fork, stories, verify, verify_fork, with_checksums,
+};
+use std::sync::LazyLock;
 use waybill_types::digest::Hasher;
 use waybill_types::fuzzing::{Target, canonical};
 use waybill_types::{Checkpoint, Codec, Offset};
 
 /// A receipt. Where the first byte is `1`, the digest in its last line is put right; where it is `2`, a bundle's checksums are;
-/// where it is `3`, the bundle's frames are read as those of a fork.
+/// where it is `3`, the bundle's frames are read as those of a fork, and where it is `4`, as those of format 3. After `5` comes a manifest.
 pub(super) const RECEIPT: Target =
     Target { name: "ledger_receipt", run: run_receipt, seeds: receipt_seeds, memory_bytes: (1 << 20, 256) };
 
@@ -22,6 +27,14 @@ fn run_receipt(input: &[u8]) -> bool {
     let Some((mode, text)) = input.split_first() else { return false };
     if *mode == b'2' {
         return run_bundle(&with_checksums(text));
+    }
+    if *mode == b'4' {
+        return run_content(&[b"waybill-receipt@v3\n", &with_checksums(text)["waybill-receipt@v2\n".len()..]].concat());
+    }
+    if *mode == b'5' {
+        let Ok(parsed) = Manifest::parse(manifest().name.as_bytes(), text) else { return false };
+        assert_eq!(Manifest::parse(parsed.name.as_bytes(), &parsed.padded()).as_ref(), Ok(&parsed));
+        return true;
     }
     if *mode == b'3' {
         // The checksums do not cover the title.
@@ -60,6 +73,18 @@ fn run_bundle(file: &[u8]) -> bool {
     !summary.to_string().is_empty()
 }
 
+fn run_content(file: &[u8]) -> bool {
+    static GENESIS: LazyLock<Genesis> = LazyLock::new(rooted);
+    let Ok(stories) = stories(file, &GENESIS) else { return false };
+    let read_signed: ReadBatch = |batch| Ok(read(batch).expect("only what was signed is read"));
+    stories.reading(read_signed).all(|story| {
+        let Ok(story) = story else { return false };
+        assert!(story.file().is_none_or(|file| story.offset == 2 && *file == manifest()), "there is one file");
+        assert!(!story.explain().contains('\x1b') && story.to_json().is_object());
+        true
+    })
+}
+
 fn receipt_seeds() -> Vec<Vec<u8>> {
     let (system, orders): &(Chain, Chain) = &STORY;
     let exported = |offset: Offset| export(&four(), system, orders, "orders", offset).ok();
@@ -73,11 +98,17 @@ fn receipt_seeds() -> Vec<Vec<u8>> {
     let fork = Fork { earlier, headers: Vec::new(), later };
     let fork = with_archive(|archive| export_fork(&anchored(archive, &[system]), &fork)).unwrap_or_default();
     let fork = [b"3waybill-receipt@v2\n", fork.strip_prefix(b"waybill-fork@v1\n").unwrap_or_default()].concat();
+    let contents = [Stocked::records, Stocked::files].map(|stocked| {
+        let file = with_archive(|archive| stocked(archive).export(0..=Offset::MAX, Extent::Exact));
+        [b"4", &file.unwrap_or_default()[..]].concat()
+    });
     receipts
         .iter()
         .zip([b'0', b'1', b'1'])
         .map(|(receipt, mode)| [&[mode], receipt.to_text().as_bytes()].concat())
         .chain([[b"2", &bundle[..]].concat(), fork])
+        .chain(contents)
+        .chain([[b"5", manifest().padded().trim_ascii_end()].concat()])
         .collect()
 }
 

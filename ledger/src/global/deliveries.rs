@@ -80,7 +80,7 @@ pub struct Covered {
     pub leaf_index: u64,
     /// Its block's executed time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The reason's number, if it is a refusal; else 0.
+    /// The reason's number, if it is a refusal or a drop; else 0.
     pub reason: u16,
 }
 codec_struct!(Covered { first, last, leaf_index, time_ms, reason });
@@ -129,6 +129,12 @@ impl<'a> Indexer<'a> {
                     self.cover(stage, track, covered(claim.batch.first..=claim.batch.last, 0))?;
                 }
                 Ok(())
+            }
+            (Transaction::DropFiles(drop), Outcome::Recorded) => {
+                let track = Track { level: Level::Dropped, org: actor, by: None };
+                drop.files
+                    .iter()
+                    .try_for_each(|&file| self.cover(stage, track, covered(file..=file, drop.reason as u16)))
             }
             (transaction, _) => {
                 let Some(Report { level, org, about, is_senders_word }) = Report::of(leaf, actor) else {
@@ -273,6 +279,29 @@ impl GlobalLedger {
             [sent].into_iter().chain(later).map(|payload| (batch.sender.clone(), payload))
         });
         Ok(payloads.collect())
+    }
+
+    /// The leaf of the valid rewrite that gave a batch this payload.
+    pub(crate) fn rewrite_to(
+        &self,
+        ledger: LedgerId,
+        batch: &SentBatch,
+        payload: Commitment,
+    ) -> Result<Option<u64>, StoreError> {
+        let claims = Claims::stored(&self.archive, ledger, &(batch.base_offset..=batch.base_offset), u64::MAX)?;
+        let mut valid = claims.of_batch(batch.offsets(), &batch.sender, batch.send.commitment);
+        Ok(valid.find(|claim| claim.batch.after == payload).map(|claim| claim.leaf_index))
+    }
+
+    /// The first drop of a batch's file by its sender, and that by the topic's owner. No other counts.
+    pub(crate) fn drops(&self, ledger: LedgerId, batch: &SentBatch) -> Result<BTreeMap<OrgId, Covered>, StoreError> {
+        let mut drops = BTreeMap::new();
+        let Some(file) = batch.send.file(batch.base_offset) else { return Ok(drops) };
+        let owner = self.topic_by_id(ledger.topic).map(|known| known.topic.owner.clone());
+        for org in owner.filter(|owner| *owner != batch.sender).into_iter().chain([batch.sender.clone()]) {
+            drops.extend(self.stated(ledger, Level::Dropped, &org, file)?.map(|drop| (org, drop)));
+        }
+        Ok(drops)
     }
 
     /// The ranges of a batch that an organisation's evidence of a level covers, in order. At most `ranges_max`.

@@ -143,6 +143,9 @@ impl Sift<'_> {
                 let batches = rewrite.batches.first().zip(rewrite.batches.last());
                 batches.map_or((0, 0), |(first, last)| (first.first, last.last))
             }
+            (Transaction::DropFiles(drop), Outcome::Recorded) => {
+                drop.files.first().zip(drop.files.last()).map_or((0, 0), |(first, last)| (*first, *last))
+            }
             // Only an organisation's first commit of an offset is in its receipt.
             (Transaction::Commit(commit), Outcome::Recorded) if commit.offset > 0 => {
                 let (track, passed) = (Track { level: Level::Committed, org, by: None }, commit.offset - 1);

@@ -11,6 +11,7 @@ use waybill_types::{Offset, OrgId};
 
 /// Consecutive offsets of one batch that have the same evidence.
 pub(crate) struct Span {
+    pub batch: SentBatch,
     pub first: Offset,
     pub last: Offset,
     /// The first leaf for each level and organisation, sorted in that order. None is older than the `Send`.
@@ -68,7 +69,7 @@ impl LedgerView<'_> {
                     by: level.is_senders_word().then_some(sender),
                 })
             })
-            .filter(|track| track.level != Level::Sent && !track.level.is_of_txn());
+            .filter(|track| !matches!(track.level, Level::Sent | Level::Dropped) && !track.level.is_of_txn());
         // The owner erases whole batches, a sender its own records.
         let own_erasures = Track { level: Level::Erased, org: sender, by: Some(sender) };
         let mut positions = Vec::new();
@@ -87,6 +88,7 @@ impl LedgerView<'_> {
         offsets: RangeInclusive<Offset>,
     ) -> Result<Span, StoreError> {
         let (first, mut last) = (*offsets.start(), *offsets.end().min(batch.offsets().end()));
+        let drops = self.global.drops(self.ledger, batch)?;
         let mut evidence = BTreeMap::from([((Level::Sent, &batch.sender), batch.leaf_index)]);
         for (level, index) in self.global.txn_end(self.ledger, batch)? {
             evidence.insert((level, &batch.sender), index);
@@ -104,7 +106,9 @@ impl LedgerView<'_> {
                 None => {}
             }
         }
+        evidence.retain(|(level, _), _| *level != Level::Checked || batch.send.is_manifest());
+        evidence.extend(drops.iter().map(|(org, drop)| ((Level::Dropped, org), drop.leaf_index)));
         let evidence = evidence.into_iter().map(|((level, org), index)| (level, org.clone(), index)).collect();
-        Ok(Span { first, last, evidence })
+        Ok(Span { batch: batch.clone(), first, last, evidence })
     }
 }

@@ -15,6 +15,7 @@ impl Story {
         lines.extend(
             events.iter().map(|event| format!("- By {}, {}", utc(event.time_ms), sentences(event).join("\n  "))),
         );
+        lines.extend(self.show_content());
         if self.is_undecided() {
             lines.push("The batch is part of a transaction. This receipt does not show that it was committed.".into());
         }
@@ -40,6 +41,12 @@ fn sentences(event: &Event) -> Vec<String> {
         (Transaction::Receive(_), _) => {
             vec![format!("{org} had received it, and signed that the data is what was sent.")]
         }
+        (Transaction::FilesChecked(_), _) => {
+            vec![format!(
+                "{org} had read the whole file, and signed that its size and SHA-256 are those of the manifest."
+            )]
+        }
+        (Transaction::DropFiles(drop), _) => vec![format!("{org} had dropped the file, as {}.", drop.reason)],
         (Transaction::Commit(_), _) => vec![
             format!("a consumer group of {org} had committed a position past it."),
             "That does not prove that anyone processed it.".into(),
@@ -97,6 +104,9 @@ fn sending(event: &Event, send: &Send) -> Vec<String> {
         format!("{org} had sent it, in a batch of {count} record(s) and {size} bytes."),
         format!("{org} signed the batch's fingerprint, {}.", send.commitment),
     ];
+    if let Some((piece, file)) = send.piece.as_ref().zip(send.file(*event.offsets.start())) {
+        sentences.push(format!("It is a {} of the file that begins at offset {file}.", piece.kind));
+    }
     if send.sealing().is_some() {
         sentences.push("The batch is sealed: receiving it does not prove having the key to read it.".into());
     }

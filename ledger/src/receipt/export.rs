@@ -39,6 +39,23 @@ pub enum ExportError {
     /// The batch is not certified yet. Retry in a moment.
     #[error("offset {0} is not certified yet")]
     NotCertified(Offset),
+    /// The content would show records that were not asked for.
+    #[error(
+        "offsets {first} to {last} of partition {partition} are one batch, which can only be proved whole: add --whole-batches to include the records that you did not ask for"
+    )]
+    PartOfBatch {
+        /// The partition.
+        partition: u32,
+        /// The batch's first offset.
+        first: Offset,
+        /// Its last.
+        last: Offset,
+    },
+    /// There is evidence, but no record that can be shown.
+    #[error(
+        "there is no content to show: it is erased, deleted, held or rejected. `waybill receipt export` without --with-content still gives the evidence"
+    )]
+    NoContent,
     /// This node lacks a part of the proof: it no longer has it, or does not have it yet.
     #[error("this node's copy of ledger {ledger} lacks {what}")]
     Missing {

@@ -11,7 +11,7 @@ impl Story {
     pub fn to_json(&self) -> Value {
         let takeovers = self.handovers.iter().filter_map(|step| step.takeover.as_ref());
         let (foundings, takeovers): (Vec<_>, Vec<_>) = takeovers.partition(|it| it.last.ledger == LedgerId::SYSTEM);
-        json!({
+        let mut story = json!({
             "network": self.network,
             "topic": self.topic,
             "topic_id": self.topic_id.to_string(),
@@ -28,7 +28,11 @@ impl Story {
             "takeovers": takeovers.into_iter().map(takeover).collect::<Vec<_>>(),
             "founded_anew": foundings.into_iter().map(founding).collect::<Vec<_>>(),
             "events": self.events.iter().map(event).collect::<Vec<_>>(),
-        })
+        });
+        if let Some((name, content)) = self.content_json() {
+            story[name] = content;
+        }
+        story
     }
 }
 
@@ -59,6 +63,11 @@ fn founding(takeover: &Takeover) -> Value {
 }
 
 fn event(event: &Event) -> Value {
+    let mut details = details(event);
+    if let Some(piece) = event.send().and_then(|send| send.piece.as_ref()) {
+        let (kind, file) = (piece.kind, piece.file.unwrap_or(*event.offsets.start()));
+        details["piece"] = json!({ "kind": kind.to_string(), "file": file, "in_place": kind.is_in_place() });
+    }
     json!({
         "level": event.level.to_string(),
         "organisation": event.org.as_str(),
@@ -66,7 +75,7 @@ fn event(event: &Event) -> Value {
         "node": event.actor.node.0,
         "time_ms": event.time_ms,
         "recorded_ms": event.leaf.time_ms,
-        "details": details(event),
+        "details": details,
     })
 }
 
@@ -88,6 +97,7 @@ fn details(event: &Event) -> Value {
         Transaction::NotServed(claim) => json!({ "demanded_ms": claim.demanded_ms, "deadline_ms": claim.deadline_ms }),
         Transaction::Answer(answer) => json!({ "text": answer.text }),
         Transaction::Decide(decide) => json!({ "text": decide.reason, "expired": decide.ruling == Ruling::Expire }),
+        Transaction::DropFiles(drop) => json!({ "reason": drop.reason.to_string() }),
         _ => json!({}),
     }
 }

@@ -1,12 +1,13 @@
 //! Receipts: files that prove what happened to offsets, and verify offline against the genesis alone.
 //!
-//! `docs/receipt-format.md` specifies both formats, and `compat-tests/receipt/verify.py` is an independent
+//! `docs/receipt-format.md` specifies all formats, and `compat-tests/receipt/verify.py` is an independent
 //! implementation. Any change to what is accepted must be made in all three.
 //!
 //! | format | holds | written by | read by |
 //! |---|---|---|---|
 //! | 1, text | one offset, with a Merkle path for each entry | [`export()`] | [`verify()`], [`stories`] |
 //! | 2, binary | any offsets of a topic, whose entries share their paths | [`export_bundle`] | [`stories`] |
+//! | 3, binary | the same with the batches: records, or a file's manifest | [`export_content`] | [`stories`], [`Stories::reading`] |
 //!
 //! # The chain of trust
 //! Genesis -> system ledger's certificate -> topic's creation -> partition's replicas and first body -> cluster ->
@@ -22,6 +23,7 @@
 
 mod bundle;
 mod carried;
+mod content;
 mod explain;
 mod export;
 mod json;
@@ -29,6 +31,7 @@ mod note;
 mod orderers;
 mod proof;
 mod reader;
+mod show;
 mod signers;
 mod step;
 mod story;
@@ -39,7 +42,11 @@ mod verify;
 
 pub use crate::calendar::{parse_utc, utc};
 pub use crate::evidence::{Deliveries, LedgerSource, Level, Proof, SourceError, SystemSource};
-pub use bundle::{ProvedFork, Selection, Stories, export_bundle, export_fork, stories, stories_with, verify_fork};
+pub use bundle::{
+    ContentIo, Exported, Extent, ProvedFork, Selection, Stories, export_bundle, export_content, export_fork, stories,
+    stories_with, verify_fork,
+};
+pub use content::{Content, Opening, ReadBatch, Record};
 pub use export::{ExportError, export};
 pub use note::{Cosignature, Note};
 pub use orderers::Orderers;
@@ -106,6 +113,8 @@ pub struct Evidence {
     pub proof: Proof,
 }
 
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) mod content_fixture;
 #[cfg(any(test, feature = "fuzzing"))]
 #[cfg_attr(not(test), allow(dead_code, clippy::unwrap_used))]
 pub(crate) mod fixture;

@@ -1,6 +1,6 @@
 //! [`Story`]: what a verified receipt proves, and its rendering as text.
 
-use super::{Level, Orderers};
+use super::{Content, Level, Orderers};
 use crate::calendar::utc;
 use crate::contract::RefuseReason;
 use crate::witness::Countersignature;
@@ -9,6 +9,7 @@ use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
 use waybill_types::conditions::Ruling;
 use waybill_types::request::Request;
+use waybill_types::transaction::Send;
 use waybill_types::txn::TxnId;
 use waybill_types::{
     Certificate, Checkpoint, Height, Leaf, LedgerId, Member, Membership, NetworkId, NodeId, Offset, OrgId, Takeover,
@@ -53,6 +54,8 @@ pub struct Story {
     pub system_witnesses: Witnesses,
     /// The earlier changes of replicas, in order: first the system ledger's, then the partition's.
     pub handovers: Vec<Handover>,
+    /// What the offsets hold, if the receipt has their batch.
+    pub content: Option<Content>,
 }
 
 /// A change of a ledger's replicas.
@@ -103,7 +106,11 @@ impl Event {
 
     /// The batch's Kafka transaction, if this event is its send.
     pub(super) fn txn(&self) -> Option<TxnId> {
-        if let Transaction::Send(send) = &self.leaf.transaction { send.txn(&self.org) } else { None }
+        self.send()?.txn(&self.org)
+    }
+
+    pub(super) fn send(&self) -> Option<&Send> {
+        if let Transaction::Send(send) = &self.leaf.transaction { Some(send) } else { None }
     }
 }
 
@@ -189,7 +196,8 @@ impl Story {
         const KEYS: &str =
             "KEYS NOT CERTIFIED: the replicas have named keys for which the receipt has no root's signature.";
         let takeovers = self.handovers.iter().filter(|handover| handover.takeover.is_some()).map(Handover::to_string);
-        takeovers.chain(self.trust_warnings()).chain((!self.keys_are_certified).then(|| KEYS.to_owned()))
+        let keys = (!self.keys_are_certified).then(|| KEYS.to_owned());
+        takeovers.chain(self.trust_warnings()).chain(keys).chain(self.content_warnings())
     }
 
     /// Warnings for cases where fewer independent parties were involved than a reader would assume.
@@ -220,6 +228,18 @@ impl Story {
         let has = |level| self.events.iter().any(|event| event.level == level);
         writeln!(f, "\nProved:")?;
         writeln!(f, "  - who sent it: the batch with this commitment got these offsets, signed by the sender's node.")?;
+        if self.content.is_some() {
+            writeln!(f, "  - the content: what is shown above matches a commitment that the sender's node signed.")?;
+        }
+        if has(Level::Checked) {
+            writeln!(
+                f,
+                "  - checked: the receiver's node signed that the whole file has its manifest's size and SHA-256."
+            )?;
+        }
+        if has(Level::Dropped) {
+            writeln!(f, "  - dropped: the sender or the topic's owner has taken the file off the topic.")?;
+        }
         if has(Level::Retrieved) {
             writeln!(f, "  - retrieved: the sender's node signed that it served the bytes to that organisation.")?;
         }
@@ -278,7 +298,12 @@ impl Story {
         if self.is_undecided() {
             writeln!(f, "  - that the batch's TRANSACTION was committed: this receipt does not show its end.")?;
         }
-        writeln!(f, "  - what the payload says: only whoever holds the bytes and the salt can match the commitment.")?;
+        if self.content.is_none() {
+            writeln!(
+                f,
+                "  - what the payload says: only whoever holds the bytes and the salt can match the commitment."
+            )?;
+        }
         if has(Level::Committed) {
             writeln!(f, "  - that anyone processed it: a commit moves a group's position, nothing more.")?;
         }
@@ -348,6 +373,9 @@ impl fmt::Display for Event {
                 if send.sealing().is_some() {
                     write!(f, ", sealed")?;
                 }
+                if let Some((piece, file)) = send.piece.as_ref().zip(send.file(*first)) {
+                    write!(f, "\n{:39}{} of the file that begins at offset {file}", "", piece.kind)?;
+                }
                 let Some(declared) = &send.declaration else { return Ok(()) };
                 write!(f, "\n{:39}contract {} ({})", "", declared.module, declared.runtime.name())?;
                 declared.input.iter().try_for_each(|input| write!(f, "\n{:39}transformed from {input}", ""))
@@ -415,6 +443,8 @@ impl fmt::Display for Event {
                 write!(f, "by the contract: nobody released it before its deadline")
             }
             Transaction::Decide(decide) => write!(f, "by {org} (node {}): {:?}", actor.node, decide.reason),
+            Transaction::FilesChecked(_) => write!(f, "by {org} (node {}): the whole file matches", actor.node),
+            Transaction::DropFiles(drop) => write!(f, "by {org} (node {}): the file is {}", actor.node, drop.reason),
             // `verify` creates no events from other transactions.
             other => write!(f, "{org}: {other:?}"),
         }

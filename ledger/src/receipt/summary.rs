@@ -1,6 +1,6 @@
 //! A one-screen summary of a whole receipt.
 
-use super::{Level, Story};
+use super::{Content, Level, Story};
 use crate::calendar::utc;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,6 +11,8 @@ use waybill_types::{Offset, OrgId};
 pub struct Summary {
     first: Option<Story>,
     stories: u64,
+    /// How many offsets come with their records.
+    shown: u64,
     /// The first and the last offset of each partition, and how many are proved.
     partitions: BTreeMap<u32, (Offset, Offset, u64)>,
     /// How many offsets have this evidence.
@@ -39,7 +41,7 @@ impl Summary {
             let (offsets, last_ms) = self.countersigned.entry(signed.org.clone()).or_default();
             (*offsets, *last_ms) = (*offsets + count, signed.time_ms().max(*last_ms));
         }
-        if story.countersignatures.is_empty() && story.who_countersigned().is_some() {
+        if story.lacks_countersignature() {
             self.not_countersigned += count;
         }
         self.witnesses.insert(story.witnesses.to_string());
@@ -48,6 +50,7 @@ impl Summary {
             self.warnings.insert("Some batches are part of a TRANSACTION whose end is not shown.".into());
         }
         self.stories += 1;
+        self.shown += story.content.as_ref().map_or(0, Content::count);
         self.first.get_or_insert(story);
     }
 }
@@ -77,6 +80,10 @@ impl fmt::Display for Summary {
             writeln!(f, "{level:16}  {count:12}  {org}")?;
         }
         writeln!(f)?;
+        if self.shown > 0 {
+            let all: u64 = self.partitions.values().map(|(.., proved)| proved).sum();
+            writeln!(f, "The content of {} of {all} offsets is shown above, and matches what was signed.", self.shown)?;
+        }
         for (orderers, offsets) in &self.orderers {
             match self.orderers.len() {
                 1 => writeln!(f, "{orderers}")?,

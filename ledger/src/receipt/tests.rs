@@ -1,6 +1,7 @@
 //! One standard story, exported and verified; then everything that must not verify.
 
 mod bundles;
+mod content;
 mod epochs;
 mod roots;
 mod vectors;
@@ -349,6 +350,7 @@ fn golden_words() {
     assert_eq!(
         words,
         "sent      |retrieved |received  |committed |refused   |erased    |destroyed |kept      |rewritten |\
-         txn-committed|txn-aborted|txn-contradicted|disputed  |not-served|answered  |failed-check|released  |rejected  |"
+         txn-committed|txn-aborted|txn-contradicted|disputed  |not-served|answered  |failed-check|released  |rejected  |\
+         checked   |dropped   |"
     );
 }

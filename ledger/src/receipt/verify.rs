@@ -51,6 +51,19 @@ pub enum VerifyError {
         /// What is wrong.
         reason: CertificateError,
     },
+    /// A batch is not what its sender signed, or cannot be read.
+    #[error("the content of partition {partition}, offset {offset}: {reason}")]
+    Content {
+        /// The partition.
+        partition: u32,
+        /// An offset of the batch.
+        offset: Offset,
+        /// What is wrong.
+        reason: String,
+    },
+    /// The receipt is intact, but not that of the file with which it was compared.
+    #[error("{0}")]
+    OtherFile(String),
     /// An entry's proof is invalid, or the entry does not match its section.
     #[error("{section}: {reason}")]
     Evidence {
@@ -68,6 +81,8 @@ impl VerifyError {
             VerifyError::Unreadable(_) => "unreadable",
             VerifyError::Text(_) => "malformed",
             VerifyError::OtherNetwork { .. } => "network",
+            VerifyError::Content { .. } => "content",
+            VerifyError::OtherFile(_) => "file",
             VerifyError::OtherLedger(_) => "ledger",
             VerifyError::Certificate { reason, .. } => match reason {
                 CertificateError::WrongEpoch => "epoch",
@@ -182,6 +197,7 @@ impl Created {
         let Some(first_height) = events.iter().map(|event| event.height).min() else {
             return Err(evidence_error("sent", &self.topic.owner, ONE_SENDER));
         };
+        self.check_files(&events).map_err(|reason| evidence_error("sent", &events[0].org, reason))?;
         reconcile_events(&mut events);
         Ok(Story {
             network: self.network_name.clone(),
@@ -201,7 +217,19 @@ impl Created {
             keys_are_certified: partition.signers.are_certified() && self.system.signers.are_certified(),
             system_witnesses: self.witnesses.clone(),
             handovers: partition.handovers.clone(),
+            content: None,
         })
+    }
+
+    /// What evidence about files must have in common with the topic.
+    fn check_files(&self, events: &[Event]) -> Result<(), &'static str> {
+        let Some((sent, send)) = events.first().and_then(|sent| Some((sent, sent.send()?))) else { return Ok(()) };
+        if send.piece.is_some() && !(self.topic.has_files() && send.record_count == 1) {
+            return Err("a piece of a file is one record on a topic of files");
+        }
+        let may_drop = |event: &Event| event.org == sent.org || event.org == self.topic.owner;
+        let are_entitled = events.iter().filter(|event| event.level == Level::Dropped).all(may_drop);
+        if are_entitled { Ok(()) } else { Err("only its sender or the topic's owner drops a file") }
     }
 }
 
@@ -317,6 +345,13 @@ pub(super) fn event(
         (Some(sent), Transaction::Rewrite(rewrite), Outcome::Recorded) => {
             let names_it = rewrite.batches.iter().any(|batch| covers(batch.first, batch.last));
             (Level::Rewritten, &actor.org, names_it && sent.org == actor.org)
+        }
+        (Some(sent), Transaction::DropFiles(drop), Outcome::Recorded) => {
+            let file = sent.send().and_then(|send| send.file(*offsets.start()));
+            (Level::Dropped, &actor.org, file.is_some_and(|file| drop.files.contains(&file)))
+        }
+        (Some(sent), Transaction::FilesChecked(_), _) if !sent.send().is_some_and(Send::is_manifest) => {
+            return Err("the check of a file counts only for its manifest");
         }
         (Some(sent), Transaction::Marker(_) | Transaction::Expired(_), _) => {
             let (txn, level) = Level::of_txn(&leaf, &actor.org).ok_or(NO_EVIDENCE)?;

@@ -25,16 +25,29 @@ pub struct Piece {
 codec_struct!(Piece { file, kind });
 
 /// What a batch of a file holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum PieceKind {
     /// What gateways need to continue an upload, or to put its chunks in order.
     Note,
     /// Some of the file's bytes.
     Chunk(Chunk),
     /// Name, size and hashes. It ends the upload.
-    Manifest(Guard),
+    Manifest {
+        /// The name's guard.
+        guard: Guard,
+        /// The file was read from an original. Receipts must say so also when the manifest has been erased.
+        in_place: bool,
+    },
 }
-codec_enum!(PieceKind { 1 => Note, 2 => Chunk(chunk), 3 => Manifest(guard) });
+codec_enum!(PieceKind { 1 => Note, 2 => Chunk(chunk), 3 => Manifest { guard, in_place } });
+
+impl PieceKind {
+    /// Whether the sender has an original, which no erasure touches.
+    pub fn is_in_place(self) -> bool {
+        matches!(self, PieceKind::Chunk(Chunk { in_place: true, .. }) | PieceKind::Manifest { in_place: true, .. })
+    }
+}
 
 /// Where a chunk belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,3 +126,26 @@ pub struct FilesChecked {
     pub last: Offset,
 }
 codec_struct!(FilesChecked { first, last });
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Codec, Rejection, Transaction, hex};
+
+    #[test]
+    fn golden_encodings() {
+        fn check<T: Codec + PartialEq + core::fmt::Debug>(value: T, expected: &str) {
+            assert_eq!(hex::encode(&value.to_bytes()), expected.replace(' ', ""));
+            assert_eq!(T::from_bytes(&value.to_bytes()), Ok(value));
+        }
+        let (guard, chunk) =
+            (Guard { slot: 5, seen: Some(6) }, Chunk { writer: 1, index: 2, size_bytes: 3, in_place: true });
+        check(Piece { file: Some(9), kind: PieceKind::Note }, "01 0000000000000009 01");
+        check(PieceKind::Chunk(chunk), "02 0000000000000001 00000002 00000003 01");
+        check(PieceKind::Manifest { guard, in_place: false }, "03 0005 01 0000000000000006 00");
+        let drop = DropFiles { files: alloc::vec![9], reason: DropReason::Erased, guard: None };
+        check(Transaction::DropFiles(drop), "29 00000001 0000000000000009 07 00");
+        check(Transaction::FilesChecked(FilesChecked { first: 1, last: 2 }), "2a 0000000000000001 0000000000000002");
+        check((Rejection::UploadNotOpen, (Rejection::TooManyUploads, Rejection::NameChanged)), "0019 001a 001b");
+    }
+}

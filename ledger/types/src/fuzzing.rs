@@ -10,6 +10,7 @@ use crate::access::{
 use crate::block::{Leaf, Rejection};
 use crate::claims::{Answer, Demand, Dispute, NotServed};
 use crate::conditions::{Decide, InstallContract, Ruling};
+use crate::files::{Chunk, DropFiles, DropReason, FilesChecked, Guard, Piece, PieceKind};
 use crate::holds::{EndPartnerHold, HoldPartner, HoldScope};
 use crate::membership::{Admission, Member, Reconfiguration};
 use crate::merkle;
@@ -221,6 +222,8 @@ fn value_seeds() -> Vec<Vec<u8>> {
     seeds.extend([tagged(5, &certificate), tagged(6, &sample_membership()), tagged(7, &config)]);
     seeds.extend(outcomes.iter().map(|outcome| tagged(8, outcome)));
     seeds.push(tagged(9, &certificate.checkpoint));
+    let of_files = [Rejection::UploadNotOpen, Rejection::TooManyUploads, Rejection::NameChanged];
+    seeds.extend(of_files.map(|rejection| tagged(8, &Outcome::Rejected(rejection))));
     seeds
 }
 
@@ -343,6 +346,8 @@ pub fn sample_transactions() -> Vec<Transaction> {
         beginnings: vec![sample_beginning(Rules::FIRST)],
     };
     let newer = CreateTopic { beginnings: vec![sample_beginning(Rules::SECOND)], ..topic.clone() };
+    let (single, guard) = (Send { record_count: 1, producer: None, ..send.clone() }, Guard { slot: 5, seen: Some(2) });
+    let piece = |file, kind| Transaction::Send(Send { piece: Some(Box::new(Piece { file, kind })), ..single.clone() });
     vec![
         Transaction::Send(Send { producer: None, ..send.clone() }),
         Transaction::Send(Send {
@@ -483,6 +488,12 @@ pub fn sample_transactions() -> Vec<Transaction> {
         Transaction::Admit(Admission { number: 1, origins: sample_membership().members, left: vec![NodeId(9)] }),
         Transaction::System(SystemChange::ChangeNetwork(NetworkChange { role: Some(Role::Member), ..sample_change() })),
         Transaction::TakeOver(Box::new(sample_founding())),
+        Transaction::Config(Config { has_files: true, ..sample_config() }),
+        piece(None, PieceKind::Note),
+        piece(Some(0), PieceKind::Chunk(Chunk { writer: 1, index: 2, size_bytes: 30, in_place: true })),
+        piece(Some(0), PieceKind::Manifest { guard, in_place: true }),
+        Transaction::FilesChecked(FilesChecked { first: 0, last: 2 }),
+        Transaction::DropFiles(DropFiles { files: vec![0, 2], reason: DropReason::Deleted, guard: Some(guard) }),
     ]
 }
 

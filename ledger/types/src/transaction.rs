@@ -6,7 +6,7 @@ use crate::claims::{Answer, Demand, Dispute, NotServed};
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::conditions::{Conditions, Decide, Declaration};
 use crate::digest::{Commitment, Digest};
-use crate::files::{DropFiles, FilesChecked, Piece};
+use crate::files::{DropFiles, FilesChecked, Piece, PieceKind};
 use crate::holds::HoldScope;
 use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId};
 use crate::membership::{Admission, Member, Reconfiguration};
@@ -161,6 +161,16 @@ impl Send {
     /// Flags in the kind byte.
     const DECLARATION_FOLLOWS: u8 = 0x80;
     const PIECE_FOLLOWS: u8 = 0x40;
+
+    /// The file that the batch is a piece of, given its own offset.
+    pub fn file(&self, offset: Offset) -> Option<Offset> {
+        Some(self.piece.as_ref()?.file.unwrap_or(offset))
+    }
+
+    /// Whether the batch completes a file.
+    pub fn is_manifest(&self) -> bool {
+        self.piece.as_ref().is_some_and(|piece| matches!(piece.kind, PieceKind::Manifest { .. }))
+    }
 
     /// The Kafka transaction that the batch belongs to, if any. `org` is the batch's sender.
     pub fn txn(&self, org: &OrgId) -> Option<TxnId> {

@@ -198,7 +198,7 @@ fn read_ahead<'a>(
 }
 
 /// Asks the topic's contract. A Fetch response has no room for a reason, so that goes to the log.
-fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &Entry) -> Result<(), Refusal> {
+pub(super) fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &Entry) -> Result<(), Refusal> {
     let ledgers = &exchange.ledgers;
     partition.replica.reader.may_fetch(&ledgers.org, entry, ledgers.now_ms()).map_err(|denied| {
         let FetchDenied::Because(reason) = denied else { return Refusal::PayloadUnreachable };
@@ -210,7 +210,7 @@ fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &Entry) -> Resul
 }
 
 /// A manifest as consumers get it. `None` if the batch holds anything else.
-fn without_padding(batch: &Canonical) -> Option<Canonical> {
+pub(super) fn without_padding(batch: &Canonical) -> Option<Canonical> {
     let (name, json) = batch.as_single().filter(|(name, json)| Manifest::parse(name, json).is_ok())?;
     Canonical::single(batch.facts().max_timestamp_ms, Some(&name), json.trim_ascii_end()).ok()
 }
@@ -292,6 +292,17 @@ async fn granted(
     deadline: Instant,
 ) -> Result<Vec<Result<Canonical, Refusal>>, Refusal> {
     let payloads = exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?.read(grants, deadline).await;
+    servable(exchange, partition, entries, payloads, deadline).await
+}
+
+/// What consumers may get of each payload.
+pub(super) async fn servable(
+    exchange: &Exchange,
+    partition: &Partition,
+    entries: &[Arc<Entry>],
+    payloads: Vec<Result<Verified, DeliverError>>,
+    deadline: Instant,
+) -> Result<Vec<Result<Canonical, Refusal>>, Refusal> {
     if payloads.iter().any(Result::is_err) {
         exchange.unserved.note(&exchange.ledgers, partition, entries, &payloads);
     }

@@ -1,7 +1,9 @@
 //! The data paths. Produced batches are stored by the connector and announced on their partition's ledger
-//! ([`publish`]). Fetched batches are pulled from their sender and verified against the ledger ([`deliver`]).
+//! ([`publish`]). Fetched batches are pulled from their sender and verified against the ledger ([`deliver`]). Receipts get them with their
+//! salts ([`disclose`]).
 
 pub mod deliver;
+pub mod disclose;
 pub mod publish;
 pub mod starts;
 

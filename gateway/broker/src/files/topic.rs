@@ -207,7 +207,7 @@ impl FileTopic {
         let seen = if is_conditional || may_collide { Some(log.settle().await?) } else { None };
         let is_in_slot = |it: &Arc<Entry>| {
             let kind = it.send.piece.as_ref().filter(|_| it.dropped.is_none()).map(|piece| piece.kind);
-            matches!(kind, Some(PieceKind::Manifest(guard)) if guard.slot == slot)
+            matches!(kind, Some(PieceKind::Manifest { guard, .. }) if guard.slot == slot)
         };
         if is_conditional && log.entries(&log.unread.failed(log.org()))?.iter().any(is_in_slot) {
             return Err(FileError::Unavailable("a file that may have this name is held, or cannot be read now".into()));

@@ -121,7 +121,7 @@ impl FileTopic {
             .map_err(Refusal::from)?;
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
-            let kind = PieceKind::Manifest(self.guard(&manifest.name, &commit.condition).await?);
+            let kind = PieceKind::Manifest { guard: self.guard(&manifest.name, &commit.condition).await?, in_place };
             match self.publish(batch.clone(), Piece { file, kind }).await?.offset().await {
                 Err(FileError::ConditionFailed) => {}
                 offset => {

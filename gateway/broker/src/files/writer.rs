@@ -170,7 +170,7 @@ impl FileTopic {
         let (exchange, size_bytes) = (self.log.exchange.clone(), canonical.facts().size_bytes);
         self.charge(PartnerOperation::Write, size_bytes as usize).await;
         let (partition, mut declaration) = (self.writable().await?, None);
-        if let (PieceKind::Manifest(_), Some(module)) = (piece.kind, partition.replica.reader.contract()) {
+        if let (PieceKind::Manifest { .. }, Some(module)) = (piece.kind, partition.replica.reader.contract()) {
             check_for_files(&module)?;
             let user = self.session.as_ref().and_then(|session| session.context.principal.logged_in());
             let count = |series, tally| _ = self.session.as_ref().map(|session| session.detection().add(series, tally));

@@ -72,6 +72,11 @@ fn walk<E: From<RecordsError>>(
 
 /// Splits a record into its head (attributes, timestamp and offset) and its content.
 pub(super) fn parse(bytes: &Bytes) -> io::Result<(&[u8], Record)> {
+    parse_up_to(bytes, HEADERS_MAX, "contracts")
+}
+
+/// The same for `readers` that take another number of headers.
+pub(super) fn parse_up_to<'a>(bytes: &'a Bytes, headers_max: usize, readers: &str) -> io::Result<(&'a [u8], Record)> {
     let rest = &mut &bytes[..];
     rest.read_exact(&mut [0])?;
     read_varlong(rest)?;
@@ -79,8 +84,8 @@ pub(super) fn parse(bytes: &Bytes) -> io::Result<(&[u8], Record)> {
     let head = &bytes[..bytes.len() - rest.len()];
     let mut record = Record { key: part(bytes, rest)?, value: part(bytes, rest)?, headers: Vec::new() };
     let count = read_varlong(rest)?;
-    if !(0..=HEADERS_MAX as i64).contains(&count) {
-        return Err(io::Error::other(format!("a record with {count} headers; contracts take up to {HEADERS_MAX}")));
+    if !(0..=headers_max as i64).contains(&count) {
+        return Err(io::Error::other(format!("a record with {count} headers; {readers} take up to {headers_max}")));
     }
     for _ in 0..count {
         let name = part(bytes, rest)?.ok_or_else(|| io::Error::other("a header without a name"))?;

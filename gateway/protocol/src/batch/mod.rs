@@ -15,6 +15,7 @@
 //! - [`RecordRules`], to check that they are readable and meet the topic's rules;
 //! - [`recompressed`] and [`renumbered`], for the few batches that are not stored as they came;
 //! - [`Canonical::as_single`], for files;
+//! - [`read_for_receipt`], for receipts with content;
 //! - [`without`], for compaction;
 //! - [`inspect`] and [`edited`], for contracts.
 
@@ -27,6 +28,7 @@ mod recode;
 mod records;
 mod rules;
 mod search;
+mod shown;
 mod single;
 mod stamp;
 mod thin;
@@ -45,6 +47,7 @@ pub use recode::{recompressed, renumbered};
 pub use records::{DECOMPRESSED_BYTES_MAX, HELD_BYTES_MAX, RecordsError};
 pub use rules::{Checked, FAULTS_NAMED_MAX, Fault, FaultKind, RecordRules};
 pub use search::{Found, first_at_or_after};
+pub use shown::read_for_receipt;
 pub use stamp::Stamped;
 pub use thin::{WholeRecord, WholeRecords, empty, taken_out, without};
 

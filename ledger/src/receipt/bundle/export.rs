@@ -1,12 +1,14 @@
 //! Writes a bundle from the global ledger.
 
 use super::certified::Extract;
-use super::frames::{FRAME_BYTES_MAX, FrameWriter};
+use super::frames::{FRAME_BYTES_MAX, FrameWriter, TITLE};
 use super::verify::{CLAIMS_MAX, Verifier};
 use super::{Certified, Claim, Head, Section, Trailing};
-use crate::global::{GlobalLedger, LedgerView, Span};
+use crate::global::{GlobalLedger, KnownTopic, LedgerView, Span};
 use crate::receipt::carried::Carried;
-use crate::receipt::{Deliveries, ExportError, LedgerSource, ParseError, SourceError, SystemSource, VerifyError};
+use crate::receipt::{
+    Deliveries, ExportError, LedgerSource, Level, ParseError, SourceError, Story, SystemSource, VerifyError,
+};
 use crate::witness::Countersigned;
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
@@ -32,46 +34,65 @@ pub fn export_bundle(
     selection: &Selection,
     mut write: impl FnMut(Vec<u8>) -> Result<(), SourceError>,
 ) -> Result<(), ExportError> {
-    let Selection { topic, partition, offsets, .. } = selection;
-    let known = global.topic(topic).ok_or_else(|| ExportError::UnknownTopic(topic.clone()))?;
-    if let Some(partition) = partition.filter(|asked| *asked as usize >= known.topic.partitions.len()) {
-        return Err(ExportError::UnknownPartition { topic: topic.clone(), partition });
-    }
-    if known.topic.is_at_home() {
-        return Err(ExportError::AtHome(topic.clone()));
-    }
-    let (first, last) = offsets.clone().into_inner();
-    let ledgers = known.topic.ledgers().filter(|ledger| partition.is_none_or(|only| only == ledger.partition));
-    let cursors: Vec<Cursor<'_>> = ledgers.map(|ledger| Cursor::new(global, ledger, selection)).collect();
-    let mut carried = carried_for(global, cursors.iter().map(|cursor| cursor.view.ledger()));
-    if carried.keyring().has_members() {
-        // The head comes first, and must certify whoever has signed anything after it.
-        cursors.iter().try_for_each(|cursor| cursor.clone().add_signers(&mut carried))?;
-    } else {
-        carried.add_all();
-    }
-    let head = head(global, known.leaf_index, &mut carried)?;
-    let mut verifier = Verifier::new(&head, global.genesis(), carried.expected())?;
-    let mut frames = FrameWriter::new();
-    frames.push(&head.to_bytes());
-
-    let (mut is_empty, mut is_cut) = (true, false);
-    for mut cursor in cursors {
-        is_cut |= (0..cursor.view.cut_before()).contains(&first);
-        while let Some(mut section) = cursor.next_section()? {
-            // A witness may have signed since.
-            section.countersignatures.0.retain(|each| carried.has(&each.org));
-            verifier.section(&section)?;
-            frames.push(&section.to_bytes());
-            write(frames.take())?;
-            is_empty = false;
+    let known = global.topic(&selection.topic).ok_or_else(|| ExportError::UnknownTopic(selection.topic.clone()))?;
+    let mut cursors = Cursor::all(global, &known, selection)?;
+    let mut writer = Writer::new(global, &known, &cursors, TITLE)?;
+    for cursor in &mut cursors {
+        while let Some(section) = cursor.next_section()? {
+            writer.section(section)?;
+            write(writer.frames.take())?;
         }
     }
-    match (is_empty, is_cut) {
-        (false, _) => Ok(write(frames.finish())?),
-        (true, true) => Err(ExportError::CutOff(first)),
-        (true, false) if first == last => Err(ExportError::UnknownOffset(first)),
-        (true, false) => Err(ExportError::Empty(topic.clone())),
+    Ok(write(writer.finish(selection, &cursors)?)?)
+}
+
+/// Verifies the head and the sections, and frames them.
+pub(super) struct Writer {
+    pub frames: FrameWriter,
+    verifier: Verifier,
+    carried: Carried,
+    is_empty: bool,
+}
+
+impl Writer {
+    pub fn new(
+        global: &GlobalLedger,
+        known: &KnownTopic,
+        cursors: &[Cursor<'_>],
+        title: &[u8],
+    ) -> Result<Self, ExportError> {
+        let mut carried = carried_for(global, cursors.iter().map(|cursor| cursor.view.ledger()));
+        if carried.keyring().has_members() || cursors.iter().any(|cursor| cursor.is_of_file) {
+            // The head comes first, and must certify whoever has signed anything after it.
+            cursors.iter().try_for_each(|cursor| cursor.clone().add_signers(&mut carried))?;
+        } else {
+            carried.add_all();
+        }
+        let head = head(global, known.leaf_index, &mut carried)?;
+        let verifier = Verifier::new(&head, global.genesis(), carried.expected())?;
+        let mut frames = FrameWriter::titled(title);
+        frames.push(&head.to_bytes());
+        Ok(Writer { frames, verifier, carried, is_empty: true })
+    }
+
+    pub fn section(&mut self, mut section: Section) -> Result<Vec<Story>, ExportError> {
+        // A witness may have signed since.
+        section.countersignatures.0.retain(|each| self.carried.has(&each.org));
+        let stories = self.verifier.section(&section)?;
+        self.frames.push(&section.to_bytes());
+        self.is_empty = false;
+        Ok(stories)
+    }
+
+    /// The last bytes, or why there was no section.
+    pub fn finish(self, selection: &Selection, cursors: &[Cursor<'_>]) -> Result<Vec<u8>, ExportError> {
+        let (first, last) = selection.offsets.clone().into_inner();
+        match (self.is_empty, cursors.iter().any(|cursor| (0..cursor.view.cut_before()).contains(&first))) {
+            (false, _) => Ok(self.frames.finish()),
+            (true, true) => Err(ExportError::CutOff(first)),
+            (true, false) if first == last => Err(ExportError::UnknownOffset(first)),
+            (true, false) => Err(ExportError::Empty(selection.topic.clone())),
+        }
     }
 }
 
@@ -102,11 +123,13 @@ fn add_signers(proved: &Certified, carried: &mut Carried) {
 
 /// The progress of one partition's export.
 #[derive(Clone)]
-struct Cursor<'a> {
-    view: LedgerView<'a>,
+pub(super) struct Cursor<'a> {
+    pub view: LedgerView<'a>,
     receiver: Option<&'a OrgId>,
-    next: Offset,
-    last: Offset,
+    /// Leaves out the delivery of the manifest alone, and drops, which can name a thousand other files.
+    pub is_of_file: bool,
+    pub next: Offset,
+    pub last: Offset,
     /// The size of the ledger's tree when the export began.
     tree_size: u64,
     /// The newest leaf in the sections so far. Later checkpoints must cover it too, so that epochs never go back.
@@ -116,11 +139,37 @@ struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
+    /// One for each selected partition.
+    pub fn all(
+        global: &'a GlobalLedger,
+        known: &KnownTopic,
+        selection: &'a Selection,
+    ) -> Result<Vec<Self>, ExportError> {
+        let Selection { topic, partition, .. } = selection;
+        if let Some(partition) = partition.filter(|asked| *asked as usize >= known.topic.partitions.len()) {
+            return Err(ExportError::UnknownPartition { topic: topic.clone(), partition });
+        }
+        if known.topic.is_at_home() {
+            return Err(ExportError::AtHome(topic.clone()));
+        }
+        let ledgers = known.topic.ledgers().filter(|ledger| partition.is_none_or(|only| only == ledger.partition));
+        Ok(ledgers.map(|ledger| Cursor::new(global, ledger, selection)).collect())
+    }
+
     /// Fixes the end now, or the export of a busy partition would never finish.
     fn new(global: &'a GlobalLedger, ledger: LedgerId, Selection { offsets, receiver, .. }: &'a Selection) -> Self {
         let (end, tree_size) = global.head(ledger).map_or((0, 0), |tip| (tip.next_offset, tip.tree.size()));
         let (next, last, receiver) = (*offsets.start(), *offsets.end().min(&(end - 1)), receiver.as_ref());
-        Cursor { view: global.view(ledger), receiver, next, last, tree_size, newest_leaf: 0, epoch: 1 }
+        Cursor {
+            view: global.view(ledger),
+            receiver,
+            is_of_file: false,
+            next,
+            last,
+            tree_size,
+            newest_leaf: 0,
+            epoch: 1,
+        }
     }
 
     fn add_signers(mut self, carried: &mut Carried) -> Result<(), ExportError> {
@@ -132,10 +181,24 @@ impl<'a> Cursor<'a> {
     }
 
     fn next_section(&mut self) -> Result<Option<Section>, ExportError> {
+        self.advance(self.spans()?)
+    }
+
+    /// The candidates for the next section.
+    pub fn spans(&self) -> Result<Vec<Span>, ExportError> {
+        use Level::{Committed, Dropped, Received, Retrieved};
         let mut spans = self.view.spans(self.next..=self.last, CLAIMS_MAX)?;
         for span in &mut spans {
             span.evidence.retain(|(level, org, leaf)| *leaf < self.tree_size && level.concerns(org, self.receiver));
+            if self.is_of_file {
+                span.evidence.retain(|(level, ..)| !matches!(level, Retrieved | Received | Committed | Dropped));
+            }
         }
+        Ok(spans)
+    }
+
+    /// Moves past as many of these spans as make one section.
+    pub fn advance(&mut self, mut spans: Vec<Span>) -> Result<Option<Section>, ExportError> {
         while let Some(section) = self.section(&spans)? {
             if section.to_bytes().len() <= FRAME_BYTES_MAX {
                 self.epoch = section.evidence.epoch;

@@ -7,7 +7,10 @@ use waybill_types::digest::Hasher;
 use waybill_types::{Codec, DecodeError};
 
 pub(crate) const TITLE: &[u8] = b"waybill-receipt@v2\n";
-/// The largest body. It bounds a verifier's memory.
+pub(crate) const CONTENT_TITLE: &[u8] = b"waybill-receipt@v3\n";
+/// The largest body that holds a batch.
+pub(super) const CONTENT_BYTES_MAX: usize = 128 << 20;
+/// The largest other body. It bounds a verifier's memory.
 pub(super) const FRAME_BYTES_MAX: usize = 4 << 20;
 
 /// Each checksum also covers the previous one, so that a missing frame is detected. It guards against damage, not
@@ -28,6 +31,7 @@ pub(crate) struct FrameWriter {
 }
 
 impl FrameWriter {
+    #[cfg(any(test, feature = "fuzzing"))]
     pub fn new() -> Self {
         FrameWriter::titled(TITLE)
     }
@@ -67,8 +71,12 @@ impl<R: Read> FrameReader<R> {
 
     /// The next body; none at the end of the file.
     pub fn read(&mut self) -> Result<Option<Bytes>, VerifyError> {
+        self.read_at_most(FRAME_BYTES_MAX)
+    }
+
+    pub fn read_at_most(&mut self, bytes_max: usize) -> Result<Option<Bytes>, VerifyError> {
         let length = decode::<u32>(&self.exactly(size_of::<u32>())?)? as usize;
-        if length > FRAME_BYTES_MAX {
+        if length > bytes_max {
             return Err(ParseError::TooLarge.into());
         }
         let body = self.exactly(length)?;

@@ -1,10 +1,11 @@
 //! Receipt format 2 (a *bundle*): a [`Head`] that proves the topic, then [`Section`]s with the evidence for a few
 //! hundred batches each. Writer and verifier hold one section at a time, so memory use does not depend on the bundle's
-//! size.
+//! size. Format 3 adds the batches themselves.
 //!
 //! Whatever a verifier can derive is left out: the ledger's identity, the roots of envelopes, levels and organisations.
 
 mod certified;
+mod content;
 mod export;
 mod fork;
 mod frames;
@@ -13,12 +14,13 @@ mod verify;
 pub(super) use certified::Certified;
 #[cfg(test)]
 pub(super) use certified::Extract;
+pub use content::{ContentIo, Exported, Extent, export_content};
 pub use export::{Selection, export_bundle};
 pub use fork::{ProvedFork, export_fork, verify_fork};
 #[cfg(feature = "fuzzing")]
 pub(crate) use frames::with_checksums;
 #[cfg(test)]
-pub(super) use frames::{FrameReader, FrameWriter, TITLE};
+pub(super) use frames::{CONTENT_TITLE, FrameReader, FrameWriter, TITLE};
 pub use verify::{Stories, stories, stories_with};
 
 use crate::witness::Countersignature;

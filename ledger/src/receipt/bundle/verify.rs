@@ -1,14 +1,16 @@
-//! Verifies a receipt of either format and yields its [`Story`] values.
+//! Verifies a receipt of any format and yields its [`Story`] values.
 
-use super::frames::{FrameReader, TITLE, decode, read_up_to};
+use super::frames::{CONTENT_BYTES_MAX, CONTENT_TITLE, FrameReader, TITLE, decode, read_up_to};
 use super::{Certified, Claim, Head, Section};
 use crate::contract::Topic;
 use crate::epochs::takeover_in;
 use crate::genesis::Genesis;
+use crate::receipt::content::Opened;
 use crate::receipt::step::{hand_over, take_over};
 use crate::receipt::verify::{Created, Trusted, event, verify_with};
-use crate::receipt::{Event, ParseError, RECEIPT_BYTES_MAX, Story, VerifyError};
+use crate::receipt::{Event, ParseError, RECEIPT_BYTES_MAX, ReadBatch, Story, VerifyError};
 use bytes::Bytes;
+use std::collections::VecDeque;
 use std::io::Read;
 use waybill_types::{Certificate, DecodeError, Leaf, Member, NetworkChange, Offset};
 
@@ -27,47 +29,82 @@ pub fn stories_with<R: Read>(
     changes: &[NetworkChange],
 ) -> Result<Stories<R>, VerifyError> {
     let malformed = |what| ParseError::Encoding(DecodeError::Invalid(what));
+    let read: ReadBatch = |_| Err("this verifier reads no records".into());
     let mut start = read_up_to(&mut input, TITLE.len())?;
     if start == b"waybill-receipt@v1\n" {
         start.extend(read_up_to(input, RECEIPT_BYTES_MAX)?);
         let story = verify_with(&String::from_utf8(start).map_err(|_| malformed("it is not text"))?, genesis, changes)?;
-        return Ok(Stories { ready: vec![story].into_iter(), rest: None });
+        return Ok(Stories { ready: [story].into(), rest: None, read });
     }
-    if start != TITLE {
-        return Err(malformed("its first line is neither waybill-receipt@v1 nor waybill-receipt@v2").into());
+    let has_content = start == CONTENT_TITLE;
+    if start != TITLE && !has_content {
+        return Err(malformed("its first line is neither waybill-receipt@v1 nor waybill-receipt@v2 or @v3").into());
     }
     let mut frames = FrameReader::new(input);
     let verifier = Verifier::new(&decode(&frames.read()?.unwrap_or_default())?, genesis, changes)?;
     let next = frames.read()?.ok_or(malformed("it has no evidence"))?;
-    Ok(Stories { ready: Vec::new().into_iter(), rest: Some(Rest { frames, verifier, next }) })
+    let rest = Rest { frames, verifier, has_content, waiting: VecDeque::new(), next };
+    Ok(Stories { ready: VecDeque::new(), rest: Some(rest), read })
 }
 
 /// The stories of a receipt, by partition and offset. Each is verified before it is yielded, but the file is only known
 /// to be intact if the iterator ends without an error.
 #[derive(Debug)]
 pub struct Stories<R> {
-    ready: std::vec::IntoIter<Story>,
+    ready: VecDeque<Story>,
     rest: Option<Rest<R>>,
+    read: ReadBatch,
 }
 
 #[derive(Debug)]
 struct Rest<R> {
     frames: FrameReader<R>,
     verifier: Verifier,
-    /// The next frame, read ahead so that a file with one section yields nothing unless it is intact.
+    has_content: bool,
+    /// The stories of the last section whose batches have not come yet.
+    waiting: VecDeque<Story>,
+    /// The next frame, read ahead so that a file with one batch yields nothing unless it is intact.
     next: Bytes,
 }
 
 impl<R: Read> Stories<R> {
+    /// Reads the batches of format 3 with this function. Without one, such a receipt is an error.
+    #[must_use]
+    pub fn reading(self, read: ReadBatch) -> Self {
+        Stories { read, ..self }
+    }
+
     fn try_next(&mut self) -> Result<Option<Story>, VerifyError> {
-        if self.ready.as_slice().is_empty()
-            && let Some(Rest { mut frames, mut verifier, next }) = self.rest.take()
+        while self.ready.is_empty()
+            && let Some(mut rest) = self.rest.take()
         {
-            let stories = verifier.section(&decode(&next)?)?;
-            self.rest = frames.read()?.map(|next| Rest { frames, verifier, next });
-            self.ready = stories.into_iter();
+            let stories = rest.verify_next(self.read)?;
+            let next = match rest.waiting.is_empty() {
+                true => rest.frames.read()?,
+                false => Some(rest.frames.read_at_most(CONTENT_BYTES_MAX)?.ok_or(ParseError::NotCanonical)?),
+            };
+            (self.rest, self.ready) = (next.map(|next| Rest { next, ..rest }), stories);
         }
-        Ok(self.ready.next())
+        Ok(self.ready.pop_front())
+    }
+}
+
+impl<R> Rest<R> {
+    /// Returns the stories that the next frame completes.
+    fn verify_next(&mut self, read: ReadBatch) -> Result<VecDeque<Story>, VerifyError> {
+        let Some(batch) = self.waiting.front().map(Story::batch) else {
+            self.waiting = self.verifier.section(&decode(&self.next)?)?.into();
+            return Ok(if self.has_content { VecDeque::new() } else { std::mem::take(&mut self.waiting) });
+        };
+        let count = self.waiting.iter().take_while(|story| story.batch() == batch).count();
+        let mut stories: VecDeque<_> = self.waiting.drain(..count).collect();
+        if let Some(opening) = decode(&std::mem::take(&mut self.next))? {
+            let opened = Opened::new(&opening, &stories[0], read)?;
+            for story in &mut stories {
+                story.content = Some(opened.content(story)?);
+            }
+        }
+        Ok(stories)
     }
 }
 

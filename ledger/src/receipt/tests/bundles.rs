@@ -92,7 +92,7 @@ pub(super) fn eventful() -> GlobalLedger {
 }
 
 pub(super) fn told(file: &[u8], genesis: &Genesis) -> Result<Vec<Story>, VerifyError> {
-    stories(file, genesis)?.collect()
+    stories(file, genesis)?.reading(content_fixture::read).collect()
 }
 
 /// Each story's offsets and what followed the sending, with the second by which it had happened.

@@ -1,0 +1,54 @@
+//! Reads the records that a receipt shows.
+
+use super::Canonical;
+use super::edit::parse_up_to;
+use super::records::read_varlong;
+use super::thin::WholeRecords;
+use bytes::Bytes;
+use waybill_ledger::receipt::Record;
+
+/// The most records and headers of one batch, together. Each takes far more memory than its encoding.
+const ITEMS_MAX: usize = 1 << 21;
+
+/// The [`ReadBatch`](waybill_ledger::receipt::ReadBatch) for Kafka's batches, in any codec.
+pub fn read_for_receipt(batch: &Bytes) -> Result<Vec<Record>, String> {
+    read(batch).map_err(|error| error.to_string())
+}
+
+fn read(batch: &Bytes) -> Result<Vec<Record>, Box<dyn std::error::Error>> {
+    let batch = Canonical::from_stored(batch.clone())?;
+    // Consumers refuse such a batch.
+    batch.check_crc()?;
+    let too_many = || format!("a receipt shows batches of up to {ITEMS_MAX} records");
+    let mut headers_left = ITEMS_MAX.checked_sub(batch.header.record_count as usize).ok_or_else(too_many)?;
+    let (mut all, mut records) = (WholeRecords::of(&batch)?, Vec::new());
+    for whole in &mut all {
+        let whole = whole?;
+        let (offset, bytes) = (whole.offset_delta.into(), Bytes::from(whole.bytes));
+        let (head, waybill_sandbox::Record { key, value, headers }) = parse_up_to(&bytes, headers_left, "receipts")?;
+        let timestamp_ms = batch.header.base_timestamp_ms.saturating_add(read_varlong(&mut &head[1..])?);
+        headers_left -= headers.len();
+        records.push(Record { offset, timestamp_ms, key, value, headers });
+    }
+    if all.is_at_end() { Ok(records) } else { Err("bytes after the last record".into()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::build::{Builder, every_codec};
+
+    #[test]
+    fn records_are_read_in_every_codec_and_none_can_hide_behind_the_count() {
+        for (codec, compress) in every_codec() {
+            let two = Builder::new(5).record(5, None, Some(b"v")).record(3, Some(b"k"), None).compress(codec, compress);
+            let expected = [
+                Record { offset: 0, timestamp_ms: 5, value: Some("v".into()), ..Record::default() },
+                Record { offset: 1, timestamp_ms: 3, key: Some("k".into()), ..Record::default() },
+            ];
+            assert_eq!(read_for_receipt(&two.clone().build()).unwrap(), expected);
+            let hiding = two.header(|header| header.record_count = 1).build();
+            assert_eq!(read_for_receipt(&hiding).unwrap_err(), "bytes after the last record");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! `--file`: whether a receipt is that of a file on disk.
+
+use super::Reason;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::path::Path;
+use waybill_ledger::receipt::{Story, VerifyError};
+use waybill_types::Digest;
+use waybill_types::digest::Hasher;
+
+const BUFFER_BYTES: usize = 1 << 20;
+
+/// A file on disk, and what the stories so far say of it. Its name does not count.
+pub(super) struct Comparison<'a> {
+    path: &'a Path,
+    size: u64,
+    sha256: Digest,
+    /// The size and hash of the last other file.
+    other: Option<(u64, Digest)>,
+    /// The name of the last file that matches, and the offset of its manifest.
+    found: Option<(String, i64)>,
+}
+
+impl<'a> Comparison<'a> {
+    pub fn read(path: &'a Path) -> Result<Self, Reason> {
+        let (size, sha256) = hash(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        Ok(Comparison { path, size, sha256, other: None, found: None })
+    }
+
+    pub fn add(&mut self, story: &Story) {
+        let Some(file) = story.file() else { return };
+        if (file.size, file.sha256) == (self.size, self.sha256) {
+            self.found = Some((file.name.clone(), story.offset));
+        } else {
+            self.other = Some((file.size, file.sha256));
+        }
+    }
+
+    /// A sentence if the receipt has the file.
+    pub fn verdict(&self) -> Result<String, VerifyError> {
+        let (path, size, sha256) = (self.path.display(), self.size, self.sha256);
+        match (&self.found, self.other) {
+            (Some((name, offset)), _) => {
+                Ok(format!("{path} is the file that was sent as {name:?}, at offset {offset}."))
+            }
+            (None, Some((sent_size, sent_sha256))) => Err(VerifyError::OtherFile(format!(
+                "{path} is NOT the file of this receipt: it has {size} bytes and SHA-256 {sha256}, and what was sent has \
+                 {sent_size} bytes and SHA-256 {sent_sha256}"
+            ))),
+            (None, None) => Err(VerifyError::OtherFile(format!(
+                "the receipt shows no file, so it says nothing of {path}: `waybill file receipt` exports one that does"
+            ))),
+        }
+    }
+}
+
+fn hash(path: &Path) -> io::Result<(u64, Digest)> {
+    let (mut file, mut hasher, mut size) =
+        (BufReader::with_capacity(BUFFER_BYTES, File::open(path)?), Hasher::untagged(), 0);
+    while let count @ 1.. = file.fill_buf()?.len() {
+        hasher.update(file.buffer());
+        file.consume(count);
+        size += count as u64;
+    }
+    Ok((size, hasher.finish()))
+}

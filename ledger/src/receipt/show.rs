@@ -1,0 +1,90 @@
+//! Renders a story's records or its file. They are other people's text, so all of it is quoted and escaped.
+
+use super::{Content, Level, Record, Story};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use waybill_types::OrgId;
+
+impl Story {
+    /// The records or the file, in lines. `None` if the receipt has no content for these offsets.
+    pub fn show_content(&self) -> Option<String> {
+        let (sender, partition) = (&self.events.first()?.org, self.partition);
+        let (records, how) = match self.content.as_ref()? {
+            Content::Sent(records) => (records, "sent"),
+            Content::Rewritten(records) => (records, "REWRITTEN"),
+            Content::File(file) => {
+                let checked = match self.checkers().join(", ") {
+                    nobody if nobody.is_empty() => "NOT CHECKED: no receiver signs here for the whole file".to_owned(),
+                    names => format!("The whole file was checked by {names}"),
+                };
+                let (name, size, sha256) = (&file.name, file.size, file.sha256);
+                let mut lines = vec![format!("File {name:?}, sent by {sender}\n  {size} bytes\n  SHA-256 {sha256}")];
+                lines.extend(file.metadata.iter().map(|(name, value)| format!("  {name:?}: {value:?}")));
+                return Some(format!("{}\n  {checked}.", lines.join("\n")));
+            }
+        };
+        let is_aborted = self.events.iter().any(|it| matches!(it.level, Level::TxnAborted | Level::TxnContradicted));
+        let txn = if is_aborted { " in an ABORTED transaction" } else { "" };
+        let title = format!("{} record(s) of partition {partition}, as {how} by {sender}{txn}", records.len());
+        Some([title].into_iter().chain(records.iter().map(line)).collect::<Vec<_>>().join("\n"))
+    }
+
+    /// What a reader must know beside the content.
+    pub(super) fn content_warnings(&self) -> impl Iterator<Item = String> {
+        let is_in_place = self.send().and_then(|send| send.piece.as_ref()).is_some_and(|it| it.kind.is_in_place());
+        let warnings = [
+            (is_in_place, "SENT IN PLACE: erasure does not touch the sender's original of the file."),
+            (
+                matches!(self.content, Some(Content::Rewritten(_))),
+                "REWRITTEN: that the records of a rewritten batch were in the original rests on its sender's word.",
+            ),
+            (
+                self.content.is_some() && self.lacks_countersignature(),
+                "Receivers sign for offsets. Without a countersignature, that these held this content is the orderer's word.",
+            ),
+        ];
+        warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning.to_owned())
+    }
+
+    /// The field that the story's JSON has for its content.
+    pub(super) fn content_json(&self) -> Option<(&'static str, Value)> {
+        let all = |records: &[Record]| Vec::from_iter(records.iter().map(record_json));
+        Some(match self.content.as_ref()? {
+            Content::Sent(records) => ("content", json!({ "rewritten": false, "records": all(records) })),
+            Content::Rewritten(records) => ("content", json!({ "rewritten": true, "records": all(records) })),
+            Content::File(file) => {
+                let file = json!({
+                    "name": file.name,
+                    "size": file.size,
+                    "sha256": file.sha256.to_string(),
+                    "metadata": file.metadata,
+                    "checked_by": self.checkers(),
+                });
+                ("file", file)
+            }
+        })
+    }
+
+    fn checkers(&self) -> Vec<&str> {
+        self.checked_by().map(OrgId::as_str).collect()
+    }
+}
+
+fn line(Record { offset, key, value, headers, .. }: &Record) -> String {
+    let start = format!("  offset {offset}: key {}, value {}", quoted(key.as_ref()), quoted(value.as_ref()));
+    let headers = headers.iter().map(|it| format!(", header {}: {}", quoted(Some(&it.0)), quoted(it.1.as_ref())));
+    [start].into_iter().chain(headers).collect()
+}
+
+fn quoted(bytes: Option<&Bytes>) -> String {
+    let Some(bytes) = bytes else { return "null".to_owned() };
+    str::from_utf8(bytes).map_or_else(|_| format!("base64 {}", STANDARD.encode(bytes)), |text| format!("{text:?}"))
+}
+
+fn record_json(Record { offset, timestamp_ms, key, value, headers }: &Record) -> Value {
+    let text = |it: &Bytes| str::from_utf8(it).map_or_else(|_| json!({ "base64": STANDARD.encode(it) }), Value::from);
+    let headers: Vec<_> = headers.iter().map(|(name, value)| json!([text(name), value.as_ref().map(text)])).collect();
+    let (key, value) = (key.as_ref().map(text), value.as_ref().map(text));
+    json!({ "offset": offset, "timestamp_ms": timestamp_ms, "key": key, "value": value, "headers": headers })
+}
