@@ -1,1 +1,2 @@
 //! Topics of files, through each way in and out.
+mod receipts;

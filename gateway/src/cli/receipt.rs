@@ -1,9 +1,11 @@
 //! `waybill receipt`.
 
 mod compare;
+pub(super) mod content;
 
-use super::client::{Preferred, find_dir, get};
+use super::client::{DEV_DATA_DIR, Preferred, find_dir, get};
 use super::output::Stdout;
+use super::remote::LoginArguments;
 use super::{NodeArguments, Reason, runtime, say, unwritten};
 use compare::Comparison;
 use hyper::StatusCode;
@@ -26,7 +28,7 @@ const CONVERTED: &str = ". Its line ends or its encoding were changed, perhaps b
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ReceiptCommand {
     /// Ask a running node for the receipt of one offset, of a range, or of a whole topic.
-    Export(ExportArguments),
+    Export(Box<ExportArguments>),
     /// Verify a receipt, offline, and list what it proves.
     Verify(VerifyArguments),
     /// Verify a receipt, offline, and tell in plain words what happened to each batch.
@@ -56,11 +58,19 @@ pub(super) struct ExportArguments {
     /// Show only the deliveries to this organisation, and leave out those to other readers.
     #[arg(long, value_name = "ORG", conflicts_with = "format", value_parser = super::node::organisation)]
     receiver: Option<waybill_types::OrgId>,
+    /// Include the records, with the proof that they are what was sent. This asks --bootstrap-server, as a user who may read them.
+    #[arg(long, conflicts_with = "format")]
+    with_content: bool,
+    /// Also include the other records of their batches. A batch can only be proved whole.
+    #[arg(long, requires = "with_content")]
+    whole_batches: bool,
     /// The file to write.
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
     #[command(flatten)]
     node: NodeArguments,
+    #[command(flatten)]
+    login: LoginArguments,
 }
 
 #[derive(Debug, clap::Args)]
@@ -201,6 +211,16 @@ fn print_json(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> 
 
 /// The file is created with the first bytes, so a refusal leaves an earlier one as it was.
 fn export(arguments: &ExportArguments) -> Result<(), Reason> {
+    let ExportArguments { node, login, .. } = arguments;
+    let names_node = node.node.is_some() || node.dir.is_some() || node.data_dir.as_os_str() != DEV_DATA_DIR;
+    match (arguments.with_content, login.bootstrap_server.is_some() || login.command_config.is_some()) {
+        (true, false) if names_node => {
+            return Err("content is only for users: name the node's Kafka listener with --bootstrap-server".into());
+        }
+        (true, _) => return runtime()?.block_on(content::of_records(arguments)),
+        (false, true) => return Err("only --with-content logs in: add it, or name the node with --node instead".into()),
+        (false, false) => {}
+    }
     let address = arguments.node.address(Preferred::Trader)?;
     let ((path, what), name) = (arguments.request(), arguments.output.display());
     let (mut file, mut size) = (None, 0);

@@ -6,6 +6,7 @@
 
 mod call;
 pub mod files;
+pub mod receipts;
 mod stall;
 
 use crate::http::reply::{Refused, Reply};
@@ -52,6 +53,8 @@ fn route(path: &str, call: Call) -> Option<BoxFuture<'static, Reply>> {
         files::Read::PATH => Box::pin(files::reading::read(call)),
         files::ReadSmall::PATH => Box::pin(files::reading::read_small(call)),
         files::Remove::PATH => call.answer(files::sending::remove),
+        receipts::OfRecords::PATH => Box::pin(receipts::of_records(call)),
+        receipts::OfFile::PATH => Box::pin(receipts::of_file(call)),
         _ => return None,
     })
 }

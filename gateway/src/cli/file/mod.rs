@@ -8,6 +8,7 @@ mod progress;
 mod send;
 mod upload;
 
+use super::receipt::content;
 use super::remote::{LoginArguments, RemoteError};
 use super::{Reason, runtime};
 use std::fs::File;
@@ -37,6 +38,8 @@ enum FileCommand {
     Ls(names::ListArguments),
     /// Delete files, or erase them everywhere.
     Rm(names::RemoveArguments),
+    /// Export the proof of what a file was, and of who has received it.
+    Receipt(content::FileArguments),
 }
 
 pub(super) fn run(FileArguments { command, login, retry_for }: FileArguments) -> Result<(), Reason> {
@@ -48,6 +51,7 @@ pub(super) fn run(FileArguments { command, login, retry_for }: FileArguments) ->
             FileCommand::Send(arguments) => send::run(&mut remote, &arguments).await,
             FileCommand::Get(arguments) => get::run(&mut remote, &arguments).await,
             FileCommand::Ls(arguments) => names::list(&mut remote, arguments).await,
+            FileCommand::Receipt(arguments) => content::of_file(&mut remote, arguments).await,
             FileCommand::Rm(arguments) => names::remove(&mut remote, arguments).await,
         }
     });

@@ -1,0 +1,257 @@
+//! Receipts with content: of records, and of files.
+//!
+//! An export can fail after its first bytes. So a response is pieces of the receipt, each after its length as a `u32`, then a
+//! length of 0, and then an [`Ending`] in JSON.
+
+use super::call::Call;
+use crate::http::reply::{Refused, Reply, typed};
+use axum::body::Body;
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, sleep};
+use waybill_broker::access::Session;
+use waybill_broker::broker::Broker;
+use waybill_broker::exchange::disclose::openings;
+use waybill_broker::files::{File, FileError};
+use waybill_broker::observe::detector::Signal;
+use waybill_ledger::organisation::{AclOperation, QuotaKey};
+use waybill_ledger::receipt::{
+    ContentIo, ExportError, Exported, Extent, Opening, Selection, SourceError, export_content,
+};
+use waybill_protocol::batch::read_for_receipt;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_tasks::{blocking, spawn_blocking};
+use waybill_types::{Offset, OrgId, TopicId};
+
+/// How long reading a few batches may take, and how long a new file may take to be certified.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a file's receipt waits for a witness.
+const COUNTERSIGNED_WITHIN: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(100);
+const BINARY: &str = "application/octet-stream";
+
+/// Each export of records holds a thread and a few batches.
+static EXPORTS: Semaphore = Semaphore::const_new(8);
+
+/// Asks for records with their evidence. Needs `Read`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OfRecords {
+    /// As the user's clients name it.
+    pub topic: String,
+    /// All if none.
+    pub partition: Option<u32>,
+    /// The first and the last offset.
+    pub offsets: (Offset, Offset),
+    /// The only organisation whose deliveries are shown.
+    pub receiver: Option<String>,
+    /// Whether the other records of their batches may be included.
+    pub whole_batches: bool,
+}
+
+/// Asks for the receipt of the last file that had a name. Needs `Read`, or `Write` for the organisation's own files.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OfFile {
+    /// As the user's clients name it.
+    pub topic: String,
+    /// The file.
+    pub name: String,
+    /// The only organisation whose deliveries are shown.
+    pub receiver: Option<String>,
+}
+
+impl OfRecords {
+    /// Its route.
+    pub const PATH: &str = "/v1/receipts/records";
+}
+
+impl OfFile {
+    /// Its route.
+    pub const PATH: &str = "/v1/receipts/file";
+}
+
+/// How an export has ended.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Ending {
+    /// The receipt is complete.
+    Done(Exported),
+    /// Repeating the request may help.
+    Unavailable(String),
+    /// It will not.
+    Refused(String),
+}
+
+/// The receipt of a file. Finding the file has authorised the user.
+pub async fn export_file(
+    broker: &Broker,
+    file: &File,
+    receiver: Option<OrgId>,
+) -> Result<(Vec<u8>, Exported), FileError> {
+    let (id, offset, began) = (file.entry.ledger.topic, file.entry.base_offset, Instant::now());
+    let partition = broker.ledgers.partition(broker.ledgers.system().topic(id).ok_or(FileError::NoFile)?, 0)?;
+    let selection =
+        Selection { topic: partition.topic.name.clone(), partition: Some(0), offsets: offset..=offset, receiver };
+    loop {
+        let manifest =
+            Box::pin(openings(&broker.exchange, &partition, &[offset], began + TIMEOUT)).await.map_err(unread)?;
+        let (global, selection) = (broker.ledgers.consensus.global().clone(), selection.clone());
+        let exporting = move || {
+            let mut io = InMemory { manifest, receipt: Vec::new() };
+            export_content(&global, (id, &selection), Extent::File, read_for_receipt, &mut io)
+                .map(|it| (io.receipt, it))
+        };
+        match blocking(exporting).await.map_err(unexported) {
+            Ok((_, it)) if it.checks > 0 && it.lacks_countersignature && began.elapsed() < COUNTERSIGNED_WITHIN => {}
+            Err(FileError::Unavailable(_)) if began.elapsed() < TIMEOUT => {}
+            done => return done,
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+pub(super) async fn of_file(mut call: Call) -> Reply {
+    let OfFile { topic, name, receiver } = call.json().await?;
+    let (broker, topic) = (call.broker.clone(), call.files(&topic).await?);
+    let file = Box::pin(topic.latest(&name)).await?;
+    let (receipt, exported) = export_file(&broker, &file, organisation(&broker, receiver)?).await?;
+    typed(BINARY, [piece(&receipt), ending(Ok(exported))].concat())
+}
+
+pub(super) async fn of_records(mut call: Call) -> Reply {
+    let OfRecords { topic, partition, offsets: (from, to), receiver, whole_batches } = call.json().await?;
+    let (broker, session) = (call.broker, call.session);
+    let id = session.topic(&topic, AclOperation::Read).map_err(unread)?.id();
+    if !session.trades() {
+        return Err(Refused::bad_request(format!("{} only witnesses, and has no content", broker.ledgers.org)));
+    }
+    if !(0..=to).contains(&from) {
+        return Err(Refused::bad_request(format!("from {from} to {to} is not a valid offset range")));
+    }
+    let selection =
+        Selection { topic: topic.clone(), partition, offsets: from..=to, receiver: organisation(&broker, receiver)? };
+    let turn =
+        EXPORTS.try_acquire().map_err(|_| FileError::Unavailable("the node is busy with other exports".into()))?;
+    let (global, (sender, steps)) = (broker.ledgers.consensus.global().clone(), mpsc::channel(1));
+    spawn_blocking("http-request", move || {
+        let (_turn, mut io) = (turn, Relay(sender));
+        let extent = if whole_batches { Extent::WholeBatches } else { Extent::Exact };
+        let exported = export_content(&global, (id, &selection), extent, read_for_receipt, &mut io);
+        let _ = io.0.blocking_send(Step::Send(ending(exported.map_err(unexported))));
+    });
+    let export = Export { broker, session, topic, id, steps };
+    let pieces = stream::unfold(export, |mut export| async move { Some((export.next().await?, export)) });
+    typed(BINARY, Body::from_stream(pieces.map(Ok::<_, Infallible>)))
+}
+
+/// What the thread that reads the ledger asks of the response. It ends when the response is dropped.
+enum Step {
+    Open(u32, Vec<Offset>, oneshot::Sender<Result<Vec<Option<Opening>>, FileError>>),
+    Send(Vec<u8>),
+}
+
+struct Export {
+    broker: Arc<Broker>,
+    session: Session,
+    topic: String,
+    id: TopicId,
+    steps: mpsc::Receiver<Step>,
+}
+
+impl Export {
+    async fn next(&mut self) -> Option<Vec<u8>> {
+        loop {
+            match self.steps.recv().await? {
+                Step::Open(partition, offsets, answer) => {
+                    _ = answer.send(self.open(partition, &offsets).await.map_err(unread))
+                }
+                Step::Send(bytes) => return Some(bytes),
+            }
+        }
+    }
+
+    /// Authorises each time, so that a revocation also ends an export that is under way.
+    async fn open(&self, partition: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, Failure> {
+        let Export { broker, session, .. } = self;
+        let topic = Some(session.topic(&self.topic, AclOperation::Read)?).filter(|topic| topic.id() == self.id);
+        let partition = broker.exchange.partition(&topic.ok_or(Refusal::UnknownTopicOrPartition)?, partition as i32)?;
+        let opened = Box::pin(openings(&broker.exchange, &partition, offsets, Instant::now() + TIMEOUT)).await?;
+        let bytes = opened.iter().flatten().map(|opening| opening.batch.len()).sum::<usize>();
+        session.count(Some(self.id), Signal::ReadBytes, bytes as u64);
+        sleep(broker.quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes)).await;
+        Ok(opened)
+    }
+}
+
+struct Relay(mpsc::Sender<Step>);
+
+impl ContentIo for Relay {
+    fn open(&mut self, partition: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError> {
+        let (answer, opened) = oneshot::channel();
+        self.0.blocking_send(Step::Open(partition, offsets.to_vec(), answer))?;
+        Ok(opened.blocking_recv()??)
+    }
+    fn write(&mut self, bytes: Vec<u8>) -> Result<(), SourceError> {
+        Ok(self.0.blocking_send(Step::Send(piece(&bytes)))?)
+    }
+}
+
+struct InMemory {
+    manifest: Vec<Option<Opening>>,
+    receipt: Vec<u8>,
+}
+
+impl ContentIo for InMemory {
+    fn open(&mut self, _: u32, _: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError> {
+        Ok(self.manifest.clone())
+    }
+    fn write(&mut self, bytes: Vec<u8>) -> Result<(), SourceError> {
+        self.receipt.extend(bytes);
+        Ok(())
+    }
+}
+
+fn piece(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
+}
+
+fn ending(exported: Result<Exported, FileError>) -> Vec<u8> {
+    let ending = match exported {
+        Ok(exported) => Ending::Done(exported),
+        Err(FileError::Unavailable(reason)) => Ending::Unavailable(reason),
+        Err(error) => Ending::Refused(error.to_string()),
+    };
+    [piece(&[]), serde_json::to_vec(&ending).unwrap_or_default()].concat()
+}
+
+fn organisation(broker: &Broker, name: Option<String>) -> Result<Option<OrgId>, FileError> {
+    let Some(name) = name else { return Ok(None) };
+    let known = broker.ledgers.system().roster().organisations_ever().find(|org| org.as_str() == name).cloned();
+    known.map(Some).ok_or_else(|| FileError::Invalid(format!("{name} has never been in the network")))
+}
+
+/// The errors of files fit records too, except for a few words.
+fn unread(failure: impl Into<Failure>) -> FileError {
+    let failure = failure.into();
+    match failure.refusal {
+        Refusal::PayloadUnreachable => FileError::Unavailable("a batch's sender does not serve it now".into()),
+        Refusal::PayloadDamaged | Refusal::KeyLost | Refusal::BatchTooLarge => {
+            FileError::Invalid("a batch or its key cannot be read: the node's log has its offset".into())
+        }
+        Refusal::UnknownTopicOrPartition | Refusal::PartnerHeld => {
+            FileError::Denied(FileError::from(failure).to_string())
+        }
+        _ => failure.into(),
+    }
+}
+
+fn unexported(error: ExportError) -> FileError {
+    use ExportError::{Empty, NotCertified, Source, UnknownOffset, UnknownTopic};
+    match &error {
+        Source(source) => source.downcast_ref().cloned().unwrap_or_else(|| FileError::Invalid(error.to_string())),
+        UnknownTopic(_) | UnknownOffset(_) | NotCertified(_) | Empty(_) => FileError::Unavailable(error.to_string()),
+        _ => FileError::Invalid(error.to_string()),
+    }
+}

@@ -1,0 +1,120 @@
+//! `receipt export --with-content` and `file receipt`, which ask a node as a user.
+
+use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments};
+use crate::cli::output::remark;
+use crate::cli::remote::{Remote, RemoteError, from_json, malformed, to_json};
+use crate::cli::{Reason, say};
+use bytes::{Buf, Bytes, BytesMut};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+use tempfile::NamedTempFile;
+use waybill_admin::remote::receipts::{Ending, OfFile, OfRecords};
+use waybill_ledger::receipt::Exported;
+use waybill_protocol::text::plain;
+use waybill_types::{Offset, OrgId};
+
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct FileArguments {
+    /// The topic.
+    topic: String,
+    /// The file. If it was deleted, the last one that had this name.
+    name: String,
+    /// Show only this organisation's signature, and leave out those of other readers.
+    #[arg(long, value_name = "ORG", value_parser = crate::cli::node::organisation)]
+    receiver: Option<OrgId>,
+    /// The receipt to write.
+    #[arg(short, long, value_name = "FILE")]
+    output: PathBuf,
+}
+
+pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArguments) -> Result<(), Reason> {
+    let FileArguments { topic, name, receiver, output } = arguments;
+    let request = to_json(&OfFile { topic, name: name.clone(), receiver: receiver.as_ref().map(OrgId::to_string) });
+    let (spool, exported) =
+        remote.retrying(async |remote| download(remote, OfFile::PATH, &request, &output).await).await?;
+    save(spool, &output, &format!("{name:?}"))?;
+    if exported.checks == 0 {
+        remark("It shows no receiver's signature for the file. `waybill file ls` says who has signed so far.");
+    }
+    remark("It has the file's name, size, hash and metadata, and no erasure reaches it.");
+    Ok(())
+}
+
+pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), Reason> {
+    let ExportArguments { topic, partition, offset, from, to, receiver, output, whole_batches, login, .. } = arguments;
+    let bound = |given: &Option<u64>| offset.or(given.map(|given| given.try_into().unwrap_or(Offset::MAX)));
+    let request = to_json(&OfRecords {
+        topic: topic.clone(),
+        partition: *partition,
+        offsets: (bound(from).unwrap_or(0), bound(to).unwrap_or(Offset::MAX)),
+        receiver: receiver.as_ref().map(OrgId::to_string),
+        whole_batches: *whole_batches,
+    });
+    let (mut remote, deadline) = (login.connect().await?, Instant::now() + EXPORT_TIMEOUT);
+    let (spool, Exported { records, without_content, .. }) = loop {
+        match download(&mut remote, OfRecords::PATH, &request, output).await {
+            Err(RemoteError::Unavailable(_)) if Instant::now() < deadline => tokio::time::sleep(EXPORT_PAUSE).await,
+            done => break done?,
+        }
+    };
+    save(spool, output, &format!("{}, with {records} record(s)", arguments.request().1))?;
+    if without_content > 0 {
+        remark(&format!(
+            "{without_content} offset(s) have evidence only: consumers do not get them either, or an erasure in their batch is under way."
+        ));
+    }
+    remark(&format!(
+        "WARNING: anybody who has {} can read these records, and no erasure reaches it.",
+        output.display()
+    ));
+    Ok(())
+}
+
+/// Into a file that only this user can read, and that goes if the export fails.
+async fn download(
+    remote: &mut Remote,
+    path: &str,
+    request: &Bytes,
+    output: &Path,
+) -> Result<(NamedTempFile, Exported), RemoteError> {
+    let failed = |error: io::Error| RemoteError::Refused(format!("{}: {}", output.display(), error.kind()));
+    let folder = output.parent().filter(|_| can_be_replaced(output));
+    let mut spool = folder.map_or_else(NamedTempFile::new, NamedTempFile::new_in).map_err(failed)?;
+    let (mut response, mut buffer) = (remote.open(path, request.clone()).await?, BytesMut::new());
+    while let Some(bytes) = remote.next(&mut response).await? {
+        buffer.extend_from_slice(&bytes);
+        while let Some((length, rest)) = buffer.split_first_chunk()
+            && let Some(piece @ [_, ..]) = rest.get(..u32::from_be_bytes(*length) as usize)
+        {
+            spool.write_all(piece).map_err(failed)?;
+            let taken = length.len() + piece.len();
+            buffer.advance(taken);
+        }
+    }
+    match from_json(buffer.strip_prefix(&[0; 4]).ok_or_else(malformed)?)? {
+        Ending::Done(exported) => Ok((spool, exported)),
+        Ending::Unavailable(reason) => Err(RemoteError::Unavailable(plain(&reason))),
+        Ending::Refused(reason) => Err(RemoteError::Refused(plain(&reason))),
+    }
+}
+
+fn save(spool: NamedTempFile, output: &Path, what: &str) -> Result<(), Reason> {
+    let (name, is_replaced) = (output.display(), can_be_replaced(output));
+    let saving = || match is_replaced {
+        true => Ok(spool.persist(output)?.metadata()?.len()),
+        false => io::copy(&mut spool.reopen()?, &mut File::create(output)?),
+    };
+    let done = format!("receipt for {what}: {} bytes in {name}", saving().map_err(|error| format!("{name}: {error}"))?);
+    if is_replaced {
+        return say(format_args!("{done}"));
+    }
+    remark(&done);
+    Ok(())
+}
+
+/// False for a link or a device, such as `/dev/stdout`.
+fn can_be_replaced(output: &Path) -> bool {
+    fs::symlink_metadata(output).map_or(true, |found| found.is_file())
+}
