@@ -50,6 +50,17 @@ impl FileTopic {
         Err(FileError::Unavailable("too many others are changing the topic's files".into()))
     }
 
+    /// Whether deleting the topic would lose no file, also none that is held or unread, and no partner's upload.
+    pub async fn is_empty(&self) -> Result<bool, FileError> {
+        self.log.settle().await?;
+        let is_awaited = self.log.reader()?.uploads().iter().any(|(_, upload)| match upload.stage {
+            UploadStage::Open => upload.sender != *self.log.org(),
+            UploadStage::Held(_) => true,
+            UploadStage::Rejected => false,
+        });
+        Ok(!is_awaited && self.log.catalogue.read().versions().len() == 0)
+    }
+
     /// Erases every version and upload that has had a name: all if the organisation owns the topic, and else its own. Needs
     /// `Write` and `Delete`.
     pub async fn erase(&self, name: &str, reason: &str) -> Result<Erased, FileError> {
