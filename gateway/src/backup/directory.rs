@@ -15,7 +15,7 @@ use waybill_consensus::node::Seeding;
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::{Agreement, Genesis};
 use waybill_ledger::text_file;
-use waybill_node::backup::Debts;
+use waybill_node::backup::{Debts, S3_KEY_FILE};
 use waybill_node::data_dir;
 use waybill_types::{LedgerId, Membership, NodeEntry};
 
@@ -38,6 +38,7 @@ impl Directory {
     pub fn configure(restore: &Restore, source: &Source) -> Result<Self, Failure> {
         let (dir, mut files) = (restore.dir.path(), source.state.files.clone());
         files.remove("genesis");
+        files.remove(S3_KEY_FILE);
         let found = ["node.toml", "connector.toml"].into_iter().find_map(|name| files.remove_entry(name));
         let (name, text) = found.ok_or("the backup has no configuration")?;
         let file = dir.join(&name);
@@ -148,6 +149,9 @@ impl Directory {
             None => (lost.peer_address.clone(), lost.connector_address.clone()),
         };
         let keys = NodeKeys::make(dir, lost.org.clone(), id)?;
+        if let Some(key) = source.state.files.get(S3_KEY_FILE) {
+            files::replace(&dir.join(S3_KEY_FILE), key, Readers::Owner).map_err(failed(dir))?;
+        }
         let request = Request::new(&keys, (lost.org.clone(), id), peer_address, connector_address);
         keys.certify(&root.certify(&request)?)?;
         Ok(request.node().clone())

@@ -1,5 +1,6 @@
 //! The commands of the organisation ledger, and its answers.
 
+use super::access_keys::{KeyChange, KeyOutcome};
 use super::acls::AlterAcls;
 use super::alerts::AlertCommand;
 use super::events::EventCommand;
@@ -62,6 +63,8 @@ pub enum Command {
     Home(HomeCommand),
     /// A part of the state from a backup. Needs rules 0.3.
     Restore(RestorePart),
+    /// Access keys change. Needs rules 0.3.
+    AccessKeys(KeyChange),
 }
 codec_enum!(Command {
     1 => CommitOffsets(it),
@@ -86,6 +89,7 @@ codec_enum!(Command {
     24 => Leaders(it),
     25 => Home(it),
     30 => Restore(it),
+    31 => AccessKeys(it),
 });
 
 /// A coordinator's command.
@@ -221,6 +225,8 @@ pub enum Answer {
     Home(HomeAnswer),
     /// Whether the state is now that of the backup. Otherwise more parts must follow.
     Restored(bool),
+    /// What became of a change of access keys.
+    AccessKeys(KeyOutcome),
 }
 codec_enum!(Answer {
     1 => OffsetsCommitted(it),
@@ -244,6 +250,7 @@ codec_enum!(Answer {
     24 => Leaders(it),
     25 => Home(it),
     30 => Restored(it),
+    31 => AccessKeys(it),
 });
 
 /// A contiguous range of producer ids.

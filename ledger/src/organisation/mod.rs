@@ -6,6 +6,7 @@
 //!
 //! A group's metadata is opaque here: the group protocol's state machine belongs to the gateway.
 
+pub mod access_keys;
 mod acls;
 pub mod alerts;
 mod command;

@@ -1,5 +1,6 @@
 //! The state behind the organisation ledger: rules, limits and its encoding.
 
+use super::access_keys::KeyList;
 use super::acls::Acls;
 use super::alerts::AlertList;
 use super::command::{
@@ -39,6 +40,7 @@ const WITH_ALERTS: u8 = 8;
 const WITH_LEADERS: u8 = 9;
 const WITH_HOME: u8 = 10;
 const WITH_ARRIVING: u8 = 11;
+const WITH_ACCESS_KEYS: u8 = 12;
 
 /// Limits on an organisation's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +83,7 @@ pub(super) struct State {
     offset_count: usize,
     pub(super) groups: BTreeMap<String, Group>,
     pub(super) users: Users,
+    pub(super) access_keys: Arc<KeyList>,
     pub(super) gateways: Gateways,
     pub(super) leaders: Leaders,
     pub(super) quotas: Quotas,
@@ -105,6 +108,7 @@ impl State {
             offset_count: 0,
             groups: BTreeMap::new(),
             users: Users::default(),
+            access_keys: Arc::default(),
             gateways: Gateways::default(),
             leaders: Leaders::default(),
             quotas: Quotas::default(),
@@ -120,7 +124,9 @@ impl State {
     }
 
     fn snapshot_version(&self) -> u8 {
-        if !self.arriving.is_empty() {
+        if *self.access_keys != KeyList::default() {
+            WITH_ACCESS_KEYS
+        } else if !self.arriving.is_empty() {
             WITH_ARRIVING
         } else if self.home.owner().is_some() {
             WITH_HOME
@@ -188,7 +194,12 @@ impl State {
             Command::Events(command) => Ok(Answer::Events(self.events.apply(command))),
             Command::Alerts(command) => Ok(Answer::Alerts(self.alerts.apply(command))),
             Command::AlterUsers(changes) => {
-                self.users.alter(changes, self.limits.credentials_max).map(Answer::UsersAltered)
+                let outcomes = self.users.alter(changes, self.limits.credentials_max);
+                Arc::make_mut(&mut self.access_keys).keep_those_of(&self.users);
+                outcomes.map(Answer::UsersAltered)
+            }
+            Command::AccessKeys(change) => {
+                Ok(Answer::AccessKeys(Arc::make_mut(&mut self.access_keys).apply(change, &self.users)))
             }
         };
         answer.unwrap_or_else(Answer::Refused)
@@ -382,12 +393,15 @@ impl Codec for State {
         if version >= WITH_ARRIVING {
             Bytes::copy_from_slice(&self.arriving).encode(out);
         }
+        if version >= WITH_ACCESS_KEYS {
+            self.access_keys.encode(out);
+        }
     }
 
     /// Snapshots do not include the limits. The node that installs one keeps its own.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_ARRIVING).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_ACCESS_KEYS).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or an unsupported version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -431,6 +445,10 @@ impl Codec for State {
         }
         if version >= WITH_ARRIVING {
             state.arriving = Bytes::decode(input)?.to_vec();
+        }
+        if version >= WITH_ACCESS_KEYS {
+            state.access_keys = Codec::decode(input)?;
+            Arc::make_mut(&mut state.access_keys).detach();
         }
         Ok(state)
     }

@@ -169,6 +169,10 @@ impl Users {
         self.by_name.get(user)?.get(&mechanism)
     }
 
+    pub(super) fn has(&self, user: &str) -> bool {
+        self.by_name.contains_key(user)
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &BTreeMap<ScramMechanism, ScramCredential>)> {
         self.by_name.iter()
     }

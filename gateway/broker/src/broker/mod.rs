@@ -16,6 +16,7 @@ use crate::observe::lag::Lag;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
 use crate::security::Users;
+use crate::security::access_keys::AccessKeys;
 use crate::settings::Settings;
 use crate::topics::Topics;
 use crate::txns::TxnCoordinator;
@@ -118,6 +119,8 @@ pub struct Broker {
     pub commits: Arc<Commits>,
     /// Users and their credentials.
     pub users: Arc<Users>,
+    /// Their keys for the S3 endpoint.
+    pub access_keys: Arc<AccessKeys>,
     /// How much clients may send and read.
     pub quotas: Arc<Quotas>,
     /// Ids for idempotent producers.
@@ -252,6 +255,7 @@ impl Broker {
             topics,
             events: Arc::new(Events { naming: naming.clone(), settings: settings.events.clone() }),
             users: Arc::new(Users::new(consensus.organisation().clone(), &secret)),
+            access_keys: AccessKeys::new(ledgers.clone(), identity.dir()),
             decoding: Budget::new(settings.queued_requests_bytes_max),
             quotas,
             producer_ids: ProducerIds::new(ledgers.clone()),

@@ -22,6 +22,7 @@
 //! - Channel binding (`SCRAM-...-PLUS`), delegation tokens, GSSAPI, OAUTHBEARER, client certificates.
 //! - Authorisation, which is in [`crate::access`].
 
+pub mod access_keys;
 mod credential;
 mod keystore;
 mod plain;

@@ -3,7 +3,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::{Arc, LazyLock};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Descriptors reserved for a process's stores, node links, pulls and HTTP port.
 const RESERVED_MAX: u64 = 2_048;
@@ -14,6 +14,11 @@ pub(super) static CLIENTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
     tracing::debug!(clients, "file descriptors available for clients");
     Arc::new(Semaphore::new(clients.min(Semaphore::MAX_PERMITS)))
 });
+
+/// One of them for a client of another listener, if any is left.
+pub fn client_descriptor() -> Option<OwnedSemaphorePermit> {
+    CLIENTS.clone().try_acquire_owned().ok()
+}
 
 /// Under a small limit, the stores' reserve still comes first: three quarters of it.
 fn clients_max(descriptors: u64) -> u64 {

@@ -1,5 +1,7 @@
 //! Accepts Kafka clients, up to a limit, and gives each connection its task.
 
+pub use descriptors::client_descriptor;
+
 use rustls::ServerConfig;
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,7 +19,7 @@ pub use arrears::{Arrears, Debts, may_have_sent, takeovers_since};
 pub use format::{
     Batches, Blocks, Chain, Frame, Index, IndexError, Kept, Lacking, ORDER_BYTES_MAX, Order, Piece, Signed, State,
 };
-pub use run::{Backups, OwnFile, Run};
+pub use run::{Backups, OwnFile, Run, S3_KEY_FILE};
 
 use waybill_ledger::contract::SystemState;
 use waybill_types::LedgerId;

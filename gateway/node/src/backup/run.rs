@@ -44,6 +44,9 @@ pub struct OwnFile {
     pub path: PathBuf,
 }
 
+/// The file among a node's keys that decrypts the secrets of access keys. Unlike the others, a successor inherits it.
+pub const S3_KEY_FILE: &str = "s3.key";
+
 /// Takes backups of one node, one at a time.
 #[derive(Clone)]
 pub struct Backups {
@@ -213,9 +216,11 @@ impl Run {
 
     async fn state(&self, organisation: Bytes) -> Result<State, Failure> {
         let (global, own) = (self.of.node.global().clone(), self.of.files.clone());
+        let s3_key =
+            self.of.identity.dir().map(|dir| OwnFile { name: S3_KEY_FILE.into(), path: dir.join(S3_KEY_FILE) });
         let reading = spawn_blocking("backup", move || {
             let mut files = BTreeMap::new();
-            for OwnFile { name, path } in own {
+            for OwnFile { name, path } in own.into_iter().chain(s3_key.filter(|key| key.path.exists())) {
                 let content = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
                 files.insert(name, content.into());
             }
