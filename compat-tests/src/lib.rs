@@ -57,6 +57,7 @@ pub mod process;
 pub mod prometheus;
 pub mod records;
 pub mod release;
+pub mod s3;
 pub mod suite;
 pub mod transactions;
 pub mod turn;

@@ -229,6 +229,8 @@ pub struct Node {
     pub kafka: String,
     /// Its operators' port, `host:port`.
     pub http: String,
+    /// Its S3 endpoint, `host:port`, if it has one.
+    pub s3: Option<String>,
     /// Its listeners with TLS and log-in, if the network was started with them.
     pub secured: Option<Secured>,
 }
@@ -362,6 +364,7 @@ fn described(file: &Path) -> Vec<Node> {
             organisation: text_of(&node["name"]),
             kafka: text_of(&node["kafka"]),
             http: text_of(&node["http"]),
+            s3: node.get("s3").map(text_of),
             secured: node.get("secured").map(|secured| Secured {
                 ssl: text_of(&secured["ssl"]),
                 sasl_plaintext: text_of(&secured["sasl_plaintext"]),

@@ -272,10 +272,15 @@ pub fn set_password(broker: &str, user: &str, password: Option<&str>) {
 
 /// Sets `producer_byte_rate` for the requests of this module, or with `None` removes it.
 pub fn set_producer_quota(broker: &str, bytes_per_second: Option<f64>) {
+    set_producer_quota_of(broker, ("client-id", CLIENT_ID), bytes_per_second);
+}
+
+/// The same for any `user` or `client-id`.
+pub fn set_producer_quota_of(broker: &str, (kind, name): (&str, &str), bytes_per_second: Option<f64>) {
     let one = 1_i32.to_be_bytes();
     let mut body = [one, one].concat(); // an entry, whose entity has one part
-    put_string(&mut body, "client-id");
-    put_string(&mut body, CLIENT_ID);
+    put_string(&mut body, kind);
+    put_string(&mut body, name);
     body.extend(one);
     put_string(&mut body, "producer_byte_rate");
     body.extend(bytes_per_second.unwrap_or_default().to_be_bytes());

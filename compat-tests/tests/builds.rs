@@ -3,7 +3,7 @@
 //! As tests of their own these can run early, beside other work: `.ci/run` does that.
 
 use waybill_compat_tests::client::CLIENTS;
-use waybill_compat_tests::release;
+use waybill_compat_tests::{release, s3};
 
 use crate::{matrix, suites};
 
@@ -12,6 +12,12 @@ use crate::{matrix, suites};
 fn every_client_is_installed() {
     CLIENTS.iter().for_each(|client| _ = client.installed());
     matrix::installed_tools();
+}
+
+#[test]
+#[ignore = "needs micromamba"]
+fn s3s_clients_are_installed() {
+    s3::installed();
 }
 
 #[test]

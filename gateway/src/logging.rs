@@ -19,6 +19,8 @@ pub fn log(format: LogFormat) {
         // respond, which our links report once.
         EnvFilter::new("info,openraft=error,openraft::replication=off,sled=warn")
     });
+    // At every level it would log files' names.
+    let filter = "s3s=off".parse().into_iter().fold(filter, EnvFilter::add_directive);
     let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     // It would report a closed standard error there, and panic.
     let logs = logs.log_internal_errors(false);

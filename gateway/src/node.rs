@@ -21,6 +21,7 @@ use waybill_broker::broker::{Broker, BrokerError, BrokerParts};
 use waybill_broker::server::{self, BoundListener, NoCertificate};
 use waybill_broker::settings::Settings;
 use waybill_node::listener::{Address, Listener};
+use waybill_s3::S3Listener;
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
 
@@ -55,6 +56,7 @@ pub enum NodeError {
 pub struct Node {
     broker: Arc<Broker>,
     doors: Vec<BoundListener>,
+    s3: Option<S3Listener>,
     certificates: Arc<Certificates>,
     serving: Tasks,
 }
@@ -77,12 +79,19 @@ impl Node {
             let socket = bind("web.listener", address).await?;
             page = Some((address, WebListener { socket, keystore, hosts: config.process.web_hosts.clone() }));
         }
+        let mut s3 = None;
+        if let Some(address) = &config.s3.listener {
+            let settings =
+                waybill_s3::Settings { hosts: config.process.web_hosts.clone(), ..config.s3.settings.clone() };
+            let keystore = prepared.tls.clone().filter(|_| config.s3.uses_tls);
+            s3 = Some(S3Listener { sockets: vec![bind("s3.listener", address).await?], keystore, settings });
+        }
         let node = Self::start_process(&config.process, prepared, settings, doors, metrics).await?;
         if let Some((address, listener)) = page {
             tracing::info!(%address, "the web page is served over HTTPS");
             web::serve(node.broker.clone(), listener, &node.serving);
         }
-        Ok(node)
+        Ok(Node { s3, ..node })
     }
 
     /// Starts a separate connector process.
@@ -133,7 +142,7 @@ impl Node {
         crate::backup::start(broker.ledgers.clone(), identity.clone(), &port, &serving);
         crate::joining::start(config, &agreement, (broker.clone(), identity), &serving);
         serving.restarting("certificates", certificates.clone(), Certificates::watch);
-        Ok(Node { broker, doors, certificates, serving })
+        Ok(Node { broker, doors, s3: None, certificates, serving })
     }
 
     /// The node's broker.
@@ -149,6 +158,10 @@ impl Node {
     /// Waits until the node can serve reads, and lets Kafka clients in, if it has listeners for them.
     pub async fn open(&mut self) {
         self.broker.health.serves_reads().await;
+        if let Some(listener) = self.s3.take() {
+            tracing::info!("S3 clients are let in");
+            waybill_s3::serve(self.broker.clone(), listener, &self.serving);
+        }
         let doors = std::mem::take(&mut self.doors);
         for door in &doors {
             let listener = door.listener();

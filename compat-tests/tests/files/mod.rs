@@ -1,2 +1,3 @@
 //! Topics of files, through each way in and out.
 mod receipts;
+mod s3;

@@ -28,6 +28,7 @@ mod output;
 mod payload;
 mod receipt;
 mod remote;
+mod s3;
 mod status;
 mod take_over;
 
@@ -87,6 +88,8 @@ enum Command {
     Network(NetworkCommand),
     /// Send, fetch, list and remove files of any size.
     File(file::FileArguments),
+    /// Manage the access keys of the S3 endpoint.
+    S3(s3::S3Arguments),
     /// Grant and revoke access to topics; list, offer, request, approve and decline it.
     Access(access::AccessArguments),
     /// List failed checks and unusual behaviour; mark an alert as expected.
@@ -473,6 +476,7 @@ pub fn run() -> ExitCode {
         Command::Restore(arguments) => backup::restore(arguments),
         Command::Alerts(arguments) => alerts::run(arguments),
         Command::File(arguments) => file::run(arguments),
+        Command::S3(arguments) => s3::run(arguments),
         Command::Hold(arguments) => hold::run(arguments),
         Command::Contract(command) => contract::run(command),
         Command::Delivery(command) => delivery::run(command),

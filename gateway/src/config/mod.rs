@@ -19,6 +19,7 @@ mod ports;
 mod process;
 #[cfg(test)]
 mod reference;
+mod s3;
 mod values;
 mod variables;
 mod web;
@@ -28,6 +29,7 @@ pub use example::{Described, Example};
 pub use moving::with_settings;
 pub use ports::Ports;
 pub use process::{Prepared, ProcessConfig};
+pub use s3::S3Config;
 pub use values::{Mistake, Mistakes};
 pub use web::WebConfig;
 
@@ -58,6 +60,8 @@ pub struct NodeConfig {
     pub listeners: Vec<ClientListener>,
     /// The web page with a sign-in.
     pub web: WebConfig,
+    /// The S3 endpoint.
+    pub s3: S3Config,
     keystore: Option<PathBuf>,
     num_partitions: i32,
     auto_create_topics: bool,
@@ -143,6 +147,7 @@ impl NodeConfig {
             let what = format!("is missing: a PEM file with the key and the certificates of {}", secured.protocol);
             values.mistaken("ssl.keystore.location", "listeners", what);
         }
+        let s3 = s3::read(values, keystore == Some(None), listeners.as_deref());
         let origins = values.finish()?;
         let read = || {
             Some(NodeConfig {
@@ -150,6 +155,7 @@ impl NodeConfig {
                 connector: connector?,
                 listeners: listeners?,
                 web: web?,
+                s3: s3?,
                 keystore: keystore?,
                 num_partitions: i32::try_from(num_partitions?).ok()?,
                 auto_create_topics: auto_create_topics?,
@@ -179,6 +185,7 @@ impl NodeConfig {
     pub fn prepare(&self) -> Result<Prepared, Mistakes> {
         let mut clients: Vec<_> = self.listeners.iter().map(|listener| ("listeners", &listener.bind)).collect();
         clients.extend(self.web.listener.iter().map(|address| ("web.listener", address)));
+        clients.extend(self.s3.listener.iter().map(|address| ("s3.listener", address)));
         let prepared = self.process.prepare(&clients).and_then(|prepared| {
             if let Some(connector) = self.connector {
                 self.check_connector(connector, &prepared)
@@ -201,7 +208,13 @@ impl NodeConfig {
         if self.web.listener.is_none() {
             warnings.extend(process.without_effect(&["web.hosts"], "web.listener is not set"));
         }
-        if self.web.listener.is_none() && !self.listeners.iter().any(|listener| listener.protocol.uses_tls()) {
+        if self.s3.listener.is_none() {
+            warnings.extend(process.without_effect(&s3::DETAILS, "s3.listener is not set"));
+        }
+        if self.web.listener.is_none()
+            && !self.s3.uses_tls
+            && !self.listeners.iter().any(|listener| listener.protocol.uses_tls())
+        {
             warnings.extend(process.without_effect(&["ssl.keystore.location"], "no listener is SSL or SASL_SSL"));
         }
         if !prepared.has_connector && self.connector.is_none() {

@@ -20,6 +20,9 @@ pub struct Endpoint {
     pub kafka: SocketAddr,
     /// Its HTTP port.
     pub http: SocketAddr,
+    /// Its S3 endpoint over plain HTTP, if it trades and the port was free.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub s3: Option<SocketAddr>,
     /// Its listeners with TLS and log-in, if they were asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secured: Option<Secured>,

@@ -39,6 +39,7 @@ use waybill_consensus::wall_ms;
 use waybill_groups::group;
 use waybill_ledger::contract::Ordering;
 use waybill_ledger::identity::Directory;
+use waybill_s3::{ANONYMOUS_KEY, S3Listener};
 use waybill_tasks::Tasks;
 use waybill_types::OrgId;
 
@@ -246,6 +247,7 @@ struct Bound {
     org: DevOrg,
     doors: Doors,
     http: TcpListener,
+    s3: Option<TcpListener>,
     peers: TcpListener,
     connector: Option<TcpListener>,
 }
@@ -284,9 +286,10 @@ impl Dev {
             let (node, trades) = (org.identity.node, org.trades);
             if hosts.run(org.id.as_str()) {
                 let sockets = ports.bind(index, hosts.alone(), secure).await?;
-                let Sockets { kafka, http, peers, connector, secured, web } = sockets;
+                let Sockets { kafka, http, peers, connector, secured, web, s3 } = sockets;
                 let doors = Doors::new(&org, kafka, secured, web)?;
-                bound.push(Bound { doors, http, peers, connector: trades.then_some(connector), org });
+                let (s3, connector) = (s3.filter(|_| trades), trades.then_some(connector));
+                bound.push(Bound { doors, http, s3, peers, connector, org });
             } else {
                 ports.reserve(index).await?;
             }
@@ -327,6 +330,10 @@ impl Dev {
         for node in nodes {
             organisations.push(node.endpoint);
             brokers.push(node.broker.clone());
+            if let Some(sockets) = node.s3.map(ports::with_ipv6) {
+                let settings = waybill_s3::Settings { admits_anonymous: true, ..Default::default() };
+                waybill_s3::serve(node.broker.clone(), S3Listener { sockets, keystore: None, settings }, &serving);
+            }
             if let Some(listener) = node.web {
                 web::serve(node.broker.clone(), listener, &serving);
             }
@@ -360,6 +367,7 @@ impl Dev {
             let _ =
                 writeln!(text, "\nThe web page of {name}: http://{http}/ (read-only; every HTTP port above has one)");
         }
+        text.push_str(&self.s3_banner());
         text.push_str(&self.secured_banner());
         let at = |name: &str| {
             let found = self.endpoints.organisations.iter().find(|endpoint| endpoint.name == name);
@@ -381,6 +389,18 @@ impl Dev {
         );
         text.push_str("ready\n");
         text
+    }
+
+    fn s3_banner(&self) -> String {
+        let traders = self.endpoints.organisations.iter().filter(|endpoint| endpoint.trades);
+        let line = |Endpoint { name, s3, .. }: &Endpoint| match s3 {
+            Some(s3) => format!("  {name:9} aws --endpoint-url http://{s3} --no-sign-request s3 ls\n"),
+            None => format!("  {name:9} off, since its port is taken: choose others with --port\n"),
+        };
+        match traders.map(line).collect::<String>() {
+            lines if lines.is_empty() => lines,
+            lines => format!("\nFiles over S3, unsigned or with `{ANONYMOUS_KEY}` as key and secret:\n\n{lines}"),
+        }
     }
 
     fn secured_banner(&self) -> String {
@@ -416,6 +436,7 @@ struct Started {
     endpoint: Endpoint,
     doors: Vec<BoundListener>,
     http: Option<TcpListener>,
+    s3: Option<TcpListener>,
     web: Option<WebListener>,
 }
 
@@ -437,7 +458,7 @@ async fn start_node(
     shared: SharedSettings,
     webhook: Option<Webhook>,
 ) -> Result<Started, DevError> {
-    let Bound { org, doors, http, peers, connector } = bound;
+    let Bound { org, doors, http, s3, peers, connector } = bound;
     let address = |listener: &TcpListener| listener.local_addr().map_err(|source| file_error(&org.dir, source));
     let endpoint = Endpoint {
         name: org.id.to_string(),
@@ -445,6 +466,7 @@ async fn start_node(
         trades: org.trades,
         kafka: doors.plain,
         http: address(&http)?,
+        s3: s3.as_ref().map(address).transpose()?,
         secured: doors.secured,
     };
     let traders = ORGANISATIONS.iter().filter(|(_, trades)| *trades);
@@ -474,7 +496,7 @@ async fn start_node(
         settings,
     };
     let broker = Broker::start(parts).await.map_err(|source| DevError::Node { org: id, source })?;
-    Ok(Started { broker, endpoint, doors: doors.all, http: Some(http), web: doors.web })
+    Ok(Started { broker, endpoint, doors: doors.all, http: Some(http), s3, web: doors.web })
 }
 
 async fn wait_until_ready(nodes: &[Started], ordering: Ordering) -> Result<(), DevError> {

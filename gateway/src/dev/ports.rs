@@ -19,6 +19,7 @@ const SSL_ABOVE: u16 = 2;
 const SASL_PLAINTEXT_ABOVE: u16 = 3;
 const SASL_SSL_ABOVE: u16 = 4;
 const WEB_ABOVE: u16 = 5;
+const S3_ABOVE: u16 = 6;
 
 /// One node's ports. 0 where none is chosen yet.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -37,6 +38,8 @@ pub(super) struct NodePorts {
     sasl_ssl: u16,
     #[serde(default)]
     web: u16,
+    #[serde(default)]
+    s3: u16,
 }
 
 /// One node's open sockets.
@@ -49,6 +52,8 @@ pub(super) struct Sockets {
     pub(super) secured: Vec<(SecurityProtocol, TcpListener)>,
     /// The web page over HTTPS; with `--secure` only.
     pub(super) web: Option<TcpListener>,
+    /// `None` if its port is taken.
+    pub(super) s3: Option<TcpListener>,
 }
 
 /// The content of `ports.json`.
@@ -110,6 +115,7 @@ impl Ports {
             connector: again(known.connector).await?,
             secured: Vec::new(),
             web: None,
+            s3: known_to_clients(known.s3, S3_ABOVE).await.ok(),
         };
         let port = |listener: &TcpListener| listener.local_addr().map(|address| address.port()).unwrap_or_default();
         if secure {
@@ -136,6 +142,7 @@ impl Ports {
             http: port(&sockets.http),
             peers: port(&sockets.peers),
             connector: port(&sockets.connector),
+            s3: sockets.s3.as_ref().map_or(known.s3, port),
             ..known
         };
         Ok(sockets)

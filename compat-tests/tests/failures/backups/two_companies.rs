@@ -6,7 +6,7 @@ use waybill_compat_tests::librdkafka::{COMPACTED_AT_ONCE, commit, committed, cre
 use waybill_compat_tests::login::Login;
 use waybill_compat_tests::organisations::{Organisations, Process, free_port, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{command, transactions, turn, wire};
+use waybill_compat_tests::{command, s3, transactions, turn, wire};
 
 use super::{BY_OWNER, GAP, Story, configure};
 
@@ -30,6 +30,7 @@ fn one_comes_back(lost: &'static str, partner: &'static str, check: impl Fn(&str
     let config = std::fs::read_to_string(organisations.config(lost)).expect("a configuration");
     let config = config.replace(&format!("//{kafka}"), &format!("//{kafka},SASL_PLAINTEXT://{sasl}"));
     std::fs::write(organisations.config(lost), config).expect("a file of ours");
+    let endpoint = s3::configure(&organisations, lost, "s3.tls.enable = false");
     let mut story = Story { organisations: &organisations, nodes: organisations.start() };
 
     story.share(lost, "orders", &[BY_OWNER], &[partner]);
@@ -49,6 +50,7 @@ fn one_comes_back(lost: &'static str, partner: &'static str, check: impl Fn(&str
     story.send(lost, "prices", "tea=3");
     story.reads(lost, "prices", "1:rye=2 2:tea=3");
     wire::set_password(&kafka, "alice", Some("wonderland"));
+    let key = s3::Key::create(&kafka, "alice");
     wire::set_read_acl(&kafka, "User:alice", "notes", true);
     commit(&kafka, "clerks", "notes", &[1]);
     let producer = transactions::producer(&kafka, "till");
@@ -97,6 +99,7 @@ fn one_comes_back(lost: &'static str, partner: &'static str, check: impl Fn(&str
     story.reads(lost, "secret", "0:a=hush-hush-1");
     story.reads(lost, "invoices", "0:a=theirs");
     assert!(Login { mechanism: "SCRAM-SHA-256", user: "alice", password: "wonderland" }.is_accepted(&sasl));
+    assert_eq!(key.status_at(&endpoint), Some(200));
     assert_eq!(committed(&kafka, "clerks", "notes", 1), [Some(1)]);
     assert!(wire::new_producer(&kafka).0 > last_id + 1_000_000);
     let producer = transactions::producer(&kafka, "till");

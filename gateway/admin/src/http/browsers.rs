@@ -10,7 +10,7 @@ use axum::http::header::{ACCEPT_LANGUAGE, USER_AGENT};
 use std::net::IpAddr;
 
 /// Whether a browser asks under a name that a stranger may control. `hosts` are in lower case.
-pub(super) fn may_be_rebound(headers: &HeaderMap, hosts: &[String]) -> bool {
+pub fn may_be_rebound(headers: &HeaderMap, hosts: &[String]) -> bool {
     let is_known = |name: &str| {
         let name = name.strip_suffix('.').unwrap_or(name);
         name.parse::<IpAddr>().is_ok()

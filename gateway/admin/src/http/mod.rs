@@ -35,6 +35,7 @@ mod wire;
 pub use crate::orders::AccessChange;
 pub use alerts::Expecting;
 pub use backups::{BACKUP_PATH, Confirming};
+pub use browsers::may_be_rebound;
 pub use contracts::{Deciding, Installing};
 pub use delivery::DeliveryOrder;
 pub use erasures::Erasing;

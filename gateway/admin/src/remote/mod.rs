@@ -6,6 +6,7 @@
 
 mod call;
 pub mod files;
+pub mod keys;
 pub mod receipts;
 mod stall;
 
@@ -42,6 +43,9 @@ pub fn handler(broker: Arc<Broker>) -> Handler {
 
 fn route(path: &str, call: Call) -> Option<BoxFuture<'static, Reply>> {
     Some(match path {
+        keys::Create::PATH => call.answer(keys::create),
+        keys::List::PATH => call.answer(keys::list),
+        keys::Revoke::PATH => call.answer(keys::revoke),
         files::Prepare::PATH => call.answer(files::sending::prepare),
         files::Put::PATH => Box::pin(files::sending::put(call)),
         files::Begin::PATH => call.answer(files::sending::begin),

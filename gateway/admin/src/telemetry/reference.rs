@@ -56,9 +56,17 @@ mod tests {
     #[test]
     fn the_manual_lists_exactly_the_metrics_in_the_sources() {
         let mut found = Vec::new();
-        for name in
-            ["gateway", "gateway/admin", "gateway/broker", "gateway/node", "consensus", "ledger", "connector", "tasks"]
-        {
+        for name in [
+            "gateway",
+            "gateway/admin",
+            "gateway/broker",
+            "gateway/node",
+            "gateway/s3",
+            "consensus",
+            "ledger",
+            "connector",
+            "tasks",
+        ] {
             collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(name).join("src"), &mut found);
         }
         let used: BTreeSet<&str> = found.iter().map(|(name, _)| name.as_str()).collect();

@@ -1,0 +1,84 @@
+//! Access keys, and the S3 clients of `compat-tests/s3`.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use ring::hmac;
+use serde_json::Value;
+
+use crate::client::compat_directory;
+use crate::organisations::{Organisations, free_port};
+use crate::wait::LIMIT;
+use crate::{binary, command, http};
+
+const PACKAGES: &str = include_str!("../s3/packages.txt");
+const INSTALL_LIMIT: Duration = Duration::from_secs(1_800);
+
+/// An access key.
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+pub struct Key {
+    /// Its id.
+    pub id: String,
+    /// Its secret.
+    pub secret: String,
+}
+
+impl Key {
+    /// Creates one at a Kafka listener that needs no login.
+    pub fn create(kafka: &str, user: &str) -> Self {
+        let words = ["s3", "key", "create", "--json", "--user", user, "--bootstrap-server", kafka];
+        let created = command::run(&mut binary::command(&words), b"", LIMIT).expect_success("a new key");
+        serde_json::from_slice(&created.stdout).expect("a key")
+    }
+
+    /// The status of a presigned request for the buckets, over plain HTTP.
+    pub fn status_at(&self, endpoint: &str) -> Option<u16> {
+        let (key, expires) = (hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, self.secret.as_bytes()), u32::MAX);
+        let signature = BASE64_STANDARD.encode(hmac::sign(&key, format!("GET\n\n\n{expires}\n/").as_bytes()));
+        let path =
+            format!("/?AWSAccessKeyId={}&Expires={expires}&Signature={}", self.id, signature.replace('+', "%2B"));
+        http::get(endpoint, &path).map(|(status, _)| status)
+    }
+}
+
+/// Gives a node an endpoint with these further settings, and returns its address.
+pub fn configure(organisations: &Organisations, name: &str, lines: &str) -> String {
+    let address = format!("127.0.0.1:{}", free_port());
+    organisations.configure(name, &format!("s3.listener = '{address}'\n{lines}"));
+    address
+}
+
+/// Installs aws-cli, boto3, DuckDB and rclone from conda-forge, once. Returns the folder of their programs.
+pub fn installed() -> PathBuf {
+    let place = compat_directory().join("s3");
+    let (prefix, stamp) = (place.join("tools"), place.join("stamp"));
+    let lock = fs::create_dir_all(&place).and_then(|()| File::create(place.join("lock"))).expect("a file of ours");
+    lock.lock().expect("a lock");
+    if !fs::read_to_string(&stamp).is_ok_and(|found| found == PACKAGES) {
+        command::require(&["micromamba", "--version"], "micromamba");
+        let _ = fs::remove_dir_all(&prefix);
+        let mut create = Command::new("micromamba");
+        create
+            .args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"])
+            .arg(&prefix)
+            .args(PACKAGES.lines());
+        command::run(&mut create, b"", INSTALL_LIMIT).expect_success("the installation of S3's clients");
+        fs::write(stamp, PACKAGES).expect("a file of ours");
+    }
+    prefix.join("bin")
+}
+
+/// Runs the tests of one Python module. They get `given`, and none of this machine's settings or credentials.
+pub fn run(module: &str, given: &Value) {
+    let (programs, home) = (installed(), tempfile::tempdir().expect("a directory"));
+    let mut python = Command::new(programs.join("python"));
+    python.args(["-B", "-m", "unittest", "--durations", "5", module]).current_dir(&home).env_clear();
+    python.env("PATH", format!("{}:/usr/bin:/bin", programs.display())).env("HOME", home.path());
+    python.env("PYTHONPATH", Path::new(env!("CARGO_MANIFEST_DIR")).join("s3")).env("GIVEN", given.to_string());
+    python.envs([("AWS_EC2_METADATA_DISABLED", "true"), ("AWS_DEFAULT_REGION", "us-east-1"), ("LANG", "C.UTF-8")]);
+    println!("{}", command::run(&mut python, b"", 6 * LIMIT).expect_success(module).stderr);
+}

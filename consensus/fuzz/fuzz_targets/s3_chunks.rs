@@ -1,0 +1,22 @@
+//! An `aws-chunked` body decodes alike in one piece, and in pieces whose size the first byte chooses.
+#![no_main]
+
+// Its crate would make every target build the whole broker.
+#[path = "../../../gateway/s3/src/chunked.rs"]
+mod chunked;
+
+fn decode(body: &[u8], step: usize) -> Result<(Vec<u8>, hyper::HeaderMap), chunked::Malformed> {
+    let (mut decoder, mut data) = (chunked::Decoder::default(), Vec::new());
+    for mut input in body.chunks(step).map(bytes::Bytes::copy_from_slice) {
+        while let Some(more) = decoder.next(&mut input)? {
+            data.extend(more);
+        }
+    }
+    Ok((data, decoder.finish()?))
+}
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    if let [step, body @ ..] = input {
+        assert_eq!(decode(body, usize::from(*step) + 1), decode(body, usize::MAX));
+    }
+});

@@ -1,0 +1,109 @@
+//! What is known of the endpoint, and of one request.
+
+use crate::body::Intake;
+use crate::error::refused;
+use hyper::http::Extensions;
+use s3s::{S3Result, s3_error};
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
+use waybill_broker::access::Session;
+use waybill_broker::broker::Broker;
+use waybill_broker::files::{FileError, FileTopic};
+
+/// Below the time-outs of the usual clients.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(20);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An endpoint's settings.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Whether a request needs no access key, and is then `User:ANONYMOUS`.
+    pub admits_anonymous: bool,
+    /// The names under which browsers may ask anonymously, beside addresses and `localhost`.
+    pub hosts: Vec<String>,
+    /// How many clients may be connected. One host gets half of that.
+    pub connections_max: usize,
+    /// How long a client may neither send nor read.
+    pub idle_max: Duration,
+    /// The memory of all transfers together. One needs up to 14 MiB.
+    pub buffer_bytes: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        let idle_max = Duration::from_secs(60);
+        Settings { admits_anonymous: false, hosts: Vec::new(), connections_max: 512, idle_max, buffer_bytes: 256 << 20 }
+    }
+}
+
+pub struct Endpoint {
+    pub broker: Arc<Broker>,
+    pub settings: Settings,
+    room: Arc<Semaphore>,
+}
+
+impl Endpoint {
+    pub fn new(broker: Arc<Broker>, settings: Settings) -> Arc<Self> {
+        Arc::new(Endpoint { broker, room: Arc::new(Semaphore::new(settings.buffer_bytes)), settings })
+    }
+
+    /// Waits for memory. A request must ask only once, or requests could wait for each other.
+    pub async fn room(&self, size_bytes: u32) -> S3Result<OwnedSemaphorePermit> {
+        let room = timeout(ROOM_TIMEOUT, self.room.clone().acquire_many_owned(size_bytes)).await;
+        room.ok().and_then(Result::ok).ok_or_else(|| s3_error!(SlowDown, "other transfers use all of s3.buffer.memory"))
+    }
+}
+
+/// A request, before it is known whose it is.
+pub struct Visit {
+    pub address: SocketAddr,
+    pub query: Vec<(String, String)>,
+    pub intake: Arc<Intake>,
+    /// S3's name for it, once it is admitted.
+    pub operation: OnceLock<String>,
+}
+
+impl Visit {
+    pub fn parameter(&self, name: &str) -> Option<&str> {
+        self.query.iter().find(|(given, _)| given == name).map(|(_, value)| value.as_str())
+    }
+}
+
+/// A request that is admitted.
+pub struct Call {
+    pub endpoint: Arc<Endpoint>,
+    pub visit: Arc<Visit>,
+    pub session: Session,
+    pub _room: OwnedSemaphorePermit,
+}
+
+impl Call {
+    pub fn broker(&self) -> &Broker {
+        &self.endpoint.broker
+    }
+
+    pub async fn bucket(&self, name: &str) -> S3Result<FileTopic> {
+        self.open(name).await.map_err(refused)
+    }
+
+    pub async fn open(&self, name: &str) -> Result<FileTopic, FileError> {
+        let Broker { files, ledgers, .. } = self.broker();
+        match files.open(Some(&self.session), name).await {
+            // Another of our nodes may just have created it.
+            Err(FileError::NoTopic(_)) => {
+                let _ = ledgers.organisation_loaded().await;
+                let _ = ledgers.system_loaded(Instant::now() + CATCH_UP_TIMEOUT).await;
+                files.open(Some(&self.session), name).await
+            }
+            opened => opened,
+        }
+    }
+}
+
+/// The [`Visit`] or the [`Call`] that travels through `s3s` with a request.
+pub fn attached<T: Send + Sync + 'static>(extensions: &Extensions) -> S3Result<Arc<T>> {
+    extensions.get().cloned().ok_or_else(|| s3_error!(InternalError))
+}

@@ -1,0 +1,188 @@
+//! ETags, and S3's checksums. Parts and files keep a checksum as its header has it, under that header's name.
+
+use crate::headers::text;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use crc_fast::CrcAlgorithm;
+use hyper::HeaderMap;
+use md5::{Digest, Md5};
+use ring::digest;
+use s3s::dto::ChecksumType;
+use s3s::{S3Result, s3_error};
+use waybill_ledger::manifest::Metadata;
+use waybill_types::hex;
+
+const PREFIX: &str = "x-amz-checksum-";
+pub const ALGORITHM: &str = "x-amz-checksum-algorithm";
+pub const TYPE: &str = "x-amz-checksum-type";
+
+/// One of the many outputs of `s3s` that have a field for each algorithm, with those that some metadata has.
+macro_rules! with_checksums {
+    ($metadata:expr, $output:expr) => {{
+        let mut it = $output;
+        [it.checksum_crc32, it.checksum_crc32c, it.checksum_crc64nvme, it.checksum_sha1, it.checksum_sha256] =
+            $crate::checksum::Algorithm::ALL.map(|algorithm| algorithm.kept($metadata).cloned());
+        it
+    }};
+}
+pub(crate) use with_checksums;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "UPPERCASE")]
+pub enum Algorithm {
+    Crc32,
+    Crc32c,
+    Crc64Nvme,
+    Sha1,
+    Sha256,
+}
+
+impl Algorithm {
+    pub const ALL: [Self; 5] = [Self::Crc32, Self::Crc32c, Self::Crc64Nvme, Self::Sha1, Self::Sha256];
+
+    pub fn named(name: &str) -> S3Result<Self> {
+        let found = Self::ALL.into_iter().find(|it| it.to_string().eq_ignore_ascii_case(name));
+        found.ok_or_else(|| s3_error!(InvalidRequest, "the checksums are CRC32, CRC32C, CRC64NVME, SHA1 and SHA256"))
+    }
+
+    /// That of the checksum which a request has in a header, or promises as a trailer.
+    pub fn sent(headers: &HeaderMap) -> S3Result<Option<Self>> {
+        let trailers = text(headers, "x-amz-trailer").unwrap_or_default().to_ascii_lowercase();
+        let names = headers.keys().map(|name| name.as_str()).chain(trailers.split(',').map(str::trim));
+        let mut names =
+            names.filter_map(|it| it.strip_prefix(PREFIX)).filter(|it| !["algorithm", "type", "mode"].contains(it));
+        match (names.next(), names.next()) {
+            (name, None) => name.map(Self::named).transpose(),
+            _ => Err(s3_error!(InvalidRequest, "a request can have one checksum")),
+        }
+    }
+
+    pub fn header(self) -> String {
+        format!("{PREFIX}{self}").to_ascii_lowercase()
+    }
+
+    /// Its checksum in metadata, which may be a partner's.
+    pub fn kept(self, metadata: &Metadata) -> Option<&String> {
+        metadata
+            .get(&self.header())
+            .filter(|it| it.bytes().all(|it| it.is_ascii_alphanumeric() || b"+/=-".contains(&it)))
+    }
+
+    /// With its size in bytes.
+    pub fn crc(self) -> Option<(CrcAlgorithm, usize)> {
+        match self {
+            Self::Crc32 => Some((CrcAlgorithm::Crc32IsoHdlc, 4)),
+            Self::Crc32c => Some((CrcAlgorithm::Crc32Iscsi, 4)),
+            Self::Crc64Nvme => Some((CrcAlgorithm::Crc64Nvme, 8)),
+            Self::Sha1 | Self::Sha256 => None,
+        }
+    }
+
+    /// A file's checksum from the metadata and size of each part: that of all bytes, or else that of the parts' checksums.
+    pub fn of_parts(self, is_full: bool, parts: &[(&Metadata, u64)]) -> Option<String> {
+        let mut sums = parts.iter().map(|(part, size)| Some((BASE64_STANDARD.decode(self.kept(part)?).ok()?, *size)));
+        if !is_full {
+            let mut sum = Sum::new(self);
+            sums.try_for_each(|part| part.map(|(part, _)| sum.update(&part)))?;
+            return Some(format!("{}-{}", sum.finish(), parts.len()));
+        }
+        let (crc, width) = self.crc()?;
+        let number = |bytes: Vec<u8>| bytes.into_iter().fold(0, |number, byte| number << 8 | u64::from(byte));
+        let whole =
+            sums.try_fold(0, |sum, it| it.map(|(it, size)| crc_fast::checksum_combine(crc, sum, number(it), size)));
+        Some(BASE64_STANDARD.encode(&whole?.to_be_bytes()[8 - width..]))
+    }
+}
+
+/// Of the checksum in a file's metadata.
+pub fn kind(metadata: &Metadata) -> Option<ChecksumType> {
+    let is_composite = Algorithm::ALL.into_iter().find_map(|it| it.kept(metadata))?.contains('-');
+    Some(ChecksumType::from_static(if is_composite { ChecksumType::COMPOSITE } else { ChecksumType::FULL_OBJECT }))
+}
+
+/// The ETag of a file whose parts have these.
+pub fn etag_of_parts(etags: &[&str]) -> Option<String> {
+    let mut md5 = Md5::new();
+    etags.iter().try_for_each(|etag| hex::decode_array::<16>(etag).map(|bytes| md5.update(bytes)))?;
+    Some(format!("{}-{}", hex::encode(&md5.finalize()), etags.len()))
+}
+
+/// Hashes the bytes of a file or a part.
+pub struct Hashing(Md5, Option<(Algorithm, Sum)>);
+
+/// The result of [`Hashing`].
+pub struct Hashes {
+    pub etag: String,
+    pub checksums: Metadata,
+}
+
+impl Hashing {
+    pub fn new(algorithm: Option<Algorithm>) -> Self {
+        Hashing(Md5::new(), algorithm.map(|algorithm| (algorithm, Sum::new(algorithm))))
+    }
+
+    pub async fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+        self.1.iter_mut().for_each(|(_, sum)| sum.update(bytes));
+        // A fast client never makes its task wait, and votes share these threads.
+        tokio::task::yield_now().await;
+    }
+
+    pub fn finish(self) -> Hashes {
+        let checksums = self.1.map(|(algorithm, sum)| (algorithm.header(), sum.finish()));
+        Hashes { etag: hex::encode(&self.0.finalize()), checksums: checksums.into_iter().collect() }
+    }
+}
+
+impl Hashes {
+    /// Compares them with what the client has computed.
+    pub fn check(&self, headers: &HeaderMap, trailers: &HeaderMap) -> S3Result {
+        if let Some(md5) = text(headers, "content-md5") {
+            let md5 = BASE64_STANDARD.decode(md5).ok().filter(|md5| md5.len() == 16);
+            if hex::encode(&md5.ok_or_else(|| s3_error!(InvalidDigest, "Content-MD5 is no MD5 in Base64"))?)
+                != self.etag
+            {
+                return Err(s3_error!(BadDigest, "the body does not match Content-MD5"));
+            }
+        }
+        let Some(name) = Algorithm::sent(headers)?.map(Algorithm::header) else { return Ok(()) };
+        match text(headers, &name).or(text(trailers, &name)) {
+            Some(sent) if self.checksums.get(&name).is_some_and(|found| found == sent) => Ok(()),
+            Some(_) => Err(s3_error!(BadDigest, "the body does not match {name}")),
+            None => Err(s3_error!(IncompleteBody, "the trailer {name} is missing")),
+        }
+    }
+}
+
+enum Sum {
+    Crc(Box<crc_fast::Digest>, usize),
+    Sha(Box<digest::Context>),
+}
+
+impl Sum {
+    fn new(algorithm: Algorithm) -> Self {
+        match algorithm.crc() {
+            Some((crc, width)) => Sum::Crc(crc_fast::Digest::new(crc).into(), width),
+            None if algorithm == Algorithm::Sha1 => {
+                Sum::Sha(digest::Context::new(&digest::SHA1_FOR_LEGACY_USE_ONLY).into())
+            }
+            None => Sum::Sha(digest::Context::new(&digest::SHA256).into()),
+        }
+    }
+
+    fn update(&mut self, bytes: &[u8]) {
+        match self {
+            Sum::Crc(crc, _) => crc_fast::Digest::update(crc, bytes),
+            Sum::Sha(sha) => sha.update(bytes),
+        }
+    }
+
+    fn finish(self) -> String {
+        match self {
+            Sum::Crc(crc, width) => {
+                BASE64_STANDARD.encode(&crc_fast::Digest::finalize(&crc).to_be_bytes()[8 - width..])
+            }
+            Sum::Sha(sha) => BASE64_STANDARD.encode(sha.finish()),
+        }
+    }
+}

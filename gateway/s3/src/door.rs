@@ -1,0 +1,178 @@
+//! Decides whose a request is, once `s3s` has checked its signature, and refuses what we would otherwise silently not do.
+
+use crate::body::HELD_BYTES_MAX;
+use crate::call::{Call, Endpoint, Visit, attached};
+use crate::headers::text;
+use async_trait::async_trait;
+use hyper::{HeaderMap, Method};
+use s3s::access::{S3Access, S3AccessContext};
+use s3s::auth::{Credentials, S3Auth, SecretKey};
+use s3s::validation::NameValidation;
+use s3s::{S3Error, S3Result, s3_error};
+use std::sync::Arc;
+use std::time::Duration;
+use waybill_admin::http::may_be_rebound;
+use waybill_broker::access::Session;
+use waybill_broker::security::Principal;
+use waybill_broker::security::access_keys::KeyError;
+use waybill_broker::session::Context;
+use waybill_node::listener::{Listener, SecurityProtocol};
+
+/// Both the id and the secret of a key that counts as none, for tools that always sign.
+pub const ANONYMOUS_KEY: &str = "anonymous";
+pub const COPY_SOURCE: &str = "x-amz-copy-source";
+/// For quotas.
+const CLIENT_ID: &str = "s3";
+/// What a reader and a writer hold.
+const COPY_BYTES: u32 = 14 << 20;
+/// A week, as in S3.
+const PRESIGNED_S_MAX: u64 = 7 * 24 * 60 * 60;
+/// The beginnings of headers that ask for something we lack, and what there is instead.
+const UNSUPPORTED: [(&str, &str); 7] = [
+    ("x-amz-server-side-encryption", "set waybill.sealing on the topic"),
+    ("x-amz-object-lock-", "files cannot be locked"),
+    ("x-amz-bucket-object-lock-", "files cannot be locked"),
+    ("x-amz-acl", "use the topic's ACLs"),
+    ("x-amz-grant-", "use the topic's ACLs"),
+    ("x-amz-write-offset-bytes", "send the whole file"),
+    ("x-amz-if-match-", "use If-Match"),
+];
+/// With these values, such a header asks for nothing.
+const HARMLESS: [&str; 6] = ["", "false", "False", "private", "bucket-owner-read", "bucket-owner-full-control"];
+/// `s3s` takes a request with a subresource that it does not know for one of these.
+const FALLBACKS: [&str; 5] = ["PutObject", "CopyObject", "DeleteObject", "CreateBucket", "DeleteBucket"];
+
+#[derive(Clone)]
+pub struct Door(pub Arc<Endpoint>);
+
+impl Door {
+    pub async fn admit(
+        &self,
+        visit: Arc<Visit>,
+        credentials: Option<&Credentials>,
+        (method, operation): (&Method, &str),
+        headers: &HeaderMap,
+    ) -> S3Result<Call> {
+        let principal = self.principal(credentials, headers)?;
+        check_signed(&visit, headers)?;
+        visit.operation.get_or_init(|| operation.to_owned());
+        check_supported(&visit, operation, headers)?;
+        let context = Context {
+            version: 0,
+            correlation_id: 0,
+            client_id: CLIENT_ID.into(),
+            address: visit.address,
+            listener: Arc::new(Listener::new(SecurityProtocol::SaslSsl, visit.address.into())),
+            principal,
+            throttle_time: Duration::ZERO,
+            fetch_session: Default::default(),
+            software: Default::default(),
+        };
+        let length = text(headers, "content-length").and_then(|length| length.parse().ok());
+        let size_bytes = match *method {
+            Method::PUT if headers.contains_key(COPY_SOURCE) => COPY_BYTES,
+            Method::PUT | Method::POST => HELD_BYTES_MAX.min(length.unwrap_or(usize::MAX)) as u32,
+            _ => 0,
+        };
+        let (session, _room) = (Session::new(self.0.broker.gate.clone(), context), self.0.room(size_bytes).await?);
+        Ok(Call { endpoint: self.0.clone(), visit, session, _room })
+    }
+
+    fn principal(&self, credentials: Option<&Credentials>, headers: &HeaderMap) -> S3Result<Principal> {
+        let Endpoint { broker, settings, .. } = &*self.0;
+        if let Some(key) = credentials.filter(|key| key.access_key != ANONYMOUS_KEY) {
+            let principal = broker.access_keys.principal(&key.access_key).map_err(unusable)?;
+            if principal == Principal::Anonymous && broker.settings.listeners.iter().all(|it| it.protocol.uses_sasl()) {
+                return Err(s3_error!(AccessDenied, "this key is {principal}'s, and this node lets in only users"));
+            }
+            return Ok(principal);
+        }
+        if !settings.admits_anonymous {
+            return Err(s3_error!(AccessDenied, "sign the request with a key from `waybill s3 key create`"));
+        }
+        let is_from_page = ["origin", "referer"].iter().any(|name| headers.contains_key(*name))
+            || text(headers, "sec-fetch-site").is_some_and(|site| site != "none");
+        if is_from_page || may_be_rebound(headers, &settings.hosts) {
+            return Err(s3_error!(AccessDenied, "a web page needs a URL that is presigned with an access key"));
+        }
+        Ok(Principal::Anonymous)
+    }
+}
+
+#[async_trait]
+impl S3Auth for Door {
+    async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
+        if id == ANONYMOUS_KEY {
+            return Ok(ANONYMOUS_KEY.into());
+        }
+        self.0.broker.access_keys.secret(id).await.map(SecretKey::from).map_err(unusable)
+    }
+}
+
+#[async_trait]
+impl S3Access for Door {
+    async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result {
+        let visit = attached(request.extensions_mut())?;
+        let asked = (request.method(), request.s3_op().name());
+        let call = self.admit(visit, request.credentials(), asked, request.headers()).await?;
+        request.extensions_mut().insert(Arc::new(call));
+        Ok(())
+    }
+}
+
+impl NameValidation for Door {
+    /// A topic's name need not be one that S3 allows.
+    fn validate_bucket_name(&self, name: &str) -> bool {
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+    }
+}
+
+fn unusable(error: KeyError) -> S3Error {
+    match error {
+        KeyError::Unknown => s3_error!(InvalidAccessKeyId, "{error}: see `waybill s3 key list`"),
+        _ => s3_error!(ServiceUnavailable, "{error}"),
+    }
+}
+
+/// What S3 demands of a signature, and `s3s` does not. With an added header, a URL for one upload would copy any of its user's files.
+fn check_signed(visit: &Visit, headers: &HeaderMap) -> S3Result {
+    let authorization = text(headers, "authorization");
+    // `s3s` would accept version 2 there whatever its date. In URLs it expires, and is still boto3's default.
+    if authorization.is_some_and(|it| !it.starts_with("AWS4-HMAC-SHA256")) {
+        return Err(s3_error!(InvalidRequest, "sign the request with AWS4-HMAC-SHA256"));
+    }
+    if visit.parameter("X-Amz-Expires").is_some_and(|it| !it.parse().is_ok_and(|it: u64| it <= PRESIGNED_S_MAX)) {
+        return Err(s3_error!(AuthorizationQueryParametersError, "X-Amz-Expires can be at most {PRESIGNED_S_MAX}"));
+    }
+    let lists = authorization.unwrap_or_default().split("SignedHeaders=").skip(1).filter_map(|it| it.split(',').next());
+    for signed in lists.chain(visit.parameter("X-Amz-SignedHeaders")) {
+        let mut names = headers.keys().map(|name| name.as_str()).filter(|name| name.starts_with("x-amz-"));
+        if let Some(name) =
+            names.find(|name| *name != "x-amz-content-sha256" && signed.split(';').all(|it| it != *name))
+        {
+            return Err(s3_error!(AccessDenied, "the signature does not cover {name}"));
+        }
+    }
+    Ok(())
+}
+
+fn check_supported(visit: &Visit, operation: &str, headers: &HeaderMap) -> S3Result {
+    for (name, _) in headers.iter().filter(|(_, value)| HARMLESS.iter().all(|harmless| *value != harmless)) {
+        if let Some((_, instead)) = UNSUPPORTED.iter().find(|(start, _)| name.as_str().starts_with(start)) {
+            return Err(s3_error!(NotImplemented, "{name} is not supported: {instead}"));
+        }
+        if name == "x-amz-tagging" {
+            return Err(s3_error!(NotImplemented, "files have no tags: use metadata"));
+        }
+    }
+    let is_subresource =
+        |(name, value): &(String, String)| value.is_empty() || name == "uploadId" || name == "partNumber";
+    if FALLBACKS.contains(&operation) && visit.query.iter().any(is_subresource) {
+        return Err(s3_error!(NotImplemented, "the query names no operation that is supported"));
+    }
+    check_version(visit.parameter("versionId"))
+}
+
+pub fn check_version(id: Option<&str>) -> S3Result {
+    if id.is_none_or(|id| id == "null") { Ok(()) } else { Err(s3_error!(NoSuchVersion, "buckets have no versions")) }
+}

@@ -1,0 +1,137 @@
+//! What happens to every request before `s3s` gets it, and to every response after.
+
+use crate::call::{Endpoint, Visit};
+use crate::door::{COPY_SOURCE, Door};
+use crate::headers::text;
+use crate::operations::{Copies, Operations};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Body as _, Frame, Incoming};
+use hyper::header::{self, HeaderValue};
+use hyper::{Method, Request, Response, StatusCode};
+use s3s::service::{S3Service, S3ServiceBuilder};
+use s3s::{Body, S3Error, StdError, s3_error};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout};
+use waybill_broker::security::FAILURE_DELAY;
+
+/// After this long, an answer that may take minutes begins, and then gets a space at each beat.
+const SLOW: Duration = Duration::from_secs(10);
+const BEAT: Duration = Duration::from_secs(1);
+const DECLARATION: &[u8] = br#"<?xml version="1.0" encoding="UTF-8"?>"#;
+
+#[derive(Clone)]
+pub struct Front {
+    pub endpoint: Arc<Endpoint>,
+    service: S3Service,
+}
+
+impl Front {
+    pub fn new(endpoint: Arc<Endpoint>) -> Self {
+        let (mut service, door) = (S3ServiceBuilder::new(Operations), Door(endpoint.clone()));
+        service.set_auth(door.clone());
+        service.set_access(door.clone());
+        service.set_validation(door.clone());
+        service.set_route(Copies(door));
+        Front { endpoint, service: service.build() }
+    }
+
+    pub async fn answer(self, address: SocketAddr, request: Request<Incoming>) -> Response<Body> {
+        let (mut head, body) = request.into_parts();
+        let query = url::form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
+        let visit = Arc::new(Visit { address, query, intake: Arc::default(), operation: Default::default() });
+        head.extensions.insert(visit.clone());
+        let may_be_slow = match head.method {
+            Method::POST => visit.parameter("uploads").is_none(),
+            Method::PUT => head.headers.contains_key(COPY_SOURCE),
+            _ => false,
+        };
+        let wants_page = text(&head.headers, "accept").is_some_and(|accepted| accepted.contains("text/html"));
+        let (has_body, expects) = (!body.is_end_stream(), head.headers.contains_key(header::EXPECT));
+        let body = visit.intake.watch(&head.headers, body, self.endpoint.settings.idle_max);
+        let mut work = self.call(visit, Request::from_parts(head, body)).boxed();
+        let response = if may_be_slow { timeout(SLOW, &mut work).await } else { Ok((&mut work).await) };
+        let mut response = response.unwrap_or_else(|_| kept_alive(work));
+        let (is_success, headers) = (response.status().is_success(), response.headers_mut());
+        // After a body that may be unread, or a `100 Continue` that never came, clients lose track of where requests begin.
+        if if has_body { !is_success } else { expects } {
+            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        // A file is often a partner's, and shares its host with our web page.
+        headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
+        headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        let is_saved = text(headers, "content-disposition").is_some_and(|it| it.starts_with("attachment;"));
+        if wants_page && headers.contains_key(header::ETAG) && !is_saved {
+            headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
+        }
+        // `s3s` does this only for GET.
+        if is_success && headers.contains_key(header::CONTENT_RANGE) {
+            *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+        }
+        response
+    }
+
+    async fn call(self, visit: Arc<Visit>, request: Request<Body>) -> Response<Body> {
+        let is_form = |it: &HeaderValue| it.as_bytes().to_ascii_lowercase().starts_with(b"multipart/form-data");
+        let arrived_at = Instant::now();
+        // `s3s` would read a form into memory before anybody is admitted.
+        let response =
+            if request.method() == Method::POST && request.headers().get_all("content-type").iter().any(is_form) {
+                failed(s3_error!(NotImplemented, "forms are not supported: upload with a presigned PUT"))
+            } else {
+                self.service.call(request).await.unwrap_or_else(|_| failed(s3_error!(InternalError)))
+            };
+        let response = visit.intake.failure.lock().take().map_or(response, failed);
+        if visit.operation.get().is_none() {
+            // This slows guessing, and hides how long a comparison took.
+            sleep_until(arrived_at + FAILURE_DELAY).await;
+        }
+        let (operation, status) = (visit.operation.get().map_or("none", String::as_str), response.status().as_u16());
+        tracing::debug!(client = %visit.address, operation, status, "S3 request");
+        metrics::counter!("waybill_s3_requests_total", "operation" => operation.to_owned(), "status" => status.to_string())
+            .increment(1);
+        response
+    }
+}
+
+fn failed(error: S3Error) -> Response<Body> {
+    error.to_http_response().unwrap_or_else(|_| {
+        let mut response = Response::default();
+        *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+        response
+    })
+}
+
+/// Answers 200 at once, as S3 does. The outcome is in the body, where clients also look for an error.
+fn kept_alive(work: BoxFuture<'static, Response<Body>>) -> Response<Body> {
+    let rest = stream::try_unfold(Some(work), |work| async {
+        let Some(mut work) = work else { return Ok::<_, StdError>(None) };
+        let Ok(response) = timeout(BEAT, &mut work).await else { return Ok(Some((Bytes::from(" "), Some(work)))) };
+        let xml = BodyExt::collect(response.into_body()).await?.to_bytes();
+        Ok(Some((xml.slice_ref(xml.strip_prefix(DECLARATION).unwrap_or(&xml)), None)))
+    });
+    let frames = stream::iter([Ok(DECLARATION.into())]).chain(rest).map_ok(Frame::data);
+    let mut response = Response::new(Body::http_body_unsync(StreamBody::new(frames)));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/xml"));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_slow_answer_has_spaces_between_one_declaration_and_its_outcome() {
+        let (finish, finished) = tokio::sync::oneshot::channel();
+        let mut body = kept_alive(finished.map(|error| failed(error.unwrap())).boxed()).into_body();
+        assert_eq!(body.next().await.unwrap().unwrap(), DECLARATION);
+        assert_eq!(body.next().await.unwrap().unwrap(), " ");
+        finish.send(s3_error!(InvalidPart)).unwrap();
+        assert_eq!(body.next().await.unwrap().unwrap(), "<Error><Code>InvalidPart</Code></Error>");
+        assert!(body.next().await.is_none());
+    }
+}

@@ -1,0 +1,92 @@
+//! Topics of files as buckets.
+
+use super::listing::owner;
+use crate::call::Call;
+use crate::error::refused;
+use crate::headers::time;
+use s3s::dto::*;
+use s3s::{S3Request, S3Result, s3_error};
+use std::time::Duration;
+use waybill_broker::files::FileError;
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::policy::check_name;
+
+const DELETE_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub async fn list(call: &Call, request: S3Request<ListBucketsInput>) -> S3Result<ListBucketsOutput> {
+    let ListBucketsInput { prefix, continuation_token: after, max_buckets, .. } = request.input;
+    let mut topics = call.session.topics(AclOperation::Describe);
+    topics.retain(|it| it.topic.has_files() && !it.is_awaited());
+    topics.retain(|it| it.name.starts_with(prefix.as_deref().unwrap_or_default()) && Some(&it.name) > after.as_ref());
+    topics.sort_by(|left, right| left.name.cmp(&right.name));
+    let limit = max_buckets.map_or(usize::MAX, |limit| limit.max(1) as usize);
+    let buckets = topics.iter().take(limit).map(|it| Bucket {
+        name: Some(it.name.clone()),
+        creation_date: Some(time(it.topic.created_ms)),
+        bucket_region: None,
+    });
+    Ok(ListBucketsOutput {
+        buckets: Some(buckets.collect()),
+        continuation_token: (topics.len() > limit).then(|| topics[limit - 1].name.clone()),
+        owner: owner(&call.broker().ledgers.org),
+        prefix,
+    })
+}
+
+/// Succeeds for a bucket that exists. rclone asks before it uploads, which must not hide a partner's topic behind a new one.
+pub async fn create(call: &Call, request: S3Request<CreateBucketInput>) -> S3Result<CreateBucketOutput> {
+    let name = &request.input.bucket;
+    let mut opened = call.open(name).await.map(drop);
+    // A user may be allowed to create topics, and not to see them.
+    if matches!(opened, Err(FileError::NoTopic(_) | FileError::Denied(_))) && !is_taken(call, name) {
+        check_name(name).map_err(|failure| s3_error!(InvalidBucketName, "{}", FileError::from(failure)))?;
+        let is_new = call.broker().files.create(Some(&call.session), name, &[]).await.map_err(refused)?;
+        opened = if is_new { Ok(()) } else { call.open(name).await.map(drop) };
+    }
+    match opened {
+        Ok(()) => Ok(CreateBucketOutput { location: Some(format!("/{name}")) }),
+        Err(error @ FileError::NotOfFiles(_)) => Err(s3_error!(BucketAlreadyExists, "{error}")),
+        Err(error) => Err(refused(error)),
+    }
+}
+
+/// A name stays taken when its owner stops sharing it. Otherwise uploads would succeed, and reach nobody.
+fn is_taken(call: &Call, name: &str) -> bool {
+    match call.session.names().find(name) {
+        Ok(found) => !found.is_awaited(),
+        Err(unresolved) => matches!(unresolved, waybill_node::names::UnresolvedName::Withdrawn(_)),
+    }
+}
+
+pub async fn head(call: &Call, request: S3Request<HeadBucketInput>) -> S3Result<HeadBucketOutput> {
+    call.bucket(&request.input.bucket).await?;
+    // Any region will do, so the client need not change its own.
+    let region = request.region.as_ref().map_or("us-east-1", |region| region.as_str());
+    Ok(HeadBucketOutput { bucket_region: Some(region.to_owned()), ..Default::default() })
+}
+
+pub async fn location(call: &Call, request: S3Request<GetBucketLocationInput>) -> S3Result<GetBucketLocationOutput> {
+    call.bucket(&request.input.bucket).await.map(|_| Default::default())
+}
+
+/// Never enabled. rclone asks before it empties a bucket.
+pub async fn versioning(
+    call: &Call,
+    request: S3Request<GetBucketVersioningInput>,
+) -> S3Result<GetBucketVersioningOutput> {
+    call.bucket(&request.input.bucket).await.map(|_| Default::default())
+}
+
+pub async fn delete(call: &Call, request: S3Request<DeleteBucketInput>) -> S3Result<DeleteBucketOutput> {
+    let (broker, name) = (call.broker(), &request.input.bucket);
+    let bucket = call.bucket(name).await?;
+    let named = call.session.topic(name, AclOperation::Delete).map_err(|failure| refused(failure.into()))?;
+    if named.topic.owner != broker.ledgers.org {
+        return Err(s3_error!(AccessDenied, "'{name}' belongs to {}", named.topic.owner));
+    }
+    if !bucket.is_empty().await.map_err(refused)? {
+        return Err(s3_error!(BucketNotEmpty, "'{name}' has files, perhaps held ones, or a partner's uploads"));
+    }
+    broker.topics.delete(&named, DELETE_TIMEOUT).await.map_err(|failure| refused(failure.into()))?;
+    Ok(Default::default())
+}

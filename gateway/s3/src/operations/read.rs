@@ -1,0 +1,137 @@
+//! GetObject and HeadObject.
+
+use crate::call::Call;
+use crate::checksum::{self, with_checksums};
+use crate::error::{refused, unlisted};
+use crate::headers::{self, etag, is_wanted, text, time};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use hyper::header::{CONTENT_RANGE, ETAG, HeaderName};
+use hyper::{HeaderMap, StatusCode};
+use s3s::dto::*;
+use s3s::{Body, S3Error, S3Request, S3Result, s3_error};
+use std::ops;
+use waybill_broker::files::{File, FileError};
+use waybill_types::files::CHUNK_BYTES;
+
+/// A reader's chunks, and the one that the connection is sending.
+const READER_BYTES_MAX: u64 = 9 * CHUNK_BYTES as u64;
+/// How often a name is looked up whose file is replaced before its first byte is read.
+const LOOKUPS_MAX: usize = 4;
+
+/// The two outputs have the same fields.
+macro_rules! described {
+    ($output:ident, $call:expr, $input:expr, $file:expr, $range:expr) => {{
+        let (manifest, is_ours) = (&$file.manifest, $file.entry.sender == $call.broker().ledgers.org);
+        let (mut standard, users) = headers::shown(&manifest.metadata, is_ours);
+        let length = $range.as_ref().map_or(manifest.size, |range| range.end - range.start);
+        let output = $output {
+            accept_ranges: Some("bytes".into()),
+            content_length: Some(length.try_into().unwrap_or(i64::MAX)),
+            content_range: $range.map(|range| format!("bytes {}-{}/{}", range.start, range.end - 1, manifest.size)),
+            e_tag: etag(&$file),
+            last_modified: Some(time($file.entry.time_ms)),
+            parts_count: $input.part_number,
+            content_type: standard.remove("content-type").or(Some("application/octet-stream".into())),
+            content_encoding: standard.remove("content-encoding"),
+            content_language: standard.remove("content-language"),
+            content_disposition: standard.remove("content-disposition"),
+            cache_control: standard.remove("cache-control"),
+            expires: standard.remove("expires").and_then(|it| Timestamp::parse(TimestampFormat::HttpDate, &it).ok()),
+            metadata: Some(users),
+            ..Default::default()
+        };
+        if $input.checksum_mode.is_some() && length == manifest.size {
+            with_checksums!(&manifest.metadata, $output { checksum_type: checksum::kind(&manifest.metadata), ..output })
+        } else {
+            output
+        }
+    }};
+}
+
+pub async fn get(
+    call: &Call,
+    S3Request { input, headers, .. }: S3Request<GetObjectInput>,
+) -> S3Result<GetObjectOutput> {
+    let bucket = call.bucket(&input.bucket).await?;
+    for _ in 0..LOOKUPS_MAX {
+        let file = bucket.get(&input.key).await.map_err(refused)?;
+        let range = select(&headers, &file, input.range, input.part_number)?;
+        let bytes = range.clone().unwrap_or(0..file.manifest.size);
+        let whole_chunks = (bytes.end - bytes.start).saturating_add(2 * u64::from(CHUNK_BYTES));
+        let room = call.endpoint.room(whole_chunks.min(file.manifest.size).min(READER_BYTES_MAX) as u32).await?;
+        let mut content = file.read(bytes);
+        // Until the first byte an error can have a status. After it, the connection breaks.
+        let first = match content.try_next().await {
+            Err(FileError::NoFile) => continue,
+            first => first.map_err(refused)?,
+        };
+        let frames = stream::iter(first.map(Ok)).chain(content).map_ok(move |bytes| {
+            let _held = &room;
+            Frame::data(bytes)
+        });
+        let body = Some(Body::http_body_unsync(StreamBody::new(frames)).into());
+        return Ok(GetObjectOutput { body, ..described!(GetObjectOutput, call, input, file, range) });
+    }
+    Err(s3_error!(ServiceUnavailable, "the file keeps being replaced, or its bytes are gone"))
+}
+
+/// `Write` is enough for the organisation's own files, since tools look at what they have uploaded.
+pub async fn head(
+    call: &Call,
+    S3Request { input, headers, .. }: S3Request<HeadObjectInput>,
+) -> S3Result<HeadObjectOutput> {
+    let file = call.bucket(&input.bucket).await?.current(&input.key).await.map_err(refused)?;
+    let range = select(&headers, &file, input.range, input.part_number)?;
+    Ok(described!(HeadObjectOutput, call, input, file, range))
+}
+
+/// There are none. aws-cli asks before it copies a large file.
+pub async fn tags(
+    call: &Call,
+    S3Request { input, .. }: S3Request<GetObjectTaggingInput>,
+) -> S3Result<GetObjectTaggingOutput> {
+    call.bucket(&input.bucket).await?.current(&input.key).await.map(|_| Default::default()).map_err(refused)
+}
+
+/// Checks the conditions, and returns the range if the answer is to have one.
+fn select(
+    headers: &HeaderMap,
+    file: &File,
+    range: Option<Range>,
+    part: Option<i32>,
+) -> S3Result<Option<ops::Range<u64>>> {
+    let (size, quoted) = (file.manifest.size, format!("\"{}\"", file.manifest.etag()));
+    if !is_wanted(headers, "", file)? {
+        return Err(with_header(s3_error!(NotModified), ETAG, quoted));
+    }
+    let range = match (range, part) {
+        (Some(_), Some(_)) => return Err(s3_error!(InvalidRequest, "ask for either a range or a part")),
+        // A date cannot tell two versions of one second apart, so only an ETag resumes a download.
+        (Some(range), None) if text(headers, "if-range").is_none_or(|it| it == quoted) => {
+            range.check(size).map_err(|_| {
+                with_header(
+                    s3_error!(InvalidRange, "the file has {size} bytes"),
+                    CONTENT_RANGE,
+                    format!("bytes */{size}"),
+                )
+            })?
+        }
+        (_, None) => return Ok(None),
+        (None, Some(1)) => 0..size,
+        (None, Some(_)) => {
+            return Err(unlisted(
+                "InvalidPartNumber",
+                StatusCode::RANGE_NOT_SATISFIABLE,
+                "a complete file is one part",
+            ));
+        }
+    };
+    Ok(Some(range).filter(|range| !range.is_empty()))
+}
+
+fn with_header(mut error: S3Error, name: HeaderName, value: String) -> S3Error {
+    error.set_headers(value.try_into().into_iter().map(|value| (name.clone(), value)).collect());
+    error
+}

@@ -1,0 +1,76 @@
+//! PutObject, DeleteObject and DeleteObjects.
+
+use crate::call::Call;
+use crate::checksum::{self, Hashes, with_checksums};
+use crate::door::check_version;
+use crate::error::refused;
+use crate::headers::{self, condition, etag, matching};
+use futures_util::{StreamExt, stream};
+use s3s::dto::*;
+use s3s::{S3Request, S3Result, s3_error};
+use waybill_broker::files::{Commit, Condition, Description, File, FileError, FileTopic, Writer};
+
+/// As in S3.
+const DELETIONS_MAX: usize = 1000;
+const DELETIONS_AT_ONCE: usize = 64;
+
+pub async fn put(call: &Call, request: S3Request<PutObjectInput>) -> S3Result<PutObjectOutput> {
+    let (metadata, condition) = (headers::metadata(&request.headers)?, condition(&request.headers)?);
+    let description = Description { name: request.input.key.clone(), metadata, ..Default::default() };
+    let mut writer = call.bucket(&request.input.bucket).await?.put(description).await.map_err(refused)?;
+    let hashes = call.visit.intake.pour(request.map_input(|input| input.body), None, &mut writer).await?;
+    let file = commit(writer, hashes, condition).await?;
+    let kept = &file.manifest.metadata;
+    let output = PutObjectOutput { e_tag: etag(&file), checksum_type: checksum::kind(kept), ..Default::default() };
+    Ok(with_checksums!(kept, output))
+}
+
+pub async fn commit(writer: Writer, Hashes { etag, checksums }: Hashes, condition: Condition) -> S3Result<File> {
+    writer
+        .commit(Commit { condition, etag: Some(etag), metadata: checksums, ..Default::default() })
+        .await
+        .map_err(refused)
+}
+
+pub async fn delete(
+    call: &Call,
+    S3Request { input, headers, .. }: S3Request<DeleteObjectInput>,
+) -> S3Result<DeleteObjectOutput> {
+    remove(&call.bucket(&input.bucket).await?, &input.key, condition(&headers)?).await.map(|()| Default::default())
+}
+
+pub async fn delete_many(call: &Call, request: S3Request<DeleteObjectsInput>) -> S3Result<DeleteObjectsOutput> {
+    let (bucket, Delete { objects, quiet }) = (&call.bucket(&request.input.bucket).await?, request.input.delete);
+    if objects.len() > DELETIONS_MAX {
+        return Err(s3_error!(MalformedXML, "one request can delete {DELETIONS_MAX} files"));
+    }
+    let deletions =
+        stream::iter(objects).map(|object| async move { (remove_listed(bucket, &object).await, object.key) });
+    let (mut outcomes, mut deleted, mut errors) = (deletions.buffered(DELETIONS_AT_ONCE), Vec::new(), Vec::new());
+    while let Some((outcome, key)) = outcomes.next().await {
+        match outcome {
+            Ok(()) if quiet == Some(true) => {}
+            Ok(()) => deleted.push(DeletedObject { key: Some(key), ..Default::default() }),
+            Err(error) => {
+                let (code, message) = (Some(error.code().as_str().to_owned()), error.message().map(str::to_owned));
+                errors.push(Error { key: Some(key), code, message, version_id: None });
+            }
+        }
+    }
+    Ok(DeleteObjectsOutput { deleted: Some(deleted), errors: Some(errors), ..Default::default() })
+}
+
+async fn remove_listed(bucket: &FileTopic, object: &ObjectIdentifier) -> S3Result {
+    check_version(object.version_id.as_deref())?;
+    if object.size.is_some() || object.last_modified_time.is_some() {
+        return Err(s3_error!(NotImplemented, "only an ETag can be a deletion's condition"));
+    }
+    remove(bucket, &object.key, matching(object.e_tag.as_ref().map(ETag::value))).await
+}
+
+async fn remove(bucket: &FileTopic, name: &str, condition: Condition) -> S3Result {
+    match bucket.delete(name, &condition).await {
+        Err(FileError::NoFile) if condition == Condition::None => Ok(()),
+        deleted => deleted.map_err(refused),
+    }
+}
