@@ -79,7 +79,7 @@ async fn download(
     request: &Bytes,
     output: &Path,
 ) -> Result<(NamedTempFile, Exported), RemoteError> {
-    let failed = |error: io::Error| RemoteError::Refused(format!("{}: {}", output.display(), error.kind()));
+    let failed = |error: io::Error| RemoteError::Refused(format!("{} cannot be written: {error}", output.display()));
     let folder = output.parent().filter(|_| can_be_replaced(output));
     let mut spool = folder.map_or_else(NamedTempFile::new, NamedTempFile::new_in).map_err(failed)?;
     let (mut response, mut buffer) = (remote.open(path, request.clone()).await?, BytesMut::new());
