@@ -12,11 +12,12 @@ pub use stores::Stores;
 use crate::backup::{self, Exported};
 use crate::deliver::{Delivery, Lack};
 use crate::evidence::{BATCHES_PER_RECEIVE_MAX, Evidence, Reporter};
+use crate::in_place::Recipe;
 use crate::inbox::{self, Inbox};
 use crate::intake::Intake;
 use crate::model::{
-    Acks, Consignment, DeliverError, KeepError, Keeping, Labelled, NetworkContext, NodeLedgers, Permissions, Removal,
-    Verified,
+    Acks, Consignment, DeliverError, KeepError, Keeping, Labelled, NetworkContext, NodeLedgers, Originals, Permissions,
+    Removal, Verified,
 };
 use crate::options::Options;
 use crate::outbox::{Outbox, Stored};
@@ -146,12 +147,23 @@ impl Connector {
         self.port.observer.set(Box::new(observe));
     }
 
+    /// Says where batches [in place](Keeping::in_place) are read. Until then they are unavailable. The first call counts.
+    pub fn use_originals(&self, originals: Arc<dyn Originals>) {
+        if let Some(rebuilder) = &self.outbox().shelf.rebuilder {
+            let _ = rebuilder.originals.set(originals);
+        }
+    }
+
     /// Salts, commits to and stores the canonical batch made up of `parts`. Resolves when it is durable, with its key if it is sealed,
     /// on as many of our nodes as `keeping` asks for.
     pub fn keep(&self, parts: Vec<Bytes>, keeping: Keeping) -> BoxFuture<'_, Result<Stored, KeepError>> {
         Box::pin(async move {
+            let recipe = keeping.in_place.map(|in_place| Recipe::of(&parts, *in_place));
             let (payload, key, mut stored) = self.outbox().commit(parts, keeping.is_sealed).await?;
-            stored.proposal = Some(self.intake.keep(keeping.ledger, payload, key, keeping.acks).await?);
+            stored.proposal = Some(match recipe {
+                Some(recipe) => self.intake.keep_in_place(keeping.ledger, payload, recipe, key).await?,
+                None => self.intake.keep(keeping.ledger, payload, key, keeping.acks).await?,
+            });
             Ok(stored)
         })
     }

@@ -3,6 +3,7 @@
 //! Every reachable node is sent a copy, but only as many are waited for as the producer needs. A node that misses one pulls it later.
 
 use crate::deliver::Delivery;
+use crate::in_place::Recipe;
 use crate::model::{Acks, KeepError, Verified};
 use crate::proposals::{Proposal, Proposals};
 use crate::pull::courier::Courier;
@@ -46,7 +47,7 @@ impl Intake {
         let couriers = self.couriers(&others);
         let mut copies: FuturesUnordered<_> = couriers.iter().map(|courier| courier.carry(parcel.clone())).collect();
         let (mut here, mut is_here, mut missing) =
-            (pin!(storage.keep_proposed(payload, key, label)), false, needed - 1);
+            (pin!(storage.keep_proposed(payload, None, key, label)), false, needed - 1);
         while !is_here || missing > 0 {
             if copies.len() < missing {
                 return Err(KeepError::TooFewCopies);
@@ -61,6 +62,19 @@ impl Intake {
             }
         }
         Ok(proposal)
+    }
+
+    /// Resolves when a payload's recipe and its key are durable here. No other node could use them.
+    pub async fn keep_in_place(
+        &self,
+        ledger: LedgerId,
+        payload: Verified,
+        recipe: Recipe,
+        key: Option<DataKey>,
+    ) -> Result<Proposal, KeepError> {
+        let Delivery { ledgers, storage, node, .. } = &*self.delivery;
+        let proposal = self.proposals.open(ledger, || ledgers.position(ledger));
+        storage.keep_proposed(payload, Some(recipe), key, proposal.label(*node)).await.map(|()| proposal)
     }
 
     /// The other nodes that can take a copy now, and how many nodes must have one.

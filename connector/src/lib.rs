@@ -25,6 +25,7 @@
 //! | [`request`] | signed pull requests |
 //! | `proposals` | stored batches that may still be submitted |
 //! | `sealing` | encrypted batches and their keys |
+//! | `in_place` | batches that are rebuilt from their originals |
 //! | `wire` | the protocol between connectors |
 //! | `shelf` | verified reads of a store, and the payloads that are in memory |
 //! | [`outbox`], [`inbox`] | sent and received payloads |
@@ -63,6 +64,7 @@ pub mod evidence;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+mod in_place;
 pub mod inbox;
 mod intake;
 #[cfg(feature = "misbehave")]
@@ -85,8 +87,8 @@ mod wire;
 pub use connector::{Connector, Replacement, Stores};
 pub use deliver::Lack;
 pub use model::{
-    Acks, BatchCopy, DeliverError, Fate, KeepError, Keeping, Mismatch, NetworkContext, NodeLedgers, Ordered, Payload,
-    Permissions, Refusal, Removal, Submitted, Verified,
+    Acks, BatchCopy, DeliverError, Extent, Fate, InPlace, KeepError, Keeping, Mismatch, NetworkContext, NodeLedgers,
+    Ordered, Originals, Payload, Permissions, Refusal, Removal, Submitted, Verified,
 };
 pub use options::Options;
 pub use outbox::{Outbox, Stored};

@@ -5,6 +5,7 @@
 //! | `payload` | unverified and verified batch bytes |
 //! | `consignment` | a batch as its ledger describes it |
 //! | `acks` | how a producer's batch is to be kept |
+//! | `originals` | where the bytes of a batch in place are |
 //! | `label` | what is stored with a payload |
 //! | `writes` | waiting for the writes that are under way |
 //! | `errors` | why storing, pulling or delivering failed |
@@ -17,6 +18,7 @@ mod errors;
 mod groups;
 mod label;
 mod node;
+mod originals;
 mod payload;
 mod permissions;
 mod writes;
@@ -28,6 +30,7 @@ pub use errors::{DeliverError, KeepError, OutboxError, PullError, StoreError};
 pub(crate) use groups::{cut, gather, read_groups};
 pub use label::{Label, Labelled, Origin};
 pub use node::{BatchCopy, Fate, NetworkContext, NodeLedgers};
+pub use originals::{Extent, InPlace, Originals};
 pub(crate) use payload::{HASH_ELSEWHERE_BYTES, Incoming};
 pub use payload::{Mismatch, Payload, Verified};
 pub use permissions::{Ordered, Permissions, Refusal, Submitted};

@@ -21,6 +21,7 @@ use crate::pull::handover::NotOrdered;
 use crate::pull::reach::AskToDialBack;
 use crate::sealing::Keyring;
 use crate::storage::Storage;
+use crate::store::StoreError;
 use crate::store::nowhere::Nowhere;
 use crate::wire::{Parcel, Route};
 use bytes::Bytes;
@@ -108,7 +109,12 @@ impl SeparateConnector {
     /// connector, and retries for a while if that is unavailable. A batch that fails is on no ledger.
     pub fn keep(&self, parts: Vec<Bytes>, keeping: Keeping) -> BoxFuture<'_, Result<Stored, KeepError>> {
         Box::pin(async move {
-            let (Keeping { ledger, is_sealed, acks }, storage) = (keeping, &self.delivery.storage);
+            let (Keeping { ledger, is_sealed, acks, in_place: None }, storage) = (keeping, &self.delivery.storage)
+            else {
+                return Err(
+                    StoreError::Unavailable("a separate connector cannot read a gateway's originals".into()).into()
+                );
+            };
             let (payload, key, stored) = storage.outbox.commit(parts, is_sealed).await?;
             let label = Label { ledger, origin: Origin::Proposed { node: self.connector, after: 0, from: 0 } };
             self.courier.carry(Parcel { payload: payload.clone(), key, label, acks }).await?;
@@ -193,6 +199,7 @@ impl SeparateConnector {
                 connector: self.connector,
                 // Keys are not fetched ahead here, and need no receipt.
                 sealing: None,
+                in_place: false,
                 ..Consignment::from(grant)
             };
             let payloads = self.delivery.current_payloads(grants.iter().map(from_connector).collect(), deadline).await;

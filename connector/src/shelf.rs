@@ -5,10 +5,13 @@ mod cache;
 
 pub(crate) use ahead::Expected;
 
+use crate::in_place::{Rebuilder, Recipe};
 use crate::model::{HASH_ELSEWHERE_BYTES, Payload, Verified, read_groups};
 use crate::store::{Disposal, Label, Reading, Record, Removed, Store, StoreError};
 use ahead::ReadAhead;
+use bytes::Bytes;
 use cache::PayloadCache;
+use futures_util::future::join_all;
 use metrics::{Counter, Gauge, counter, gauge};
 use std::sync::Arc;
 use waybill_ledger::findings::{Check, Finding, Findings, Subject};
@@ -27,6 +30,8 @@ pub(crate) struct Shelf {
     ahead: ReadAhead,
     /// Where damage is reported, and as whose.
     pub findings: Option<(Findings, NodeId)>,
+    /// Only an outbox has one: what a partner sends is never taken for a recipe.
+    pub rebuilder: Option<Arc<Rebuilder>>,
     kept: Counter,
     kept_bytes: Counter,
     cache_hits: Counter,
@@ -47,6 +52,7 @@ impl Shelf {
             cache: PayloadCache::new(cache_bytes_limit),
             ahead: ReadAhead::new(cache_bytes_limit.min(AHEAD_BYTES_MAX)),
             findings: None,
+            rebuilder: None,
             kept: counter!("waybill_connector_kept_payloads_total", "store" => name),
             kept_bytes: counter!("waybill_connector_kept_bytes_total", "store" => name),
             cache_hits: counter!("waybill_connector_cache_hits_total", "store" => name),
@@ -65,11 +71,21 @@ impl Shelf {
 
     /// Like `keep`, but under a key other than the commitment.
     pub async fn keep_under(&self, key: Commitment, payload: Verified, label: Option<Label>) -> Result<(), StoreError> {
-        let (salt, size_bytes) = (payload.salt(), payload.size_bytes());
         // Leave room for the trailer that the store appends.
         let mut parts = Vec::with_capacity(payload.parts().len() + 1);
         parts.extend_from_slice(payload.parts());
-        self.store.keep(Record { commitment: key, parts, salt, label }).await?;
+        self.keep_as(Record { commitment: key, parts, salt: payload.salt(), label }, payload).await
+    }
+
+    /// Like `keep`, but stores only the payload's recipe.
+    pub async fn keep_recipe(&self, recipe: Bytes, payload: Verified, label: Label) -> Result<(), StoreError> {
+        let (commitment, salt) = (payload.commitment(), payload.salt());
+        self.keep_as(Record { commitment, parts: vec![recipe], salt, label: Some(label) }, payload).await
+    }
+
+    async fn keep_as(&self, record: Record, payload: Verified) -> Result<(), StoreError> {
+        let (key, size_bytes) = (record.commitment, record.size_bytes());
+        self.store.keep(record).await?;
         self.kept.increment(1);
         self.kept_bytes.increment(size_bytes as u64);
         self.stored_bytes.increment(size_bytes as f64);
@@ -132,10 +148,11 @@ impl Shelf {
         expected.retain(|payload| !self.cache.has(&payload.key));
         for group in read_groups(self.ahead.reserve(expected), |(payload, _)| payload.size_bytes) {
             self.store_reads.increment(group.len() as u64);
-            let store = self.store.clone();
+            let (store, rebuilder) = (self.store.clone(), self.rebuilder.clone());
             tasks.job("read-ahead", async move {
                 let readings = store.read(group.iter().map(|(payload, _)| payload.key).collect()).await;
-                let verified = verify_all(group.iter().map(|(payload, _)| payload.commitment).zip(readings).collect());
+                let readings = group.iter().map(|(payload, _)| payload.commitment).zip(readings).collect();
+                let verified = rebuild_or_verify(rebuilder.as_deref(), readings);
                 for ((_, verified), (_, waiting)) in verified.await.into_iter().zip(group) {
                     if let Ok(Some(payload)) = verified {
                         // It may have been removed, or given way to others.
@@ -156,7 +173,8 @@ impl Shelf {
         }
         self.store_reads.increment(commitments.len() as u64);
         let readings = self.store.read(keys.clone()).await;
-        let verified = verify_all(commitments.into_iter().zip(readings).collect()).await;
+        let verified =
+            rebuild_or_verify(self.rebuilder.as_deref(), commitments.into_iter().zip(readings).collect()).await;
         for (key, (commitment, verified)) in keys.into_iter().zip(&verified) {
             match verified {
                 Ok(Some(payload)) => self.cache.keep(key, payload.clone()),
@@ -190,6 +208,23 @@ impl Shelf {
 
 type Read = (Commitment, Result<Option<Verified>, StoreError>);
 
+async fn rebuild_or_verify(rebuilder: Option<&Rebuilder>, mut readings: Vec<(Commitment, Reading)>) -> Vec<Read> {
+    let (mut places, mut rebuilding) = (Vec::new(), Vec::new());
+    for (place, (commitment, reading)) in readings.iter_mut().enumerate() {
+        if let (Some(rebuilder), Ok(kept)) = (rebuilder, reading)
+            && let Some(recipe) = kept.take_if(|kept| Recipe::is_in(kept))
+        {
+            places.push(place);
+            rebuilding.push(rebuilder.rebuild(*commitment, recipe));
+        }
+    }
+    let mut verified = verify_all(readings).await;
+    for (place, rebuilt) in places.into_iter().zip(join_all(rebuilding).await) {
+        verified[place].1 = rebuilt;
+    }
+    verified
+}
+
 /// Hashes what was read, on a blocking thread unless it is small.
 async fn verify_all(readings: Vec<(Commitment, Reading)>) -> Vec<Read> {
     let size = |(_, reading): &(Commitment, Reading)| match reading {
@@ -218,7 +253,6 @@ fn verify((commitment, reading): (Commitment, Reading)) -> Read {
 mod tests {
     use super::*;
     use crate::store::memory::MemoryStore;
-    use bytes::Bytes;
 
     #[tokio::test]
     async fn what_is_read_ahead_is_served_unless_it_is_damaged_or_destroyed() {

@@ -3,6 +3,7 @@
 //! A write first asks whether it is still wanted, and a destruction first [settles](Storage::settle). So each write either sees
 //! what the destruction has seen, or has ended before it.
 
+use crate::in_place::{Rebuilder, Recipe};
 use crate::inbox::{self, Inbox};
 use crate::model::{
     Consignment, Fate, KeepError, Label, Labelled, NodeLedgers, Origin, Removal, Verified, Write, Writes,
@@ -15,7 +16,7 @@ use dashmap::DashMap;
 use dashmap::mapref::one::RefMut;
 use futures_util::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use waybill_types::{Commitment, Height, LedgerId, NodeId, OrgId};
 
 /// For each of our nodes, a height below which its proposals on one ledger are decided.
@@ -27,7 +28,7 @@ pub(crate) struct Storage {
     pub org: OrgId,
     pub outbox: Outbox,
     pub inbox: Inbox,
-    pub keyring: Keyring,
+    pub keyring: Arc<Keyring>,
     ledgers: Arc<dyn NodeLedgers>,
     writes: Writes,
     /// Proposals below these heights are refused: nothing would look at them again.
@@ -59,15 +60,24 @@ impl Holding {
 impl Storage {
     pub fn new(
         org: OrgId,
-        (outbox, inbox, keyring): (Outbox, Inbox, Keyring),
+        (mut outbox, inbox, keyring): (Outbox, Inbox, Keyring),
         ledgers: Arc<dyn NodeLedgers>,
         decided: Option<Notes>,
     ) -> Self {
+        let keyring = Arc::new(keyring);
+        let rebuilder = Rebuilder { org: org.clone(), keyring: keyring.clone(), originals: OnceLock::new() };
+        outbox.shelf.rebuilder = Some(Arc::new(rebuilder));
         Storage { org, outbox, inbox, keyring, ledgers, writes: Writes::default(), closed: DashMap::new(), decided }
     }
 
-    /// Stores a batch of ours that is on no ledger yet, and its key if it is sealed. Resolves when both are durable.
-    pub async fn keep_proposed(&self, payload: Verified, key: Option<DataKey>, label: Label) -> Result<(), KeepError> {
+    /// Stores a batch of ours that is on no ledger yet, or only its recipe, and its key if it is sealed. Resolves when both are durable.
+    pub async fn keep_proposed(
+        &self,
+        payload: Verified,
+        recipe: Option<Recipe>,
+        key: Option<DataKey>,
+        label: Label,
+    ) -> Result<(), KeepError> {
         let (_write, commitment) = (self.writes.begin(), payload.commitment());
         if let Origin::Proposed { node, after, .. } = label.origin
             && (self.ledgers.is_deleted(label.ledger)
@@ -75,11 +85,17 @@ impl Storage {
         {
             return Err(KeepError::TooLate);
         }
-        let Some(key) = key else { return self.outbox.keep(payload, Some(label)).await };
+        let keeping = async {
+            match recipe {
+                Some(recipe) => Ok(self.outbox.shelf.keep_recipe(recipe.stored(key)?, payload, label).await?),
+                None => self.outbox.keep(payload, Some(label)).await,
+            }
+        };
+        let Some(key) = key else { return keeping.await };
         let slot = Slot::new(&self.org, commitment);
         // Producers keep retrying while one store is unavailable, and that must not fill the other. Either half alone is of no use
         // to anyone, so removing it is enough.
-        match tokio::join!(self.outbox.keep(payload, Some(label)), self.keyring.keep(slot, key, Some(label))) {
+        match tokio::join!(keeping, self.keyring.keep(slot, key, Some(label))) {
             (Ok(()), Ok(())) => Ok(()),
             (Err(error), _) => {
                 let _ = self.keyring.remove(vec![slot], Disposal::Remove).await;
@@ -96,6 +112,8 @@ impl Storage {
     pub async fn keep_ordered(&self, batch: &Consignment, payload: &Verified) -> Result<Fate, StoreError> {
         let (_write, fate) = self.begin_write(batch, payload.commitment());
         match fate {
+            // Its original is its only copy in the organisation.
+            Fate::Kept if batch.sender == self.org && batch.in_place => {}
             Fate::Kept if batch.sender == self.org => {
                 self.outbox.shelf.keep(payload.clone(), Some(batch.label())).await?
             }

@@ -83,6 +83,11 @@ impl Entry {
         if let PieceKind::Chunk(chunk) = self.send.piece.as_ref()?.kind { Some(chunk) } else { None }
     }
 
+    /// Whether its sender reads it from an original. Only the node that sent it can, and nothing copies or restores it.
+    pub fn is_in_place(&self) -> bool {
+        self.chunk().is_some_and(|chunk| chunk.in_place)
+    }
+
     /// Whether it completes a file.
     pub fn is_manifest(&self) -> bool {
         self.send.is_manifest()

@@ -58,6 +58,11 @@ checks! {
     FailedCheck, "failed-check", "A partner's batch fails the contract's check, and is not delivered.";
     BadFile, "bad-file", "A partner's file does not match its manifest, and is not delivered.";
     FileRefused, "file-refused", "A file of ours was dropped, because another organisation's file has its name.";
+    FileWithdrawn, "file-withdrawn", "A file was withdrawn, because its original changed or went before every reader had it.";
+    SourceSkipped, "source-skipped", "A source cannot send, move or delete one of its files, and goes on with the others.";
+    SourcePaused, "source-paused", "A source cannot read its folder or bucket, or cannot write to its topic.";
+    SinkRefused, "sink-refused", "A sink has left out a file whose name is unsafe, or is taken by another file.";
+    SinkPaused, "sink-paused", "A sink is full or cannot write, and will go on when it can.";
     InvalidMessage, "invalid-message", "A replica sent a message that is forged or breaks the protocol.";
     Equivocation, "equivocation", "A replica signed two different votes for the same position.";
     ForgedBlocks, "forged-blocks", "The global ledger was offered blocks that no quorum has certified.";

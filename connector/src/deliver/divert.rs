@@ -5,6 +5,7 @@ use super::Delivery;
 use crate::model::{Consignment, PullError};
 use crate::pull::Pulled;
 use metrics::counter;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_types::NodeId;
@@ -21,6 +22,9 @@ impl Delivery {
         deadline: Instant,
         mut hand_over: impl FnMut(usize, Result<Pulled, PullError>),
     ) {
+        if wanted.iter().any(|batch| batch.in_place) {
+            return Box::pin(self.pull_in_place(wanted, deadline, hand_over)).await;
+        }
         let mut done = 0;
         let from_holder = self.puller.pull(wanted, deadline, |index, pulled| {
             done = index + 1;
@@ -41,6 +45,33 @@ impl Delivery {
         self.puller.pull(&diverted, now + deadline.saturating_duration_since(now) / 2, take).await;
         let rest: Vec<_> = missing.iter().map(|index| wanted[*index].clone()).collect();
         self.puller.pull(&rest, deadline, |index, pulled| hand_over(missing[index], pulled)).await;
+    }
+
+    /// Of the sender's nodes only the holder has such batches. It may delete an original once one of our nodes has signed for it,
+    /// so our other nodes are asked for what it no longer has.
+    async fn pull_in_place(
+        &self,
+        wanted: &[Consignment],
+        deadline: Instant,
+        mut hand_over: impl FnMut(usize, Result<Pulled, PullError>),
+    ) {
+        let mut gone = BTreeMap::new();
+        let take = |index: usize, pulled| match pulled {
+            Err(error @ PullError::PeerLost { .. }) if wanted[index].in_place => _ = gone.insert(index, error),
+            pulled => hand_over(index, pulled),
+        };
+        self.puller.pull(wanted, deadline, take).await;
+        for connector in self.siblings(&wanted[0]).into_iter().filter(|node| self.ledgers.is_reachable(*node)) {
+            let (places, asked): (Vec<_>, Vec<_>) =
+                gone.keys().map(|index| (*index, Consignment { connector, ..wanted[*index].clone() })).unzip();
+            let take = |index: usize, pulled: Result<_, _>| {
+                if pulled.is_ok() && gone.remove(&places[index]).is_some() {
+                    hand_over(places[index], pulled);
+                }
+            };
+            self.puller.pull(&asked, deadline, take).await;
+        }
+        gone.into_iter().for_each(|(index, error)| hand_over(index, Err(error)));
     }
 
     /// Waits until there is one. A gateway asks only its own connector.

@@ -1,4 +1,5 @@
 //! Gets our own organisation's payloads that this node lacks: from our other nodes, or else from the partners that received them.
+//! A batch in place is only read through its holder. It is neither stored nor missed.
 
 use super::Delivery;
 use super::flights::{FlightGuard, Waiting};
@@ -37,7 +38,9 @@ impl Delivery {
             let (wait, flight) = self.flights.join(batch.ledger, batch.first, batch.revision());
             waiting.push(wait);
             if let Some(flight) = flight {
-                let wanted = Wanted { sources: self.siblings(&batch), batch, error: error.into(), flight };
+                let mut sources = self.siblings(&batch);
+                sources.retain(|node| !batch.in_place || *node == batch.holder);
+                let wanted = Wanted { sources, batch, error: error.into(), flight };
                 ledgers.entry(wanted.batch.ledger).or_default().push(wanted);
             }
         }
@@ -81,14 +84,13 @@ impl Delivery {
     async fn restore_all(self: Arc<Self>, wanted: Vec<Wanted>) {
         let mut wanted = self.ask_sources(wanted).await;
         // A store that is down has lost nothing, and is no reason to trouble partners.
-        for one in
-            wanted.iter_mut().filter(|one| !matches!(one.error, DeliverError::Outbox(OutboxError::StoreUnavailable(_))))
-        {
+        let is_down = |one: &Wanted| matches!(one.error, DeliverError::Outbox(OutboxError::StoreUnavailable(_)));
+        for one in wanted.iter_mut().filter(|one| !is_down(one) && !one.batch.in_place) {
             one.sources = self.receivers(&one.batch);
         }
         for one in self.ask_sources(wanted).await {
             let mut missed = self.missed.lock();
-            if missed.len() < MISSED_MAX && !one.error.is_retriable() {
+            if missed.len() < MISSED_MAX && !one.error.is_retriable() && !one.batch.in_place {
                 missed.insert((one.batch.ledger, one.batch.first, one.batch.last));
             }
             one.flight.resolve(Err(one.error));

@@ -1,9 +1,10 @@
 //! How a producer's batch is to be kept.
 
+use super::originals::InPlace;
 use waybill_types::LedgerId;
 
 /// Where a batch goes, and what must be true before it is acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keeping {
     /// The partition.
     pub ledger: LedgerId,
@@ -11,6 +12,8 @@ pub struct Keeping {
     pub is_sealed: bool,
     /// On how many nodes it must be.
     pub acks: Acks,
+    /// If set, its original counts as its durable store, and no other node gets a copy.
+    pub in_place: Option<Box<InPlace>>,
 }
 
 /// Kafka's `acks`.

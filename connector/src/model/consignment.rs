@@ -30,6 +30,8 @@ pub(crate) struct Consignment {
     pub size_bytes: u32,
     /// How it is sealed, if it is.
     pub sealing: Option<Sealing>,
+    /// Whether its holder reads it from an original, so that the sender's other nodes have no copy.
+    pub in_place: bool,
     /// The payloads that its sender has replaced, oldest first. A connector that has not replaced its copy yet serves one of these.
     pub former: Vec<Version>,
 }
@@ -85,6 +87,7 @@ impl From<&Entry> for Consignment {
             commitment: entry.send.commitment,
             size_bytes: entry.send.size_bytes,
             sealing: entry.send.sealing(),
+            in_place: entry.is_in_place(),
             former: entry.former().to_vec(),
         }
     }

@@ -122,6 +122,7 @@ fn wanted() -> Vec<Consignment> {
         commitment: Commitment::new(&[batch], &salt(offset)),
         size_bytes: batch.len() as u32,
         sealing: None,
+        in_place: false,
         former: Vec::new(),
     };
     BATCHES.map(consignment).to_vec()

@@ -150,6 +150,7 @@ mod tests {
             commitment: Commitment::new(&[batch], salt),
             size_bytes: batch.len() as u32,
             sealing: None,
+            in_place: false,
             former: Vec::new(),
         }
     }

@@ -51,6 +51,12 @@ impl DataKey {
 /// Seals a batch under a fresh key.
 pub(crate) async fn seal(parts: Vec<Bytes>) -> Result<(DataKey, Bytes), KeepError> {
     let key = DataKey { bytes: random().ok_or(KeepError::NoRandomness)? };
+    Ok((key, seal_under(key, parts).await?))
+}
+
+/// Under a key that has been used, the result must stay in this process unless it equals the first. Two different ciphertexts
+/// would give away how their plaintexts differ, and GCM's authentication key.
+pub(crate) async fn seal_under(key: DataKey, parts: Vec<Bytes>) -> Result<Bytes, StoreError> {
     let size_bytes = parts.iter().map(Bytes::len).sum();
     let sealing = run(size_bytes, move || {
         let mut buffer = Vec::with_capacity(size_bytes + SEAL_BYTES as usize);
@@ -59,7 +65,7 @@ pub(crate) async fn seal(parts: Vec<Bytes>) -> Result<(DataKey, Bytes), KeepErro
         key.encrypt(buffer, HASH_BYTES)
     });
     let sealed = sealing.await.map_err(|error| StoreError::Unavailable(error.to_string()))?;
-    Ok((key, sealed.ok_or(StoreError::TooLarge { size_bytes })?))
+    sealed.ok_or(StoreError::TooLarge { size_bytes })
 }
 
 /// The batch in a sealed payload; none if it was not sealed under this key.

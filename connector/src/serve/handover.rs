@@ -73,7 +73,9 @@ async fn keep_one(
         return Ok(kept.map(|proposal| server.intake.proposals.park(commitment, proposal)));
     }
     match label.origin {
-        Origin::Proposed { node, .. } if node == peer.node => Ok(storage.keep_proposed(payload, key, label).await),
+        Origin::Proposed { node, .. } if node == peer.node => {
+            Ok(storage.keep_proposed(payload, None, key, label).await)
+        }
         _ => Err(ErrorCode::BadRequest),
     }
 }

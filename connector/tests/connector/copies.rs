@@ -33,7 +33,7 @@ async fn an_acknowledged_batch_and_its_key_are_on_as_many_nodes_as_asked_for() {
     for (acks, at_least) in cases {
         for sealing in [None, Some(Sealing::KeyOnPull)] {
             let keeping = Keeping { acks, is_sealed: sealing.is_some(), ..PLAIN };
-            let stored = sites[0].connector.keep(vec![bytes(1, 100_000).into()], keeping).await.unwrap();
+            let stored = sites[0].connector.keep(vec![bytes(1, 100_000).into()], keeping.clone()).await.unwrap();
             let send = Send { attributes: sealing.map_or(0, Sealing::attributes), ..metadata(&stored, 1) };
             let copies = whole_copies(&sites, &Arc::new(entry(&sites[0].org, 0, send))).await;
             assert!(copies >= at_least, "{copies} with {keeping:?}");

@@ -71,7 +71,7 @@ pub(super) async fn missing(node: &Node, reader: &Reader, importer: &Importer) -
         let mut entries = reader.entries(next, AT_ONCE)?;
         let Some(last) = entries.last() else { return Ok(missing) };
         next = last.last_offset() + 1;
-        entries.retain(|entry| entry.sender == *node.org() && reader.is_live(entry));
+        entries.retain(|entry| entry.sender == *node.org() && reader.is_live(entry) && !entry.is_in_place());
         let mut here = importer.has(entries.iter().flat_map(|entry| payloads(entry)).collect()).await?.into_iter();
         for entry in entries {
             if here.by_ref().take(payloads(&entry).count()).filter(|is_here| *is_here).count() > 0 {

@@ -121,7 +121,7 @@ impl BucketAddress {
     }
 
     /// Builds the client, and returns it with the prefix. The error is a message for the operator.
-    pub(crate) fn connect(&self) -> Result<(Arc<dyn ObjectStore>, Path), String> {
+    pub fn connect(&self) -> Result<(Arc<dyn ObjectStore>, Path), String> {
         waybill_ledger::identity::install_tls_provider();
         let url = self.url.as_str();
         // Keep retries short: callers have their own timeouts and retries.

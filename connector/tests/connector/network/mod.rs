@@ -32,8 +32,8 @@ use waybill_types::transaction::{Config, Send};
 use waybill_types::{LedgerId, NodeId, Offset, OrgId, Outcome, PublicKey, Rules, TopicId, Transaction};
 
 pub const LEDGER: LedgerId = LedgerId::new(TopicId([7; 16]), 3);
-pub const PLAIN: Keeping = Keeping { ledger: LEDGER, is_sealed: false, acks: Acks::All(1) };
-pub const SEALED: Keeping = Keeping { is_sealed: true, ..PLAIN };
+pub const PLAIN: Keeping = Keeping { ledger: LEDGER, is_sealed: false, acks: Acks::All(1), in_place: None };
+pub const SEALED: Keeping = Keeping { ledger: LEDGER, is_sealed: true, acks: Acks::All(1), in_place: None };
 
 /// Long enough for a busy machine. Only a failing test waits this long.
 pub const PATIENCE: Duration = Duration::from_secs(30);

@@ -139,6 +139,8 @@ pub struct Broker {
     pub lag: Lag,
     /// Whether this node and other replicas keep up.
     pub health: Monitor,
+    /// Its connector, if that runs in this process.
+    pub connector: Option<Arc<Connector>>,
     /// Makes the stores agree with the ledgers. `None` without a connector in this process.
     pub reconciler: Option<Arc<Reconciler>>,
     /// Takes backups.
@@ -265,6 +267,7 @@ impl Broker {
             backups: Backups::new(consensus.clone(), identity, embedded.clone(), arrears.clone(), files),
             arrears,
             health,
+            connector: embedded.clone(),
             reconciler,
             lag: Lag::default(),
             dir,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use waybill_connector::store::StoreError;
-use waybill_connector::{Acks, KeepError, Keeping, Stored};
+use waybill_connector::{Acks, InPlace, KeepError, Keeping, Stored};
 use waybill_consensus::replica::{Executed, ReplicaHandle};
 use waybill_node::contracts::payloads::Declared;
 use waybill_node::log_limiter::LogLimiter;
@@ -47,6 +47,8 @@ pub struct Batch {
     pub declaration: Option<Declared>,
     /// Its part in a file.
     pub piece: Option<Box<Piece>>,
+    /// Its original, if that is to be its only copy.
+    pub in_place: Option<Box<InPlace>>,
 }
 
 struct Queued {
@@ -190,10 +192,10 @@ async fn drive(
 type Kept = (Result<(Send, Stored), KeepError>, oneshot::Sender<Result<(Submitted, Commitment), Refusal>>);
 
 async fn keep(payloads: &dyn Payloads, ledger: LedgerId, sealing: Option<Sealing>, queued: Queued) -> Kept {
-    let Batch { canonical, acks, txn_number, declaration, piece } = queued.batch;
+    let Batch { canonical, acks, txn_number, declaration, piece, in_place } = queued.batch;
     let facts = *canonical.facts();
     let (header, records): ([u8; HEADER_BYTES], Bytes) = canonical.into_parts();
-    let keeping = Keeping { ledger, is_sealed: sealing.is_some(), acks };
+    let keeping = Keeping { ledger, is_sealed: sealing.is_some(), acks, in_place };
     let stored = payloads.keep(vec![Bytes::copy_from_slice(&header), records], keeping).await;
     (
         stored.map(|stored| (metadata(&stored, sealing, &facts, txn_number, declaration, piece), stored)),

@@ -14,6 +14,7 @@
 //! | `writer`, `upload` | cutting bytes into chunks; parts, resuming, and the manifest |
 //! | `file` | reading a file, and who has it |
 //! | `removal` | deleting, erasing and withdrawing |
+//! | `sources` | sending in place, and finding out what was sent |
 //! | `follower`, `catalogue` | which file each name stands for |
 //! | `checking` | reading partners' files whole, and signing for them |
 //! | `upkeep` | dropping what is replaced, expired or abandoned |
@@ -30,6 +31,7 @@ mod follower;
 mod layout;
 mod log;
 mod removal;
+mod sources;
 mod topic;
 mod upkeep;
 mod upload;

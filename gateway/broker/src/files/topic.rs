@@ -24,6 +24,8 @@ pub struct FileTopic {
     /// `None` for the node's own work.
     pub(super) session: Option<Arc<Session>>,
     pub(super) name: Arc<str>,
+    /// See [`in_place`](Self::in_place).
+    pub(super) original: Option<bytes::Bytes>,
 }
 
 /// What a name must be for a change to take effect. Among the organisation's nodes that is atomic.
@@ -48,7 +50,7 @@ pub struct SinkGuard {
 
 impl FileTopic {
     pub(super) fn new(files: Arc<Files>, log: Arc<Log>, session: Option<Session>, name: &str) -> Self {
-        FileTopic { files, log, session: session.map(Arc::new), name: name.into() }
+        FileTopic { files, log, session: session.map(Arc::new), name: name.into(), original: None }
     }
 
     /// The topic's one partition.

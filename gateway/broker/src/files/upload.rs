@@ -116,6 +116,8 @@ impl FileTopic {
             _ => Some(self.note(file, &Note::Layout(runs)).await?),
         };
         let (size, chunks, Layout { root, in_place, .. }) = (found.size(), found.chunks.len() as u64, found);
+        // An empty file has no chunk to say so.
+        let in_place = in_place || self.original.is_some();
         let manifest = Manifest { name, size, sha256, metadata, chunks, root, layout, etag: commit.etag, in_place };
         let batch = Canonical::single(self.now_ms(), Some(manifest.name.as_bytes()), &manifest.padded())
             .map_err(Refusal::from)?;

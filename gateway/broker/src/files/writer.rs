@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
-use waybill_connector::Acks;
+use waybill_connector::{Acks, Extent, InPlace};
 use waybill_ledger::contract::UPLOADS_PER_ORGANISATION_MAX;
 use waybill_ledger::manifest::{self, Metadata};
 use waybill_node::contracts;
@@ -68,6 +68,11 @@ impl Writer {
     /// How many bytes it has, with those from before it [resumed](super::Upload::resume).
     pub fn position(&self) -> u64 {
         self.position
+    }
+
+    /// Its upload's id, once the first batch is ordered.
+    pub fn id(&self) -> Option<Offset> {
+        self.file
     }
 
     /// Appends bytes. It waits for memory and for the user's quota, but not until they are durable.
@@ -132,7 +137,8 @@ impl Writer {
         }
         let (bytes, mut hasher, now_ms) = (std::mem::take(&mut self.buffer), self.hasher.take(), self.topic.now_ms());
         let Run { writer, first, count } = self.run;
-        let chunk = Chunk { writer, index: first + count, size_bytes: bytes.len() as u32, in_place: false };
+        let in_place = self.topic.original.is_some();
+        let chunk = Chunk { writer, index: first + count, size_bytes: bytes.len() as u32, in_place };
         let (batch, hasher) = compute(bytes.len(), move || {
             hasher.iter_mut().for_each(|hasher| hasher.update(&bytes));
             (Canonical::single(now_ms, None, &bytes), hasher)
@@ -180,7 +186,15 @@ impl FileTopic {
         let room = self.files.room.clone().acquire_many_owned(size_bytes).await.map_err(|_| Refusal::Internal)?;
         let (acks, after) =
             (Acks::All(min_insync(&partition.topic.policy.settings)), partition.replica.reader.executed_height());
-        let batch = Batch { canonical, acks, txn_number: None, declaration, piece: Some(Box::new(piece)) };
+        let in_place = match (piece.kind, self.original.clone()) {
+            (PieceKind::Chunk(Chunk { index, size_bytes, .. }), Some(original)) => {
+                let extent = Extent { original, position: u64::from(index) * u64::from(CHUNK_BYTES), size_bytes };
+                // A record ends with the number of its headers.
+                Some(Box::new(InPlace { extent, tail_bytes: 1 }))
+            }
+            _ => None,
+        };
+        let batch = Batch { canonical, acks, txn_number: None, declaration, piece: Some(Box::new(piece)), in_place };
         let publication = exchange.publisher(&partition)?.publish(batch, room)?;
         metrics::counter!("waybill_produced_bytes_total").increment(size_bytes.into());
         // A job of its own, since erasures wait for undecided batches, and a client may pause for long.

@@ -252,6 +252,7 @@ impl Copier<'_> {
         let mut entries = reader.entries(offsets.start.max(reader.log_start_offset()), ENTRIES_AT_ONCE)?;
         let next = entries.last().map_or(offsets.end, |last| offsets.end.min(last.last_offset() + 1));
         entries.retain(|it| offsets.contains(&it.base_offset) && it.sender == *self.node.org() && reader.is_live(it));
+        entries.retain(|entry| !entry.is_in_place());
         if !self.is_followed() && !entries.is_empty() {
             let mut holdings = connector.holdings(&entries).await?.into_iter();
             entries.retain(|_| holdings.next().is_some_and(|holding| holding.is_whole()));

@@ -236,7 +236,7 @@ impl Work<'_> {
         let (reader, is_ours) = (&replica.reader, sender == self.node.org());
         let (mut entries, mut end) =
             page(reader, attempt, if is_ours { Offset::MAX } else { reader.high_watermark() })?;
-        entries.retain(|entry| entry.sender == *sender && reader.is_live(entry));
+        entries.retain(|entry| entry.sender == *sender && reader.is_live(entry) && !(is_ours && entry.is_in_place()));
         let mut needs = if is_ours {
             self.sort_own(&entries, attempt).await
         } else {

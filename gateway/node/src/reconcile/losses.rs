@@ -95,7 +95,7 @@ impl Work<'_> {
             if end <= offsets.start {
                 return Ok(lost);
             }
-            entries.retain(|entry| entry.sender == *self.node.org() && reader.is_live(entry));
+            entries.retain(|entry| entry.sender == *self.node.org() && reader.is_live(entry) && !entry.is_in_place());
             offsets.start = entries.split_off(at_once(&entries)).first().map_or(end, |next| next.base_offset);
             for (entry, obtained) in entries.iter().zip(self.obtain(reader, &entries).await) {
                 let end = entry.last_offset() + 1;

@@ -137,7 +137,7 @@ impl Reconciler {
                     page(&reader, &Attempt { ranges: ranges.clone(), kind: Kind::Repeated }, Offset::MAX)?;
                 ranges.iter_mut().for_each(|range| range.start = range.start.max(end));
                 ranges.retain(|range| !range.is_empty() && end > next);
-                entries.retain(|entry| entry.sender == *node.org() && reader.is_live(entry));
+                entries.retain(|entry| entry.sender == *node.org() && reader.is_live(entry) && !entry.is_in_place());
                 let mut here = self.has_each(&entries).await?.into_iter();
                 entries.retain(|_| here.next() == Some(is_leaving));
                 for other in &others {

@@ -176,7 +176,7 @@ impl Work<'_> {
         self.destroy_stale(replica, &held).await?;
         pace.0 = Instant::now();
         held.retain(|(entry, holding)| entry.sender == *org && reader.is_live(entry) && (reads || !holding.is_whole()));
-        let mut left: Vec<_> = held.into_iter().map(|(entry, _)| entry).collect();
+        let mut left: Vec<_> = held.into_iter().map(|(entry, _)| entry).filter(|it| !it.is_in_place()).collect();
         while !left.is_empty() && Source::of(self.node, self.ledger).replica().is_some() {
             let page: Vec<_> = left.drain(..at_once(&left)).filter(|entry| reader.is_live(entry)).collect();
             let failed =

@@ -249,7 +249,7 @@ async fn take(
     let acks = if acks == -1 { Acks::All(min_insync(&partition.topic.policy.settings)) } else { Acks::One };
     let mut publication = exchange
         .publisher(&partition)?
-        .publish(Batch { canonical, acks, txn_number, declaration, piece: None }, room)?;
+        .publish(Batch { canonical, acks, txn_number, declaration, piece: None, in_place: None }, room)?;
     if let Start::First(fate) = std::mem::replace(start, Start::Free) {
         publication = publication.telling(fate, &exchange.tasks);
     }
