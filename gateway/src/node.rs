@@ -139,6 +139,7 @@ impl Node {
         // Serve health checks before the node has joined. `/readyz` reports that it has not.
         let hosts = config.web_hosts.iter().cloned().chain([config.http_listener.host.to_ascii_lowercase()]).collect();
         http::serve(broker.clone(), metrics, http_listener, hosts, &serving);
+        waybill_folders::start(&broker, &config.folders, &serving);
         crate::backup::start(broker.ledgers.clone(), identity.clone(), &port, &serving);
         crate::joining::start(config, &agreement, (broker.clone(), identity), &serving);
         serving.restarting("certificates", certificates.clone(), Certificates::watch);

@@ -162,7 +162,8 @@ async fn answer(shared: Arc<Shared>, request: Request<Incoming>) -> Response<Bod
     let (head, body) = request.into_parts();
     let Ok(body) = body.collect().await else { return failure(StatusCode::BAD_REQUEST) };
     shared.requests.lock().push(head.method.clone());
-    if head.method == Method::POST || head.method == Method::PUT && head.headers.contains_key("if-none-match") {
+    let deletes_many = head.method == Method::POST && head.uri.query().is_some_and(|query| query.starts_with("delete"));
+    if deletes_many || head.method == Method::PUT && head.headers.contains_key("if-none-match") {
         return failure(StatusCode::NOT_IMPLEMENTED);
     }
     let mut fault = shared.fault.subscribe();

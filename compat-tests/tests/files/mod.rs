@@ -1,3 +1,4 @@
 //! Topics of files, through each way in and out.
+mod folders;
 mod receipts;
 mod s3;

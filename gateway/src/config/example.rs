@@ -5,7 +5,7 @@
 //! | `## ` | a section's title |
 //! | `# ` | a comment on the settings below it |
 //! | `#: ` | a setting with its default |
-//! | `#   ` | a setting without a default, with a sample value |
+//! | `#   ` | a setting without a default, with a sample value, or a repeated table with the keys below it |
 
 /// A configuration file with every setting commented out.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +22,7 @@ pub struct Described {
     /// The title above it.
     pub section: &'static str,
     /// Its key.
-    pub name: &'static str,
+    pub name: String,
     /// Its default in TOML, if it has one.
     pub default: Option<&'static str>,
     /// The nearest comment above it.
@@ -40,12 +40,16 @@ impl Example {
     /// Its settings, in order.
     pub fn settings(&self) -> Vec<Described> {
         let (mut settings, mut section, mut comment, mut in_comment) = (Vec::new(), "", Vec::new(), false);
+        let mut table = None;
         for line in self.text.lines() {
             let setting = |prefix| line.strip_prefix(prefix)?.split_once(" = ");
             let continues = std::mem::take(&mut in_comment);
             if let Some((name, value)) = setting("#: ").or_else(|| setting("#   ")) {
                 let default = line.starts_with("#:").then_some(value);
+                let name = table.map_or(name.into(), |table| format!("{table}.1.{name}"));
                 settings.push(Described { section, name, default, comment: comment.join(" ") });
+            } else if let Some(header) = line.strip_prefix("#   [[") {
+                table = header.strip_suffix("]]");
             } else if let Some(title) = line.strip_prefix("## ") {
                 section = title;
                 comment.clear();

@@ -12,6 +12,7 @@ mod connector;
 mod detector;
 mod events;
 mod example;
+mod folders;
 mod groups;
 mod moving;
 mod payload;
@@ -191,6 +192,7 @@ impl NodeConfig {
                 self.check_connector(connector, &prepared)
                     .map_err(|what| self.process.wrong("connector.node", what))?;
             }
+            folders::check_connector(&self.process, prepared.has_connector, self.connector)?;
             Ok(prepared)
         });
         let files =

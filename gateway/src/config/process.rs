@@ -56,6 +56,8 @@ pub struct ProcessConfig {
     pub(super) ledger_retention: Option<Duration>,
     /// The event log and webhooks.
     pub(super) events: waybill_broker::observe::events::Settings,
+    /// Sources and sinks.
+    pub folders: waybill_folders::Settings,
     /// The detector of unusual behaviour.
     pub(super) detector: waybill_broker::observe::detector::Settings,
     /// How work avoids slow nodes.
@@ -106,6 +108,13 @@ impl ProcessConfig {
         let backoff_ms = values.read("log.cleaner.backoff.ms", "15000", |text| number(text, 1..=WEEK_MS));
         let ledger_retention = values.read("ledger.retention", "never", duration_or_never);
         let events = super::events::read(values, &dir);
+        let own = [
+            ("data.dir", data_dir.as_deref()),
+            ("keys", keys.as_deref()),
+            ("root.dir", root.as_ref().and_then(Option::as_deref)),
+            ("this file", Some(file)),
+        ];
+        let folders = super::folders::read(values, &dir, &own);
         let detector = super::detector::read(values);
         let load_policy = values.read("load.policy", "cost", str::parse);
         Some(ProcessConfig {
@@ -125,6 +134,7 @@ impl ProcessConfig {
             cleaner_backoff: Duration::from_millis(backoff_ms?.unsigned_abs()),
             ledger_retention: ledger_retention?,
             events: events?,
+            folders: folders?,
             detector: detector?,
             load_policy: load_policy?,
             origins: Origins::default(),

@@ -40,7 +40,7 @@ fn the_page_says_what_the_examples_say() {
     let page = std::fs::read_to_string(PAGE).unwrap();
     let (introduction, recorded) = page.split_once(MARK).unwrap();
     let (own, shared): (Vec<_>, Vec<_>) =
-        Example::CONNECTOR.settings().into_iter().partition(|setting| !Example::NODE.has(setting.name));
+        Example::CONNECTOR.settings().into_iter().partition(|setting| !Example::NODE.has(&setting.name));
     let shared: Vec<_> = shared.iter().map(|setting| format!("`{}`", setting.name)).collect();
     let generated = format!(
         "\n## node.toml\n{}\n## connector.toml\nIt shares these settings with `node.toml`: {}.\n{}",
@@ -62,7 +62,7 @@ fn tables(example: &Example, settings: &[Described]) -> String {
             let name = setting.name.replace("webhooks.billing.", "webhooks.NAME.");
             let default = setting.default.map_or("none".into(), |default| format!("`{default}`"));
             let meaning = setting.comment.replace('|', "\\|");
-            text += &format!("| `{name}` | {default} | {meaning}{} |\n", range(example, setting.name));
+            text += &format!("| `{name}` | {default} | {meaning}{} |\n", range(example, &setting.name));
         }
     }
     text

@@ -13,6 +13,9 @@ use waybill_ledger::genesis::split_address;
 use waybill_ledger::text_file;
 use waybill_node::listener::Address;
 
+/// The tables that can be repeated. The key `topic` of the second `[[sink]]` is the setting `sink.2.topic`.
+pub(super) const REPEATED: [&str; 2] = ["source", "sink"];
+
 /// A problem that the operator must fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mistake {
@@ -233,6 +236,11 @@ impl Values {
         if let Some(example) = Example::ALL.iter().find(|example| example.has(name)) {
             return format!(" of this process: it belongs in {}", example.file_name);
         }
+        if let Some(table) =
+            REPEATED.iter().find(|table| [".topic", ".path"].map(Some).contains(&name.strip_prefix(**table)))
+        {
+            return format!(": begin each {table} with the line [[{table}]]");
+        }
         // In TOML, every key below `[table]` belongs to that table.
         if let Some(meant) =
             self.asked.iter().filter(|known| name.ends_with(&format!(".{known}"))).max_by_key(|known| known.len())
@@ -258,9 +266,12 @@ fn without_secrets(text: &str) -> String {
 pub(super) fn flatten(prefix: &str, table: &dyn TableLike, take: &mut dyn FnMut(String, &Item)) {
     for (key, item) in table.iter() {
         let name = if prefix.is_empty() { key.to_owned() } else { format!("{prefix}.{key}") };
-        match item.as_table_like() {
-            Some(inner) => flatten(&name, inner, take),
-            None => take(name, item),
+        match (item.as_table_like(), item.as_array_of_tables()) {
+            (Some(inner), _) => flatten(&name, inner, take),
+            (_, Some(tables)) if REPEATED.contains(&name.as_str()) => {
+                (1..).zip(tables).for_each(|(number, inner)| flatten(&format!("{name}.{number}"), inner, take));
+            }
+            _ => take(name, item),
         }
     }
 }

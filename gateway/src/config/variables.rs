@@ -32,7 +32,7 @@ pub(super) fn judge(variable: &str, settings: &BTreeSet<String>) -> Verdict {
         return Verdict::Fine;
     }
     // A node and its connector may share an environment. A number at the end is not a typing error.
-    if Example::ALL.iter().flat_map(Example::settings).any(|setting| is_variable_of(setting.name))
+    if Example::ALL.iter().flat_map(Example::settings).any(|setting| is_variable_of(&setting.name))
         || name.ends_with(|last: char| last.is_ascii_digit())
     {
         return Verdict::Unknown;
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     fn judge_for(example: &Example, name: &str) -> Verdict {
-        let settings = example.settings().into_iter().map(|setting| setting.name.to_owned());
+        let settings = example.settings().into_iter().map(|setting| setting.name);
         judge(&format!("{PREFIX}{name}"), &settings.collect())
     }
 

@@ -60,6 +60,7 @@ mod tests {
             "gateway",
             "gateway/admin",
             "gateway/broker",
+            "gateway/folders",
             "gateway/node",
             "gateway/s3",
             "consensus",

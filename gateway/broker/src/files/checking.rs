@@ -18,7 +18,7 @@ use waybill_ledger::partition::Entry;
 use waybill_node::holds;
 use waybill_node::ledgers::order;
 use waybill_types::files::FilesChecked;
-use waybill_types::{Offset, Transaction};
+use waybill_types::{Offset, OrgId, Transaction};
 
 const FILES_AT_ONCE: usize = 256;
 /// How long checks collect, so that one transaction covers many.
@@ -98,7 +98,7 @@ async fn check(topic: &FileTopic, offsets: &[Offset]) -> Result<Vec<Offset>, Fil
     let mut left = Vec::new();
     for (offset, file) in due.iter().zip(topic.files_at(&due).await?) {
         let is_done = match file {
-            Ok(file) if is_lazy && !is_received(log, &file).await.unwrap_or(false) => Ok(false),
+            Ok(file) if is_lazy && !file.is_received_by(log.org()).await.unwrap_or(false) => Ok(false),
             Ok(file) => file.check().await.map(|()| true),
             Err(error) => Err(error),
         };
@@ -109,12 +109,14 @@ async fn check(topic: &FileTopic, offsets: &[Offset]) -> Result<Vec<Offset>, Fil
     Ok(left)
 }
 
-/// Whether the organisation has signed for each chunk.
-async fn is_received(log: &Log, file: &File) -> Result<bool, FileError> {
-    let global = log.ledgers().consensus.global();
-    let ranges = global.received(log.ledger, log.org(), file.id()..=file.entry.base_offset)?;
-    let has = |at: Offset| ranges.get(ranges.partition_point(|it| it.last < at)).is_some_and(|it| it.first <= at);
-    Ok(file.layout().await?.chunks.iter().all(|(offset, _)| has(*offset)))
+impl File {
+    /// Whether an organisation has signed for each chunk, which it does once that is durable there.
+    pub async fn is_received_by(&self, org: &OrgId) -> Result<bool, FileError> {
+        let log = &self.topic.log;
+        let ranges = log.ledgers().consensus.global().received(log.ledger, org, self.id()..=self.entry.base_offset)?;
+        let has = |at: Offset| ranges.get(ranges.partition_point(|it| it.last < at)).is_some_and(|it| it.first <= at);
+        Ok(self.layout().await?.chunks.iter().all(|(offset, _)| has(*offset)))
+    }
 }
 
 /// False if some were not ordered.

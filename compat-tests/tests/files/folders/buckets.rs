@@ -1,0 +1,53 @@
+//! A prefix as a source, and another as a sink. The tests' S3 server keeps each object as a file.
+
+use waybill_compat_tests::organisations::{Organisations, Process};
+use waybill_compat_tests::turn;
+use waybill_test_servers::s3::{BUCKET, Fault, S3};
+
+use super::{MIB, Story, TWO, content};
+
+#[test]
+fn objects_go_from_bucket_to_bucket_also_after_either_has_failed() {
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let (mut story, large, servers) = (Story::new(&organisations), content(1, 8 * MIB + 1), [S3::start(), S3::start()]);
+    let [ours, theirs] = servers.each_ref().map(|server| server.root().join(BUCKET));
+    let moved = format!("settle.ms = 50\nscan.ms = 100\nafter.delivery = 'move'\nmove.to = 's3://{BUCKET}/sent'");
+    organisations.configure("acme", &format!("[[source]]\ntopic = 'scans'\npath = 's3://{BUCKET}/out'\n{moved}"));
+    organisations.configure("globex", &format!("[[sink]]\ntopic = 'scans'\npath = 's3://{BUCKET}/in/'"));
+    let spawn = |at: usize| {
+        organisations.spawn_with(TWO[at].0, &servers[at].variables().each_ref().map(|(name, it)| (*name, it.as_str())))
+    };
+    story.put(ours.join("out/März/50% #1"), "odd");
+    story.put(ours.join("out/empty"), "");
+    story.put(ours.join("out/local"), "acme's");
+    story.put(ours.join("outside"), "stays");
+    story.put(theirs.join("in/local"), "globex's");
+    organisations.configure("acme", "[[source]]\ntopic = 'films'\npath = '../films'\nsettle.ms = 50");
+    organisations.configure("globex", &format!("[[sink]]\ntopic = 'films'\npath = 's3://{BUCKET}'"));
+    story.put("films/large", &large);
+    story.nodes.extend([spawn(0), spawn(1)]);
+    story.nodes.iter().for_each(Process::wait_until_open);
+    story.has(theirs.join("in/März/50% #1"), "odd");
+    story.has(theirs.join("in/empty"), "");
+    story.has(theirs.join("large"), &large);
+    story.has(ours.join("sent/März/50% #1"), "odd");
+    story.loses(ours.join("out/März/50% #1"));
+    story.alert("globex", "sink-refused");
+    story.has(theirs.join("in/local"), "globex's");
+
+    story.kill("globex");
+    story.put(ours.join("out/März/50% #1"), &large[..=MIB]);
+    story.reaches("acme", "files_sent_total", 5);
+    story.kill("acme");
+    servers[0].go_away();
+    servers[1].set_fault(Some(Fault::Refuses(&["PUT"])));
+    story.nodes.extend([spawn(0), spawn(1)]);
+    story.alert("acme", "source-paused");
+    servers[0].come_back();
+    let alert = story.alert("globex", "sink-paused");
+    assert!(alert.contains("status 503") && !alert.contains("rz/50"), "{alert}");
+    servers[1].set_fault(None);
+    story.has(theirs.join("in/März/50% #1"), &large[..=MIB]);
+    assert_eq!(["files_sent_total", "files_dropped_total withdrawn"].map(|it| story.metric("acme", it)), [0, 0]);
+    assert_eq!(servers[1].objects("in").len(), 3);
+}

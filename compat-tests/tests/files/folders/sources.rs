@@ -1,0 +1,106 @@
+//! Originals stay where they are, and other programs do with them what they like.
+
+use std::fs;
+use std::os::unix::fs::{FileExt, symlink};
+use std::process::Command;
+
+use waybill_compat_tests::organisations::Organisations;
+use waybill_compat_tests::wait::LIMIT;
+use waybill_compat_tests::{command, turn};
+
+use super::{DELETE, MIB, SEALED, Story, TWO, content};
+
+#[test]
+fn a_sealed_file_is_served_from_its_original_only_while_that_is_unchanged() {
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let (mut story, large) = (Story::new(&organisations), content(1, 9 * MIB + 1));
+    story.start(&["acme", "globex"]);
+    story.create("plans", &[SEALED]);
+    story.source("acme", "plans", "out", "scan.ms = 3600000");
+    story.put("out/merger/large", &large);
+    story.put("out/merger-empty", "");
+    story.put("out/merger-changed", "first draft");
+    story.put("out/merger-removed", "a mistake");
+    story.put("private/salaries", "not for partners");
+    symlink("../private", story.path("out/folder")).unwrap();
+    symlink("../private/salaries", story.path("out/file")).unwrap();
+    fs::write(story.path("out/.waybill-1-2"), "half of a file").unwrap();
+    fs::hard_link(story.path("out/merger-changed"), story.path("private/draft")).unwrap();
+    story.kill("globex");
+    story.restart("acme");
+    story.reaches("acme", "files_sent_total", 4);
+    assert!(story.metric("acme", "kept_bytes_total") < large.len() / 100);
+
+    // Now no chunk is in memory. A write through the other link wakes no scan, so the pull comes first.
+    story.kill("acme");
+    fs::remove_file(story.path("out/merger-removed")).unwrap();
+    story.start(&["acme"]);
+    assert!(!story.alert("acme", "file-withdrawn").contains("merger"));
+    let draft = fs::File::options().write(true).open(story.path("private/draft")).unwrap();
+    let modified = draft.metadata().unwrap().modified().unwrap();
+    draft.write_all_at(b"final", 0).and_then(|()| draft.set_modified(modified)).unwrap();
+    story.sink("globex", "plans", "in");
+    story.start(&["globex"]);
+    story.reaches("acme", "rebuilt_chunks_total changed", 1);
+    story.has("in/merger/large", &large);
+    assert!(!story.path("in/merger-changed").exists());
+
+    story.put("out/later", "goes on");
+    story.has("in/later", "goes on");
+    story.has("in/merger-changed", "final draft");
+    story.has("in/merger-empty", "");
+    assert_eq!(story.entries("in"), "later merger merger-changed merger-empty");
+    assert_eq!(["files_sent_total", "files_dropped_total withdrawn"].map(|it| story.metric("acme", it)), [2, 2]);
+    for node in ["acme", "globex"] {
+        story.misses_no_payload(node);
+        let mut grep = Command::new("grep");
+        grep.args(["-rlE", "merger|draft"]).args([organisations.data(node), organisations.log(node)]);
+        assert_eq!(command::run(&mut grep, b"", LIMIT).text(), "");
+    }
+}
+
+#[test]
+fn originals_go_only_after_delivery_and_what_was_erased_is_not_sent_again() {
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let mut story = Story::new(&organisations);
+    story.source("acme", "kept", "kept", "");
+    story.source("acme", "moved", "moved", "after.delivery = 'move'\nmove.to = '../archive'");
+    story.source("acme", "deleted", "deleted", DELETE);
+    ["kept", "moved", "deleted"].into_iter().for_each(|topic| story.sink("globex", topic, "in"));
+    ["kept/erased", "kept/removed", "moved/2027/report", "deleted/first"].into_iter().for_each(|it| story.put(it, it));
+    story.start(&["acme", "globex"]);
+    story.has("archive/2027/report", "moved/2027/report");
+    story.loses("deleted/first");
+    story.has("in/first", "deleted/first");
+    story.has("in/erased", "kept/erased");
+    story.has("in/removed", "kept/removed");
+    story.put("moved/2027/report", "another");
+    story.has("in/2027/report", "another");
+    story.loses("moved/2027/report");
+    assert!(story.entries("archive/2027").starts_with("report report.1"));
+    story.file("acme", "rm kept erased --erase --reason asked");
+    story.file("acme", "rm kept removed");
+    story.reaches("acme", "removed_payloads_total outbox", 3);
+
+    story.kill("globex");
+    story.put("deleted/second", "waits");
+    story.reaches("acme", "files_sent_total", 6);
+    fs::rename(story.path("deleted"), story.path("away")).unwrap();
+    story.alert("acme", "source-paused");
+    story.kill("acme");
+    fs::rename(story.path("away"), story.path("deleted")).unwrap();
+    story.put("kept/erased", "kept/erased");
+    story.put("kept/new", "new");
+    story.put("kept/line\nbreak", "cannot have this name");
+    story.start(&["acme"]);
+    assert!(story.alert("acme", "source-skipped").contains("control characters"));
+    story.reaches("acme", "files_sent_total", 1);
+    assert_eq!(story.file("acme", "get moved 2027/report -o -").text(), "another");
+    assert_eq!(story.entries("deleted"), "second");
+
+    story.start(&["globex"]);
+    story.has("in/second", "waits");
+    story.loses("deleted/second");
+    assert_eq!(["files_sent_total", "files_dropped_total withdrawn"].map(|it| story.metric("acme", it)), [1, 0]);
+    story.misses_no_payload("acme");
+}

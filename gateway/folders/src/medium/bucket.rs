@@ -1,0 +1,134 @@
+//! The objects below a prefix.
+
+use super::{Stamp, changed, unless_absent};
+use crate::root::{check_name, is_temporary};
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::path::Path;
+use object_store::{Error, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt};
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+use waybill_connector::store::object::BucketAddress;
+use waybill_types::digest::Hasher;
+
+/// Each takes a connection.
+pub(crate) const REQUESTS_MAX: usize = 32;
+/// S3's limit, which counts the prefix.
+const KEY_BYTES_MAX: usize = 1024;
+
+/// A bucket's client, and a prefix.
+#[derive(derive_more::Debug, derive_more::Display)]
+#[display("{name}/{prefix}")]
+#[debug("{self}")]
+pub struct Bucket {
+    /// With its scheme.
+    pub(super) name: String,
+    pub(crate) store: Arc<dyn ObjectStore>,
+    prefix: Path,
+    requests: Semaphore,
+}
+
+impl Bucket {
+    pub(super) fn new(address: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
+        let (store, prefix) = BucketAddress::new(address, environment)?.connect()?;
+        let name = Vec::from_iter(address.split('/').take(3)).join("/");
+        Ok(Bucket { name, store, prefix, requests: Semaphore::new(REQUESTS_MAX) })
+    }
+
+    pub(super) fn contains(&self, other: &Bucket) -> bool {
+        self.name == other.name && other.prefix.prefix_matches(&self.prefix)
+    }
+
+    pub(crate) fn key(&self, name: &str) -> io::Result<Path> {
+        check_name(name)?;
+        let key = Path::parse(format!("{}/{name}", self.prefix)).ok().filter(|key| key.as_ref().len() <= KEY_BYTES_MAX);
+        key.ok_or_else(|| io::Error::new(ErrorKind::InvalidFilename, "its name is too long for a key, or not valid"))
+    }
+
+    /// Makes a request when its turn has come.
+    pub(crate) async fn ask<T>(&self, request: impl Future<Output = Result<T, Error>>) -> io::Result<T> {
+        let _turn = self.requests.acquire().await;
+        request.await.map_err(without_key)
+    }
+
+    pub(crate) async fn list(&self, mut meet: impl FnMut(&str, Stamp)) -> io::Result<()> {
+        let mut objects = self.store.list(Some(&self.prefix));
+        while let Some(object) = objects.try_next().await.map_err(without_key)? {
+            let name = object.location.as_ref().strip_prefix(self.prefix.as_ref()).unwrap_or_default();
+            if !name.is_empty() && !is_temporary(name) {
+                meet(name.trim_start_matches('/'), stamp_of(&object));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn stamp(&self, name: &str) -> io::Result<Stamp> {
+        Ok(stamp_of(&self.ask(self.store.head(&self.key(name)?)).await?))
+    }
+
+    pub(super) async fn read(&self, name: &str, range: Range<u64>) -> io::Result<(Bytes, Stamp)> {
+        if range.is_empty() {
+            return Ok((Bytes::new(), self.stamp(name).await?));
+        }
+        let (key, options) = (self.key(name)?, GetOptions { range: Some(range.clone().into()), ..Default::default() });
+        let reading = async {
+            let answer = self.store.get_opts(&key, options).await?;
+            let stamp = stamp_of(&answer.meta);
+            Ok((answer.bytes().await?, stamp))
+        };
+        match self.ask(reading).await {
+            Ok((bytes, _)) if bytes.len() as u64 != range.end - range.start => Err(changed()),
+            Err(error) if error.kind() == ErrorKind::Other && self.stamp(name).await?.size < range.end => {
+                Err(changed())
+            }
+            read => read,
+        }
+    }
+
+    pub(super) async fn delete(&self, name: &str, stamp: Stamp) -> io::Result<()> {
+        // One turn for both requests keeps the time between them short.
+        let (key, _turn) = (self.key(name)?, self.requests.acquire().await);
+        stamp.check(stamp_of(&self.store.head(&key).await.map_err(without_key)?))?;
+        self.store.delete(&key).await.map_err(without_key)
+    }
+
+    pub(super) async fn move_to(&self, name: &str, stamp: Stamp, destination: &Bucket) -> io::Result<()> {
+        let to = match unless_absent(destination.stamp(name).await)? {
+            Some(_) => destination.key(&stamp.second_name(name))?,
+            None => destination.key(name)?,
+        };
+        stamp.check(self.stamp(name).await?)?;
+        self.ask(self.store.copy(&self.key(name)?, &to)).await?;
+        self.delete(name, stamp).await
+    }
+}
+
+fn stamp_of(object: &ObjectMeta) -> Stamp {
+    // Azure quotes an ETag in headers, and not in listings.
+    let digest =
+        object.e_tag.as_ref().map(|etag| Hasher::digest(b"waybill-etag-v1", etag.trim_matches('"').as_bytes()));
+    let mark = digest.map(|digest| i64::from_be_bytes(std::array::from_fn(|at| digest.0[at])));
+    Stamp { size: object.size, modified_ns: object.last_modified.timestamp_nanos_opt().unwrap_or_default(), mark }
+}
+
+/// The client's messages quote keys, so only their gist is kept.
+fn without_key(error: Error) -> io::Error {
+    match error {
+        Error::NotFound { .. } => io::Error::new(ErrorKind::NotFound, "there is no such bucket or object"),
+        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => io::Error::new(
+            ErrorKind::PermissionDenied,
+            "the bucket denies access: check the credentials and its policy",
+        ),
+        Error::InvalidPath { .. } => {
+            io::Error::other("a key has `//`, `..` or a control character: rename that object")
+        }
+        error => {
+            match error.to_string().split_once("status code: ").and_then(|it| it.1.get(..3)?.parse::<u16>().ok()) {
+                Some(status) => io::Error::other(format!("the bucket answers with status {status}")),
+                None => io::Error::other("the bucket does not answer, or there are no credentials for it"),
+            }
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! The regular files below a folder. The root is opened anew each time, so it can be unmounted or replaced.
+
+use super::{SECOND_NS, Stamp, changed, unless_absent};
+use crate::root::{Place, Root, is_temporary};
+use bytes::Bytes;
+use rustix::fs::{AtFlags, Dir, FileType, Stat};
+use rustix::io::Errno;
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+use waybill_ledger::manifest::NAME_BYTES_MAX;
+use waybill_tasks::blocking;
+use waybill_types::digest::Hasher;
+
+/// A mount that hangs takes no more threads than this.
+const THREADS_MAX: usize = 16;
+
+/// A folder by its path.
+#[derive(derive_more::Debug, derive_more::Display)]
+#[display("{}", path.display())]
+#[debug("{self}")]
+pub struct Folder {
+    pub(crate) path: PathBuf,
+    threads: Arc<Semaphore>,
+}
+
+/// What a walk comes across.
+pub(crate) enum Met<'a> {
+    /// A folder that is listed next.
+    Folder(&'a str),
+    File(&'a str, Stamp),
+    /// Something that may be or hold files.
+    Unreadable(io::Error),
+}
+
+impl Folder {
+    pub(super) fn new(path: &Path) -> Self {
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        Folder { path, threads: Arc::new(Semaphore::new(THREADS_MAX)) }
+    }
+
+    /// Its path without links, as far as it exists.
+    pub(crate) fn resolved(&self) -> PathBuf {
+        let resolve = |above: &Path| Some(above.canonicalize().ok()?.join(self.path.strip_prefix(above).ok()?));
+        self.path.ancestors().find_map(resolve).unwrap_or_else(|| self.path.clone())
+    }
+
+    pub(crate) fn create(&self) -> io::Result<Root> {
+        std::fs::create_dir_all(&self.path).and_then(|()| Root::open(&self.path)).map_err(|error| self.failed(&error))
+    }
+
+    pub(crate) async fn with_root<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Root) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (folder, turn) = (self.clone(), self.threads.clone().acquire_owned().await);
+        let working = blocking(move || {
+            let _turn = turn;
+            work(&Root::open(&folder.path).map_err(|error| folder.failed(&error))?)
+        });
+        working.await
+    }
+
+    fn failed(&self, error: &io::Error) -> io::Error {
+        io::Error::other(format!("{self} cannot be opened: {error}"))
+    }
+}
+
+impl Stamp {
+    fn of_times(size: u64, modified: (i64, i64), changed: (i64, i64)) -> Self {
+        let ns = |(seconds, ns): (i64, i64)| seconds.wrapping_mul(SECOND_NS).wrapping_add(ns);
+        // Some network file systems keep no time of change.
+        Stamp { size, modified_ns: ns(modified), mark: Some(ns(changed).wrapping_add(ns(modified))) }
+    }
+
+    fn of_entry(it: &Stat) -> Self {
+        Stamp::of_times(
+            it.st_size as _,
+            (it.st_mtime as _, it.st_mtime_nsec as _),
+            (it.st_ctime as _, it.st_ctime_nsec as _),
+        )
+    }
+
+    fn of_file(it: &std::fs::Metadata) -> io::Result<Self> {
+        let stamp = Stamp::of_times(it.len(), (it.mtime(), it.mtime_nsec()), (it.ctime(), it.ctime_nsec()));
+        if it.is_file() { Ok(stamp) } else { Err(ErrorKind::NotFound.into()) }
+    }
+}
+
+/// Goes through all that is below the root, except links and temporary files. Fails only if the root cannot be listed.
+pub(crate) fn walk(root: &Root, meet: &mut dyn FnMut(Met)) -> io::Result<()> {
+    let mut left = vec![String::new()];
+    while let Some(prefix) = left.pop() {
+        meet(Met::Folder(&prefix));
+        let folder = prefix.split_terminator('/').try_fold(root.clone(), |folder, step| folder.enter(step));
+        match folder.and_then(|folder| list(&folder, &prefix, &mut left, meet)).map_err(link_as_absent) {
+            Err(error) if prefix.is_empty() => return Err(error),
+            Err(error) if error.kind() != ErrorKind::NotFound => meet(Met::Unreadable(error)),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn list(folder: &Root, prefix: &str, folders: &mut Vec<String>, meet: &mut dyn FnMut(Met)) -> io::Result<()> {
+    for entry in Dir::read_from(&folder.0)? {
+        let entry = entry?;
+        let Some(leaf) = entry.file_name().to_str().ok().filter(|it| prefix.len() + it.len() <= NAME_BYTES_MAX) else {
+            let reason = format!("a name is not UTF-8, or has more than {NAME_BYTES_MAX} bytes");
+            meet(Met::Unreadable(io::Error::new(ErrorKind::InvalidFilename, reason)));
+            continue;
+        };
+        if [".", "..", "lost+found"].contains(&leaf) || is_temporary(leaf) {
+            continue;
+        }
+        let stat = match rustix::fs::statat(&folder.0, leaf, AtFlags::SYMLINK_NOFOLLOW) {
+            Err(Errno::NOENT) => continue,
+            stat => stat?,
+        };
+        match FileType::from_raw_mode(stat.st_mode) {
+            FileType::Directory => folders.push(format!("{prefix}{leaf}/")),
+            FileType::RegularFile => meet(Met::File(&[prefix, leaf].concat(), Stamp::of_entry(&stat))),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn stamp(root: &Root, name: &str) -> io::Result<Stamp> {
+    Stamp::of_file(&root.find(name).map_err(link_as_absent)?.metadata()?)
+}
+
+pub(super) fn read(root: &Root, name: &str, range: Range<u64>) -> io::Result<(Bytes, Stamp)> {
+    let file = root.find(name).and_then(|place| place.open()).map_err(link_as_absent)?;
+    let mut bytes = vec![0; (range.end - range.start) as usize];
+    match (file.read_exact_at(&mut bytes, range.start), Stamp::of_file(&file.metadata()?)?) {
+        (Err(error), _) if error.kind() == ErrorKind::UnexpectedEof => Err(changed()),
+        (read, stamp) => read.map(|()| (bytes.into(), stamp)),
+    }
+}
+
+pub(super) fn delete(root: &Root, name: &str, stamp: Stamp) -> io::Result<()> {
+    unchanged(root, name, stamp)?.remove()
+}
+
+pub(super) fn move_to(root: &Root, name: &str, stamp: Stamp, destination: &Root) -> io::Result<()> {
+    let mut to = destination.make_way(name)?;
+    if unless_absent(to.metadata())?.is_some() {
+        to = destination.find(&stamp.second_name(name))?;
+    }
+    let from = unchanged(root, name, stamp)?;
+    match from.rename_new(&to) {
+        Err(error) if error.kind() == ErrorKind::CrossesDevices => {
+            let temporary = to.folder.temporary(&Hasher::digest(b"waybill-move-v1", name.as_bytes()).to_string());
+            let copied = copy(&from, stamp, &temporary).and_then(|()| temporary.rename_new(&to));
+            copied.inspect_err(|_| _ = temporary.remove())?;
+            to.folder.sync()?;
+            delete(root, name, stamp)
+        }
+        renamed => renamed,
+    }
+}
+
+fn copy(from: &Place, stamp: Stamp, to: &Place) -> io::Result<()> {
+    let (mut original, mut copy) = (from.open()?, to.create()?);
+    // Not every file system has permissions and times.
+    let _ = rustix::fs::fchmod(&copy, (original.metadata()?.mode() & 0o777).into());
+    io::copy(&mut original, &mut copy)?;
+    let metadata = original.metadata()?;
+    stamp.check(Stamp::of_file(&metadata)?)?;
+    let _ = copy.set_modified(metadata.modified()?);
+    copy.sync_all()
+}
+
+pub(crate) fn unchanged(root: &Root, name: &str, stamp: Stamp) -> io::Result<Place> {
+    let place = root.find(name).map_err(link_as_absent)?;
+    stamp.check(Stamp::of_file(&place.metadata()?)?).map(|()| place)
+}
+
+fn link_as_absent(error: io::Error) -> io::Error {
+    match Errno::from_io_error(&error) {
+        Some(Errno::LOOP | Errno::NOTDIR) => ErrorKind::NotFound.into(),
+        _ => error,
+    }
+}

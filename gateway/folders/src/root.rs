@@ -1,0 +1,199 @@
+//! Other people's names below a folder. All calls block, and no error has a name in it.
+//!
+//! A path is walked one descriptor at a time, so a link that appears during the walk is not followed either.
+
+use rustix::fs::{AtFlags, Mode, OFlags, RenameFlags};
+use rustix::io::Errno;
+use std::fs::{File, Metadata};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+
+/// What the names of unfinished files begin with. Sources skip them, and no partner's file can have such a name.
+pub const TEMPORARY_PREFIX: &str = ".waybill-";
+
+const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
+
+/// Fails with [`ErrorKind::InvalidFilename`] unless a name is a plain relative path.
+pub fn check_name(name: &str) -> io::Result<()> {
+    // Windows shares take a backslash for a separator.
+    let reason = if name.split(['/', '\\']).any(|step| ["", ".", ".."].contains(&step)) {
+        "its name is absolute, or has a part that is empty, `.` or `..`"
+    } else if is_temporary(name) {
+        "its name is reserved for temporary files"
+    } else {
+        return Ok(());
+    };
+    Err(io::Error::new(ErrorKind::InvalidFilename, reason))
+}
+
+pub(crate) fn is_temporary(name: &str) -> bool {
+    let mut beginnings = name.split('/').filter_map(|step| step.get(..TEMPORARY_PREFIX.len()));
+    beginnings.any(|beginning| beginning.eq_ignore_ascii_case(TEMPORARY_PREFIX))
+}
+
+/// An open folder.
+#[derive(Clone, Debug)]
+pub struct Root(pub(crate) Arc<File>);
+
+impl Root {
+    /// The path is the user's own, so links in it are followed.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        Ok(Root(Arc::new(rustix::fs::open(path, FOLDER, Mode::empty())?.into())))
+    }
+
+    /// Where a name belongs. Fails with [`ErrorKind::NotADirectory`] if a link or a file is on the way.
+    pub fn find(&self, name: &str) -> io::Result<Place> {
+        self.walk(name, false)
+    }
+
+    /// The same, and creates the folders on the way.
+    pub fn make_way(&self, name: &str) -> io::Result<Place> {
+        self.walk(name, true)
+    }
+
+    /// A place in this folder for an unfinished file. `tag` is the caller's own text.
+    pub fn temporary(&self, tag: &str) -> Place {
+        Place { folder: self.clone(), leaf: format!("{TEMPORARY_PREFIX}{tag}") }
+    }
+
+    /// Makes its entries durable.
+    pub fn sync(&self) -> io::Result<()> {
+        // Some network file systems cannot sync a folder.
+        self.0.sync_all().or_else(|error| if error.kind() == ErrorKind::InvalidInput { Ok(()) } else { Err(error) })
+    }
+
+    pub(crate) fn enter(&self, step: &str) -> io::Result<Root> {
+        Ok(Root(Arc::new(rustix::fs::openat(&self.0, step, FOLDER | OFlags::NOFOLLOW, Mode::empty())?.into())))
+    }
+
+    fn walk(&self, name: &str, creates: bool) -> io::Result<Place> {
+        check_name(name)?;
+        let (mut folder, mut steps) = (self.clone(), name.split('/'));
+        let leaf = steps.next_back().unwrap_or_default().to_owned();
+        for step in steps {
+            folder = match folder.enter(step) {
+                Err(error) if creates && error.kind() == ErrorKind::NotFound => {
+                    match rustix::fs::mkdirat(&folder.0, step, Mode::from(0o777)) {
+                        Ok(()) | Err(Errno::EXIST) => folder.enter(step)?,
+                        Err(error) => return Err(error.into()),
+                    }
+                }
+                entered => entered?,
+            };
+        }
+        Ok(Place { folder, leaf })
+    }
+}
+
+/// One entry of a folder, which need not exist. If it is a link, that is never followed.
+#[derive(Clone)]
+pub struct Place {
+    /// The folder that it is in.
+    pub folder: Root,
+    leaf: String,
+}
+
+impl Place {
+    /// What is there.
+    pub fn metadata(&self) -> io::Result<Metadata> {
+        self.open_with(OFlags::PATH)?.metadata()
+    }
+
+    /// Opens it for reading.
+    pub fn open(&self) -> io::Result<File> {
+        self.open_with(OFlags::RDONLY)
+    }
+
+    /// Opens it for reading and appending, and creates it if need be.
+    pub fn append(&self) -> io::Result<File> {
+        self.open_with(OFlags::RDWR | OFlags::APPEND | OFlags::CREATE)
+    }
+
+    /// Creates an empty file instead of whatever file or link is there.
+    pub fn create(&self) -> io::Result<File> {
+        let create = || self.open_with(OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL);
+        match create() {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => self.remove().and_then(|()| create()),
+            created => created,
+        }
+    }
+
+    /// Removes it, if it exists.
+    pub fn remove(&self) -> io::Result<()> {
+        match rustix::fs::unlinkat(&self.folder.0, &self.leaf, AtFlags::empty()) {
+            Err(Errno::NOENT) => Ok(()),
+            removed => Ok(removed?),
+        }
+    }
+
+    /// Renames it atomically, over any file or link.
+    pub fn rename_over(&self, to: &Place) -> io::Result<()> {
+        Ok(rustix::fs::renameat(&self.folder.0, &self.leaf, &to.folder.0, &to.leaf)?)
+    }
+
+    /// Renames it atomically, or fails with [`ErrorKind::AlreadyExists`]. The file system decides which spellings are one name.
+    pub fn rename_new(&self, to: &Place) -> io::Result<()> {
+        match rustix::fs::renameat_with(&self.folder.0, &self.leaf, &to.folder.0, &to.leaf, RenameFlags::NOREPLACE) {
+            // NFS lacks the flag.
+            Err(Errno::INVAL | Errno::NOSYS) => match to.metadata() {
+                Ok(_) => Err(Errno::EXIST.into()),
+                Err(error) if error.kind() == ErrorKind::NotFound => self.rename_over(to),
+                Err(error) => Err(error),
+            },
+            renamed => Ok(renamed?),
+        }
+    }
+
+    fn open_with(&self, flags: OFlags) -> io::Result<File> {
+        // Opening a named pipe would otherwise wait for its other end.
+        let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        Ok(rustix::fs::openat(&self.folder.0, &self.leaf, flags, Mode::from(0o666))?.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn only_plain_relative_paths_are_names() {
+        for name in ["", "/a", "a/", "a//b", ".", "../a", "a/../b", "a\\..\\b", ".waybill-1", "a/.WayBill-1/b"] {
+            assert_eq!(check_name(name).unwrap_err().kind(), ErrorKind::InvalidFilename, "{name}");
+        }
+        for name in ["a", "a/b c", "...", "..a", ".hidden", "a\\b", ".waybillä", "~"] {
+            check_name(name).unwrap();
+        }
+    }
+
+    #[test]
+    fn no_name_of_up_to_four_steps_reaches_outside() {
+        let dir = tempfile::tempdir().unwrap();
+        // Deep enough that even a failure stays within the test's own folder.
+        let (inside, outside) = (dir.path().join("1/2/3/4"), dir.path().join("outside"));
+        [&inside, &outside].into_iter().for_each(|path| fs::create_dir_all(path).unwrap());
+        fs::write(outside.join("file"), "kept").unwrap();
+        symlink(&outside, inside.join("link")).unwrap();
+        symlink(outside.join("file"), inside.join("file")).unwrap();
+        let (root, steps) = (Root::open(&inside).unwrap(), ["", ".", "..", "link", "file", "new"]);
+        let (temporary, mut written) = (root.temporary("test"), 0);
+        for (count, number) in (1..=4).rev().flat_map(|count| (0..6_usize.pow(count)).map(move |it| (count, it))) {
+            let name = Vec::from_iter((0..count).map(|at| steps[number / 6_usize.pow(at) % 6])).join("/");
+            temporary.create().unwrap();
+            if root.make_way(&name).and_then(|place| temporary.rename_new(&place)).is_ok() {
+                assert!(
+                    inside.join(&name).canonicalize().unwrap().starts_with(inside.canonicalize().unwrap()),
+                    "{name}"
+                );
+                written += 1;
+            }
+        }
+        assert_eq!(written, 27);
+        let link = root.find("file").unwrap();
+        assert!(link.open().is_err() && link.append().is_err() && link.create().is_ok());
+        assert_eq!(fs::read_to_string(outside.join("file")).unwrap(), "kept");
+        assert_eq!(fs::read_dir(outside).unwrap().count(), 1);
+    }
+}

@@ -1,0 +1,152 @@
+//! What sources and sinks share: opening their topic and their state, and telling operators when they pause.
+
+use crate::medium::Medium;
+use crate::state::State;
+use metrics::{Gauge, gauge};
+use parking_lot::Mutex;
+use std::fmt::Display;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_broker::broker::Broker;
+use waybill_broker::files::{FileError, FileTopic};
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::partition::{ReadError, Reader};
+use waybill_tasks::{blocking, tick};
+use waybill_types::LedgerId;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// A topic is often unavailable for a moment, as when its leader changes.
+const ALERT_AFTER: Duration = Duration::from_secs(15);
+/// Each repeat of an alert costs the organisation's nodes a sync.
+pub(crate) const ALERT_EVERY: Duration = Duration::from_secs(60);
+
+/// Why some work has failed. No message has a file's name.
+#[derive(Debug, derive_more::Display)]
+pub(crate) enum Failure {
+    Topic(FileError),
+    /// The folder, the bucket or the state.
+    Storage(io::Error),
+}
+
+impl From<FileError> for Failure {
+    fn from(error: FileError) -> Self {
+        Failure::Topic(error)
+    }
+}
+
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Self {
+        Failure::Topic(error.into())
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Failure::Storage(error)
+    }
+}
+
+/// One source or sink, over all its sessions.
+pub(crate) struct Status {
+    pub broker: Arc<Broker>,
+    /// Which alert a pause raises.
+    paused: Check,
+    topic: String,
+    path: String,
+    gauge: Gauge,
+    /// While it is paused: when the next alert is due.
+    alert_at: Mutex<Option<Instant>>,
+    /// The topic of the last session, and the directory of its state.
+    opened: Mutex<Option<(LedgerId, PathBuf)>>,
+}
+
+impl Status {
+    pub fn new(broker: Arc<Broker>, paused: Check, topic: &str, medium: &Medium) -> Arc<Self> {
+        let (topic, path) = (topic.to_owned(), medium.to_string());
+        let kind = if paused == Check::SinkPaused { "sink" } else { "source" };
+        let gauge = gauge!("waybill_folder_paused", "kind" => kind, "topic" => topic.clone(), "path" => path.clone());
+        gauge.set(1.0);
+        Arc::new(Status { broker, paused, topic, path, gauge, alert_at: Mutex::default(), opened: Mutex::default() })
+    }
+
+    /// Opens the state that has this name among those of the topic.
+    pub async fn begin(self: &Arc<Self>, topic: FileTopic, name: &str) -> Result<Session, Failure> {
+        let id = waybill_types::hex::encode(&topic.ledger().topic.0);
+        let dir = self.broker.dir.join("folders").join(format!("{id}-{name}"));
+        *self.opened.lock() = Some((topic.ledger(), dir.clone()));
+        Ok(Session { status: self.clone(), topic, state: blocking(move || State::open(&dir)).await? })
+    }
+
+    /// Reports why a session has ended or not begun, and waits until the next is due.
+    pub async fn end(&self, failure: Failure) {
+        match failure {
+            Failure::Storage(_) | Failure::Topic(FileError::NotOfFiles(_)) => self.pause(&failure),
+            // Its sender may create it any day.
+            Failure::Topic(FileError::NoTopic(_)) if self.paused == Check::SinkPaused => {
+                _ = self.is_alert_due(&failure, Duration::ZERO);
+            }
+            Failure::Topic(_) if self.is_alert_due(&failure, ALERT_AFTER) => self.alert(self.paused, &failure, None),
+            Failure::Topic(_) => {}
+        }
+        tick(RETRY_PAUSE).await;
+        let deleted = self.opened.lock().take_if(|(ledger, _)| self.broker.ledgers.system().is_deleted(ledger.topic));
+        if let Some((_, dir)) = deleted
+            && let Err(error) = blocking(move || std::fs::remove_dir_all(dir)).await
+        {
+            tracing::warn!(topic = self.topic, %error, "the state of a deleted topic stays in data.dir");
+        }
+    }
+
+    pub fn pause(&self, reason: &dyn Display) {
+        if self.is_alert_due(reason, Duration::ZERO) {
+            self.alert(self.paused, reason, None);
+        }
+    }
+
+    pub fn resume(&self) {
+        self.gauge.set(0.0);
+        if self.alert_at.lock().take().is_some() {
+            tracing::info!(topic = self.topic, path = self.path, "files go on");
+        }
+    }
+
+    /// `file` is a number by which operators can find it.
+    pub fn alert(&self, check: Check, reason: &dyn Display, file: Option<(&str, u64)>) {
+        let mut finding = Finding::failed(check, Subject::Node(self.broker.ledgers.node));
+        finding.topic = self.opened.lock().as_ref().map(|(ledger, _)| ledger.topic);
+        let finding = file.into_iter().fold(finding, |finding, (name, number)| finding.with(name, number));
+        self.broker.alerts.raise(finding.with("path", &self.path).with("reason", reason));
+    }
+
+    fn is_alert_due(&self, reason: &dyn Display, patience: Duration) -> bool {
+        let (now, mut alert_at) = (Instant::now(), self.alert_at.lock());
+        self.gauge.set(1.0);
+        let alert_at = alert_at.get_or_insert_with(|| {
+            tracing::info!(topic = self.topic, path = self.path, %reason, "files wait");
+            now + patience
+        });
+        let is_due = now >= *alert_at;
+        if is_due {
+            *alert_at = now + ALERT_EVERY;
+        }
+        is_due
+    }
+}
+
+/// From opening a topic until the first failure that leaves the state in doubt.
+pub(crate) struct Session {
+    pub status: Arc<Status>,
+    pub topic: FileTopic,
+    pub state: Arc<State>,
+}
+
+impl Session {
+    pub fn reader(&self) -> Result<Reader, FileError> {
+        let replica = self.status.broker.ledgers.consensus.replica(self.topic.ledger());
+        let replica = replica.filter(|_| !self.topic.is_closed());
+        replica.map(|replica| replica.reader).ok_or_else(|| FileError::NoTopic(self.status.topic.clone()))
+    }
+}

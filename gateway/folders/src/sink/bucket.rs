@@ -1,0 +1,96 @@
+//! Writes a group of files into a bucket. An object appears whole, and after a crash one with the right bytes counts as written.
+
+use super::names::Admitted;
+use super::page::{GROUP_BYTES, Outcomes};
+use super::{Pending, Sink};
+use crate::medium::bucket::Bucket;
+use crate::medium::{changed, unless_absent};
+use crate::session::Failure;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt, TryStreamExt};
+use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
+use std::io::{self, ErrorKind};
+use waybill_broker::files::{File, PARTS_MAX};
+
+const PARTS_AT_ONCE: usize = 3;
+/// Parts are in memory, and a file's size is its sender's choice.
+const PART_BYTES_MAX: u64 = 128 << 20;
+
+impl Sink {
+    pub(super) async fn write_to_bucket(&self, bucket: &Bucket, group: Vec<Admitted>) -> Result<Outcomes, Failure> {
+        let state = &self.session.state;
+        state.write(group.iter().map(|it| it.row.clone()));
+        state.sync().await?;
+        let write = |it: Admitted| async move {
+            let written = put(bucket, &it).await.map_err(|failure| match failure {
+                // It is the bucket that is missing.
+                Failure::Storage(error) if error.kind() == ErrorKind::NotFound => io::Error::other(error).into(),
+                failure => failure,
+            });
+            state.write(written.is_ok().then(|| Pending::row(&it.file.entry, true)));
+            (it.file, written)
+        };
+        let outcomes = join_all(group.into_iter().map(write)).await;
+        state.sync().await?;
+        Ok(outcomes)
+    }
+}
+
+async fn put(bucket: &Bucket, Admitted { file, replaces, .. }: &Admitted) -> Result<(), Failure> {
+    let (key, size) = (bucket.key(&file.manifest.name)?, file.manifest.size);
+    if size <= GROUP_BYTES {
+        let content: Vec<_> = file.read(0..size).try_collect().await?;
+        return Ok(bucket.ask(bucket.store.put(&key, PutPayload::from_iter(content))).await.map(drop)?);
+    }
+    let part_bytes = GROUP_BYTES.max(size.div_ceil(PARTS_MAX.into()));
+    if part_bytes > PART_BYTES_MAX {
+        return Err(io::Error::new(ErrorKind::InvalidInput, "it is too large for a bucket").into());
+    }
+    let mut upload = bucket.ask(bucket.store.put_multipart(&key)).await?;
+    let writing = async {
+        put_parts(bucket, file, &mut *upload, part_bytes as usize).await?;
+        if unless_absent(bucket.stamp(&file.manifest.name).await)? != *replaces {
+            return Err(changed().into());
+        }
+        Ok(bucket.ask(upload.complete()).await.map(drop)?)
+    };
+    let written: Result<(), Failure> = writing.await;
+    if written.is_err() {
+        // The bucket's lifecycle rules remove what this leaves.
+        let _ = bucket.ask(upload.abort()).await;
+    }
+    written
+}
+
+/// Some servers want all parts but the last to be of one size.
+async fn put_parts(
+    bucket: &Bucket,
+    file: &File,
+    upload: &mut dyn MultipartUpload,
+    part_bytes: usize,
+) -> Result<(), Failure> {
+    let (mut content, mut sending) = (file.read(0..u64::MAX), FuturesUnordered::new());
+    let (mut part, mut room) = (Vec::new(), part_bytes);
+    loop {
+        let mut bytes = tokio::select! {
+            Some(sent) = sending.next() => {
+                io::Result::<()>::map_err(sent, Failure::Storage)?;
+                continue;
+            }
+            read = content.try_next(), if sending.len() < PARTS_AT_ONCE => match read? {
+                Some(bytes) => bytes,
+                None => break,
+            },
+        };
+        if bytes.len() > room {
+            part.push(bytes.split_to(room));
+            sending.push(bucket.ask(upload.put_part(part.drain(..).collect())));
+            room = part_bytes;
+        }
+        room -= bytes.len();
+        part.push(bytes);
+    }
+    sending.push(bucket.ask(upload.put_part(part.into_iter().collect())));
+    Ok(sending.try_collect().await?)
+}

@@ -1,0 +1,88 @@
+//! Learns from the ledger what the state lacks: the last files before a crash, or all after a restore. The first scan then
+//! compares their originals with their manifests.
+
+use super::Source;
+use super::sending::SOURCE;
+use super::tracker::{Outcome, Sent};
+use crate::session::Failure;
+use crate::state::{Key, Row};
+use futures_util::future::try_join_all;
+use std::io;
+use std::sync::Arc;
+use tokio::time::Instant;
+use waybill_broker::files::File;
+use waybill_connector::{Connector, Lack};
+use waybill_ledger::partition::Entry;
+use waybill_tasks::blocking;
+use waybill_types::Height;
+use waybill_types::files::DropReason;
+
+const ENTRIES_AT_ONCE: usize = 1024;
+
+impl Source {
+    pub(super) async fn recover(self: &Arc<Self>) -> Result<(), Failure> {
+        let (topic, state, source) = (&self.session.topic, &self.session.state, self.clone());
+        let Some(connector) = &self.session.status.broker.connector else { return Ok(()) };
+        topic.await_published().await?;
+        blocking(move || source.load()).await?;
+        let reader = self.session.reader()?;
+        let (mut next, end) = (state.read(Row::Next)?.unwrap_or(0), reader.log_end_offset());
+        while next < end {
+            let mut entries = reader.entries(next.max(reader.log_start_offset()), ENTRIES_AT_ONCE)?;
+            next = entries.last().map_or(end, |last| last.last_offset() + 1);
+            entries.retain(|entry| entry.is_manifest() && connector.holds(entry));
+            let adopting = Vec::from_iter(entries.iter().map(|entry| self.adopt(connector, entry)));
+            try_join_all(adopting).await?.into_iter().flatten().for_each(|(key, outcome)| self.note(key, outcome));
+            tokio::task::yield_now().await;
+        }
+        let (uploads, id) = (topic.uploads().await?, state.id());
+        let ours = uploads.into_iter().filter(|upload| upload.description.attributes.get(SOURCE) == Some(&id));
+        self.uploads.lock().extend(ours.map(|upload| (state.key(upload.description.name.as_bytes()), upload)));
+        Ok(())
+    }
+
+    fn load(&self) -> io::Result<()> {
+        let (mut tracker, now) = (self.tracker.lock(), Instant::now());
+        for row in self.session.state.all(Row::Name(Key::default())) {
+            let (key, sent) = row?;
+            tracker.on_outcome(key, Outcome::Remember(sent), now);
+        }
+        Ok(())
+    }
+
+    /// What a manifest of this node, or of the one that it replaces, means for the state.
+    async fn adopt(&self, connector: &Connector, entry: &Entry) -> Result<Option<(Key, Outcome)>, Failure> {
+        let (manifest, state) = (entry.base_offset, &self.session.state);
+        let file = match self.file(manifest).await {
+            Err(_) if self.is_lost(entry) => None,
+            file => file?,
+        };
+        let Some(file) = file.filter(|file| file.manifest.in_place) else { return Ok(None) };
+        let key = state.key(file.manifest.name.as_bytes());
+        if self.tracker.lock().sent(&key).is_some_and(|known| known.manifest >= manifest) {
+            return Ok(None);
+        }
+        let is_withdrawn = entry.dropped == Some(DropReason::Withdrawn)
+            || !self.can_serve(connector, &file).await?
+                && self.withdraw(manifest, "the node that sent it was lost, so it is sent again").await?;
+        let sent =
+            Sent { manifest, size: file.manifest.size, content: state.key(&file.manifest.sha256.0), stamp: None };
+        Ok(Some((key, if is_withdrawn { Outcome::Forget } else { Outcome::Remember(sent) })))
+    }
+
+    /// No backup has the salts of chunks in place. They are all on one disk, so the first chunk stands for the others.
+    async fn can_serve(&self, connector: &Connector, file: &File) -> Result<bool, Failure> {
+        for page in self.session.reader()?.pieces([file.id()], Height::MAX) {
+            if let Some(chunk) = page?.into_iter().find(|entry| entry.is_in_place()) {
+                let holdings = connector.holdings(&[chunk]).await.map_err(io::Error::other)?;
+                return Ok(holdings.iter().all(|holding| holding.is_whole()));
+            }
+        }
+        Ok(true)
+    }
+
+    fn is_lost(&self, entry: &Entry) -> bool {
+        let mut losses = self.session.status.broker.reconciler.iter().flat_map(|reconciler| reconciler.losses());
+        losses.any(|it| it.ledger == entry.ledger && it.lack == Lack::Lost && it.offsets.contains(&entry.base_offset))
+    }
+}

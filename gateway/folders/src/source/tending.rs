@@ -1,0 +1,131 @@
+//! What happens after a file is sent: it is withdrawn if its original changes too early, and that may go once it is delivered.
+
+use super::Source;
+use super::tracker::{Outcome, Seen, Sent};
+use crate::medium::unless_absent;
+use crate::session::Failure;
+use crate::settings::AfterDelivery;
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_broker::files::{Delivery, File, FileError};
+use waybill_ledger::findings::Check;
+use waybill_tasks::tick;
+use waybill_types::Offset;
+use waybill_types::files::DropReason;
+
+/// A reader has a file a moment before its signature is certified here.
+const SIGNED_WITHIN: Duration = Duration::from_secs(2);
+const SIGNED_POLL: Duration = Duration::from_millis(100);
+const DELIVERIES_EVERY: Duration = Duration::from_millis(500);
+const DELIVERIES_AT_ONCE: usize = 1024;
+
+impl Source {
+    /// Only other bytes count as a change. Times also change with `chmod`, `touch` and a copy to another disk.
+    pub(super) async fn compare(&self, sent: Sent, Seen { name, stamp }: &Seen) -> Result<Outcome, Failure> {
+        let medium = &self.origin.settings.medium;
+        if medium.stamp(name).await?.size == sent.size && self.dropped(sent.manifest)? != Some(DropReason::Withdrawn) {
+            let _room = self.room.take(sent.size).await;
+            if self.session.state.key(&medium.sha256(name, *stamp).await?.0) == sent.content {
+                return Ok(Outcome::Remember(Sent { stamp: Some(*stamp), ..sent }));
+            }
+        }
+        self.withdraw(sent.manifest, "its original has changed").await.map(|_| Outcome::Forget)
+    }
+
+    pub(super) async fn miss(&self, sent: Sent, is_certain: bool) -> Result<Outcome, Failure> {
+        let Some(file) = self.file(sent.manifest).await? else {
+            return Ok(if is_certain { Outcome::Forget } else { Outcome::Postpone(None) });
+        };
+        if unless_absent(self.origin.settings.medium.stamp(&file.manifest.name.as_str().into()).await)?.is_some() {
+            return Ok(Outcome::Postpone(None));
+        }
+        self.withdraw(sent.manifest, "its original was removed").await.map(|_| Outcome::Forget)
+    }
+
+    /// Withdraws a file unless every reader has it, and says whether it did.
+    pub(super) async fn withdraw(&self, manifest: Offset, reason: &str) -> Result<bool, Failure> {
+        let until = Instant::now() + SIGNED_WITHIN;
+        while self.is_owed(manifest)? {
+            if Instant::now() >= until {
+                return self.withdraw_now(manifest, reason).await.map(|()| true);
+            }
+            sleep(SIGNED_POLL).await;
+        }
+        Ok(false)
+    }
+
+    async fn withdraw_now(&self, manifest: Offset, reason: &str) -> Result<(), Failure> {
+        if let Some(file) = self.file(manifest).await? {
+            file.withdraw().await?;
+            self.session.status.alert(Check::FileWithdrawn, &reason, Some(("offset", manifest as u64)));
+        }
+        Ok(())
+    }
+
+    /// Whether a reader lacks the file. A topic without readers may get one.
+    fn is_owed(&self, manifest: Offset) -> Result<bool, Failure> {
+        let deliveries = self.session.topic.deliveries_of_own(manifest)?;
+        let lacks = |delivery: &Delivery| matches!(delivery, Delivery::Due | Delivery::Unread);
+        Ok((deliveries.is_empty() || deliveries.values().any(lacks)) && self.dropped(manifest)?.is_none())
+    }
+
+    fn is_delivered(&self, manifest: Offset) -> Result<bool, FileError> {
+        let deliveries = self.session.topic.deliveries_of_own(manifest)?;
+        Ok(!deliveries.is_empty() && deliveries.values().all(|it| matches!(it, Delivery::Checked(_))))
+    }
+
+    /// Goes round the files whose originals go after delivery.
+    pub(super) async fn drive_deliveries(&self) -> Result<Infallible, Failure> {
+        let mut from = 0;
+        loop {
+            let page = self.tracker.lock().awaited.as_ref().map(|awaited| {
+                Vec::from_iter(awaited.range(from..).take(DELIVERIES_AT_ONCE).map(|(offset, key)| (*offset, *key)))
+            });
+            let Some(page) = page else { return std::future::pending().await };
+            from = page.get(DELIVERIES_AT_ONCE - 1).map_or(0, |(last, _)| last + 1);
+            for (manifest, key) in page {
+                if self.is_delivered(manifest)? {
+                    self.tracker.lock().on_delivered(key, manifest, Instant::now());
+                    self.queued.notify_one();
+                }
+                tokio::task::coop::consume_budget().await;
+            }
+            tick(DELIVERIES_EVERY).await;
+        }
+    }
+
+    pub(super) async fn take_away(&self, sent: Sent) -> Result<Outcome, Failure> {
+        let settings = &self.origin.settings;
+        let (Some(file), Some(stamp)) = (self.file(sent.manifest).await?, sent.stamp) else {
+            return Ok(Outcome::Leave);
+        };
+        // A reader may have been added while the task was queued.
+        if !self.is_delivered(sent.manifest)? {
+            return Ok(Outcome::Postpone(sent.stamp));
+        }
+        // A check can be signed a moment before the reader's copy is durable.
+        for reader in file.deliveries()?.keys() {
+            if !file.is_received_by(reader).await? {
+                return Ok(Outcome::Postpone(sent.stamp));
+            }
+        }
+        let to = if let AfterDelivery::Move(to) = &settings.after { Some(to.clone()) } else { None };
+        settings.medium.take_away(file.manifest.name.as_str().into(), stamp, to).await?;
+        metrics::counter!("waybill_source_cleared_files_total", "topic" => settings.topic.clone()).increment(1);
+        Ok(Outcome::Forget)
+    }
+
+    /// `None` once its manifest is erased or expired.
+    pub(super) async fn file(&self, manifest: Offset) -> Result<Option<File>, FileError> {
+        match self.session.topic.version(manifest).await {
+            Err(FileError::NoFile) => Ok(None),
+            file => file.map(Some),
+        }
+    }
+
+    /// Why the file with a batch at this offset has gone, if it has.
+    pub(super) fn dropped(&self, offset: Offset) -> Result<Option<DropReason>, FileError> {
+        Ok(self.session.reader()?.entry_at(offset)?.map_or(Some(DropReason::Expired), |entry| entry.dropped))
+    }
+}

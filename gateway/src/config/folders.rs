@@ -1,0 +1,201 @@
+//! The tables `[[source]]` and `[[sink]]`.
+
+use super::WEEK_MS;
+use super::process::ProcessConfig;
+use super::values::{Mistakes, Values, number};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+use waybill_folders::{AfterDelivery, Medium, Settings, SinkSettings, SourceSettings};
+use waybill_types::NodeId;
+
+/// The node's own files and directories, each with what it is called. No partner may read or write there.
+type Own<'a> = [(&'static str, Option<&'a Path>)];
+
+/// `None` if a setting is invalid. `values` records which.
+pub(super) fn read(values: &mut Values, dir: &Path, own: &Own) -> Option<Settings> {
+    let (mut settings, mut is_valid) = (Settings::default(), true);
+    for name in tables(values, "source") {
+        let source = Table { values, name, dir, own }.source(&settings);
+        is_valid &= source.is_some();
+        settings.sources.extend(source);
+    }
+    for name in tables(values, "sink") {
+        let sink = Table { values, name, dir, own }.sink(&settings);
+        is_valid &= sink.is_some();
+        settings.sinks.extend(sink);
+    }
+    is_valid.then_some(settings)
+}
+
+/// Partners pull from the connector, so that is the process which must read a source.
+pub(super) fn check_connector(
+    config: &ProcessConfig,
+    is_embedded: bool,
+    separate: Option<NodeId>,
+) -> Result<(), Mistakes> {
+    let Settings { sources, sinks } = &config.folders;
+    let setting = if sources.is_empty() { "sink.1.path" } else { "source.1.path" };
+    match separate {
+        Some(node) if !sources.is_empty() => Err(config.wrong(
+            setting,
+            format!(
+                "the connector reads a source's files in place: move [[source]] to the connector.toml of node {node}"
+            ),
+        )),
+        None if !is_embedded && sources.len() + sinks.len() > 0 => {
+            Err(config.wrong(setting, "this node has no connector, so it cannot have sources or sinks"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn tables(values: &Values, kind: &str) -> Vec<String> {
+    let number = |key: String| key.strip_prefix(kind)?.strip_prefix('.')?.split_once('.')?.0.parse().ok();
+    let numbers: BTreeSet<u32> = values.lines().into_keys().filter_map(number).collect();
+    numbers.into_iter().map(|number| format!("{kind}.{number}")).collect()
+}
+
+struct Table<'a> {
+    values: &'a mut Values,
+    name: String,
+    dir: &'a Path,
+    own: &'a Own<'a>,
+}
+
+impl<'a> Table<'a> {
+    fn source(mut self, earlier: &Settings) -> Option<SourceSettings> {
+        let medium_of = self.parser();
+        let topic = self.read("topic", "", |text| match earlier.sources.iter().any(|source| source.topic == text) {
+            true => Err("a node can have one source for each topic".into()),
+            false => topic(text),
+        });
+        let medium = self.read("path", "", &medium_of);
+        let ms = |text: &str, least| number(text, least..=WEEK_MS).map(|ms| Duration::from_millis(ms.unsigned_abs()));
+        let settle = self.read("settle.ms", "5000", |text| ms(text, 0));
+        let scan_every = self.read("scan.ms", "5000", |text| ms(text, 10));
+        let to = self.read("move.to", "", |text| {
+            let to = (!text.is_empty()).then(|| medium_of(text)).transpose()?;
+            match medium.as_ref().zip(to.as_ref()) {
+                Some((from, to)) if overlap(from, to) => Err("it overlaps the source: choose a place beside it".into()),
+                Some((from, to)) if !from.can_move_to(to) => {
+                    Err("originals move from a folder to a folder, or within one bucket".into())
+                }
+                _ => Ok(to),
+            }
+        });
+        let after = self.read("after.delivery", "keep", |text| {
+            let after = match (text, to) {
+                ("keep" | "delete", Some(Some(_))) => return Err("it must be move, since move.to is set".into()),
+                ("move", Some(None)) => return Err("move.to must say where".into()),
+                ("move", to) => to.flatten().map(AfterDelivery::Move),
+                ("keep", _) => Some(AfterDelivery::Keep),
+                ("delete", _) => Some(AfterDelivery::Delete),
+                _ => return Err("none of keep, move, delete".into()),
+            };
+            let clashes = |other: &SourceSettings| {
+                medium.as_ref().is_some_and(|medium| overlap(medium, &other.medium))
+                    && !(text == "keep" && matches!(other.after, AfterDelivery::Keep))
+            };
+            match earlier.sources.iter().any(clashes) {
+                true => Err("sources that share files must both keep them".into()),
+                false => Ok(after),
+            }
+        });
+        Some(SourceSettings {
+            topic: topic?,
+            medium: medium?,
+            settle: settle?,
+            scan_every: scan_every?,
+            after: after??,
+        })
+    }
+
+    fn sink(mut self, earlier: &Settings) -> Option<SinkSettings> {
+        let (medium_of, topic) = (self.parser(), self.read("topic", "", topic));
+        let (path, medium) = self.read("path", "", |text| {
+            let (medium, sinks) = (medium_of(text)?, earlier.sinks.iter().map(|it| (&it.topic, &it.medium)));
+            let mut others = earlier.sources.iter().map(|it| (&it.topic, &it.medium)).chain(sinks);
+            match others.any(|other| Some(other.0) == topic.as_ref() && overlap(other.1, &medium)) {
+                true => Err("it overlaps a source or another sink of the same topic".into()),
+                false => Ok((text.to_owned(), medium)),
+            }
+        })?;
+        Some(SinkSettings { topic: topic?, path, medium })
+    }
+
+    fn read<T>(&mut self, key: &str, default: &str, parse: impl FnOnce(&str) -> Result<T, String>) -> Option<T> {
+        self.values.read(&format!("{}.{key}", self.name), default, parse)
+    }
+
+    fn parser(&self) -> impl Fn(&str) -> Result<Medium, String> + use<'a> {
+        let (dir, own, environment) = (self.dir, self.own, self.values.environment());
+        move |text| {
+            let medium = Medium::new(text, dir, environment.as_ref())?;
+            match own.iter().find(|(_, path)| path.is_some_and(|path| overlap(&medium, &Medium::folder(path)))) {
+                Some((name, _)) => Err(format!("it overlaps {name}: choose a folder of its own")),
+                None => Ok(medium),
+            }
+        }
+    }
+}
+
+fn topic(text: &str) -> Result<String, String> {
+    let is_valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    if is_valid { Ok(text.to_owned()) } else { Err("name a topic, with letters, digits, `.`, `_` and `-`".into()) }
+}
+
+fn overlap(one: &Medium, other: &Medium) -> bool {
+    one.contains(other) || other.contains(one)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::NodeConfig;
+    use super::*;
+
+    const SOURCE: &str = "[[source]]\ntopic = 'a'\npath = 'out'\n";
+
+    fn parse(text: &str) -> Result<ProcessConfig, String> {
+        let environment = |name: &str| (name == "WAYBILL_SINK_2_PATH").then(|| "/srv/in".to_owned());
+        let config = NodeConfig::parse(Path::new("/etc/waybill/node.toml"), text, environment);
+        config.map(|config| config.process).map_err(|mistakes| mistakes.to_string())
+    }
+
+    #[test]
+    fn tables_are_numbered_for_the_environment() {
+        let config = parse("[[sink]]\ntopic = 'a'\npath = 'in'\n[[sink]]\ntopic = 'b'\n").unwrap();
+        let paths = Vec::from_iter(config.folders.sinks.iter().map(|sink| sink.medium.to_string()));
+        assert_eq!(paths, ["/etc/waybill/in", "/srv/in"]);
+    }
+
+    #[test]
+    fn each_mistake_says_what_to_do() {
+        for (more, told) in [
+            ("settle.ms = -1", ":4: source.1.settle.ms is \"-1\": not a number"),
+            ("setle.ms = 1", "is it source.1.settle.ms?"),
+            ("after.delivery = 'move'", "move.to must say where"),
+            ("move.to = 'sent'", "it must be move"),
+            ("after.delivery = 'move'\nmove.to = 'out/sent'", "it overlaps the source"),
+            (SOURCE, "one source for each topic"),
+            ("[[source]]\ntopic = 'b'\npath = 'out/b'\nafter.delivery = 'delete'", "must both keep them"),
+            ("[[sink]]\ntopic = 'a'\npath = 'out/in'", "of the same topic"),
+            ("[[sink]]\ntopic = 'b'\npath = 'keys'", "it overlaps keys"),
+            ("[[sink]]\ntopic = 'b'\npath = '/etc'", "it overlaps data.dir"),
+            ("[[sink]]\ntopic = 'b'", "name a folder"),
+            ("[[sink]]\npath = 'in'", "name a topic"),
+            ("[sink]\ntopic = 'b'", "the line [[sink]]"),
+        ] {
+            let found = parse(&format!("{SOURCE}{more}")).unwrap_err();
+            assert!(found.contains(told), "{more}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_source_belongs_to_the_process_that_has_the_connector() {
+        let (source, sink) = (parse(SOURCE).unwrap(), parse(&SOURCE.replace("source", "sink")).unwrap());
+        let told = check_connector(&source, false, Some(NodeId(5))).unwrap_err().to_string();
+        assert!(told.ends_with("move [[source]] to the connector.toml of node 5"), "{told}");
+        assert!(check_connector(&sink, false, Some(NodeId(5))).is_ok() && check_connector(&sink, false, None).is_err());
+    }
+}
