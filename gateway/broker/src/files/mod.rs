@@ -100,7 +100,7 @@ impl Files {
             return Err(FileError::NotOfFiles(name.to_owned()));
         }
         self.topics.naming.bind_names(std::iter::once(&named)).await;
-        Ok(FileTopic::new(self.clone(), self.log(named.id()), session.cloned(), name))
+        Ok(FileTopic::new(self.clone(), self.log(named.topic.id), session.cloned(), name))
     }
 
     /// Creates a topic of files with these further settings. False if a topic has the name already.

@@ -180,7 +180,7 @@ impl FileTopic {
         };
         let named =
             self.session.as_deref().map(|session| self.files.find(Some(session), &self.name, acl)).transpose()?;
-        if named.is_some_and(|named| named.id() != self.ledger().topic) || self.is_closed() {
+        if named.is_some_and(|named| named.topic.id != self.ledger().topic) || self.is_closed() {
             return Err(FileError::NoTopic(self.name.to_string()));
         }
         let (partition, org) = (self.log.partition()?, self.log.org());
