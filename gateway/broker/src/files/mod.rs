@@ -86,6 +86,13 @@ impl Files {
 
     /// A topic as a user may use it or, without a session, as the organisation may. Each operation is authorised by itself.
     pub async fn open(self: &Arc<Self>, session: Option<&Session>, name: &str) -> Result<FileTopic, FileError> {
+        let (topic, named) = (self.look_at(session, name).await?, self.find(session, name, AclOperation::Describe)?);
+        self.topics.naming.bind_names(std::iter::once(&named)).await;
+        Ok(topic)
+    }
+
+    /// Like [`open`](Self::open), but does not bind the name of a partner's topic: a visit to the web page changes nothing.
+    pub async fn look_at(self: &Arc<Self>, session: Option<&Session>, name: &str) -> Result<FileTopic, FileError> {
         let (ledgers, named) = (&self.exchange.ledgers, self.find(session, name, AclOperation::Describe)?);
         if !ledgers.trades {
             return Err(FileError::Denied(format!("{} has no connector: it only witnesses", ledgers.org)));
@@ -99,7 +106,6 @@ impl Files {
         if !partition.is_some_and(|partition| partition.replica.reader.has_files()) {
             return Err(FileError::NotOfFiles(name.to_owned()));
         }
-        self.topics.naming.bind_names(std::iter::once(&named)).await;
         Ok(FileTopic::new(self.clone(), self.log(named.topic.id), session.cloned(), name))
     }
 
