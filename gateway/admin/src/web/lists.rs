@@ -4,7 +4,7 @@ use super::pages::Visit;
 use super::widgets::number;
 use maud::{Markup, html};
 
-const ROWS_PER_PAGE: usize = 50;
+pub(super) const ROWS_PER_PAGE: usize = 50;
 
 /// A row's key and its cells. The script matches rows by key, so focus and typed text stay with their row when others come and go.
 pub(super) type Row<const N: usize> = (String, [Markup; N]);

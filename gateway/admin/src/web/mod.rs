@@ -43,8 +43,9 @@ pub(crate) use server::{Connection, Server};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use decisions::Decisions;
-use pages::Visit;
+use pages::{Visit, files};
 use parking_lot::Mutex;
+use request::Fields;
 use sessions::Notice;
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,10 +100,19 @@ impl Site {
 
     /// Renders on a blocking thread: pages read ledgers from disk, and verify receipts.
     async fn render(self: &Arc<Self>, viewer: Viewer, uri: Uri, notice: Option<Notice>) -> Response {
+        let query = Fields::parse(uri.query().unwrap_or_default().as_bytes());
+        let files = match uri.path() {
+            "/ui/topic" => Box::pin(files::load(&self.broker, &viewer, &query)).await,
+            files::RECEIPT => {
+                let download = Box::pin(files::receipt(&self.broker, &viewer, &query)).await;
+                return download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason));
+            }
+            _ => None,
+        };
         let (site, permit) = (self.clone(), self.rendering.clone().acquire_owned().await);
         let rendered = spawn_blocking("web-page", move || {
             let _permit = permit;
-            pages::answer(&Visit::new(&site, &viewer, &uri), notice)
+            pages::answer(&Visit::new(&site, &viewer, &uri), files, notice)
         });
         let failed = |_| response::text(StatusCode::INTERNAL_SERVER_ERROR, "The page failed: see the node's log.");
         rendered.await.unwrap_or_else(failed)

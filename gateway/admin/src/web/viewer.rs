@@ -20,7 +20,7 @@ use waybill_types::TopicId;
 
 pub(super) struct Viewer {
     naming: Naming,
-    /// None at the read-only door: an operator on the node's machine sees everything, and changes nothing.
+    /// None at the read-only door: an operator on the node's machine sees everything but files, and changes nothing.
     user: Option<User>,
 }
 
@@ -89,6 +89,13 @@ impl Viewer {
     /// Rules, requests, nodes and alerts need `Describe` on the cluster, as DescribeAcls does.
     pub fn sees_cluster(&self) -> Result<(), String> {
         self.user.as_ref().map_or(Ok(()), |user| user.on_cluster(AclOperation::Describe))
+    }
+
+    /// The names of files need `Read`, as records do.
+    pub fn may_read(&self, topic: &NamedTopic) -> Result<&Session, String> {
+        let session = &self.user.as_ref().ok_or("Files are shown only to users who have signed in.")?.session;
+        let refusal = || format!("{} needs the permission Read on {}.", session.context.principal, topic.name);
+        session.may_read(topic).then_some(session).ok_or_else(refusal)
     }
 
     /// As for OffsetFetch.

@@ -5,6 +5,7 @@ mod alerts;
 mod backlogs;
 mod batches;
 mod deliveries;
+pub(super) mod files;
 mod holds;
 mod joining;
 mod network;
@@ -104,11 +105,11 @@ enum Unavailable {
     NotFound(String),
 }
 
-pub(super) fn answer(visit: &Visit, notice: Option<Notice>) -> Response {
+pub(super) fn answer(visit: &Visit, files: Option<files::Files>, notice: Option<Notice>) -> Response {
     let page = match visit.uri.path() {
         "/" => Ok(overview::page(visit)),
         "/ui/topics" => Ok(topics::page(visit)),
-        "/ui/topic" => topic::page(visit),
+        "/ui/topic" => topic::page(visit, files),
         "/ui/access" => access::page(visit),
         "/ui/backlogs" => Ok(backlogs::page(visit)),
         "/ui/alerts" => alerts::page(visit),

@@ -1,5 +1,6 @@
 //! One topic.
 
+use super::files::{self, Files};
 use super::{Page, Unavailable, Visit, access, backlogs, batches, deliveries, holds, topics};
 use crate::web::lists::{paged, table};
 use crate::web::request::link;
@@ -11,7 +12,7 @@ use waybill_node::names::NamedTopic;
 use waybill_types::LedgerId;
 use waybill_types::access::PartnerOperation;
 
-pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
+pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavailable> {
     let named = visit.viewer.topic(visit.query.text("name")).map_err(Unavailable::NotFound)?;
     let topic = &named.topic;
     let shown = named.ledger(visit.query.number("partition").unwrap_or(0));
@@ -27,6 +28,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
             ("Writers", topics::partners(visit, topic, PartnerOperation::Write)),
         ]))
         @if !held.is_empty() { (batches::list(visit, &held)) }
+        @if let Some(files) = &files { (files::list(visit, &named.name, files)) }
         (section("Backlogs", paged(visit, "backlogs", &readers, |shown| backlogs::list(visit, shown, "Nobody reads it yet."))))
         @if topic.owner == visit.ledgers().org { (section("Partners", holds::partners(visit, &named))) }
         (section(&format!("Deliveries in partition {}", shown.partition), deliveries::list(visit, &named, shown)))

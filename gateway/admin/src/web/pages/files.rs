@@ -1,0 +1,113 @@
+//! A topic's files. Their names are content, so only a signed-in user with `Read` sees them.
+
+use super::Visit;
+use crate::remote::receipts::export_file;
+use crate::web::lists::{ROWS_PER_PAGE, Row, table};
+use crate::web::request::{Fields, link};
+use crate::web::response;
+use crate::web::viewer::Viewer;
+use crate::web::widgets::{Tone, badge, date, number, section, text};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_DISPOSITION;
+use axum::response::Response;
+use maud::{Markup, html};
+use std::time::Duration;
+use tokio::time::timeout;
+use waybill_broker::broker::Broker;
+use waybill_broker::files::{Delivery, FileError, FileTopic, Listed, Listing, Page};
+use waybill_node::names::NamedTopic;
+
+pub(in crate::web) const RECEIPT: &str = "/ui/file/receipt";
+/// After this the rest of the topic's page is shown without its files.
+const LIST_WITHIN: Duration = Duration::from_secs(4);
+
+/// A page of files, or why there is none. It may wait for other nodes, so it is fetched before the page is rendered.
+pub(in crate::web) type Files = Result<(FileTopic, Page), String>;
+
+/// None for a topic of records.
+pub(in crate::web) async fn load(broker: &Broker, viewer: &Viewer, query: &Fields) -> Option<Files> {
+    let named = viewer.topic(query.text("name")).ok().filter(|named| named.topic.has_files())?;
+    let listing =
+        Listing { prefix: query.text("prefix"), delimiter: "/", after: query.text("after"), limit: ROWS_PER_PAGE };
+    let loading = async {
+        let topic = open(broker, viewer, &named).await?;
+        let page = topic.list(listing).await.map_err(unavailable)?;
+        Ok((topic, page))
+    };
+    Some(timeout(LIST_WITHIN, loading).await.unwrap_or_else(|_| Err("The node is still reading their names.".into())))
+}
+
+pub(super) fn list(visit: &Visit, name: &str, files: &Files) -> Markup {
+    let (topic, page) = match files {
+        Ok(files) => files,
+        Err(reason) => return section("Files", html! { p.empty { (text(reason)) } }),
+    };
+    let (prefix, is_first) = (visit.query.text("prefix"), visit.query.text("after").is_empty());
+    let to = |prefix: &str, after: &str| link("/ui/topic", &[("name", name), ("prefix", prefix), ("after", after)]);
+    let folders = page.folders.iter().map(|folder| {
+        let mut cells: [Markup; 6] = Default::default();
+        cells[0] = html! { a href=(to(folder, "")) { (text(folder)) } };
+        (format!("folder {folder}"), cells)
+    });
+    let rows = folders.chain(page.files.iter().map(|file| row(name, topic, file)));
+    let empty = if prefix.is_empty() { "There are no files." } else { "No file's name begins with that." };
+    let body = html! {
+        form role="search" data-key="search" {
+            input type="hidden" name="name" value=(name);
+            input type="search" name="prefix" value=(prefix) aria-label="Name begins with" placeholder="Name begins with"
+                aria-keyshortcuts="/" autocapitalize="none";
+            button { "Search" }
+        }
+        (table(["Name", "Bytes", "Sender", "Sent", "Partners", "Proof"], rows, empty))
+        p.pager data-key="files" {
+            @if !prefix.is_empty() { a href=(to("", "")) { "All files" } }
+            @if !is_first { a href=(to(prefix, "")) { "First files" } }
+            @if let Some(next) = &page.next { a href=(to(prefix, next)) rel="next" { "More files" } }
+        }
+    };
+    section("Files", body)
+}
+
+/// The receipt of one version, as a download.
+pub(in crate::web) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fields) -> Result<Response, String> {
+    let (named, offset) = (viewer.topic(query.text("topic"))?, query.number("offset")?);
+    let file = open(broker, viewer, &named).await?.version(offset).await.map_err(unavailable)?;
+    let (bytes, _) = export_file(broker, &file, None).await.map_err(unavailable)?;
+    let reply = response::new(StatusCode::OK, "application/octet-stream", bytes.into());
+    // Unlike a file's name, a topic's has only letters, digits and `._-`.
+    Ok(response::with(
+        reply,
+        CONTENT_DISPOSITION,
+        &format!("attachment; filename=\"{}-{offset}.receipt\"", named.topic.name),
+    ))
+}
+
+fn row(name: &str, topic: &FileTopic, file: &Listed) -> Row<6> {
+    let offset = file.offset.to_string();
+    let partners = html! {
+        @for (org, delivery) in topic.deliveries(file).unwrap_or_default() {
+            div {
+                (text(org)) " "
+                (match delivery {
+                    Delivery::Checked(_) => badge(Tone::Good, "received"),
+                    Delivery::Refused => badge(Tone::Bad, "refused"),
+                    Delivery::Due => badge(Tone::Warning, "not yet"),
+                    Delivery::Unread => badge(Tone::Neutral, "not read"),
+                })
+            }
+        }
+    };
+    let receipt = html! { a href=(link(RECEIPT, &[("topic", name), ("offset", &offset)])) { "Receipt" } };
+    (
+        offset,
+        [text(&file.name), html! { (number(file.size)) }, text(&file.sender), date(file.time_ms), partners, receipt],
+    )
+}
+
+async fn open(broker: &Broker, viewer: &Viewer, named: &NamedTopic) -> Result<FileTopic, String> {
+    broker.files.look_at(Some(viewer.may_read(named)?), &named.name).await.map_err(unavailable)
+}
+
+fn unavailable(error: FileError) -> String {
+    format!("Not available: {error}.")
+}
