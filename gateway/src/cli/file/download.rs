@@ -1,33 +1,22 @@
 //! Brings the bytes of a file from the node, and checks them.
 
 use super::hash;
+use super::partial::Partial;
 use super::progress::Progress;
 use crate::cli::output::unwritten;
 use crate::cli::remote::{Remote, RemoteError, to_json};
-use rustix::fs::OFlags;
-use std::ffi::OsStr;
-use std::fs::{self, File, TryLockError};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::io::Write;
 use waybill_admin::remote::files::{Read, Version};
 use waybill_types::digest::Hasher;
 
-pub(super) const MISMATCH: &str = "it does not have the SHA-256 of its manifest: ask its sender to send it again";
-/// How the names of partial files begin.
-const PARTIAL: &str = ".waybill-";
+const MISMATCH: &str = "it does not have the SHA-256 of its manifest: ask its sender to send it again";
 
 pub(super) struct Download<'a> {
     pub topic: &'a str,
     pub name: &'a str,
     pub version: &'a Version,
     pub progress: &'a Progress,
-}
-
-/// A hidden file that stays if the command is killed. It is locked while this lives.
-pub(super) struct Partial {
-    pub path: PathBuf,
-    pub file: File,
 }
 
 impl Download<'_> {
@@ -37,11 +26,8 @@ impl Download<'_> {
         if matches { Ok(()) } else { Err(RemoteError::Refused(MISMATCH.into())) }
     }
 
-    /// Returns a complete, checked and synced file in `folder`, which the caller renames to `target`.
-    pub async fn to_partial(&self, remote: &mut Remote, folder: &Path, target: &OsStr) -> Result<Partial, RemoteError> {
-        let partial = self
-            .open_partial(folder, target)
-            .map_err(|error| RemoteError::Refused(format!("{}: {error}", folder.display())))?;
+    /// Fetches what a file lacks, checks it and syncs it.
+    pub async fn complete(&self, remote: &mut Remote, partial: Partial) -> Result<Partial, RemoteError> {
         let (file, kept) = (&partial.file, partial.file.metadata()?.len());
         let completing = async {
             if kept == 0 || !self.append(remote, file, kept, hash(file, kept).await?).await? {
@@ -51,49 +37,12 @@ impl Download<'_> {
             }
             Ok(file.sync_all()?)
         };
-        let completed = completing.await;
-        if let Err(RemoteError::Refused(_)) = completed {
-            fs::remove_file(&partial.path)?;
-        }
-        completed.map(|()| partial)
-    }
-
-    /// Whether a file on this machine has these bytes already.
-    pub async fn is_in(&self, file: &File) -> bool {
-        let Version { size, sha256, .. } = self.version;
-        file.metadata().is_ok_and(|it| it.len() == *size)
-            && hash(file, *size).await.is_ok_and(|it| it.finish() == sha256.0)
-    }
-
-    fn open_partial(&self, folder: &Path, target: &OsStr) -> io::Result<Partial> {
-        let stem =
-            format!("{PARTIAL}{:.16}-", Hasher::digest(b"waybill partial file", target.as_encoded_bytes()).to_string());
-        let path = folder.join(format!("{stem}{:.16}.part", self.version.sha256.0.to_string()));
-        let mut options = File::options();
-        options.read(true).append(true).custom_flags(OFlags::NOFOLLOW.bits() as i32);
-        let file = match options.clone().create_new(true).open(&path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                let file = options.open(&path)?;
-                // In a shared folder, another user can guess the name.
-                if file.metadata().map(|it| (it.uid(), it.nlink()))? != (rustix::process::geteuid().as_raw(), 1) {
-                    return Err(io::Error::other(format!("{} is not yours: remove it", path.display())));
-                }
-                file
+        match completing.await {
+            Err(refused @ RemoteError::Refused(_)) => {
+                Err(partial.discard().map_or_else(RemoteError::from, |()| refused))
             }
-            created => created?,
-        };
-        if let Err(TryLockError::WouldBlock) = file.try_lock() {
-            return Err(io::Error::other("another command is fetching this file"));
+            completed => completed.map(|()| partial),
         }
-        // Those of other versions. A search for each of many small files would take longer than fetching them.
-        if self.version.size > waybill_admin::remote::files::BYTES_AT_ONCE as u64 {
-            for other in fs::read_dir(folder).into_iter().flatten().flatten() {
-                if other.file_name().as_encoded_bytes().starts_with(stem.as_bytes()) && other.path() != path {
-                    let _ = fs::remove_file(other.path());
-                }
-            }
-        }
-        Ok(Partial { path, file })
     }
 
     /// Fetches what follows `position`, and returns whether the whole has the right hash.

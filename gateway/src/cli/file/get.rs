@@ -1,7 +1,9 @@
 //! `waybill file get`.
 
 use super::download::Download;
+use super::folder;
 use super::inputs::{at, is_dash};
+use super::partial::Partial;
 use super::progress::Progress;
 use crate::cli::Reason;
 use crate::cli::remote::{Remote, RemoteError};
@@ -11,6 +13,7 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use waybill_admin::remote::files::Find;
+use waybill_folders::Root;
 use waybill_protocol::text::plain;
 
 #[derive(Debug, clap::Args)]
@@ -27,7 +30,7 @@ pub(super) struct Arguments {
 pub(super) async fn run(remote: &mut Remote, Arguments { topic, name, output }: &Arguments) -> Result<(), Reason> {
     let found = remote.insist(&Find { topic: topic.clone(), name: name.clone(), only_own: false }).await?;
     let Some(version) = found.filter(|_| !name.ends_with('/')) else {
-        return Err(format!("{topic} has no file {name}"));
+        return folder::fetch(remote, topic, name, output).await;
     };
     let progress = Progress::new(Some(version.size));
     let download = Download { topic, name, version: &version, progress: &progress };
@@ -40,7 +43,7 @@ pub(super) async fn run(remote: &mut Remote, Arguments { topic, name, output }: 
     }
     let target = if output.is_dir() || output.to_string_lossy().ends_with('/') {
         fs::create_dir_all(output).map_err(|error| at(output, error))?;
-        output.join(Path::new(name).file_name().ok_or("this name is no file's on a disk: give -o one")?)
+        output.join(Path::new(name).file_name().ok_or("a file on a disk cannot have this name: give -o a file's path")?)
     } else if output.is_symlink() {
         // The user has named it, so it is followed.
         fs::canonicalize(output).map_err(|error| at(output, error))?
@@ -64,9 +67,8 @@ fn stream(output: &Path) -> io::Result<Option<File>> {
 
 async fn replace(remote: &mut Remote, download: &Download<'_>, target: &Path) -> Result<(), RemoteError> {
     let folder = target.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let partial = download.to_partial(remote, folder, target.file_name().unwrap_or_default()).await?;
-    if let Some(old) = fs::metadata(target).ok().filter(|it| it.is_file()) {
-        partial.file.set_permissions(old.permissions())?;
-    }
-    Ok(fs::rename(&partial.path, target)?)
+    let (leaf, replaced) = (target.file_name().unwrap_or_default(), fs::metadata(target).ok());
+    let partial = Root::open(folder).and_then(|root| Partial::open(&root, leaf, download.version.sha256.0, replaced));
+    let partial = partial.map_err(|error| RemoteError::Refused(at(folder, error)))?;
+    Ok(download.complete(remote, partial).await?.rename_to_path(target)?)
 }

@@ -5,6 +5,7 @@ use crate::cli::output::remark;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
+use waybill_folders::TEMPORARY_PREFIX;
 use waybill_ledger::manifest::{self, Metadata};
 use waybill_protocol::text::plain;
 
@@ -64,6 +65,9 @@ fn walk(folder: &Path, prefix: &str, inputs: &mut Vec<Input>) -> Result<(), Reas
         let path = entry.path();
         let name = format!("{prefix}{}", text(&path, &entry.file_name())?);
         match entry.metadata().map_err(|error| at(&path, error))? {
+            _ if name[prefix.len()..].starts_with(TEMPORARY_PREFIX) => {
+                remark(&plain(&at(&path, "skipped, since it is a temporary file")))
+            }
             found if found.is_dir() => walk(&path, &format!("{name}/"), inputs)?,
             found if found.is_file() => inputs.push(Input { name, path, size: Some(found.len()) }),
             // A link could send a partner what is not in the folder.

@@ -1,9 +1,11 @@
 //! `waybill file`. Bytes are only read, hashed and copied here in large pieces, since this crate is built without optimisation.
 
 mod download;
+mod folder;
 mod get;
 mod inputs;
 mod names;
+mod partial;
 mod progress;
 mod send;
 mod upload;

@@ -17,7 +17,6 @@ use waybill_types::OrgId;
 use waybill_types::files::DropReason;
 
 const BYTES: &str = "application/octet-stream";
-const PAGE_FILES: usize = 1000;
 const WATCH_FOR: Duration = Duration::from_secs(3);
 const WATCH_EVERY: Duration = Duration::from_millis(25);
 
@@ -35,7 +34,7 @@ pub(in crate::remote) async fn find(
 
 pub(in crate::remote) async fn list(call: Call, List { topic, prefix, after }: List) -> Result<Listed, FileError> {
     let (topic, mut files) = (call.files(&topic).await?, Vec::new());
-    let page = topic.list(Listing { prefix: &prefix, delimiter: "", after: &after, limit: PAGE_FILES }).await?;
+    let page = topic.list(Listing { prefix: &prefix, delimiter: "", after: &after, limit: FILES_AT_ONCE }).await?;
     for file in page.files {
         let received_by = those(&topic.deliveries(&file)?, |it| matches!(it, Delivery::Checked(_)));
         let (name, sender, time) = (file.name.to_string(), file.sender.to_string(), utc(file.time_ms));
@@ -85,6 +84,8 @@ pub(in crate::remote) async fn watch(call: Call, Watch { topic, offsets }: Watch
         fates.push(loop {
             match file.as_mut().map_err(|error| error.clone()).and_then(fate) {
                 Ok(Fate::Awaits(_)) if Instant::now() < deadline => sleep(WATCH_EVERY).await,
+                // A grant may be on its way to the system ledger.
+                Ok(Fate::Received(by)) if by.is_empty() && Instant::now() < deadline => sleep(WATCH_EVERY).await,
                 Err(FileError::NoFile) => break Fate::Failed("it was rejected or erased, or has expired".into()),
                 fate => break fate?,
             }
