@@ -1,4 +1,5 @@
 //! Topics of files, through each way in and out.
+mod commands;
 mod folders;
 mod receipts;
 mod s3;
