@@ -8,12 +8,15 @@
 //! | [`remote`] | what commands ask as a user, after a login on a Kafka listener |
 //! | [`status`] | who is connected, and what waits for whom |
 //! | [`telemetry`] | the metrics of the process |
+//! | `reply`, `wire` | responses, and values in JSON, for `http` and `remote` |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 pub mod http;
 pub mod orders;
 pub mod remote;
+mod reply;
 pub mod status;
 pub mod telemetry;
 pub mod web;
+mod wire;

@@ -3,8 +3,8 @@
 
 use super::call::Call;
 use super::query::{is_json, pairs, time};
-use super::reply::{JSON, Refused, Reply, TEXT, json, text, typed};
 use crate::orders::{AccessChange, AccessError, change_access, describe, verb};
+use crate::reply::{JSON, Refused, Reply, TEXT, json, text, typed};
 use serde::Serialize;
 use std::fmt::Write;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Alerts, for `waybill alerts`: `GET /v1/alerts?format=json` lists them, `POST /v1/alerts` marks one as expected.
 
 use super::call::Call;
-use super::reply::{Refused, Reply, text, typed};
+use crate::reply::{Refused, Reply, text, typed};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use waybill_broker::broker::Broker;

@@ -6,7 +6,7 @@
 
 use super::call::Call;
 use super::query::{is_json, number, pairs, time};
-use super::reply::{JSON, Refused, Reply, TEXT, check_not_withheld, typed};
+use crate::reply::{JSON, Refused, Reply, TEXT, check_not_withheld, typed};
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::stream;

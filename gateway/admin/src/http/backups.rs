@@ -1,7 +1,7 @@
 //! The routes behind `waybill backup` and `waybill restore --confirm`.
 
 use super::call::Call;
-use super::reply::{Refused, Reply, typed};
+use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! A request to the HTTP port, as its handlers get it.
 
 use super::Port;
-use super::reply::Refused;
+use crate::reply::Refused;
 use crate::web::Connection;
 use axum::body::{Body, to_bytes};
 use axum::http::StatusCode;

@@ -3,7 +3,7 @@
 
 use super::call::Call;
 use super::query::only_format;
-use super::reply::{Refused, Reply, check_not_withheld, json, text};
+use crate::reply::{Refused, Reply, check_not_withheld, json, text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};

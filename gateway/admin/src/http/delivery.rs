@@ -1,7 +1,7 @@
 //! Non-delivery, for `waybill delivery`: `POST /v1/delivery` answers a claim or chooses to skip, `GET /v1/delivery/TOPIC` shows both sides.
 
 use super::call::Call;
-use super::reply::{Refused, Reply, text};
+use crate::reply::{Refused, Reply, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 use std::sync::Arc;

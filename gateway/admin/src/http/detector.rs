@@ -1,7 +1,7 @@
 //! `/v1/detector`: what the detector follows, and what it finds usual in this hour.
 
 use super::call::Call;
-use super::reply::{JSON, Refused, Reply, typed};
+use crate::reply::{JSON, Refused, Reply, typed};
 use serde_json::{Value, json};
 use waybill_broker::broker::Broker;
 use waybill_detector::Standing;

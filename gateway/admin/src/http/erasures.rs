@@ -2,7 +2,7 @@
 
 use super::call::Call;
 use super::query::only_format;
-use super::reply::{Refused, Reply, check_not_withheld, json, text};
+use crate::reply::{Refused, Reply, check_not_withheld, json, text};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::fmt::Write;

@@ -5,7 +5,7 @@
 use super::CONNECTIONS_MAX;
 use super::call::Call;
 use super::query::pairs;
-use super::reply::{Refused, Reply, typed};
+use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use axum::http::header::CACHE_CONTROL;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};

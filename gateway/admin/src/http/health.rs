@@ -1,7 +1,7 @@
 //! `/livez`, `/readyz` and `/v1/status`.
 
 use super::call::Call;
-use super::reply::{Refused, Reply, json, text};
+use crate::reply::{Refused, Reply, json, text};
 use crate::status::Status;
 use axum::http::StatusCode;
 

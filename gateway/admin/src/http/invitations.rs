@@ -1,8 +1,8 @@
 //! `/v1/invitations`, for `waybill invite`. The command makes the code, and the node gets only its public key.
 
 use super::call::Call;
-use super::reply::{Refused, Reply, json};
-use super::wire::Hex;
+use crate::reply::{Refused, Reply, json};
+use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use waybill_broker::broker::Broker;

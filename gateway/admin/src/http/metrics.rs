@@ -1,7 +1,7 @@
 //! `/metrics`: what the process has counted, and the state of this node at the time of the request.
 
 use super::call::Call;
-use super::reply::{Reply, text};
+use crate::reply::{Reply, text};
 use crate::telemetry::Page;
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::collections::BTreeSet;

@@ -3,7 +3,7 @@
 //!
 //! It is for the organisation's own operators: it listens on loopback unless configured otherwise.
 //!
-//! [`routes()`] lists what is served, [`call`], [`query`] and [`reply`] are what handlers share, and each other module has the
+//! [`routes()`] lists what is served, [`call`] and [`query`] are what handlers share, and each other module has the
 //! handlers of one subject.
 
 mod access;
@@ -26,13 +26,12 @@ mod partner_holds;
 mod proposals;
 mod query;
 mod receipts;
-pub(crate) mod reply;
 mod routes;
 mod rules;
 mod takeovers;
-mod wire;
 
 pub use crate::orders::AccessChange;
+pub use crate::wire::Hex;
 pub use alerts::Expecting;
 pub use backups::{BACKUP_PATH, Confirming};
 pub use browsers::may_be_rebound;
@@ -45,8 +44,8 @@ pub use partner_holds::HoldOrder;
 pub use proposals::{ProposalOrder, Proposed};
 pub use routes::{Route, routes};
 pub use takeovers::{Founding, Planned};
-pub use wire::Hex;
 
+use crate::reply::{Refused, Reply};
 use crate::web::{self, Connection, Server, Site};
 use axum::extract::Request;
 use axum::http::header::ORIGIN;
@@ -56,7 +55,6 @@ use axum::routing::{MethodRouter, any};
 use axum::{Extension, Router};
 use call::Call;
 use metrics_exporter_prometheus::PrometheusHandle;
-use reply::{Refused, Reply};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::net::TcpListener;

@@ -2,7 +2,7 @@
 //! authentication, since the organisations' roots have signed the changes.
 
 use super::call::Call;
-use super::reply::{JSON, Refused, Reply, text, typed};
+use crate::reply::{JSON, Refused, Reply, text, typed};
 use waybill_broker::broker::Broker;
 use waybill_ledger::genesis::{is_same_change, parse_changes, render_changes};
 use waybill_node::joining;

@@ -2,7 +2,7 @@
 
 use super::call::Call;
 use super::query::{is_json, pairs};
-use super::reply::{Refused, Reply, json, text};
+use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use super::call::Call;
 use super::network::check_nothing_is_lost;
-use super::reply::{Reply, json};
-use super::wire::Hex;
+use crate::reply::{Reply, json};
+use crate::wire::Hex;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

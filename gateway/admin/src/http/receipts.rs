@@ -3,7 +3,7 @@
 
 use super::call::Call;
 use super::query::{number, pairs};
-use super::reply::{Refused, Reply, check_not_withheld, text, typed};
+use crate::reply::{Refused, Reply, check_not_withheld, text, typed};
 use axum::body::Body;
 use axum::http::StatusCode;
 use bytes::Bytes;

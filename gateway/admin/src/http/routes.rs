@@ -1,12 +1,12 @@
 //! The table of the HTTP port's routes.
 
 use super::call::Call;
-use super::reply::{Refused, Reply, text};
 use super::{
     BACKUP_PATH, Confirming, Deciding, Expecting, Founding, GivingUp, HoldOrder, Installing, InvitationOrder, Planned,
     ProposalOrder, access, alerts, audit, backups, contracts, delivery, detector, erasures, events, health,
     invitations, losses, metrics, network, partner_holds, proposals, receipts, rules, takeovers,
 };
+use crate::reply::{Refused, Reply, text};
 use crate::status::Status;
 use axum::http::Method;
 use serde::de::DeserializeOwned;

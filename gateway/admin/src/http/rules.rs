@@ -1,7 +1,7 @@
 //! Which rules the network follows, and which nodes hold newer ones back.
 
 use super::call::Call;
-use super::reply::{Refused, Reply, json, text};
+use crate::reply::{Refused, Reply, json, text};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt::Write;

@@ -2,7 +2,7 @@
 //! `waybill network found-anew` take the same way back.
 
 use super::call::Call;
-use super::reply::{Refused, Reply, json};
+use crate::reply::{Refused, Reply, json};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! A command's request, as its handler gets it.
 
 use super::Question;
-use crate::http::reply::{JSON, Refused, Reply, typed};
+use crate::reply::{JSON, Refused, Reply, typed};
 use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
 use bytes::{Bytes, BytesMut};

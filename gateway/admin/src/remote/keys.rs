@@ -2,7 +2,7 @@
 
 use super::Question;
 use super::call::Call;
-use crate::http::reply::Refused;
+use crate::reply::Refused;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use waybill_broker::access::Session;

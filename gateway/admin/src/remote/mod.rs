@@ -10,7 +10,7 @@ pub mod keys;
 pub mod receipts;
 mod stall;
 
-use crate::http::reply::{Refused, Reply};
+use crate::reply::{Refused, Reply};
 use axum::body::Body;
 use axum::http::{Method, Request, StatusCode};
 use axum::response::IntoResponse;

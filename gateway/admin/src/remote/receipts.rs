@@ -4,7 +4,7 @@
 //! length of 0, and then an [`Ending`] in JSON.
 
 use super::call::Call;
-use crate::http::reply::{Refused, Reply, typed};
+use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ pub(super) mod reading;
 pub(super) mod sending;
 
 use super::Question;
-use crate::http::Hex;
+use crate::wire::Hex;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

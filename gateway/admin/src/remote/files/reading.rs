@@ -1,9 +1,9 @@
 //! The requests that look at a topic of files.
 
 use super::{BYTES_AT_ONCE, FILES_AT_ONCE, Fate, Find, List, Listed, Read, ReadSmall, Row, Version, Watch, pack};
-use crate::http::Hex;
-use crate::http::reply::{Refused, Reply, typed};
 use crate::remote::call::Call;
+use crate::reply::{Refused, Reply, typed};
+use crate::wire::Hex;
 use axum::body::Body;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};

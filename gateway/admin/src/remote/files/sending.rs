@@ -1,8 +1,8 @@
 //! The requests that change a topic of files.
 
 use super::{BYTES_AT_ONCE, Begin, Complete, FILES_AT_ONCE, Prepare, Prepared, Put, Remove, Removed, Sent, unpack};
-use crate::http::reply::{Refused, Reply, text};
 use crate::remote::call::{Call, compact};
+use crate::reply::{Refused, Reply, text};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use waybill_broker::files::{Commit, Condition, Description, File, FileError, FileTopic};

@@ -1,4 +1,4 @@
-//! Responses of the HTTP port.
+//! Responses of the HTTP port, and to commands that have logged in.
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
