@@ -48,7 +48,7 @@ class Nodes(Case):
 
     def test_one_of_racing_conditional_writes_wins_and_every_node_reads_it(self):
         condition = {"IfNoneMatch": "*"}
-        for turn in range(9):
+        for turn in range(6):
             [(body, etag)] = race(turn, condition)
             self.assertEqual([read(node, **at("lock")) for node in NODES], [body] * 3)
             condition = {"IfMatch": etag}

@@ -112,6 +112,8 @@ class Refusals(Case):
         self.assertEqual(
             ask("GET", V4.generate_presigned_url("get_object", FILE, 10**6)), "AuthorizationQueryParametersError"
         )
+        twice = S3.generate_presigned_url("get_object", FILE) + "&tagging&tagging"
+        self.assertEqual(ask("GET", twice), "InvalidArgument")
         self.refused("InvalidAccessKeyId", client(URL, KEY | {"id": "WB0"}).list_buckets)
 
     def test_web_pages_are_not_let_in_and_a_file_is_not_shown_as_one(self):

@@ -79,18 +79,20 @@ impl Algorithm {
     }
 
     /// A file's checksum from the metadata and size of each part: that of all bytes, or else that of the parts' checksums.
-    pub fn of_parts(self, is_full: bool, parts: &[(&Metadata, u64)]) -> Option<String> {
-        let mut sums = parts.iter().map(|(part, size)| Some((BASE64_STANDARD.decode(self.kept(part)?).ok()?, *size)));
+    pub async fn of_parts(self, is_full: bool, parts: &[(&Metadata, u64)]) -> Option<String> {
+        let sums = parts.iter().map(|(part, size)| Some((BASE64_STANDARD.decode(self.kept(part)?).ok()?, *size)));
+        let sums: Vec<_> = sums.collect::<Option<_>>()?;
         if !is_full {
             let mut sum = Sum::new(self);
-            sums.try_for_each(|part| part.map(|(part, _)| sum.update(&part)))?;
+            sums.iter().for_each(|(part, _)| sum.update(part));
             return Some(format!("{}-{}", sum.finish(), parts.len()));
         }
         let (crc, width) = self.crc()?;
         let number = |bytes: Vec<u8>| bytes.into_iter().fold(0, |number, byte| number << 8 | u64::from(byte));
-        let whole =
-            sums.try_fold(0, |sum, it| it.map(|(it, size)| crc_fast::checksum_combine(crc, sum, number(it), size)));
-        Some(BASE64_STANDARD.encode(&whole?.to_be_bytes()[8 - width..]))
+        let combine = move |sum, (part, size)| crc_fast::checksum_combine(crc, sum, number(part), size);
+        // Each of up to 10,000 steps multiplies matrices.
+        let whole: u64 = waybill_tasks::blocking(move || sums.into_iter().fold(0, combine)).await;
+        Some(BASE64_STANDARD.encode(&whole.to_be_bytes()[8 - width..]))
     }
 }
 

@@ -9,6 +9,7 @@ use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{Credentials, S3Auth, SecretKey};
 use s3s::validation::NameValidation;
 use s3s::{S3Error, S3Result, s3_error};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_admin::http::may_be_rebound;
@@ -143,6 +144,10 @@ fn check_signed(visit: &Visit, headers: &HeaderMap) -> S3Result {
     }
     if visit.parameter("X-Amz-Expires").is_some_and(|it| !it.parse().is_ok_and(|it: u64| it <= PRESIGNED_S_MAX)) {
         return Err(s3_error!(AuthorizationQueryParametersError, "X-Amz-Expires can be at most {PRESIGNED_S_MAX}"));
+    }
+    // Version 2 leaves a repeated parameter out of what is signed.
+    if visit.query.iter().map(|(name, _)| name).collect::<HashSet<_>>().len() < visit.query.len() {
+        return Err(s3_error!(InvalidArgument, "the query has a parameter twice"));
     }
     let lists = authorization.unwrap_or_default().split("SignedHeaders=").skip(1).filter_map(|it| it.split(',').next());
     for signed in lists.chain(visit.parameter("X-Amz-SignedHeaders")) {

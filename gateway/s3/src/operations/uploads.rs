@@ -132,7 +132,7 @@ async fn assemble(
     if input.mpu_object_size.is_some_and(|expected| expected != size as i64) {
         return Err(s3_error!(InvalidRequest, "the parts have {size} bytes, which is not x-amz-mp-object-size"));
     }
-    let metadata = checksum_of(&upload, headers, &parts)?;
+    let metadata = checksum_of(&upload, headers, &parts).await?;
     upload.complete(&parts, Commit { condition, etag, metadata, ..Default::default() }).await.map_err(refused)
 }
 
@@ -148,11 +148,11 @@ fn is_same(it: &CompletedPart, Part { attributes, .. }: &Part) -> bool {
 }
 
 /// The file's checksum as its metadata, compared with the one that the client has sent.
-fn checksum_of(upload: &Upload, headers: &HeaderMap, parts: &[Part]) -> S3Result<Metadata> {
+async fn checksum_of(upload: &Upload, headers: &HeaderMap, parts: &[Part]) -> S3Result<Metadata> {
     let Some(algorithm) = Algorithm::sent(headers)?.or(algorithm(upload)) else { return Ok(Metadata::new()) };
     let kind = kind(algorithm, text(headers, TYPE).or(upload.description.attributes.get(TYPE).map(String::as_str)))?;
     let (name, parts) = (algorithm.header(), Vec::from_iter(parts.iter().map(|part| (&part.attributes, part.size))));
-    let found = algorithm.of_parts(kind == ChecksumType::FULL_OBJECT, &parts);
+    let found = algorithm.of_parts(kind == ChecksumType::FULL_OBJECT, &parts).await;
     let found = found.ok_or_else(|| s3_error!(InvalidRequest, "the upload was not begun with {algorithm}"))?;
     // Clients may leave out the number of parts.
     if text(headers, &name).is_some_and(|sent| sent != found && Some(sent) != found.split('-').next()) {
