@@ -348,6 +348,11 @@ impl Dev {
         &self.endpoints
     }
 
+    /// The nodes in this process, in the order of their endpoints.
+    pub fn brokers(&self) -> &[Arc<Broker>] {
+        &self.brokers
+    }
+
     /// The text printed at start-up.
     pub fn banner(&self) -> String {
         let processes = if self.hosts.alone() {

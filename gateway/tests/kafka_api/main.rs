@@ -53,6 +53,7 @@ mod consumer_groups;
 mod events;
 mod fetch;
 mod fetch_sessions;
+mod files;
 mod groups;
 mod http;
 mod idempotence;

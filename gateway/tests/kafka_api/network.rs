@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use waybill_admin::telemetry;
+use waybill_broker::broker::Broker;
 use waybill_gateway::dev::{Dev, Endpoint, Options, Secured};
 use waybill_gateway::logging;
 
@@ -13,6 +14,9 @@ pub struct Network {
     pub acme: Endpoint,
     pub globex: Endpoint,
     pub notary: Endpoint,
+    /// The nodes themselves, and where they run.
+    pub brokers: Vec<Arc<Broker>>,
+    pub runtime: tokio::runtime::Handle,
 }
 
 /// Users of acme, and their passwords.
@@ -41,7 +45,13 @@ pub fn network() -> &'static Network {
         };
         let dev = runtime.block_on(Dev::start(options, telemetry::metrics())).expect("the network starts");
         let [acme, globex, notary, _] = &dev.endpoints().organisations[..] else { panic!("four organisations") };
-        let network = Network { acme: acme.clone(), globex: globex.clone(), notary: notary.clone() };
+        let network = Network {
+            acme: acme.clone(),
+            globex: globex.clone(),
+            notary: notary.clone(),
+            brokers: dev.brokers().to_vec(),
+            runtime: runtime.handle().clone(),
+        };
         // Both live as long as the process does.
         std::mem::forget(dev);
         std::mem::forget(runtime);

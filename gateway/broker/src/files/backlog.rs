@@ -107,3 +107,23 @@ impl Lane {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn what_fails_or_hangs_holds_up_nothing_else_and_stays() {
+        let (backlog, [away, here]) = (Backlog::default(), ["away", "here"].map(|org| OrgId::new(org).unwrap()));
+        backlog.add(&away, 9);
+        (1..6).for_each(|offset| backlog.add(&here, offset));
+        let work = |page: Vec<Offset>| async move {
+            if page == [9] { std::future::pending().await } else { page.into_iter().filter(|it| *it == 2).collect() }
+        };
+        tokio::select! {
+            () = backlog.drive(2, work) => unreachable!(),
+            () = backlog.tried(9, &here) => {}
+        }
+        assert_eq!((backlog.first(), backlog.failed(&here), backlog.failed(&away)), (Some(2), vec![2], vec![]));
+    }
+}

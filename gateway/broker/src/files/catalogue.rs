@@ -199,3 +199,62 @@ fn listed(version: &Version) -> Option<Listed> {
         time_ms: version.time_ms,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use waybill_types::Digest;
+
+    fn add(catalogue: &mut Catalogue, file: Offset, sender: &str, name: &str) {
+        let (sender, name, zero) = (OrgId::new(sender).unwrap(), name.to_owned(), Digest::ZERO);
+        catalogue.add(Version { file, manifest: file, sender, time_ms: 0, stored_bytes: 0, named: None });
+        let (size, metadata, chunks, layout, etag, in_place) = Default::default();
+        catalogue
+            .name(file, &Manifest { name, size, sha256: zero, metadata, chunks, root: zero, layout, etag, in_place });
+    }
+
+    #[test]
+    fn only_its_sender_or_the_owner_replaces_a_file_in_whatever_order_names_are_read() {
+        let senders = ["acme", "globex", "acme", "hub", "acme"];
+        for order in [[0, 1, 2, 3, 4], [4, 3, 2, 1, 0], [1, 4, 0, 3, 2]] {
+            let mut catalogue = Catalogue::new(OrgId::new("hub").unwrap());
+            order.into_iter().for_each(|file| add(&mut catalogue, file, senders[file as usize], "a"));
+            let History { current, replaced, refused } = catalogue.history("a");
+            let files =
+                [Vec::from_iter(current), replaced, refused].map(|it| Vec::from_iter(it.iter().map(|it| it.file)));
+            assert_eq!(files, [vec![3], vec![0, 2], vec![1, 4]]);
+            (1..5).for_each(|file| catalogue.remove(file));
+            assert!(catalogue.repeated.is_empty());
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(30), ..ProptestConfig::default() })]
+        #[test]
+        fn pages_have_each_name_or_its_folder_once_and_in_order(
+            names in prop::collection::vec("[a/.\u{10FFFF}]{1,5}", 0..40),
+            (prefix, delimiter, limit) in ("[a/]{0,2}", "|/|/a", 1..6usize),
+        ) {
+            let mut catalogue = Catalogue::new(OrgId::new("acme").unwrap());
+            (0..).zip(&names).for_each(|(file, name)| add(&mut catalogue, file, "acme", name));
+            let expected = names.iter().filter_map(|name| match name.strip_prefix(&prefix)?.split_once(&delimiter) {
+                Some((folder, _)) if !delimiter.is_empty() => Some(format!("{prefix}{folder}{delimiter}")),
+                _ => Some(name.clone()),
+            });
+            let (mut listed, mut next) = (Vec::new(), Some(String::new()));
+            while let Some(after) = next {
+                let page = catalogue.list(Listing { prefix: &prefix, delimiter: &delimiter, after: &after, limit });
+                for file in &page.files {
+                    prop_assert_eq!(names.iter().rposition(|name| **name == *file.name), Some(file.offset as usize));
+                }
+                let both = BTreeSet::from_iter(page.files.iter().map(|it| it.name.to_string()).chain(page.folders));
+                prop_assert!(both.len() == limit || both.len() < limit && page.next.is_none());
+                listed.extend(both);
+                next = page.next;
+            }
+            prop_assert_eq!(listed, Vec::from_iter(BTreeSet::from_iter(expected)));
+        }
+    }
+}

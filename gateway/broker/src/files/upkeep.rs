@@ -144,3 +144,26 @@ fn split<'a>(
     });
     (expired.iter().map(|it| (it.file, it.manifest)).collect(), kept.iter().map(|it| it.file).min())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_expire_by_their_manifests_and_the_log_keeps_the_first_chunk_of_each_other() {
+        let sender = waybill_types::OrgId::new("acme").unwrap();
+        let versions = [(0, 1), (2, 9), (3, 4), (10, 11)].map(|(file, manifest)| Version {
+            file,
+            manifest,
+            sender: sender.clone(),
+            time_ms: manifest as u64,
+            stored_bytes: 100,
+            named: None,
+        });
+        let by = |time_ms, bytes| split(versions.iter(), Retention { time_ms, bytes }, 20);
+        assert_eq!(by(Some(11), None), (vec![(3, 4), (0, 1)], Some(2)));
+        assert_eq!(by(None, Some(101)), (vec![(3, 4), (0, 1)], Some(2)));
+        assert_eq!(by(None, Some(1)), (vec![(2, 9), (3, 4), (0, 1)], Some(10)));
+        assert_eq!(by(Some(0), None).1, None);
+    }
+}
