@@ -20,11 +20,11 @@ use waybill_ledger::partition::{Entry, Reader};
 use waybill_node::ledgers::{Ledgers, Partition, order};
 use waybill_protocol::error::Refusal;
 use waybill_types::files::{DropFiles, DropReason, Guard};
-use waybill_types::{Codec, Height, LedgerId, Offset, OrgId, Outcome, TopicId, Transaction};
+use waybill_types::{Codec, Height, LedgerId, NodeId, Offset, OrgId, Outcome, TopicId, Transaction};
 
 /// How many manifests or notes are read together.
 pub(super) const AT_ONCE: usize = 512;
-const SIBLING_TIMEOUT: Duration = Duration::from_secs(2);
+const HEIGHT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Log {
     pub exchange: Arc<Exchange>,
@@ -39,8 +39,8 @@ pub(super) struct Log {
     pub truncated: Mutex<Vec<Offset>>,
     /// Those of the large files that were read last, for clients that read in ranges.
     pub layouts: Mutex<VecDeque<(Offset, Arc<Layout>)>>,
-    /// When the organisation's other nodes were last asked for their heights, and the highest.
-    siblings: tokio::sync::Mutex<(Instant, Height)>,
+    /// When other nodes were last asked for their heights, and the result.
+    elsewhere: tokio::sync::Mutex<(Instant, Height)>,
 }
 
 /// Whether the organisation has a part in a topic.
@@ -53,8 +53,8 @@ impl Log {
         let ledgers = &exchange.ledgers;
         let owner = ledgers.system().topic(id).map_or(&ledgers.org, |topic| &topic.owner).clone();
         let (seen, unread, checks, truncated, layouts) = Default::default();
-        let (catalogue, siblings) = (Catalogue::new(owner).into(), (Instant::now(), 0).into());
-        Log { exchange, ledger: LedgerId::new(id, 0), catalogue, seen, unread, checks, truncated, layouts, siblings }
+        let (catalogue, elsewhere) = (Catalogue::new(owner).into(), (Instant::now(), 0).into());
+        Log { exchange, ledger: LedgerId::new(id, 0), catalogue, seen, unread, checks, truncated, layouts, elsewhere }
     }
 
     pub fn ledgers(&self) -> &Ledgers {
@@ -78,7 +78,7 @@ impl Log {
     /// Waits until the catalogue has all that any of the organisation's nodes has acknowledged, and the names from those partners
     /// that answer. Returns a block up to which that holds.
     pub async fn settle(&self) -> Result<Height, FileError> {
-        let height = self.height_of_siblings().await.max(self.reader()?.executed_height());
+        let height = self.height_elsewhere(&self.partition()?).await.max(self.reader()?.executed_height());
         let settled = async {
             let (seen, end) = *self.seen.subscribe().wait_for(|(seen, _)| *seen >= height).await.ok()?;
             self.unread.tried(end, self.org()).await;
@@ -88,21 +88,38 @@ impl Log {
         timeout(TIMEOUT, settled).await.ok().flatten().ok_or_else(loading)
     }
 
-    /// Requests that arrive during one question share the next.
-    async fn height_of_siblings(&self) -> Height {
-        let (node, arrived_at) = (&self.ledgers().consensus, Instant::now());
-        let mut others: Vec<_> = node.roster().nodes_of(self.org()).iter().map(|other| other.id).collect();
-        others.retain(|other| *other != node.id() && node.responds(*other));
-        if others.is_empty() {
+    /// How far the organisation's other nodes have come. Requests that arrive during one question share the next.
+    ///
+    /// A node that has just started may not have executed again what it has acknowledged, so it also asks the replicas.
+    async fn height_elsewhere(&self, partition: &Partition) -> Height {
+        let (node, arrived_at, replicas) = (&self.ledgers().consensus, Instant::now(), partition.replica.membership());
+        let mut ours: Vec<_> = node.roster().nodes_of(self.org()).iter().map(|other| other.id).collect();
+        ours.retain(|other| *other != node.id());
+        let strangers =
+            replicas.members.iter().filter(|it| it.org != *self.org() && !self.exchange.is_settled(partition));
+        let strangers: Vec<_> = strangers.map(|member| member.node).collect();
+        if ours.is_empty() && strangers.is_empty() {
             return 0;
         }
-        let mut known = self.siblings.lock().await;
+        let mut known = self.elsewhere.lock().await;
         if known.0 <= arrived_at {
-            let ask = |other| node.call(other, Service::Height, self.ledger.to_bytes(), SIBLING_TIMEOUT);
-            let (asked_at, answers) = (Instant::now(), join_all(others.into_iter().map(ask)).await);
-            *known = (asked_at, answers.iter().flatten().flat_map(Height::from_bytes).max().unwrap_or(0));
+            let (asked_at, (ours, strangers)) =
+                (Instant::now(), tokio::join!(self.heights(ours), self.heights(strangers)));
+            // So many of them may lie.
+            let believed = strangers.get((replicas.size() - 1) / 3);
+            *known = (asked_at, ours.first().max(believed).copied().unwrap_or(0));
         }
         known.1
+    }
+
+    /// Of those that answer, highest first.
+    async fn heights(&self, nodes: Vec<NodeId>) -> Vec<Height> {
+        let node = &self.ledgers().consensus;
+        let ask = |other| node.call(other, Service::Height, self.ledger.to_bytes(), HEIGHT_TIMEOUT);
+        let answers = join_all(nodes.into_iter().filter(|other| node.responds(*other)).map(ask)).await;
+        let mut heights: Vec<_> = answers.iter().flatten().flat_map(Height::from_bytes).collect();
+        heights.sort_unstable_by(|left, right| right.cmp(left));
+        heights
     }
 
     /// The slot of a name. Its key stays within the organisation, so the ledger cannot be searched for a name.
