@@ -32,6 +32,8 @@ pub enum Kind {
     SignedButStored,
     /// An organisation never confirms an erasure.
     Unconfirmed,
+    /// A reader never signs for a file.
+    Unsigned,
     /// A store has a sealed record in the clear.
     Unsealed,
     /// An alert, although all are honest.

@@ -8,6 +8,7 @@
 //! | `faults` | what each fault does to them |
 //! | `workload` | writers and erasures |
 //! | `history` | what they did, and the rules for what a consumer may then read |
+//! | `files` | the same two for topics of files |
 //! | `reading` | a consumer that stays with one node |
 //! | `verdict` | the checks at the end |
 //!
@@ -15,6 +16,7 @@
 
 mod cluster;
 mod faults;
+mod files;
 mod history;
 mod plan;
 mod reading;
@@ -58,9 +60,10 @@ impl Report {
                     self.count(format!("faults: {}", fault.name()), 1);
                 }
             });
-            let history = workload.into_history();
+            let (history, folders) = workload.into_history();
+            folders.iter().flat_map(|it| &it.counts).for_each(|(what, count)| self.count(what.to_string(), *count));
             history.counts().into_iter().for_each(|(what, count)| self.count(what.into(), count));
-            verdict::judge(&cluster, &history, &mut findings);
+            verdict::judge(&cluster, &history, &folders, &mut findings);
             println!("round {seed}, {:.0?}: {} findings", started.elapsed(), findings.len());
         }));
         if let Err(panic) = round {

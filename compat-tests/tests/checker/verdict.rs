@@ -10,16 +10,17 @@ use waybill_compat_tests::wait::LIMIT;
 use waybill_compat_tests::{alerts, http};
 
 use super::cluster::{Cluster, markers_below};
+use super::files::Folder;
 use super::history::{Erasure, Finding, History, Kind, Log, Outcome, marker};
 use super::plan::Fault;
 use super::reading::read;
 
-pub fn judge(cluster: &Cluster<'_>, history: &History, findings: &mut Vec<Finding>) {
+pub fn judge(cluster: &Cluster<'_>, history: &History, folders: &[Folder], findings: &mut Vec<Finding>) {
     let stuck = history.0.iter().filter(|log| log.is_stuck);
     findings.extend(stuck.map(|log| Kind::Stuck.at(format!("{} takes no records", log.topic.name))));
     // Before the consumers, whose reads could make up for what a node has not done by itself.
     let signed = confirmations(cluster, history, findings);
-    search_stores(cluster, history, &signed, findings);
+    search_stores(cluster, history, folders, &signed, findings);
     // Side by side, since a node sends consumers to a partition's leader for a while before it serves them itself.
     thread::scope(|scope| {
         let mut consumers = Vec::new();
@@ -31,10 +32,13 @@ pub fn judge(cluster: &Cluster<'_>, history: &History, findings: &mut Vec<Findin
                 let broker = broker.clone();
                 consumers.push(scope.spawn(move || consume(node, &broker, log)));
             }
+            consumers.push(
+                scope.spawn(move || patiently(|| folders.iter().flat_map(|it| it.judge(node, &broker)).collect())),
+            );
         }
         findings.extend(consumers.into_iter().flat_map(|consumer| consumer.join().expect("a consumer")));
     });
-    search_stores(cluster, history, &BTreeSet::new(), findings);
+    search_stores(cluster, history, folders, &BTreeSet::new(), findings);
     read_alerts_and_logs(cluster, findings);
 }
 
@@ -111,6 +115,7 @@ fn confirmations(cluster: &Cluster<'_>, history: &History, findings: &mut Vec<Fi
 fn search_stores(
     cluster: &Cluster<'_>,
     history: &History,
+    folders: &[Folder],
     signed: &BTreeSet<(String, String)>,
     findings: &mut Vec<Finding>,
 ) {
@@ -124,8 +129,10 @@ fn search_stores(
             .map(|(log, (number, _))| marker(log.topic.name, number))
             .collect()
     };
-    let erased = markers_of(|_, erasure| erasure == Erasure::Ordered);
-    let sealed = markers_of(|log, _| log.topic.sealing != "none");
+    let mut erased = markers_of(|_, erasure| erasure == Erasure::Ordered);
+    let mut sealed = markers_of(|log, _| log.topic.sealing != "none");
+    erased.extend(folders.iter().flat_map(Folder::erased));
+    sealed.extend(folders.iter().flat_map(Folder::sealed));
     let among = |kind: Kind, found: &BTreeSet<(String, String)>, is_meant: &dyn Fn(&String) -> bool| {
         let found: Vec<_> = found.iter().filter(|(marker, _)| is_meant(marker)).collect();
         (!found.is_empty())

@@ -18,6 +18,7 @@ use waybill_compat_tests::transactions::retrying;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::set_read_acl;
 
+use super::files::Folder;
 use super::history::{Erasure, History, Log, Outcome, Write, marker};
 use super::plan::{Deletion, Plan, Random, Topic, Writer};
 use crate::failures::load::StopOnDrop;
@@ -31,6 +32,7 @@ pub struct Workload<'round> {
     organisations: &'round Organisations,
     /// In the order of the plan's topics.
     logs: Vec<Mutex<Log>>,
+    folders: Vec<Mutex<Folder>>,
     /// For each site. A writer holds it while it has records under way.
     writing: [RwLock<()>; 2],
     faults: AtomicUsize,
@@ -60,6 +62,10 @@ impl<'round> Workload<'round> {
                 set_read_acl(&broker, &format!("Org:{}", plan.sites[1 - topic.site].name), topic.name, true);
             }
         }
+        let folders = Folder::all(plan);
+        for Folder { topic, site, settings, .. } in &folders {
+            create_topic(&organisations.kafka(plan.sites[*site].name), topic, 1, settings).expect("a new topic");
+        }
         let log = |topic: &Topic| {
             Mutex::new(Log { topic: topic.clone(), writes: Vec::new(), is_deleted: false, is_stuck: false })
         };
@@ -68,6 +74,7 @@ impl<'round> Workload<'round> {
             plan,
             organisations,
             logs: plan.topics.iter().map(log).collect(),
+            folders: folders.into_iter().map(Mutex::new).collect(),
             writing,
             faults,
             doomed,
@@ -89,6 +96,9 @@ impl<'round> Workload<'round> {
                 Writer::Once => {}
             });
         }
+        for folder in &self.folders {
+            scope.spawn(|| self.keep_changing(&mut lock(folder)));
+        }
         scope.spawn(|| self.keep_erasing());
         scope.spawn(|| self.delete_doomed());
         StopOnDrop(&self.is_over)
@@ -109,8 +119,10 @@ impl<'round> Workload<'round> {
         self.writing[site].write().expect("no writer has panicked")
     }
 
-    pub fn into_history(self) -> History {
-        History(self.logs.into_iter().map(|log| log.into_inner().expect("no panic under this lock")).collect())
+    pub fn into_history(self) -> (History, Vec<Folder>) {
+        let logs = self.logs.into_iter().map(|log| log.into_inner().expect("no panic under this lock"));
+        let folders = self.folders.into_iter().map(|folder| folder.into_inner().expect("no panic under this lock"));
+        (History(logs.collect()), folders.collect())
     }
 
     fn senders(&self) -> impl Iterator<Item = Sender<'_>> {
@@ -130,6 +142,16 @@ impl<'round> Workload<'round> {
     fn brokers(&self, site: usize) -> String {
         let brokers: Vec<_> = self.plan.sites[site].nodes.iter().map(|node| self.organisations.kafka(node)).collect();
         brokers.join(",")
+    }
+
+    fn keep_changing(&self, folder: &mut Folder) {
+        let brokers: Vec<_> = self.brokers(folder.site).split(',').map(str::to_owned).collect();
+        while self.goes_on() {
+            let writing = self.writing[folder.site].read().expect("no writer has panicked");
+            folder.change(&brokers, self.organisations.path());
+            drop(writing);
+            folder.rest();
+        }
     }
 
     fn keep_erasing(&self) {

@@ -3,3 +3,5 @@ mod commands;
 mod folders;
 mod receipts;
 mod s3;
+
+mod partners;
