@@ -27,6 +27,7 @@
 mod against;
 mod balance;
 mod distance;
+mod files;
 mod load;
 mod members;
 mod options;
@@ -55,6 +56,9 @@ fn main() {
     if !options.starts.is_empty() {
         println!("{}", starts::measure(&options.starts));
         return;
+    }
+    if options.files {
+        return files::measure(&options);
     }
     if options.balance {
         return balance::compare(&options);

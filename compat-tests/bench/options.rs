@@ -15,7 +15,7 @@ use crate::starts::History;
 pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
              [--against kafka|PATH [--rounds N] [--plot FILE] [--three-nodes]] [--starts GB:BATCHES,...] [--soak GB]
              [--balance [--pause-ms N]] [--sizing] [--distance MS [--loss PERCENT] [--backlog-mb N] [--minutes N]]
-             [--organisations N]";
+             [--organisations N] [--files [--distance MS]]";
 
 const WARM_UP_MAX: Duration = Duration::from_secs(3);
 
@@ -43,6 +43,8 @@ pub struct Options {
     pause: Option<Duration>,
     /// Whether disk, memory and traffic are measured.
     pub sizing: bool,
+    /// Files instead of records.
+    pub files: bool,
     /// The size of a network with members.
     pub organisations: Option<usize>,
     /// The round trip between organisations.
@@ -96,6 +98,7 @@ impl Options {
                     let count = Some(parsed(&flag, &value()?)?).filter(|count| (members::FEW..=1_000).contains(count));
                     options.organisations = Some(count.ok_or("--organisations must be from 10 to 1000")?);
                 }
+                "--files" => options.files = true,
                 "--sizing" => options.sizing = true,
                 "--starts" => options.starts = History::parse_all(&value()?)?,
                 _ => return Err(format!("unknown option {flag}")),
