@@ -158,6 +158,9 @@ fn upgrade_under_load(release: Release) {
             if waiting.len() == 1 {
                 create_topic(&organisations.kafka("acme"), "loosened", 1, &LOOSENED).expect("a new topic");
                 assert_eq!(in_effect(&organisations.kafka("acme")), [false; 3], "{waiting:?} could not follow");
+                assert!(
+                    create_topic(&organisations.kafka("acme"), "scans", 1, &[("waybill.content", "files")]).is_err()
+                );
                 let refused = go_ahead(&organisations, "acme", "4").stderr;
                 assert!(refused.contains("node 4 is there: its organisation has to upgrade it"), "{refused}");
             }

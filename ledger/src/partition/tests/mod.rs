@@ -3,6 +3,7 @@
 mod applying;
 mod custom;
 mod epochs;
+mod files;
 pub(super) mod fixture;
 mod golden;
 mod heads;
