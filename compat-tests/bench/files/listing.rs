@@ -18,7 +18,10 @@ pub fn measure(count: usize) {
     let config = fs::read_to_string(organisations.config("acme")).expect("its configuration");
     fs::write(
         organisations.config("acme"),
-        config.replace("default.readers", &format!("s3.listener = 'http://{S3}' #")),
+        config.replace(
+            "default.readers",
+            &format!("s3.listener = '{S3}'\ns3.tls.enable = false\ns3.anonymous.enable = true #"),
+        ),
     )
     .expect("a file of ours");
     let (mut nodes, folder) = (organisations.start(), organisations.path().join("invoices"));

@@ -30,7 +30,7 @@ impl<'a> Waybill<'a> {
             fs::write(source.join("first"), "first").expect("a file of ours");
             organisations
                 .configure("acme", &format!("[[source]]\ntopic = '{topic}'\npath = {source:?}\nsettle.ms = 100"));
-            organisations.configure("globex", &format!("[[sink]]\ntopic = '{topic}'\npath = {sink:?}"));
+            organisations.configure("globex", &format!("[[sink]]\ntopic = 'acme.{topic}'\npath = {sink:?}"));
         }
         organisations.kill_and_restart(&mut this.nodes, &["acme", "globex"]);
         for topic in ORDERINGS {
