@@ -118,7 +118,7 @@ fn a_manifest_that_lies_is_refused_and_later_files_go_on() {
         lie(&mut manifest);
         let canonical = batch::Canonical::single(0, Some(manifest.name.as_bytes()), &manifest.padded()).unwrap();
         let (acks, piece) = (waybill_connector::Acks::One, honest.entry.send.piece.clone());
-        let batch = Batch { canonical, acks, txn_number: None, declaration: None, piece };
+        let batch = Batch { canonical, acks, txn_number: None, declaration: None, piece, in_place: None };
         run(async {
             let room = broker.exchange.room_for_batch(1).await?;
             broker.exchange.publisher(&partition)?.publish(batch, room)?.executed().await?;
