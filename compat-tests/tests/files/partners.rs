@@ -44,9 +44,12 @@ impl Trade {
         });
     }
 
-    fn dropped(&self, reason: &str) -> f64 {
-        let name = format!("waybill_files_dropped_total{{reason=\"{reason}\"}}");
-        ["acme", STORAGE].iter().filter_map(|node| http::metric(&self.0.http(node), &name)).sum()
+    /// How many replaced versions acme has dropped.
+    fn replaced(&self) -> u32 {
+        let pages = ["acme", STORAGE].map(|node| http::get(&self.0.http(node), "/metrics").unwrap().1).concat();
+        let counts =
+            pages.lines().filter_map(|line| line.strip_prefix("waybill_files_dropped_total{reason=\"replaced\"} "));
+        counts.map(|count| count.parse::<u32>().unwrap()).sum()
     }
 }
 
@@ -90,10 +93,10 @@ fn a_name_stays_its_senders_and_an_erasure_reaches_every_version_at_every_partne
     {
         trade.send("acme", topic, name, mark, "").expect_success("send");
     }
-    eventually("one version is dropped", LIMIT, || (trade.dropped("replaced") == 1.0).then_some(()));
+    eventually("one version is dropped", LIMIT, || (trade.replaced() == 1).then_some(()));
     nodes.push(trade.0.spawn("globex"));
     trade.await_stored(&["globex"], "OLD-MARK", true);
-    eventually("the other follows", LIMIT, || (trade.dropped("replaced") == 2.0).then_some(()));
+    eventually("the other follows", LIMIT, || (trade.replaced() == 2).then_some(()));
     assert_eq!(trade.mark_of("globex", "plans", "NAME-MARK"), "NEW-MARK");
 
     // A former reader that runs no replica hears only of the erasures.
