@@ -98,13 +98,17 @@ fn one_host_gets_64_connections() {
         let mut stream = page.connect();
         stream.conn.complete_io(&mut stream.sock).is_ok()
     };
-    let open: Vec<_> = (0..64).map(|_| connect(page.address)).collect();
-    assert!(!is_served());
-    for mut socket in open {
-        // Waiting for the close keeps these connections from counting against the next test.
-        let _ = socket.shutdown(std::net::Shutdown::Write);
-        while !is_closed(&mut socket) {}
-    }
+    // A connection of the test before may still count against one of these, and then free its place.
+    eventually("the 65th connection is refused", || {
+        let open: Vec<_> = (0..64).map(|_| connect(page.address)).collect();
+        let is_refused = !is_served();
+        for mut socket in open {
+            // Waiting for the close keeps these connections from counting against the next test.
+            let _ = socket.shutdown(std::net::Shutdown::Write);
+            while !is_closed(&mut socket) {}
+        }
+        is_refused
+    });
     eventually("places are free again", is_served);
 }
 
