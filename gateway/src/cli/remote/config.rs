@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use tokio_rustls::TlsConnector;
 use waybill_broker::security::Mechanism;
+use waybill_gateway::setup::NodeDir;
 use waybill_ledger::text_file;
 use waybill_node::listener::{Address, SecurityProtocol};
 use waybill_protocol::properties;
@@ -42,9 +43,19 @@ impl Config {
             None => Default::default(),
         };
         let list = arguments.bootstrap_server.as_deref().or(file.any(&["bootstrap.servers", "metadata.broker.list"]));
-        let servers = list.unwrap_or(DEFAULT_SERVER).trim_end_matches(',').split(',').map(address);
+        let list = list.map_or_else(|| default_server(tls.is_some(), login.is_some()), |list| Ok(list.to_owned()))?;
+        let servers = list.trim_end_matches(',').split(',').map(address);
         Ok(Config { servers: servers.collect::<Result<_, _>>()?, tls, login })
     }
+}
+
+/// In a node's directory, the usual port may be another organisation's.
+fn default_server(uses_tls: bool, uses_sasl: bool) -> Result<String, Reason> {
+    let Some(dir) = Some(NodeDir::new(".")).filter(NodeDir::is_finished) else { return Ok(DEFAULT_SERVER.into()) };
+    let listeners = dir.load().map_err(|error| format!("{error}: name a listener with --bootstrap-server"))?.listeners;
+    let fitting =
+        listeners.iter().find(|it| (it.protocol.uses_tls(), it.protocol.uses_sasl()) == (uses_tls, uses_sasl));
+    Ok(fitting.or(listeners.first()).ok_or("name a listener with --bootstrap-server")?.advertised.to_string())
 }
 
 impl Properties {

@@ -30,7 +30,7 @@ const PROBE_EVERY: Duration = Duration::from_secs(30);
 #[derive(Debug, clap::Args)]
 pub(super) struct LoginArguments {
     /// Kafka listeners of your organisation, separated by commas. The default is bootstrap.servers of --command-config, or else
-    /// 127.0.0.1:9092.
+    /// the node in the current directory, or else 127.0.0.1:9092.
     #[arg(long, value_name = "HOST:PORT", global = true)]
     pub bootstrap_server: Option<String>,
     /// A Kafka client's properties, with security.protocol, the login and the trusted certificates.
