@@ -115,7 +115,12 @@ pub async fn export_file(
 pub(super) async fn of_file(mut call: Call) -> Reply {
     let OfFile { topic, name, receiver } = call.json().await?;
     let (broker, topic) = (call.broker.clone(), call.files(&topic).await?);
-    let file = Box::pin(topic.latest(&name)).await?;
+    let file = Box::pin(topic.latest(&name)).await.map_err(|error| match error {
+FileError::NoFile => Refused::not_found(
+            "there is no such file. If it was erased, `waybill payload erase --status` has its offset for `waybill receipt export`",
+),
+other => other.into(),
+})?;
     let (receipt, exported) = export_file(&broker, &file, organisation(&broker, receiver)?).await?;
     typed(BINARY, [piece(&receipt), ending(Ok(exported))].concat())
 }
