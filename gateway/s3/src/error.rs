@@ -12,7 +12,7 @@ pub fn refused(error: FileError) -> S3Error {
         FileError::Denied(_) => S3ErrorCode::AccessDenied,
         FileError::Invalid(_) => S3ErrorCode::InvalidArgument,
         FileError::ConditionFailed => S3ErrorCode::PreconditionFailed,
-        FileError::Mismatch => S3ErrorCode::InvalidObjectState,
+        FileError::Mismatch | FileError::OriginalGone => S3ErrorCode::InvalidObjectState,
         FileError::Unavailable(_) => S3ErrorCode::ServiceUnavailable,
     };
     S3Error::with_message(code, error.to_string())

@@ -389,6 +389,11 @@ fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &Entry, erro
             }
             Refusal::KeyLost
         }
+        DeliverError::Outbox(OutboxError::Missing { .. }) | DeliverError::Pull(PullError::PeerLost { .. })
+            if entry.is_in_place() =>
+        {
+            Refusal::OriginalGone
+        }
         DeliverError::Outbox(OutboxError::Corrupt { .. }) => Refusal::PayloadDamaged,
         DeliverError::Outbox(_) | DeliverError::InboxUnavailable(_) | DeliverError::ShuttingDown => {
             Refusal::StoreUnavailable

@@ -33,6 +33,9 @@ pub enum FileError {
     /// A partner's file is not what its manifest says.
     #[error("the file does not match its manifest: ask its sender to send it again")]
     Mismatch,
+    /// The file can be read again only if its original comes back.
+    #[error("the file was sent in place, and its original has changed or gone: ask its sender to send it again")]
+    OriginalGone,
     /// Trying again later may succeed. A write may have taken effect.
     #[error("{0}")]
     Unavailable(String),
@@ -43,6 +46,7 @@ impl From<Failure> for FileError {
         use FileError::{Denied, Invalid, Unavailable};
         let (kind, usual): (fn(String) -> FileError, _) = match refusal {
             Refusal::OffsetOutOfRange => return FileError::NoFile,
+            Refusal::OriginalGone => return FileError::OriginalGone,
             Refusal::TopicDenied | Refusal::ClusterDenied | Refusal::ContractRejected => {
                 (Denied, "the topic's owner or its contract does not allow this")
             }

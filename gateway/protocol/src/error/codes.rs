@@ -97,6 +97,7 @@ impl Refusal {
             | Self::StoreUnavailable
             | Self::PayloadDamaged
             | Self::PayloadUnreachable
+            | Self::OriginalGone
             | Self::GatewayBehind
             | Self::PartnerHeld
             | Self::NotLeader

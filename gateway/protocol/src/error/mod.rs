@@ -94,6 +94,8 @@ pub enum Refusal {
     KeyLost,
     /// The sending organisation's connector does not answer. Consumers try again.
     PayloadUnreachable,
+    /// A chunk was sent in place, and its original has changed or gone. Consumers never ask for chunks.
+    OriginalGone,
     /// This gateway's node has not executed as far as the requested offset. This is never reported as out of range,
     /// which would make consumers reset their position.
     GatewayBehind,
@@ -256,7 +258,9 @@ impl Refusal {
 
             Self::QuorumUnavailable => Kafka::NotEnoughReplicas,
             Self::RequestTimedOut => Kafka::RequestTimedOut,
-            Self::StoreUnavailable | Self::PayloadDamaged | Self::PayloadUnreachable => Kafka::KafkaStorageError,
+            Self::StoreUnavailable | Self::PayloadDamaged | Self::PayloadUnreachable | Self::OriginalGone => {
+                Kafka::KafkaStorageError
+            }
             Self::KeyLost => Kafka::ResourceNotFound,
             Self::GatewayBehind | Self::PartnerHeld => Kafka::OffsetNotAvailable,
             Self::OffsetOutOfRange => Kafka::OffsetOutOfRange,
