@@ -142,6 +142,8 @@ impl Story {
         fails(self.run("receipt verify r --genesis genesis.json --file altered"), "altered is NOT the file");
 
         self.as_user("acme", "file rm secret plan.pdf").expect_success("rm");
+        let deleted = self.as_user("acme", "file receipt secret plan.pdf -o r").expect_success("receipt");
+        assert!(deleted.stderr.contains("The file was deleted."), "{}", deleted.stderr);
         self.as_user("globex", "file receipt secret plan.pdf -o r --receiver globex").expect_success("receipt");
         self.says("--file large", "\"plan.pdf\", sent by acme\n  5000000 bytes\n  SHA-256 ");
         self.says("--file large", "checked by globex.");
@@ -149,6 +151,13 @@ impl Story {
         let offset = self.stories()[0]["first_offset"].clone();
         self.await_records("acme", "secret", 2);
         assert!(self.receipt().len() < 100_000, "chunks are never content");
+        eventually("the drop is certified", LIMIT, || {
+            self.export("acme", "secret").expect_success("export");
+            self.run("receipt verify r --genesis genesis.json")
+                .text()
+                .contains("It was dropped, as deleted.")
+                .then_some(())
+        });
 
         self.as_user("acme", "file rm secret plan.pdf --erase --reason asked").expect_success("erase");
         fails(self.as_user("acme", "file receipt secret plan.pdf -o r"), "no such file");

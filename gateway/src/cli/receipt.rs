@@ -212,7 +212,7 @@ fn print_json(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> 
 /// The file is created with the first bytes, so a refusal leaves an earlier one as it was.
 fn export(arguments: &ExportArguments) -> Result<(), Reason> {
     let ExportArguments { node, login, .. } = arguments;
-    let names_node = node.node.is_some() || node.dir.is_some() || node.data_dir.as_os_str() != DEV_DATA_DIR;
+    let names_node = node.node.is_some() || node.data_dir.as_os_str() != DEV_DATA_DIR;
     match (arguments.with_content, login.bootstrap_server.is_some() || login.command_config.is_some()) {
         (true, false) if names_node => {
             return Err("content is only for users: name the node's Kafka listener with --bootstrap-server".into());

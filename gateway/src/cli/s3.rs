@@ -1,7 +1,7 @@
 //! `waybill s3 key`.
 
 use super::output::{remark, say};
-use super::remote::{LoginArguments, Remote, to_json};
+use super::remote::{Remote, UserArguments, to_json};
 use super::{Reason, runtime};
 use waybill_admin::remote::keys::{Create, Created, List, Listed, Revoke};
 use waybill_ledger::calendar::utc;
@@ -12,7 +12,7 @@ pub(super) struct S3Arguments {
     #[command(subcommand)]
     command: S3Command,
     #[command(flatten)]
-    login: LoginArguments,
+    login: UserArguments,
 }
 
 #[derive(Debug, clap::Subcommand)]

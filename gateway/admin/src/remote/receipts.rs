@@ -33,6 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const COUNTERSIGNED_WITHIN: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 const BINARY: &str = "application/octet-stream";
+const NO_FILE: &str = "there is no such file. If it was erased, `waybill payload erase --status` has its offset for `waybill receipt export`";
 
 /// Each export of records holds a thread and a few batches.
 static EXPORTS: Semaphore = Semaphore::const_new(8);
@@ -77,7 +78,12 @@ impl OfFile {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Ending {
     /// The receipt is complete.
-    Done(Exported),
+    Done {
+        /// What it has.
+        exported: Exported,
+        /// For a file that was dropped: why, and its manifest's offset. The receipt leaves that out.
+        dropped: Option<(String, Offset)>,
+    },
     /// Repeating the request may help.
     Unavailable(String),
     /// It will not.
@@ -115,14 +121,13 @@ pub async fn export_file(
 pub(super) async fn of_file(mut call: Call) -> Reply {
     let OfFile { topic, name, receiver } = call.json().await?;
     let (broker, topic) = (call.broker.clone(), call.files(&topic).await?);
-    let file = Box::pin(topic.latest(&name)).await.map_err(|error| match error {
-FileError::NoFile => Refused::not_found(
-            "there is no such file. If it was erased, `waybill payload erase --status` has its offset for `waybill receipt export`",
-),
-other => other.into(),
-})?;
+    let file = match Box::pin(topic.latest(&name)).await {
+        Err(FileError::NoFile) => return Err(Refused::not_found(NO_FILE)),
+        found => found?,
+    };
     let (receipt, exported) = export_file(&broker, &file, organisation(&broker, receiver)?).await?;
-    typed(BINARY, [piece(&receipt), ending(Ok(exported))].concat())
+    let dropped = file.entry.dropped.map(|reason| (reason.to_string(), file.entry.base_offset));
+    typed(BINARY, [piece(&receipt), ending(Ok(Ending::Done { exported, dropped }))].concat())
 }
 
 pub(super) async fn of_records(mut call: Call) -> Reply {
@@ -144,7 +149,8 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
         let (_turn, mut io) = (turn, Relay(sender));
         let extent = if whole_batches { Extent::WholeBatches } else { Extent::Exact };
         let exported = export_content(&global, (id, &selection), extent, read_for_receipt, &mut io);
-        let _ = io.0.blocking_send(Step::Send(ending(exported.map_err(unexported))));
+        let done = exported.map(|exported| Ending::Done { exported, dropped: None });
+        let _ = io.0.blocking_send(Step::Send(ending(done.map_err(unexported))));
     });
     let export = Export { broker, session, topic, id, steps };
     let pieces = stream::unfold(export, |mut export| async move { Some((export.next().await?, export)) });
@@ -222,9 +228,9 @@ fn piece(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
 }
 
-fn ending(exported: Result<Exported, FileError>) -> Vec<u8> {
-    let ending = match exported {
-        Ok(exported) => Ending::Done(exported),
+fn ending(outcome: Result<Ending, FileError>) -> Vec<u8> {
+    let ending = match outcome {
+        Ok(done) => done,
         Err(FileError::Unavailable(reason)) => Ending::Unavailable(reason),
         Err(error) => Ending::Refused(error.to_string()),
     };

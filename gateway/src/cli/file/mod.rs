@@ -11,7 +11,7 @@ mod send;
 mod upload;
 
 use super::receipt::content;
-use super::remote::{LoginArguments, RemoteError};
+use super::remote::{RemoteError, UserArguments};
 use super::{Reason, runtime};
 use std::fs::File;
 use std::io::{self, Read};
@@ -24,7 +24,7 @@ pub(super) struct FileArguments {
     #[command(subcommand)]
     command: FileCommand,
     #[command(flatten)]
-    login: LoginArguments,
+    login: UserArguments,
     /// How long to keep trying after the node has gone, or while it cannot serve the topic.
     #[arg(long, value_name = "SECONDS", default_value_t = 120, global = true)]
     retry_for: u64,

@@ -1,7 +1,7 @@
 //! `receipt export --with-content` and `file receipt`, which ask a node as a user.
 
 use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments};
-use crate::cli::output::remark;
+use crate::cli::output::{remark, word};
 use crate::cli::remote::{Remote, RemoteError, from_json, malformed, to_json};
 use crate::cli::{Reason, say};
 use bytes::{Buf, Bytes, BytesMut};
@@ -31,11 +31,15 @@ pub(in crate::cli) struct FileArguments {
 
 pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArguments) -> Result<(), Reason> {
     let FileArguments { topic, name, receiver, output } = arguments;
-    let request = to_json(&OfFile { topic, name: name.clone(), receiver: receiver.as_ref().map(OrgId::to_string) });
-    let (spool, exported) =
+    let receiver = receiver.as_ref().map(OrgId::to_string);
+    let request = to_json(&OfFile { topic: topic.clone(), name: name.clone(), receiver });
+    let (spool, exported, dropped) =
         remote.retrying(async |remote| download(remote, OfFile::PATH, &request, &output).await).await?;
     save(spool, &output, &format!("{name:?}"))?;
-    if exported.checks == 0 {
+    if let Some((reason, offset)) = dropped {
+        let export = format!("waybill receipt export --topic {} --partition 0 --offset {offset}", word(&topic));
+        remark(&plain(&format!("The file was {reason}. This receipt does not show that, and `{export}` does.")));
+    } else if exported.checks == 0 {
         remark("It shows no receiver's signature for the file. `waybill file ls` says who has signed so far.");
     }
     remark("It has the file's name, size, hash and metadata, and no erasure reaches it.");
@@ -52,8 +56,8 @@ pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), Reason
         receiver: receiver.as_ref().map(OrgId::to_string),
         whole_batches: *whole_batches,
     });
-    let (mut remote, deadline) = (login.connect().await?, Instant::now() + EXPORT_TIMEOUT);
-    let (spool, Exported { records, without_content, .. }) = loop {
+    let (mut remote, deadline) = (login.connect(arguments.node.dir.as_deref()).await?, Instant::now() + EXPORT_TIMEOUT);
+    let (spool, Exported { records, without_content, .. }, _) = loop {
         match download(&mut remote, OfRecords::PATH, &request, output).await {
             Err(RemoteError::Unavailable(_)) if Instant::now() < deadline => tokio::time::sleep(EXPORT_PAUSE).await,
             done => break done?,
@@ -78,7 +82,7 @@ async fn download(
     path: &str,
     request: &Bytes,
     output: &Path,
-) -> Result<(NamedTempFile, Exported), RemoteError> {
+) -> Result<(NamedTempFile, Exported, Option<(String, Offset)>), RemoteError> {
     let failed = |error: io::Error| RemoteError::Refused(format!("{} cannot be written: {error}", output.display()));
     let folder = output.parent().filter(|_| can_be_replaced(output));
     let mut spool = folder.map_or_else(NamedTempFile::new, NamedTempFile::new_in).map_err(failed)?;
@@ -94,7 +98,7 @@ async fn download(
         }
     }
     match from_json(buffer.strip_prefix(&[0; 4]).ok_or_else(malformed)?)? {
-        Ending::Done(exported) => Ok((spool, exported)),
+        Ending::Done { exported, dropped } => Ok((spool, exported, dropped)),
         Ending::Unavailable(reason) => Err(RemoteError::Unavailable(plain(&reason))),
         Ending::Refused(reason) => Err(RemoteError::Refused(plain(&reason))),
     }

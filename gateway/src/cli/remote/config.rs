@@ -2,11 +2,12 @@
 
 use super::{LoginArguments, trust};
 use crate::cli::Reason;
+use crate::cli::client::{DEV_DATA_DIR, find_dir};
 use std::collections::BTreeMap;
 use std::path::Path;
 use tokio_rustls::TlsConnector;
 use waybill_broker::security::Mechanism;
-use waybill_gateway::setup::NodeDir;
+use waybill_gateway::dev::Endpoints;
 use waybill_ledger::text_file;
 use waybill_node::listener::{Address, SecurityProtocol};
 use waybill_protocol::properties;
@@ -31,7 +32,7 @@ pub(super) struct Login {
 struct Properties(BTreeMap<String, String>);
 
 impl Config {
-    pub fn load(arguments: &LoginArguments) -> Result<Self, Reason> {
+    pub fn load(arguments: &LoginArguments, dir: Option<&Path>) -> Result<Self, Reason> {
         let read = |path: &Path| -> Result<_, Reason> {
             let file = Properties(properties::parse(&text_file::read(path).map_err(|error| error.to_string())?)?);
             let protocol = file.protocol()?;
@@ -43,15 +44,21 @@ impl Config {
             None => Default::default(),
         };
         let list = arguments.bootstrap_server.as_deref().or(file.any(&["bootstrap.servers", "metadata.broker.list"]));
-        let list = list.map_or_else(|| default_server(tls.is_some(), login.is_some()), |list| Ok(list.to_owned()))?;
+        let list =
+            list.map_or_else(|| default_server(dir, tls.is_some(), login.is_some()), |list| Ok(list.to_owned()))?;
         let servers = list.trim_end_matches(',').split(',').map(address);
         Ok(Config { servers: servers.collect::<Result<_, _>>()?, tls, login })
     }
 }
 
-/// In a node's directory, the usual port may be another organisation's.
-fn default_server(uses_tls: bool, uses_sasl: bool) -> Result<String, Reason> {
-    let Some(dir) = Some(NodeDir::new(".")).filter(NodeDir::is_finished) else { return Ok(DEFAULT_SERVER.into()) };
+/// Finds the node as other commands do. The usual port may be another organisation's.
+fn default_server(dir: Option<&Path>, uses_tls: bool, uses_sasl: bool) -> Result<String, Reason> {
+    if let (None, Ok(dev)) = (dir, Endpoints::load(Path::new(DEV_DATA_DIR)))
+        && let Some(trader) = dev.organisations.iter().find(|endpoint| endpoint.trades)
+    {
+        return Ok(trader.kafka.to_string());
+    }
+    let Some(dir) = find_dir(dir)? else { return Ok(DEFAULT_SERVER.into()) };
     let listeners = dir.load().map_err(|error| format!("{error}: name a listener with --bootstrap-server"))?.listeners;
     let fitting =
         listeners.iter().find(|it| (it.protocol.uses_tls(), it.protocol.uses_sasl()) == (uses_tls, uses_sasl));

@@ -16,7 +16,7 @@ use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use waybill_admin::remote::Question;
@@ -30,12 +30,22 @@ const PROBE_EVERY: Duration = Duration::from_secs(30);
 #[derive(Debug, clap::Args)]
 pub(super) struct LoginArguments {
     /// Kafka listeners of your organisation, separated by commas. The default is bootstrap.servers of --command-config, or else
-    /// the node in the current directory, or else 127.0.0.1:9092.
+    /// the node's own, or else 127.0.0.1:9092.
     #[arg(long, value_name = "HOST:PORT", global = true)]
     pub bootstrap_server: Option<String>,
     /// A Kafka client's properties, with security.protocol, the login and the trusted certificates.
     #[arg(long, value_name = "FILE", global = true)]
     pub command_config: Option<PathBuf>,
+}
+
+/// The same, for commands that have no other way to name a node.
+#[derive(Debug, clap::Args)]
+pub(super) struct UserArguments {
+    #[command(flatten)]
+    login: LoginArguments,
+    /// The node's directory, if this machine has several.
+    #[arg(long, value_name = "DIR", global = true, conflicts_with = "bootstrap_server")]
+    dir: Option<PathBuf>,
 }
 
 /// Why a request has failed.
@@ -76,12 +86,19 @@ impl Drop for Link {
 }
 
 impl LoginArguments {
-    /// Logs in at the first server that answers.
-    pub async fn connect(&self) -> Result<Remote, Reason> {
-        let config = Arc::new(Config::load(self)?);
+    /// Logs in at the first server that answers. Where none is named, `dir` says which node is meant.
+    pub async fn connect(&self, dir: Option<&Path>) -> Result<Remote, Reason> {
+        let config = Arc::new(Config::load(self, dir)?);
         let mut remote = Remote { patience: Duration::ZERO, config, server: 0, link: None, failing_since: None };
         remote.link = Some(remote.dial().await?);
         Ok(remote)
+    }
+}
+
+impl UserArguments {
+    /// See [`LoginArguments::connect`].
+    pub async fn connect(&self) -> Result<Remote, Reason> {
+        self.login.connect(self.dir.as_deref()).await
     }
 }
 
