@@ -15,7 +15,7 @@ use crate::starts::History;
 pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
              [--against kafka|PATH [--rounds N] [--plot FILE] [--three-nodes]] [--starts GB:BATCHES,...] [--soak GB]
              [--balance [--pause-ms N]] [--sizing] [--distance MS [--loss PERCENT] [--backlog-mb N] [--minutes N]]
-             [--organisations N] [--files [--distance MS]]";
+             [--organisations N] [--files [--rounds N | --distance MS]]";
 
 const WARM_UP_MAX: Duration = Duration::from_secs(3);
 
@@ -104,8 +104,8 @@ impl Options {
                 _ => return Err(format!("unknown option {flag}")),
             }
         }
-        if options.against.is_none() && (options.plot.is_some() || options.rounds.is_some()) {
-            return Err("--plot and --rounds need --against".into());
+        if options.against.is_none() && (options.plot.is_some() || options.rounds.is_some() && !options.files) {
+            return Err("--plot needs --against, and --rounds that or --files".into());
         }
         if options.three_nodes && !matches!(options.against, Some(Other::Build(_))) {
             return Err("--three-nodes needs --against with another build".into());

@@ -16,6 +16,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ring::digest;
 use waybill_compat_tests::detour::Conditions;
 use waybill_compat_tests::internet::{self, Internet};
 use waybill_compat_tests::organisations::Organisations;
@@ -26,6 +27,8 @@ use openssh::Server;
 use waybill::Waybill;
 
 const LIMIT: Duration = Duration::from_secs(3600);
+/// Each end computes the file's SHA-256 and its chunks' commitments, and the sender checks each chunk that it rebuilds.
+const HASHES: usize = 5;
 
 pub fn measure(options: &Options) {
     let (internet, divisor) = (internet::enter(), if options.short { 10 } else { 1 });
@@ -62,13 +65,18 @@ fn compare(internet: &Internet, options: &Options, count: usize, size_bytes: u64
         ("rclone", Vec::new()),
         ("owner", Vec::new()),
         ("network", Vec::new()),
+        ("hashing alone", Vec::new()),
+        ("batches alone", Vec::new()),
     ];
     for round in 0..options.distance.map_or(options.rounds(), |_| 1) {
         for (system, seconds) in &mut rows {
             match *system {
                 "sftp -f" if options.distance.is_some() => {}
                 "sftp" | "sftp -f" => seconds.push(server.sftp(&folder, *system != "sftp")),
-                "rclone" if count > 1 => {}
+                "rclone" | "hashing alone" if count > 1 => {}
+                "hashing alone" => seconds.push(hashing(&folder.join("0"))),
+                "batches alone" if count == 1 => {}
+                "batches alone" => seconds.push(waybill.carry_batches(count, size_bytes as usize, round)),
                 "rclone" => seconds.push(server.rclone(&folder)),
                 ordering => seconds.push(waybill.carry(ordering, &folder, round)),
             }
@@ -82,6 +90,21 @@ fn compare(internet: &Internet, options: &Options, count: usize, size_bytes: u64
         let (middle, fastest, slowest) = (median(seconds), seconds[0], seconds[seconds.len() - 1]);
         println!("| {system} | {middle:.1} | {fastest:.1} to {slowest:.1} | {:.2} |", median(&rows[0].1) / middle);
     }
+}
+
+/// The floor on this machine: the seconds that a file's hashes take side by side, without any other work.
+fn hashing(path: &Path) -> f64 {
+    let hash = || {
+        let (mut file, mut chunk) = (File::open(path).expect("a file of ours"), vec![0; 1 << 20]);
+        let mut context = digest::Context::new(&digest::SHA256);
+        while let size @ 1.. = file.read(&mut chunk).expect("a file of ours") {
+            context.update(&chunk[..size]);
+        }
+        std::hint::black_box(context.finish());
+    };
+    let started = Instant::now();
+    std::thread::scope(|scope| (0..HASHES).for_each(|_| _ = scope.spawn(hash)));
+    started.elapsed().as_secs_f64()
 }
 
 fn memory(internet: &Internet, size_bytes: u64) {

@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Instant;
 
-use waybill_compat_tests::librdkafka::create_topic;
+use waybill_compat_tests::librdkafka::{create_topic, produce, read_all, text};
 use waybill_compat_tests::organisations::{Organisations, Process};
 use waybill_compat_tests::wait::{self, eventually};
 
@@ -12,6 +13,7 @@ use super::{LIMIT, run, timed};
 
 /// Each is also the name of its topic.
 const ORDERINGS: [&str; 2] = ["owner", "network"];
+const MANIFEST_BYTES: usize = 1024;
 
 pub struct Waybill<'a> {
     organisations: &'a Organisations,
@@ -49,6 +51,22 @@ impl<'a> Waybill<'a> {
             fs::rename(staged, sent).expect("a directory of ours");
             names.iter().for_each(|name| _ = eventually("a file arrives", LIMIT, || copy.join(name).metadata().ok()));
         })
+    }
+
+    /// The floor for small files: the seconds in which as many batches of their sizes get from a producer to a consumer.
+    pub fn carry_batches(&self, files: usize, size_bytes: usize, round: usize) -> f64 {
+        let ([acme, globex], topic) =
+            (["acme", "globex"].map(|it| self.organisations.kafka(it)), format!("records-{round}"));
+        create_topic(&acme, &topic, 1, &[("waybill.ordering", "owner")]).expect("a new topic");
+        produce(&acme, &topic, &[], &[text("first")]);
+        read_all(&globex, &topic, &[0], 1);
+        let sizes = std::iter::repeat_n([size_bytes, MANIFEST_BYTES], files).flatten();
+        let (records, started) = (Vec::from_iter(sizes.map(|size| text(&"x".repeat(size)))), Instant::now());
+        std::thread::scope(|scope| {
+            scope.spawn(|| produce(&acme, &topic, &[("batch.num.messages", "1")], &records));
+            read_all(&globex, &topic, &[0], 1 + records.len());
+        });
+        started.elapsed().as_secs_f64()
     }
 
     fn folders(&self, topic: &str) -> [PathBuf; 2] {
