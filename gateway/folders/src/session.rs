@@ -3,7 +3,7 @@
 use crate::medium::Medium;
 use crate::state::State;
 use metrics::{Gauge, gauge};
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
@@ -86,7 +86,7 @@ impl Status {
             Failure::Storage(_) | Failure::Topic(FileError::NotOfFiles(_)) => self.pause(&failure),
             // Its sender may create it any day.
             Failure::Topic(FileError::NoTopic(_)) if self.paused == Check::SinkPaused => {
-                _ = self.is_alert_due(&failure, Duration::ZERO);
+                *self.wait(&failure, ALERT_AFTER) = Instant::now() + ALERT_AFTER;
             }
             Failure::Topic(_) if self.is_alert_due(&failure, ALERT_AFTER) => self.alert(self.paused, &failure, None),
             Failure::Topic(_) => {}
@@ -122,17 +122,23 @@ impl Status {
     }
 
     fn is_alert_due(&self, reason: &dyn Display, patience: Duration) -> bool {
-        let (now, mut alert_at) = (Instant::now(), self.alert_at.lock());
-        self.gauge.set(1.0);
-        let alert_at = alert_at.get_or_insert_with(|| {
-            tracing::info!(topic = self.topic, path = self.path, %reason, "files wait");
-            now + patience
-        });
+        let (mut alert_at, now) = (self.wait(reason, patience), Instant::now());
         let is_due = now >= *alert_at;
         if is_due {
             *alert_at = now + ALERT_EVERY;
         }
         is_due
+    }
+
+    /// Begins a pause unless there is one, and returns when its next alert is due.
+    fn wait(&self, reason: &dyn Display, patience: Duration) -> MappedMutexGuard<'_, Instant> {
+        self.gauge.set(1.0);
+        MutexGuard::map(self.alert_at.lock(), |alert_at| {
+            alert_at.get_or_insert_with(|| {
+                tracing::info!(topic = self.topic, path = self.path, %reason, "files wait");
+                Instant::now() + patience
+            })
+        })
     }
 }
 

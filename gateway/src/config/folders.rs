@@ -185,6 +185,8 @@ mod tests {
             ("[[sink]]\ntopic = 'b'", "name a folder"),
             ("[[sink]]\npath = 'in'", "name a topic"),
             ("[sink]\ntopic = 'b'", "the line [[sink]]"),
+            ("[[sinks]]\ntopic = 'b'", "no table [[sinks]], only [[source]] and [[sink]]"),
+            ("[[sink]]\ntopic = 'b'\npath = '~/in'", "`~` is not expanded"),
         ] {
             let found = parse(&format!("{SOURCE}{more}")).unwrap_err();
             assert!(found.contains(told), "{more}: {found}");

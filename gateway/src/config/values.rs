@@ -151,7 +151,10 @@ impl Values {
             match item.as_value().and_then(text_of) {
                 Some(text) => drop(given.insert(name, Given { text, line })),
                 None => {
-                    let what = format!("{name} must be a string, a whole number, true, false, or a list of these");
+                    let what = match item.is_array_of_tables() {
+                        true => format!("there is no table [[{name}]], only [[{}]]", REPEATED.join("]] and [[")),
+                        false => format!("{name} must be a string, a whole number, true, false, or a list of these"),
+                    };
                     mistakes.push(Mistake { line: Some(line), what });
                 }
             }

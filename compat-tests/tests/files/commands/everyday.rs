@@ -76,6 +76,7 @@ fn a_folder(acme: &User, globex: &User) {
     assert_eq!(globex.entries("copy"), ["0", "1", "2"]);
     globex.fails("get drop 2026/sca -o copy", "no file or folder");
     globex.fails("get drop 2026 -o -", "is a folder");
+    globex.fails("get drop 2026 -o prüfung.pdf", "is a folder");
 }
 
 fn names_stay_in_the_folder(acme: &User, globex: &User) {
@@ -96,6 +97,7 @@ fn names_stay_in_the_folder(acme: &User, globex: &User) {
     assert_eq!((globex.entries("outside"), globex.read("outside/kept")), (vec!["kept".into()], b"ours".into()));
     assert_eq!(globex.entries("inside"), ["Good", "folder", "good", "link"]);
     assert_eq!(globex.read("inside/good"), b"Good");
+    acme.succeeds("send drop prüfung.pdf --name a//b", "no sink will take this file");
 }
 
 fn mistakes(acme: &User, globex: &User) {

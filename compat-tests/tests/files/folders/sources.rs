@@ -4,8 +4,10 @@ use std::fs;
 use std::os::unix::fs::{FileExt, symlink};
 use std::process::Command;
 
+use waybill_compat_tests::librdkafka::create_topic;
 use waybill_compat_tests::organisations::Organisations;
-use waybill_compat_tests::wait::LIMIT;
+use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::wire::set_read_acl;
 use waybill_compat_tests::{command, turn};
 
 use super::{DELETE, MIB, SEALED, Story, TWO, content};
@@ -103,4 +105,41 @@ fn originals_go_only_after_delivery_and_what_was_erased_is_not_sent_again() {
     story.loses("deleted/second");
     assert_eq!(["files_sent_total", "files_dropped_total withdrawn"].map(|it| story.metric("acme", it)), [1, 0]);
     story.misses_no_payload("acme");
+}
+
+#[test]
+fn a_file_whose_original_went_after_delivery_fails_at_once_and_alone() {
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&[TWO[0], TWO[1], ("initech", "initech")]));
+    let (mut story, acme) = (Story::new(&organisations), organisations.kafka("acme"));
+    story.source("acme", "_kept", "out", "");
+    story.sink("globex", "acme._orders", "orders");
+    story.put("out/gone", "gone");
+    story.start(&["acme", "globex", "initech"]);
+    let await_signatures = |story: &Story, count: usize| {
+        eventually("globex signs", LIMIT, || {
+            (story.file("acme", "ls _kept").text().matches("globex").count() == count).then_some(())
+        });
+    };
+    story.reaches("acme", "files_sent_total", 1);
+    set_read_acl(&acme, "Org:globex", "_kept", true);
+    await_signatures(&story, 1);
+    // The sink has waited for its topic, which turns out to hold records.
+    create_topic(&acme, "_orders", 1, &[]).unwrap();
+    set_read_acl(&acme, "Org:globex", "_orders", true);
+    assert!(story.alert("globex", "sink-paused").contains("topic of records"));
+
+    fs::remove_file(story.path("out/gone")).unwrap();
+    story.restart("acme");
+    story.put("out/later", "later");
+    await_signatures(&story, 2);
+    set_read_acl(&acme, "Org:initech", "_kept", true);
+    for (node, topic) in [("acme", "_kept"), ("initech", "acme._kept")] {
+        let (config, copy) = (organisations.config(node), format!("copy-{node}"));
+        let words = ["file", "get", topic, "", "-o", &copy, "--dir", config.parent().unwrap().to_str().unwrap()];
+        let said = eventually("the folder is fetched", LIMIT, || {
+            Some(organisations.try_waybill(&words).stderr).filter(|it| it.contains("1 file failed"))
+        });
+        assert!(said.contains("gone: the file was sent in place, and its original has"), "{said}");
+        assert_eq!(story.entries(&copy), "later");
+    }
 }

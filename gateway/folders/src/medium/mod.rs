@@ -64,6 +64,7 @@ impl Medium {
     pub fn new(text: &str, dir: &Path, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         match text.split_once("://") {
             _ if text.is_empty() => Err("name a folder, or a bucket as in s3://bucket/prefix".into()),
+            _ if text.starts_with('~') => Err("`~` is not expanded here: write the whole path".into()),
             Some((scheme, _)) if !scheme.contains('/') => Ok(Medium::Bucket(Bucket::new(text, environment)?.into())),
             _ => Ok(Medium::folder(&dir.join(text))),
         }

@@ -41,7 +41,7 @@ pub(super) async fn fetch(remote: &mut Remote, topic: &str, name: &str, output: 
     if rows.is_empty() && !name.is_empty() {
         return Err(format!("{topic} has no file or folder {name}: see `waybill file ls {}`", word(topic)));
     }
-    if is_dash(output) {
+    if is_dash(output) || output.is_file() {
         return Err(format!("{} is a folder: give -o a folder to write into", word(name)));
     }
     // S3's clients mark folders so.

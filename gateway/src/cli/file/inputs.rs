@@ -5,7 +5,7 @@ use crate::cli::output::remark;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
-use waybill_folders::TEMPORARY_PREFIX;
+use waybill_folders::{TEMPORARY_PREFIX, check_name};
 use waybill_ledger::manifest::{self, Metadata};
 use waybill_protocol::text::plain;
 
@@ -49,6 +49,9 @@ pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str) -> Resul
     }
     for input in &inputs {
         manifest::check(&input.name, &Metadata::new()).map_err(|error| at(&input.path, error))?;
+        if let Err(error) = check_name(&input.name) {
+            remark(&plain(&format!("{}: no sink will take this file, since {error}", input.name)));
+        }
     }
     inputs.sort_by(|one, other| one.name.cmp(&other.name));
     inputs.dedup_by(|one, other| (&one.name, &one.path) == (&other.name, &other.path));

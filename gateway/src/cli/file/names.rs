@@ -90,7 +90,7 @@ pub(super) async fn remove(
         let removal = Remove { topic: topic.clone(), name: name.clone(), erase: reason.clone() };
         let Some(outcome) = progress.outcome(&name, remote.insist(&removal).await)? else { continue };
         match outcome {
-            None => progress.fail(&name, "there is no such file"),
+            None => progress.fail(&name, "there is no such file, and folders are not removed whole"),
             Some(_) if !erase => println!("Deleted {}.", plain(&name)),
             Some(Removed { versions, unknown }) => {
                 println!("Erased {versions} version(s) of {}.", plain(&name));
