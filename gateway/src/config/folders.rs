@@ -185,7 +185,7 @@ mod tests {
             ("[[sink]]\ntopic = 'b'", "name a folder"),
             ("[[sink]]\npath = 'in'", "name a topic"),
             ("[sink]\ntopic = 'b'", "the line [[sink]]"),
-            ("[[sinks]]\ntopic = 'b'", "no table [[sinks]], only [[source]] and [[sink]]"),
+            ("[[sinks]]\ntopic = 'b'", "the line [[sink]]"),
             ("[[sink]]\ntopic = 'b'\npath = '~/in'", "`~` is not expanded"),
         ] {
             let found = parse(&format!("{SOURCE}{more}")).unwrap_err();

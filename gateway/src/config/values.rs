@@ -151,9 +151,9 @@ impl Values {
             match item.as_value().and_then(text_of) {
                 Some(text) => drop(given.insert(name, Given { text, line })),
                 None => {
-                    let what = match item.is_array_of_tables() {
-                        true => format!("there is no table [[{name}]], only [[{}]]", REPEATED.join("]] and [[")),
-                        false => format!("{name} must be a string, a whole number, true, false, or a list of these"),
+                    let what = match name.strip_suffix('s').filter(|table| REPEATED.contains(table)) {
+                        Some(table) => format!("begin each {table} with the line [[{table}]]"),
+                        None => format!("{name} must be a string, a whole number, true, false, or a list of these"),
                     };
                     mistakes.push(Mistake { line: Some(line), what });
                 }
