@@ -335,13 +335,20 @@ impl Work<'_> {
     }
 
     /// A batch is not lost while another of our nodes can read an earlier payload: that one puts it on the ledger again.
+    /// An earlier payload without its key is no copy, so a new node that has only that must wait too.
     async fn await_reissues(self, entries: &[Arc<Entry>], obtained: &mut [Result<(), Lack>]) {
+        let mut readable = Vec::new();
+        if obtained.contains(&Err(Lack::Outdated)) {
+            readable = self.all.has_each(entries).await.unwrap_or_default();
+        }
+        let is_unreadable = |place: usize, got: Result<(), Lack>| match got {
+            Err(Lack::Lost) => !entries[place].former().is_empty(),
+            Err(Lack::Outdated) => readable.get(place) != Some(&true),
+            _ => false,
+        };
         for sibling in siblings::upgraded_connectors(self.node) {
-            let lost = entries
-                .iter()
-                .zip(&mut *obtained)
-                .filter(|(entry, got)| **got == Err(Lack::Lost) && !entry.former().is_empty());
-            let (lost, outcomes): (Vec<_>, Vec<_>) = lost.map(|(entry, got)| (entry.clone(), got)).unzip();
+            let lost = obtained.iter_mut().enumerate().filter(|(place, got)| is_unreadable(*place, **got));
+            let (lost, outcomes): (Vec<_>, Vec<_>) = lost.map(|(place, got)| (entries[place].clone(), got)).unzip();
             let mut held = self.all.held_by(sibling, self.ledger, &lost).await.into_iter();
             outcomes.into_iter().filter(|_| held.next() != Some(false)).for_each(|got| *got = Err(Lack::Unavailable));
         }

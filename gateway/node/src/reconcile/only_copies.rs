@@ -151,7 +151,7 @@ impl Reconciler {
     }
 
     /// Whether each batch can be read here. An earlier payload has all the records of the current one.
-    async fn has_each(&self, entries: &[Arc<Entry>]) -> Result<Vec<bool>, StepError> {
+    pub(super) async fn has_each(&self, entries: &[Arc<Entry>]) -> Result<Vec<bool>, StepError> {
         Ok(self.connector.holdings(entries).await?.iter().map(|held| held.is_whole() || held.can_read_former).collect())
     }
 
