@@ -105,7 +105,7 @@ impl Options {
             }
         }
         if options.against.is_none() && (options.plot.is_some() || options.rounds.is_some() && !options.files) {
-            return Err("--plot needs --against, and --rounds that or --files".into());
+            return Err("--plot needs --against, and --rounds needs --against or --files".into());
         }
         if options.three_nodes && !matches!(options.against, Some(Other::Build(_))) {
             return Err("--three-nodes needs --against with another build".into());
