@@ -10,6 +10,7 @@ mod write;
 pub use copy::Copies;
 
 use crate::call::{Call, attached};
+use futures_util::future::BoxFuture;
 use s3s::{S3, S3Request, S3Response, S3Result, dto};
 
 pub struct Operations;
@@ -19,8 +20,11 @@ macro_rules! operations {
         #[async_trait::async_trait]
         impl S3 for Operations {
             $(async fn $name(&self, request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
-                let call = attached::<Call>(&request.extensions)?;
-                $handler(&call, request).await.map(S3Response::new)
+                // Among the lifetimes of `async_trait`, rustc would prove each handler `Send` from scratch: minutes in all.
+                fn handle(request: S3Request<dto::$input>) -> BoxFuture<'static, S3Result<dto::$output>> {
+                    Box::pin(async { $handler(&*attached::<Call>(&request.extensions)?, request).await })
+                }
+                handle(request).await.map(S3Response::new)
             })*
         }
     };
