@@ -166,7 +166,7 @@ impl Placer {
                     self.tell_placement(&replica, learners);
                     continue;
                 }
-                if !placed(ledger, &membership, &learners) {
+                if !placed(ledger, &membership, &learners) && !self.has_uncopied_blocks(ledger) {
                     continue;
                 }
                 let (Some(body), Some(cluster)) =
@@ -185,6 +185,12 @@ impl Placer {
             }
         }
         Ok(())
+    }
+
+    /// A crash loses the last blocks of our copy of the global ledger, and only a replica can put them back. A former reader needs
+    /// them to know which payloads it has, and for a successor that asks.
+    fn has_uncopied_blocks(&self, ledger: LedgerId) -> bool {
+        self.starter.recovered.certified_height(ledger) > self.network.global().whole_height(ledger)
     }
 }
 

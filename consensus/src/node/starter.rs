@@ -16,7 +16,7 @@ use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::StreamId;
 use waybill_pbft as pbft;
 use waybill_tasks::{Tasks, contain_now};
-use waybill_types::{Body, ClusterId, Codec, LedgerId, Membership, NodeId, Rules};
+use waybill_types::{Body, ClusterId, Codec, Height, LedgerId, Membership, NodeId, Rules};
 
 /// The maximum number of blocks between checkpoints. The ledgers' certificates depend on it, so changing it needs new
 /// [`Rules`].
@@ -107,6 +107,11 @@ pub(super) struct Unstarted(Mutex<HashMap<StreamId, Option<Recovered>>>);
 impl Unstarted {
     pub(super) fn new(recovered: HashMap<StreamId, Recovered>) -> Self {
         Unstarted(Mutex::new(recovered.into_iter().map(|(stream, records)| (stream, Some(records))).collect()))
+    }
+
+    /// How far the journal has certificates of a ledger, or 0 once its replica has started.
+    pub(super) fn certified_height(&self, ledger: LedgerId) -> Height {
+        self.0.lock().get(&stream_of(ledger)).and_then(Option::as_ref).map_or(0, Recovered::certified_height)
     }
 
     /// `None` if its records were taken before: a replica that started without them could vote twice.

@@ -107,6 +107,11 @@ impl Recovered {
         advances
     }
 
+    /// The height of the newest certificate, or 0.
+    pub(crate) fn certified_height(&self) -> Height {
+        self.certificates.last_key_value().map_or(0, |(height, _)| *height)
+    }
+
     /// The oldest segment with a block that is not archived.
     pub(crate) fn oldest_segment(&self) -> Option<u64> {
         self.bodies.values().flatten().map(|(_, position)| position.segment).min()
