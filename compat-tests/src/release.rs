@@ -50,6 +50,8 @@ impl Release {
         cargo.args(["-n", "5", "cargo", "build", "--locked", "--bin", "waybill", "--target-dir"]);
         // From the gateway's folder: the workspace's default members would add the simulator.
         cargo.arg(releases.join("target")).current_dir(source.join("gateway"));
+        // Their profiles optimise these for the simulator.
+        cargo.args(["pbft", "types"].map(|name| format!("--config=profile.dev.package.waybill-{name}.opt-level=0")));
         cargo.env("CARGO_PROFILE_DEV_DEBUG", "0").env("CARGO_INCREMENTAL", "0").env_remove("LD_LIBRARY_PATH");
         binary::forget_this_package(&mut cargo);
         run(&mut cargo, &format!("cargo build of release {}", self.rules));

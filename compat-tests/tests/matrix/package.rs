@@ -12,7 +12,7 @@ use crate::matrix::debian::Machine;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docker/package");
 /// The first run installs what makes Debian packages.
-const PACK_LIMIT: Duration = Duration::from_secs(600);
+const PACK_LIMIT: Duration = Duration::from_secs(1_800);
 
 /// A node for an organisation that is alone in its network, with the commands of the manual.
 const CONFIGURE: &str = "
