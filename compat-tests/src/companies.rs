@@ -133,6 +133,14 @@ impl Machine {
         });
     }
 
+    /// Revokes a partner's access, and waits until the partner knows.
+    pub fn revoke(&self, (name, partner): (&str, &Machine), topic: &str) {
+        self.says(&format!("access revoke {name} {topic}"));
+        eventually("the partner no longer sees the topic", LIMIT, || {
+            (!topics(&partner.kafka()).contains_key(topic)).then_some(())
+        });
+    }
+
     /// Waits until `waybill status` has this text, and returns all of it.
     pub fn shows(&self, text: &str) -> String {
         let mut last = String::new();

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use serde_json::Value;
+use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{create_topic, create_topic_on, produce_texts, read_all, replicas, texts};
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -181,4 +182,23 @@ fn members_have_only_their_own_trade_and_change_nothing_for_the_others() {
         audits(&organisations, name, "stock", 2);
     }
     nodes.into_iter().for_each(Process::terminate);
+}
+
+#[test]
+fn a_former_reader_carries_out_erasures_of_what_it_got_just_before_a_crash() {
+    let _turn = turn::take();
+    let acme = Machine::founder("acme");
+    let mut globex = Machine::guest(&acme.invite("globex"), false);
+    acme.trade(("globex", &globex), "orders");
+    produce_texts(&acme.kafka(), "orders", &[SECRET]);
+    assert_eq!(read_all(&globex.kafka(), "orders", &[0], 2).len(), 2);
+    let data = globex.path("node");
+    let keeps_secret = || !disk::found(&data, &[SECRET.into()]).is_empty();
+    eventually("globex has a copy", LIMIT, || keeps_secret().then_some(()));
+    acme.revoke(("globex", &globex), "orders");
+    // Its archive is flushed only every 30 seconds.
+    globex.kill();
+    acme.says("payload erase --topic orders --partition 0 --offsets 1 --reason asked");
+    globex.start();
+    eventually("the former reader has carried out the erasure", LIMIT, || (!keeps_secret()).then_some(()));
 }

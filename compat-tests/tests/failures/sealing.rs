@@ -12,9 +12,8 @@ use waybill_compat_tests::librdkafka::{
     self, COMPACTED_AT_ONCE, Record, alter_topic, create_topic, keyed, produce_together,
 };
 use waybill_compat_tests::organisations::{Organisations, Process, take};
-use waybill_compat_tests::transactions;
-use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{transactions, turn, wire};
 
 use crate::failures::forgetting::Story;
 
@@ -150,8 +149,12 @@ fn receivers_read_without_the_sender_and_give_back_what_it_has_lost(story: &mut 
     story.nodes.extend(ACME.map(|name| organisations.spawn(name)));
     story.nodes.iter().for_each(Process::wait_until_open);
     story.reads("acme", "orders", ORDERS);
-    // Only a batch's holder counts its key as restored. If its sibling served the consumer, the holder's scrub restores it.
+    // Only a batch's holder counts its key as restored, and its sibling may have served the consumer. The scrub would get there
+    // too, but on a busy machine it rests for minutes.
     eventually("acme has its keys again", LIMIT, || {
+        for (node, offset) in ACME.into_iter().flat_map(|node| [(node, 1), (node, 2)]) {
+            _ = wire::fetch_batches(&organisations.kafka(node), "orders", 0, offset);
+        }
         let restored = ACME.map(|node| story.metric(node, "waybill_connector_restored_keys_total"));
         (restored.iter().sum::<f64>() >= 2.0).then_some(())
     });

@@ -51,7 +51,7 @@ fn a_successor_fetches_from_a_reader_that_was_revoked_after_the_backup() {
     let _turn = turn::take();
     let mut acme = Machine::founder("acme");
     let mut globex = Machine::guest(&acme.invite("globex"), false);
-    // A former reader's replica runs until its node restarts. Afterwards only its copy of the global ledger has the blocks.
+    // A former reader's replica runs until its node restarts. Afterwards its copy of the global ledger must have the blocks.
     let topics = ["before-restart", "after-restart"];
     topics.iter().for_each(|topic| acme.trade(("globex", &globex), topic));
     acme.says("backup safe");
@@ -63,7 +63,7 @@ fn a_successor_fetches_from_a_reader_that_was_revoked_after_the_backup() {
             let verified = acme.run(&export).status.success().then(|| acme.says("receipt verify r.receipt"))?;
             (verified.contains("received ") && verified.contains("Countersigned by globex")).then_some(())
         });
-        acme.says(&format!("access revoke globex {topic}"));
+        acme.revoke(("globex", &globex), topic);
         if topic == topics[0] {
             globex.kill();
             globex.start();
