@@ -2,6 +2,7 @@
 
 use crate::body::Intake;
 use crate::error::refused;
+use futures_util::future::BoxFuture;
 use hyper::http::Extensions;
 use s3s::{S3Result, s3_error};
 use std::net::SocketAddr;
@@ -16,6 +17,10 @@ use waybill_broker::files::{FileError, FileTopic};
 /// Below the time-outs of the usual clients.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(20);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What the methods of the traits of `s3s` return. Build it outside those methods: under their bounds on lifetimes, rustc proves
+/// anew that the broker is `Sync`, which takes five seconds each time.
+pub type Answer<'a, T> = BoxFuture<'a, S3Result<T>>;
 
 /// An endpoint's settings.
 #[derive(Clone, Debug)]

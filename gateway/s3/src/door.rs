@@ -1,9 +1,8 @@
 //! Decides whose a request is, once `s3s` has checked its signature, and refuses what we would otherwise silently not do.
 
 use crate::body::HELD_BYTES_MAX;
-use crate::call::{Call, Endpoint, Visit, attached};
+use crate::call::{Answer, Call, Endpoint, Visit, attached};
 use crate::headers::text;
-use async_trait::async_trait;
 use hyper::{HeaderMap, Method};
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{Credentials, S3Auth, SecretKey};
@@ -100,24 +99,15 @@ impl Door {
     }
 }
 
-#[async_trait]
 impl S3Auth for Door {
-    async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
-        if id == ANONYMOUS_KEY {
-            return Ok(ANONYMOUS_KEY.into());
-        }
-        self.0.broker.access_keys.secret(id).await.map(SecretKey::from).map_err(unusable)
+    fn get_secret_key<'a: 'all, 'b: 'all, 'all>(&'a self, id: &'b str) -> Answer<'all, SecretKey> {
+        secret_key(self, id)
     }
 }
 
-#[async_trait]
 impl S3Access for Door {
-    async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result {
-        let visit = attached(request.extensions_mut())?;
-        let asked = (request.method(), request.s3_op().name());
-        let call = self.admit(visit, request.credentials(), asked, request.headers()).await?;
-        request.extensions_mut().insert(Arc::new(call));
-        Ok(())
+    fn check<'a: 'all, 'b: 'all, 'c: 'all, 'all>(&'a self, request: &'b mut S3AccessContext<'c>) -> Answer<'all, ()> {
+        check_access(self, request)
     }
 }
 
@@ -126,6 +116,25 @@ impl NameValidation for Door {
     fn validate_bucket_name(&self, name: &str) -> bool {
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
     }
+}
+
+fn secret_key<'a>(door: &'a Door, id: &'a str) -> Answer<'a, SecretKey> {
+    Box::pin(async move {
+        if id == ANONYMOUS_KEY {
+            return Ok(ANONYMOUS_KEY.into());
+        }
+        door.0.broker.access_keys.secret(id).await.map(SecretKey::from).map_err(unusable)
+    })
+}
+
+fn check_access<'a>(door: &'a Door, request: &'a mut S3AccessContext<'_>) -> Answer<'a, ()> {
+    Box::pin(async move {
+        let visit = attached(request.extensions_mut())?;
+        let asked = (request.method(), request.s3_op().name());
+        let call = door.admit(visit, request.credentials(), asked, request.headers()).await?;
+        request.extensions_mut().insert(Arc::new(call));
+        Ok(())
+    })
 }
 
 fn unusable(error: KeyError) -> S3Error {

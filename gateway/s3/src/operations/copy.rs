@@ -3,12 +3,11 @@
 //! They have a route of their own, since `s3s` holds a source's bucket to S3's rules for names.
 
 use super::{uploads, write};
-use crate::call::{Call, Visit, attached};
+use crate::call::{Answer, Call, Visit, attached};
 use crate::checksum::{self, ALGORITHM, Algorithm, Hashes, Hashing, with_checksums};
 use crate::door::{COPY_SOURCE, Door, check_version};
 use crate::error::refused;
 use crate::headers::{self, condition, etag, is_kept, is_wanted, text, time};
-use async_trait::async_trait;
 use futures_util::TryStreamExt;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::Extensions;
@@ -22,29 +21,40 @@ use waybill_broker::files::{Content, Description, File, FileError, FileTopic, Up
 
 pub struct Copies(pub Door);
 
-#[async_trait]
 impl S3Route for Copies {
     fn is_match(&self, method: &Method, _: &Uri, headers: &HeaderMap, _: &mut Extensions) -> bool {
         method == Method::PUT && headers.contains_key(COPY_SOURCE)
     }
 
-    async fn check_access(&self, request: &mut S3Request<Body>) -> S3Result {
+    fn check_access<'a: 'all, 'b: 'all, 'all>(&'a self, request: &'b mut S3Request<Body>) -> Answer<'all, ()> {
+        check_access(&self.0, request)
+    }
+
+    fn call<'a: 'all, 'all>(&'a self, request: S3Request<Body>) -> Answer<'all, S3Response<Body>> {
+        copy(request)
+    }
+}
+
+fn check_access<'a>(door: &'a Door, request: &'a mut S3Request<Body>) -> Answer<'a, ()> {
+    Box::pin(async move {
         let visit = attached::<Visit>(&request.extensions)?;
         let operation = if visit.parameter("uploadId").is_some() { "UploadPartCopy" } else { "CopyObject" };
         let call =
-            self.0.admit(visit, request.credentials.as_ref(), (&request.method, operation), &request.headers).await?;
+            door.admit(visit, request.credentials.as_ref(), (&request.method, operation), &request.headers).await?;
         request.extensions.insert(Arc::new(call));
         Ok(())
-    }
+    })
+}
 
-    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+fn copy(request: S3Request<Body>) -> Answer<'static, S3Response<Body>> {
+    Box::pin(async move {
         let (call, headers) = (attached::<Call>(&request.extensions)?, &request.headers);
         let ((bucket, name), source) = (locate(&call, request.uri.path()).await?, source(&call, headers).await?);
         match call.visit.parameter("uploadId") {
             Some(id) => respond(to_part(&call, headers, source, uploads::find(&bucket, &name, id).await?).await?),
             None => respond(to_file(&call, headers, source, bucket, name).await?),
         }
-    }
+    })
 }
 
 async fn locate(call: &Call, path: &str) -> S3Result<(FileTopic, String)> {

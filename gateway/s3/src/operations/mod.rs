@@ -9,22 +9,22 @@ mod write;
 
 pub use copy::Copies;
 
-use crate::call::{Call, attached};
-use futures_util::future::BoxFuture;
-use s3s::{S3, S3Request, S3Response, S3Result, dto};
+use crate::call::{Answer, Call, attached};
+use s3s::{S3, S3Request, S3Response, dto};
 
 pub struct Operations;
 
 macro_rules! operations {
     ($($name:ident($input:ident) -> $output:ident = $handler:path;)*) => {
-        #[async_trait::async_trait]
         impl S3 for Operations {
-            $(async fn $name(&self, request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
-                // Among the lifetimes of `async_trait`, rustc would prove each handler `Send` from scratch: minutes in all.
-                fn handle(request: S3Request<dto::$input>) -> BoxFuture<'static, S3Result<dto::$output>> {
-                    Box::pin(async { $handler(&*attached::<Call>(&request.extensions)?, request).await })
+            $(fn $name<'a: 'all, 'all>(&'a self, request: S3Request<dto::$input>) -> Answer<'all, S3Response<dto::$output>> {
+                fn handle(request: S3Request<dto::$input>) -> Answer<'static, S3Response<dto::$output>> {
+                    Box::pin(async {
+                        let call = attached::<Call>(&request.extensions)?;
+                        $handler(&call, request).await.map(S3Response::new)
+                    })
                 }
-                handle(request).await.map(S3Response::new)
+                handle(request)
             })*
         }
     };
