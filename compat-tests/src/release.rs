@@ -1,9 +1,10 @@
 //! Builds earlier releases of `waybill` from the repository's history, for networks whose organisations upgrade on
 //! different days.
 
+use std::env;
 use std::fs::{self, File};
-use std::path::PathBuf;
-use std::process::Command;
+use std::path::{Path, PathBuf};
+use std::process::{self, Command};
 use std::time::Duration;
 
 use crate::{binary, command};
@@ -25,15 +26,18 @@ pub const SECOND: Release = Release { rules: "0.2", commit: "60d15d8" };
 const BUILD_LIMIT: Duration = Duration::from_secs(1800);
 
 impl Release {
-    /// Its binary, which is built once and kept below `target/`.
+    /// Its binary, which is built once, and kept below `target/` or in the folder that `WAYBILL_RELEASES` names.
     ///
     /// It is built with its own lock file: with later dependencies it would not be the program that was released, and with
     /// rcgen 0.14.12 it would make keys that it cannot use. Releases share a target directory, and so most compiled libraries.
     pub fn binary(self) -> PathBuf {
         let releases = binary::target_directory().join("compat").join("releases");
         let folder = releases.join(self.commit);
-        let (source, built) = (folder.join("source"), folder.join("waybill"));
-        fs::create_dir_all(&source).unwrap_or_else(|error| panic!("{}: {error}", source.display()));
+        let kept = env::var_os("WAYBILL_RELEASES").map_or(folder.clone(), |all| Path::new(&all).join(self.commit));
+        let (source, built) = (folder.join("source"), kept.join("waybill"));
+        for folder in [&source, &kept] {
+            fs::create_dir_all(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+        }
         let lock = File::create(releases.join("lock")).expect("a lock file");
         lock.lock().expect("a lock");
         if built.exists() {
@@ -55,7 +59,10 @@ impl Release {
         cargo.env("CARGO_PROFILE_DEV_DEBUG", "0").env("CARGO_INCREMENTAL", "0").env_remove("LD_LIBRARY_PATH");
         binary::forget_this_package(&mut cargo);
         run(&mut cargo, &format!("cargo build of release {}", self.rules));
-        fs::rename(releases.join("target/debug/waybill"), &built).expect("the binary that cargo has built");
+        // The folder may be on another file system, and other checkouts may use it.
+        let partial = kept.join(format!("waybill.{}", process::id()));
+        fs::copy(releases.join("target/debug/waybill"), &partial).expect("the binary that cargo has built");
+        fs::rename(partial, &built).expect("a file of ours");
         built
     }
 }

@@ -33,7 +33,7 @@ fn earlier_releases_are_built() {
 }
 
 #[test]
-#[ignore = "needs a JDK, Maven, libssl-dev and zlib1g-dev"]
-fn the_suites_of_clients_are_built() {
+#[ignore = "needs libssl-dev, zlib1g-dev and rapidjson-dev"]
+fn librdkafkas_suite_is_built() {
     suites::build();
 }

@@ -7,8 +7,4 @@ mod librdkafka;
 mod rust_clients;
 mod sources;
 
-/// Builds every suite, unless that has been done.
-pub fn build() {
-    librdkafka::build();
-    rust_clients::build();
-}
+pub use librdkafka::build;

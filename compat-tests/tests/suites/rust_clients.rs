@@ -38,58 +38,59 @@ const RDKAFKA: Package = Package { name: "rdkafka", lock: None };
 /// Its lock file names a version of a dependency (rsasl 2.2.0) that Rust has refused since 1.95; ours has a newer one.
 const RSKAFKA: Package = Package { name: "rskafka", lock: Some(include_str!("rust_clients/rskafka.lock")) };
 
-pub fn build() {
-    [RDKAFKA, RSKAFKA].iter().for_each(|package| _ = Suite::built(package));
-}
+/// Each suite takes minutes to build. `just full` runs them, and `.ci/run` does not.
+mod full_run {
+    use super::*;
 
-#[test]
-#[ignore = "needs root or user namespaces, iproute2 and zlib1g-dev; slow: builds the suite"]
-fn rust_rdkafkas_own_tests_pass_as_listed() {
-    let plan = Plan {
-        package: RDKAFKA,
-        list: include_str!("rust_clients/rdkafka.txt"),
-        // Their broker creates topics with three partitions.
-        options: &["--num-partitions", "3"],
-        environment: |network| vec![("KAFKA_HOST", network.kafka("acme").to_owned())],
-        needs_java: |_| false,
-        on_single_node: &[
-            "test_admin::test_configs",
-            "test_admin::test_topics",
-            "test_high_producers::test_future_producer_send",
-            "test_high_producers::test_future_producer_send_fail",
-            "test_metadata::test_metadata",
-            // These two need an address to be unreachable, which only the namespace guarantees.
-            "test_admin::test_event_errors",
-            "test_high_producers::test_future_undelivered",
-        ],
-    };
-    story(&plan);
-}
+    #[test]
+    #[ignore = "needs root or user namespaces, iproute2 and zlib1g-dev; slow: builds the suite"]
+    fn rust_rdkafkas_own_tests_pass_as_listed() {
+        let plan = Plan {
+            package: RDKAFKA,
+            list: include_str!("rust_clients/rdkafka.txt"),
+            // Their broker creates topics with three partitions.
+            options: &["--num-partitions", "3"],
+            environment: |network| vec![("KAFKA_HOST", network.kafka("acme").to_owned())],
+            needs_java: |_| false,
+            on_single_node: &[
+                "test_admin::test_configs",
+                "test_admin::test_topics",
+                "test_high_producers::test_future_producer_send",
+                "test_high_producers::test_future_producer_send_fail",
+                "test_metadata::test_metadata",
+                // These two need an address to be unreachable, which only the namespace guarantees.
+                "test_admin::test_event_errors",
+                "test_high_producers::test_future_undelivered",
+            ],
+        };
+        story(&plan);
+    }
 
-#[test]
-#[ignore = "needs a JDK and Maven; slow: builds the suite"]
-fn rskafkas_own_tests_pass_as_listed() {
-    Toolchain::Java.require();
-    let plan = Plan {
-        package: RSKAFKA,
-        list: include_str!("rust_clients/rskafka.txt"),
-        options: &["--no-auto-create-topics", "--secure", "--user", "acme:admin:admin-secret"],
-        environment: |network| {
-            let set = |name, value: &str| (name, value.to_owned());
-            // They load Java's client from Maven Central into their own process.
-            vec![
-                set("TEST_INTEGRATION", "1"),
-                set("TEST_BROKER_IMPL", "kafka"),
-                set("KAFKA_CONNECT", network.kafka("acme")),
-                set("KAFKA_SASL_CONNECT", &network.secured("acme").sasl_plaintext),
-                set("TEST_JAVA_INTEROPT", "1"),
-            ]
-        },
-        // One that does not is behind the same switch.
-        needs_java: |test| test.contains("_java_") || test.ends_with("_rdkafka_consume_rdkafka_nocompression"),
-        on_single_node: &[],
-    };
-    story(&plan);
+    #[test]
+    #[ignore = "needs a JDK and Maven; slow: builds the suite"]
+    fn rskafkas_own_tests_pass_as_listed() {
+        Toolchain::Java.require();
+        let plan = Plan {
+            package: RSKAFKA,
+            list: include_str!("rust_clients/rskafka.txt"),
+            options: &["--no-auto-create-topics", "--secure", "--user", "acme:admin:admin-secret"],
+            environment: |network| {
+                let set = |name, value: &str| (name, value.to_owned());
+                // They load Java's client from Maven Central into their own process.
+                vec![
+                    set("TEST_INTEGRATION", "1"),
+                    set("TEST_BROKER_IMPL", "kafka"),
+                    set("KAFKA_CONNECT", network.kafka("acme")),
+                    set("KAFKA_SASL_CONNECT", &network.secured("acme").sasl_plaintext),
+                    set("TEST_JAVA_INTEROPT", "1"),
+                ]
+            },
+            // One that does not is behind the same switch.
+            needs_java: |test| test.contains("_java_") || test.ends_with("_rdkafka_consume_rdkafka_nocompression"),
+            on_single_node: &[],
+        };
+        story(&plan);
+    }
 }
 
 /// What one suite is run with.
