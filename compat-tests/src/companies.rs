@@ -182,6 +182,13 @@ impl Machine {
         });
     }
 
+    /// Waits for the flush of the archive that follows a new node's start. For 30 seconds after it, a crash loses all newer rows.
+    pub fn wait_for_first_flush(&self) {
+        eventually("the archive has a table", LIMIT, || {
+            fs::read_dir(self.path("node/data/archive/tables")).ok()?.next()?.ok()
+        });
+    }
+
     /// The process of the node, which must be running.
     pub fn pid(&self) -> u32 {
         self.node.as_ref().expect("a running node").child.id()

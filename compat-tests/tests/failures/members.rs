@@ -189,6 +189,7 @@ fn a_former_reader_carries_out_erasures_of_what_it_got_just_before_a_crash() {
     let _turn = turn::take();
     let acme = Machine::founder("acme");
     let mut globex = Machine::guest(&acme.invite("globex"), false);
+    globex.wait_for_first_flush();
     acme.trade(("globex", &globex), "orders");
     produce_texts(&acme.kafka(), "orders", &[SECRET]);
     assert_eq!(read_all(&globex.kafka(), "orders", &[0], 2).len(), 2);
@@ -196,7 +197,6 @@ fn a_former_reader_carries_out_erasures_of_what_it_got_just_before_a_crash() {
     let keeps_secret = || !disk::found(&data, &[SECRET.into()]).is_empty();
     eventually("globex has a copy", LIMIT, || keeps_secret().then_some(()));
     acme.revoke(("globex", &globex), "orders");
-    // Its archive is flushed only every 30 seconds.
     globex.kill();
     acme.says("payload erase --topic orders --partition 0 --offsets 1 --reason asked");
     globex.start();
