@@ -187,8 +187,8 @@ impl Placer {
         Ok(())
     }
 
-    /// A crash loses the last blocks of our copy of the global ledger, and only a replica can put them back. A former reader needs
-    /// them to know which payloads it has, and for a successor that asks.
+    /// Whether the journal has certified blocks that our copy of the global ledger lacks, as after a crash. The feed copies them only
+    /// from a running replica. A former reader needs them to find erased payloads, and to serve a successor.
     fn has_uncopied_blocks(&self, ledger: LedgerId) -> bool {
         self.starter.recovered.certified_height(ledger) > self.network.global().whole_height(ledger)
     }

@@ -52,7 +52,7 @@ fn a_successor_fetches_from_a_reader_that_was_revoked_after_the_backup() {
     let mut acme = Machine::founder("acme");
     let mut globex = Machine::guest(&acme.invite("globex"), false);
     globex.wait_for_first_flush();
-    // A former reader's replica runs until its node restarts. Afterwards its copy of the global ledger must have the blocks.
+    // globex crashes after the first revocation, and must recover that topic's blocks although it may no longer read it.
     let topics = ["before-restart", "after-restart"];
     topics.iter().for_each(|topic| acme.trade(("globex", &globex), topic));
     acme.says("backup safe");
