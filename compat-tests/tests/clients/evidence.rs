@@ -10,6 +10,7 @@ use waybill_compat_tests::network::{Data, Network, ORGANISATIONS};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 const SAMPLED_BITS: usize = 300;
+const DELIVERY: [&str; 3] = ["retrieved", "received", "committed"];
 
 fn export(network: &Network<'_>, offset: &str, file: &Path) -> Finished {
     let file = file.to_str().expect("a plain path");
@@ -38,16 +39,14 @@ fn a_receipt_says_in_plain_words_who_sent_received_committed_and_witnessed() {
     let network = data.start();
     delivered(&network);
     let receipt = data.beside("orders.receipt");
-    // The receiver's confirmations travel in batches: the first receipt may be older than the last of them.
+    // Sender and receiver confirm independently and in batches, so any confirmation can be the last.
     let words = eventually("a receipt of the whole delivery", LIMIT, || {
         export(&network, "1", &receipt).expect_success("receipt export");
         let verified = verify(&receipt, &data.genesis()).expect_success("receipt verify").text().to_lowercase();
-        says(&verified, "committed", "globex").then_some(verified)
+        DELIVERY.iter().all(|what| says(&verified, what, "globex")).then_some(verified)
     });
     assert!(words.contains("topic orders, partition 0"), "{words}");
-    for (what, who) in [("sent", "acme"), ("retrieved", "globex"), ("received", "globex")] {
-        assert!(says(&words, what, who), "not said that it was {what} by {who}:\n{words}");
-    }
+    assert!(says(&words, "sent", "acme"), "{words}");
     let witnesses = words.lines().find(|line| line.contains("witnessed by")).expect("a line");
     let named = ORGANISATIONS.iter().filter(|&&organisation| witnesses.contains(organisation)).count();
     assert!(named >= 3, "at least three of four organisations witness: {witnesses}");
@@ -112,11 +111,9 @@ fn a_witness_without_the_payload_tells_the_same_story() {
     let said = |what: &str, table: &str| table.lines().any(|line| line.contains(what));
     let table = eventually("the audit of the whole delivery", LIMIT, || {
         let table = audit(&[]);
-        said("committed by globex", &table).then_some(table)
+        DELIVERY.iter().all(|what| said(&format!("{what} by globex"), &table)).then_some(table)
     });
-    for what in ["sent by acme", "retrieved by globex", "received by globex"] {
-        assert!(said(what, &table), "no `{what}` in:\n{table}");
-    }
+    assert!(said("sent by acme", &table), "{table}");
     assert!(!table.contains("three"), "a witness holds no payload:\n{table}");
     for all in [&["--organisation", "globex", "--to", "9"][..], &["--since", "2020-01-01", "--from", "0"]] {
         assert!(said("sent by acme", &audit(all)), "{all:?}");
@@ -146,7 +143,7 @@ fn a_witness_without_the_payload_tells_the_same_story() {
     assert_eq!(records, 3);
     for entry in &told {
         assert_eq!((&entry["topic"], &entry["sender"]), (&"orders".into(), &"acme".into()), "{entry}");
-        for step in ["retrieved", "received", "committed"] {
+        for step in DELIVERY {
             assert_eq!(entry["organisations"]["globex"][step]["complete"], true, "{step}: {entry}");
         }
     }

@@ -37,14 +37,16 @@ fn linked(organisations: &Organisations, node: &str) -> BTreeSet<String> {
     nodes.map(|node| node["organisation"].as_str().expect("a name").to_owned()).filter(|org| org != node).collect()
 }
 
-/// Exports a receipt until it shows this delivery, and verifies it against the genesis as it was signed. Returns its size and story.
+/// Exports a receipt until both sides have signed for this delivery, which they do in either order, and verifies it against the
+/// genesis as it was signed. Returns its size and story.
 fn receipt(organisations: &Organisations, node: &str, what: &str, receiver: &str) -> (u64, String) {
-    eventually(&format!("{receiver} has signed for {what}"), LIMIT, || {
+    eventually(&format!("{receiver} and its sender have signed for {what}"), LIMIT, || {
         waybill(organisations, node, &format!("receipt export {what} -o r.receipt"));
         let story = organisations.waybill(&["receipt", "verify", "r.receipt", "--genesis", "first.json"]).text();
-        let is_delivered = |line: &str| line.starts_with("received") && line.contains(&format!("by {receiver} "));
+        let says =
+            |level| story.lines().any(|line| line.starts_with(level) && line.contains(&format!("by {receiver}")));
         let size = fs::metadata(organisations.path().join("r.receipt")).expect("the receipt").len();
-        story.lines().any(is_delivered).then_some((size, story))
+        (says("retrieved") && says("received")).then_some((size, story))
     })
 }
 
