@@ -133,12 +133,13 @@ impl Machine {
         });
     }
 
-    /// Revokes a partner's access, and waits until the partner knows.
-    pub fn revoke(&self, (name, partner): (&str, &Machine), topic: &str) {
-        self.says(&format!("access revoke {name} {topic}"));
+    /// Revokes a partner's access, and waits until the partner knows. Returns the command's output.
+    pub fn revoke(&self, (name, partner): (&str, &Machine), topic: &str) -> String {
+        let output = self.says(&format!("access revoke {name} {topic}"));
         eventually("the partner no longer sees the topic", LIMIT, || {
             (!topics(&partner.kafka()).contains_key(topic)).then_some(())
         });
+        output
     }
 
     /// Waits until `waybill status` has this text, and returns all of it.

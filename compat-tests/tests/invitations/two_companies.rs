@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use waybill_compat_tests::companies::{Machine, words_after};
-use waybill_compat_tests::librdkafka::{create_topic, topics};
+use waybill_compat_tests::librdkafka::create_topic;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{clock, command, turn};
 
@@ -132,8 +132,7 @@ fn exchange(acme: &Machine, globex: &Machine) {
     });
     globex.shows("our request for acme.prices waits for acme");
     acme.shows("to agree: waybill access approve globex prices");
-    assert!(acme.says("access revoke globex orders").contains("globex may no longer read acme.orders"));
-    eventually("the topic is gone", LIMIT, || (!topics(&globex.kafka()).contains_key("orders")).then_some(()));
+    assert!(acme.revoke(("globex", globex), "orders").contains("globex may no longer read acme.orders"));
 }
 
 #[test]
