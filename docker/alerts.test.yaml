@@ -381,3 +381,15 @@ tests:
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, kind: unusual}
             exp_annotations: {summary: "acme has raised an alert of kind unusual: `waybill alerts` shows it"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_audit_lines_lost_total{instance="acme", job="waybill"}'
+        values: 0x5 3x20
+    alert_rule_test:
+      - {alertname: WaybillAuditLinesLost, eval_time: 20m, exp_alerts: []}
+      - alertname: WaybillAuditLinesLost
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill}
+            exp_annotations: {summary: "acme cannot write its audit log"}

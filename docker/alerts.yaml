@@ -131,6 +131,10 @@ groups:
         for: 5m
         annotations:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
+      - alert: WaybillAuditLinesLost
+        expr: increase(waybill_audit_lines_lost_total[10m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log"
       - alert: WaybillAlertRaised
         expr: increase(waybill_alerts_total[10m]) > 0 or (waybill_alerts_total > 0 unless waybill_alerts_total offset 10m)
         annotations:

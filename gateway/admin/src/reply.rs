@@ -5,8 +5,10 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use serde::Serialize;
+use waybill_broker::audit::Explain;
 use waybill_ledger::contract::Visibility;
 use waybill_node::ledgers::Ledgers;
+use waybill_protocol::error::Failure;
 use waybill_tasks::Failed;
 
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
@@ -24,6 +26,11 @@ impl Refused {
 
     pub fn forbidden(reason: impl ToString) -> Self {
         Refused(StatusCode::FORBIDDEN, reason.to_string())
+    }
+
+    /// The gate has said no.
+    pub fn denied(failure: Failure) -> Self {
+        Refused::forbidden(failure.explain())
     }
 
     pub fn not_found(reason: impl ToString) -> Self {

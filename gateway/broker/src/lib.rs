@@ -30,6 +30,7 @@
 //! | [`txns`], [`producer_ids`] | Kafka's transactions: their coordinator and their markers; ids of idempotent producers |
 //! | [`groups`] | consumer groups, and which node runs them |
 //! | [`access`] | authorisation, for every request |
+//! | [`audit`] | the log of what users have done |
 //! | [`observe`] | events, alerts, backlogs and the detector |
 //! | [`quotas`] | how much clients may send and read |
 //! | [`session`] | what is known of a connection and a request |
@@ -41,6 +42,7 @@ extern crate alloc;
 
 pub mod access;
 pub mod api;
+pub mod audit;
 pub mod broker;
 pub mod exchange;
 pub mod files;

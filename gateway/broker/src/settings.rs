@@ -1,6 +1,7 @@
 //! A gateway's settings.
 
 use crate::access::Permissions;
+use crate::audit;
 use crate::leaders::Policy;
 use crate::observe::{detector, events};
 use std::sync::Arc;
@@ -47,6 +48,8 @@ pub struct Settings {
     pub plain_names: PlainNames,
     /// Authorisation settings that apply alongside the organisation's ACLs.
     pub permissions: Permissions,
+    /// The audit log.
+    pub audit: audit::Settings,
     /// The limit on client connections.
     pub connections_max: usize,
     /// Bytes of large requests that are being received; beyond it clients wait. Kafka's `queued.max.request.bytes`.
@@ -88,6 +91,7 @@ impl Settings {
             load_policy: Policy::default(),
             plain_names: PlainNames::All,
             permissions: Permissions::default(),
+            audit: audit::Settings::default(),
             connections_max: 10_000,
             queued_requests_bytes_max: 256 << 20,
             batches_in_flight_bytes: 256 << 20,

@@ -3,10 +3,13 @@
 /// Replaces control characters in text from users and other organisations, so that it cannot forge lines or send commands to a
 /// terminal.
 pub fn plain(text: &str) -> String {
-    // Bidirectional overrides could reorder the displayed text.
-    let turns =
-        |character| matches!(character, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    text.chars().map(|character| if character.is_control() || turns(character) { ' ' } else { character }).collect()
+    text.chars().map(|character| if is_disruptive(character) { ' ' } else { character }).collect()
+}
+
+/// Whether a character can end a line, command a terminal, or reorder the text that is displayed.
+pub fn is_disruptive(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// `1,234,567`.

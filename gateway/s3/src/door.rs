@@ -10,19 +10,20 @@ use s3s::validation::NameValidation;
 use s3s::{S3Error, S3Result, s3_error};
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Duration;
 use waybill_admin::http::may_be_rebound;
-use waybill_broker::access::Session;
+use waybill_broker::access::{Login, Session};
+use waybill_broker::audit;
 use waybill_broker::security::Principal;
 use waybill_broker::security::access_keys::KeyError;
 use waybill_broker::session::Context;
-use waybill_node::listener::{Listener, SecurityProtocol};
 
 /// Both the id and the secret of a key that counts as none, for tools that always sign.
 pub const ANONYMOUS_KEY: &str = "anonymous";
 pub const COPY_SOURCE: &str = "x-amz-copy-source";
 /// For quotas.
 const CLIENT_ID: &str = "s3";
+/// For the audit log.
+const MECHANISM: &str = "access-key";
 /// What a reader and a writer hold.
 const COPY_BYTES: u32 = 14 << 20;
 /// A week, as in S3.
@@ -56,26 +57,36 @@ impl Door {
         let principal = self.principal(credentials, headers)?;
         check_signed(&visit, headers)?;
         visit.operation.get_or_init(|| operation.to_owned());
+        let gate = &self.0.broker.gate;
+        if credentials.is_some_and(|key| key.access_key != ANONYMOUS_KEY) {
+            gate.note_login(audit::Door::S3, visit.address.ip(), MECHANISM, Login::Done(principal.user()));
+        }
         check_supported(&visit, operation, headers)?;
-        let context = Context {
-            version: 0,
-            correlation_id: 0,
-            client_id: CLIENT_ID.into(),
-            address: visit.address,
-            listener: Arc::new(Listener::new(SecurityProtocol::SaslSsl, visit.address.into())),
-            principal,
-            throttle_time: Duration::ZERO,
-            fetch_session: Default::default(),
-            software: Default::default(),
-        };
+        let context = Context::outside(principal, visit.address, CLIENT_ID);
+        let session = Session::new(gate.clone(), context, audit::Door::S3, operation.to_owned());
         let length = text(headers, "content-length").and_then(|length| length.parse().ok());
         let size_bytes = match *method {
             Method::PUT if headers.contains_key(COPY_SOURCE) => COPY_BYTES,
             Method::PUT | Method::POST => HELD_BYTES_MAX.min(length.unwrap_or(usize::MAX)) as u32,
             _ => 0,
         };
-        let (session, _room) = (Session::new(self.0.broker.gate.clone(), context), self.0.room(size_bytes).await?);
-        Ok(Call { endpoint: self.0.clone(), visit, session, _room })
+        Ok(Call { endpoint: self.0.clone(), visit, session, _room: self.0.room(size_bytes).await? })
+    }
+
+    /// Tells the audit log of a request that was not let in. `s3s` does not say which key it had.
+    pub fn note_refusal(&self, visit: &Visit, authorization: Option<&str>) {
+        let signed = authorization.and_then(|it| Some(it.split_once("Credential=")?.1));
+        let id = signed.or(visit.parameter("X-Amz-Credential")).or(visit.parameter("AWSAccessKeyId"));
+        let id = id.and_then(|id| id.split('/').next()).filter(|id| *id != ANONYMOUS_KEY);
+        let (broker, owner) = (&self.0.broker, id.map(|id| self.0.broker.access_keys.principal(id)));
+        let (user, reason) = match &owner {
+            None => (None, "no access key"),
+            Some(Err(_)) => (None, "no such access key"),
+            Some(Ok(owner)) => {
+                (Some(owner.user()), "the signature is wrong or has expired, or the key does not count here")
+            }
+        };
+        broker.gate.note_login(audit::Door::S3, visit.address.ip(), MECHANISM, Login::Refused { user, reason });
     }
 
     fn principal(&self, credentials: Option<&Credentials>, headers: &HeaderMap) -> S3Result<Principal> {

@@ -77,7 +77,7 @@ impl Front {
 
     async fn call(self, visit: Arc<Visit>, request: Request<Body>) -> Response<Body> {
         let is_form = |it: &HeaderValue| it.as_bytes().to_ascii_lowercase().starts_with(b"multipart/form-data");
-        let arrived_at = Instant::now();
+        let (arrived_at, authorization) = (Instant::now(), text(request.headers(), "authorization").map(str::to_owned));
         // `s3s` would read a form into memory before anybody is admitted.
         let response =
             if request.method() == Method::POST && request.headers().get_all("content-type").iter().any(is_form) {
@@ -87,6 +87,9 @@ impl Front {
             };
         let response = visit.intake.failure.lock().take().map_or(response, failed);
         if visit.operation.get().is_none() {
+            if response.status() == StatusCode::FORBIDDEN {
+                Door(self.endpoint.clone()).note_refusal(&visit, authorization.as_deref());
+            }
             // This slows guessing, and hides how long a comparison took.
             sleep_until(arrived_at + FAILURE_DELAY).await;
         }

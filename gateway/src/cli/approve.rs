@@ -3,15 +3,15 @@
 //! What a root signs, and the words, are computed here from the change and the genesis. So a node that has been broken into cannot
 //! have an offline root sign anything other than what the operator has named.
 
-use super::client::{get_json, get_text, post_json};
+use super::client::{Preferred, Target, get_json, get_text, post_json};
 use super::node::organisation;
 use super::{NodeArguments, Reason, runtime};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
-use waybill_admin::http::{Hex, ProposalOrder, Proposed};
-use waybill_gateway::config::NodeConfig;
+use waybill_admin::http::{Hex, InvitationOrder, Inviter, ProposalOrder, Proposed};
+use waybill_gateway::config::ProcessConfig;
 use waybill_gateway::credentials::{CredentialsError, NodeKeys, Root};
 use waybill_gateway::setup::{Listening, node_address};
 use waybill_ledger::genesis::{Agreement, parse_changes};
@@ -30,6 +30,9 @@ pub(super) struct Signing {
     /// The organisation's root, if it has been taken offline.
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
+    /// With a login: your copy of the network's genesis file, of any age. The node's word is checked against it.
+    #[arg(long, value_name = "FILE")]
+    genesis: Option<PathBuf>,
     #[command(flatten)]
     node: NodeArguments,
 }
@@ -151,24 +154,29 @@ pub(super) fn address(AddressArguments { address, signing }: AddressArguments) -
     let listener =
         Listening { address: Some(address.clone()), ..Listening::default() }.peer_listener().unwrap_or_default();
     // The node reads its address from the genesis file at startup, and updates that file shortly after each change.
-    let first = match desk.config.process.follows_genesis {
-        false => Some("run `waybill network sync` on that file, once the change is in force"),
-        true if desk.wait_for_address_in_file(&address) => None,
-        true => Some("wait until that file has it"),
+    let first = match &desk.config {
+        None => Some("see that it has the change: by follow.genesis, or `waybill network sync`"),
+        Some(config) if !config.follows_genesis => {
+            Some("run `waybill network sync` on that file, once the change is in force")
+        }
+        Some(config) if desk.wait_for_address_in(&config.genesis, &address) => None,
+        Some(_) => Some("wait until that file has it"),
     };
     println!(
         "Set peer.listener = \"{listener}\" in node.toml, or whatever that address leads to, and restart the node."
     );
     if let Some(first) = first {
-        println!("It reads its address from {}, so first {first}.", desk.config.process.genesis.display());
+        let file = desk.config.map_or("its genesis file".into(), |config| config.genesis.display().to_string());
+        println!("It reads its address from {file}, so first {first}.");
     }
     Ok(())
 }
 
-/// A node's directory, and its network as it is now.
+/// A node, and its network as it is now.
 struct Desk {
-    config: NodeConfig,
-    address: String,
+    /// `None` with a login, which may come from any machine.
+    config: Option<ProcessConfig>,
+    address: Target,
     org: OrgId,
     node: NodeId,
     agreement: Agreement,
@@ -177,9 +185,22 @@ struct Desk {
 
 impl Desk {
     fn open(signing: &Signing) -> Result<Self, Reason> {
-        let ((config, address), runtime) = (signing.node.configured()?, runtime()?);
-        let (org, node) = NodeKeys::owner(&config.process.keys).map_err(|error| error.to_string())?;
-        let mut agreement = Agreement::load(&config.process.genesis).map_err(|error| error.to_string())?.unchanged();
+        let runtime = runtime()?;
+        let (config, address) = match signing.node.login.is_given() {
+            true => (None, signing.node.address(Preferred::Trader)?),
+            false => signing.node.configured().map(|(config, address)| (Some(config.process), address))?,
+        };
+        let genesis = signing.genesis.as_ref().or(config.as_ref().map(|config| &config.genesis));
+        let genesis =
+            genesis.ok_or("name a copy of the node's genesis.json with --genesis: it says which network is meant")?;
+        let mut agreement = Agreement::load(genesis).map_err(|error| error.to_string())?.unchanged();
+        let (org, node) = match &config {
+            Some(config) => NodeKeys::owner(&config.keys).map_err(|error| error.to_string())?,
+            None => {
+                let Inviter { node: Hex(entry), .. } = runtime.block_on(get_json(&address, InvitationOrder::PATH))?;
+                (entry.org, entry.id)
+            }
+        };
         let changes = runtime.block_on(get_text(&address, "/v1/network"))?.map_err(|(_, reason)| reason)?;
         let changes = parse_changes(&changes).map_err(|error| format!("{address}: {error}"))?;
         agreement.catch_up(&changes).map_err(|error| format!("{address} runs another network: {error}"))?;
@@ -195,10 +216,10 @@ impl Desk {
     }
 
     /// Waits until the genesis file gives this node the address. Returns false on timeout.
-    fn wait_for_address_in_file(&self, address: &str) -> bool {
+    fn wait_for_address_in(&self, genesis: &Path, address: &str) -> bool {
         let has_it = |file: Agreement| file.roster().node(self.node).is_some_and(|node| node.peer_address == address);
         let deadline = Instant::now() + FILE_TIMEOUT;
-        while !Agreement::load(&self.config.process.genesis).is_ok_and(has_it) {
+        while !Agreement::load(genesis).is_ok_and(has_it) {
             if Instant::now() >= deadline {
                 return false;
             }
@@ -210,7 +231,11 @@ impl Desk {
     fn root(&self, signing: &Signing) -> Result<Root, Reason> {
         let offline =
             || format!("this needs the root of {}, which is not here: name its directory with --root", self.org);
-        let dir: &Path = signing.root.as_ref().or(self.config.process.root.as_ref()).ok_or_else(offline)?;
+        let dir: &Path = signing
+            .root
+            .as_ref()
+            .or(self.config.as_ref().and_then(|config| config.root.as_ref()))
+            .ok_or_else(offline)?;
         match Root::load(dir) {
             Err(CredentialsError::NoRoot(_)) if signing.root.is_none() => Err(offline()),
             Ok(root) if root.part().org.id != self.org => Err(format!(

@@ -107,6 +107,9 @@ pub(super) fn restore(arguments: RestoreArguments) -> Result<(), Reason> {
         println!("{}", super::runtime()?.block_on(post_json(&address, Confirming::PATH, &Confirming {}))?);
         return Ok(());
     };
+    if arguments.node.login.is_given() {
+        return Err("a restore makes the new node on this machine, and needs no login: leave it out".into());
+    }
     let restore = Restore {
         shelf: Shelf::new(source)?,
         root,

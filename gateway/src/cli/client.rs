@@ -1,14 +1,17 @@
-//! The HTTP client with which commands talk to a node.
+//! How operators' commands talk to a node: at its HTTP port, or as a user.
 
 use super::output::word;
+use super::remote::Remote;
 use super::{NodeArguments, Reason};
 use bytes::Bytes;
+use hyper::body::Incoming;
 use hyper::http::uri::PathAndQuery;
 use reqwest::header::HOST;
 use reqwest::{Client, Method, Response, StatusCode, redirect};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::error::Error;
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
@@ -33,11 +36,37 @@ pub(super) enum Preferred {
     Witness,
 }
 
+/// Where a command asks. It displays as an address.
+pub(super) enum Target {
+    /// A node's HTTP port.
+    Port(String),
+    /// A Kafka listener, after a login.
+    User(Remote),
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Target::Port(address) => f.write_str(address),
+            Target::User(remote) => f.write_str(&remote.server()),
+        }
+    }
+}
+
 impl NodeArguments {
     /// The address to ask.
-    pub(super) fn address(&self, preferred: Preferred) -> Result<String, Reason> {
+    pub(super) fn address(&self, preferred: Preferred) -> Result<Target, Reason> {
+        if self.login.is_given() {
+            if self.names_port() {
+                return Err(
+                    "a login goes to a Kafka listener: name it with --bootstrap-server, without --node and --data-dir"
+                        .into(),
+                );
+            }
+            return self.login.load(self.dir.as_deref()).map(Target::User);
+        }
         if let Some(node) = &self.node {
-            return Ok(node.clone());
+            return Ok(Target::Port(node.clone()));
         }
         if self.found_dir()?.is_some() {
             return Ok(self.configured()?.1);
@@ -48,24 +77,31 @@ impl NodeArguments {
         let fits = |endpoint: &&Endpoint| endpoint.trades == (preferred == Preferred::Trader);
         let all = endpoints.organisations;
         let chosen = all.iter().find(fits).or(all.first());
-        chosen.map(|endpoint| endpoint.http.to_string()).ok_or_else(|| "no organisation is running".into())
+        chosen
+            .map(|endpoint| Target::Port(endpoint.http.to_string()))
+            .ok_or_else(|| "no organisation is running".into())
+    }
+
+    /// Whether an HTTP port is named, by its address or by the directory of `waybill dev`.
+    pub(super) fn names_port(&self) -> bool {
+        self.node.is_some() || self.data_dir != Path::new(DEV_DATA_DIR)
     }
 
     /// The configuration of the node, and the address to ask, for commands that need its files.
-    pub(super) fn configured(&self) -> Result<(NodeConfig, String), Reason> {
+    pub(super) fn configured(&self) -> Result<(NodeConfig, Target), Reason> {
         let config = find_dir(self.dir.as_deref())?.ok_or("name the node's directory with --dir")?.load();
         let config = config.map_err(|error| error.to_string())?;
         let mut address = config.process.http_listener.clone();
         if address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
             address.host = Ipv4Addr::LOCALHOST.to_string();
         }
-        Ok((config, self.node.clone().unwrap_or_else(|| address.to_string())))
+        Ok((config, Target::Port(self.node.clone().unwrap_or_else(|| address.to_string()))))
     }
 
     /// The directory of the node that is asked. `None` for one that is named by its address, or is of `waybill dev`.
     pub(super) fn found_dir(&self) -> Result<Option<NodeDir>, Reason> {
-        let means_dev = || self.data_dir != Path::new(DEV_DATA_DIR) || Endpoints::load(&self.data_dir).is_ok();
-        if self.dir.is_none() && (self.node.is_some() || means_dev()) {
+        if self.login.is_given() || self.dir.is_none() && (self.names_port() || Endpoints::load(&self.data_dir).is_ok())
+        {
             Ok(None)
         } else {
             find_dir(self.dir.as_deref())
@@ -89,7 +125,7 @@ pub(super) fn find_dir(named: Option<&Path>) -> Result<Option<NodeDir>, Reason> 
 }
 
 /// Sends a GET, and reads the answer as JSON.
-pub(super) async fn get_json<T: DeserializeOwned>(address: &str, path: &str) -> Result<T, Reason> {
+pub(super) async fn get_json<T: DeserializeOwned>(address: &Target, path: &str) -> Result<T, Reason> {
     let answer = get_text(address, path).await?.map_err(|(status, reason)| match status {
         StatusCode::NOT_FOUND => format!("{address} is no Waybill node of release 0.3 or later"),
         _ => reason,
@@ -98,30 +134,28 @@ pub(super) async fn get_json<T: DeserializeOwned>(address: &str, path: &str) -> 
 }
 
 /// Sends an order as JSON, and returns the response body.
-pub(super) async fn post_json(address: &str, path: &str, order: &impl Serialize) -> Result<String, Reason> {
+pub(super) async fn post_json(address: &Target, path: &str, order: &impl Serialize) -> Result<String, Reason> {
     post(address, path, serde_json::to_string(order).map_err(|error| error.to_string())?).await
 }
 
 /// Sends a GET and passes each piece of the body to `take`. For an error status, returns the whole body instead.
 pub(super) async fn get(
-    address: &str,
+    address: &Target,
     path: &str,
     mut take: impl FnMut(&Bytes) -> Result<(), Reason>,
 ) -> Result<Result<(), (StatusCode, String)>, Reason> {
     let mut response = ask(address, Method::GET, path, Bytes::new()).await?;
-    let (status, mut refusal) = (response.status(), Vec::new());
-    while let Some(bytes) = response.chunk().await.map_err(|error| interrupted(address, &error))? {
-        if status.is_success() {
-            take(&bytes)?;
-        } else {
-            refusal.extend_from_slice(&bytes);
-        }
+    if !response.status.is_success() {
+        return Ok(Err((response.status, response.text().await?)));
     }
-    if status.is_success() { Ok(Ok(())) } else { Ok(Err((status, String::from_utf8_lossy(&refusal).into_owned()))) }
+    while let Some(bytes) = response.chunk().await? {
+        take(&bytes)?;
+    }
+    Ok(Ok(()))
 }
 
 /// Like `get`, but collects the body as text.
-pub(super) async fn get_text(address: &str, path: &str) -> Result<Result<String, (StatusCode, String)>, Reason> {
+pub(super) async fn get_text(address: &Target, path: &str) -> Result<Result<String, (StatusCode, String)>, Reason> {
     let mut page = Vec::new();
     let answered = get(address, path, |bytes| {
         page.extend_from_slice(bytes);
@@ -131,38 +165,66 @@ pub(super) async fn get_text(address: &str, path: &str) -> Result<Result<String,
 }
 
 /// Sends a POST and returns the response body. An error status is an error.
-pub(super) async fn post(address: &str, path: &str, text: String) -> Result<String, Reason> {
-    let response = ask(address, Method::POST, path, text.into()).await?;
-    let status = response.status();
-    let body = response.bytes().await.map_err(|error| interrupted(address, &error))?;
-    let answer = String::from_utf8_lossy(&body).into_owned();
-    if status.is_success() { Ok(answer) } else { Err(answer) }
-}
-
-/// A response that does not end by itself.
-pub(super) struct Stream {
-    address: String,
-    response: Response,
-}
-
-impl Stream {
-    /// Its next bytes.
-    pub(super) async fn next(&mut self) -> Result<Bytes, Reason> {
-        let chunk = self.response.chunk().await.map_err(|error| interrupted(&self.address, &error))?;
-        chunk.ok_or_else(|| format!("the response from {} has ended too early", self.address))
-    }
+pub(super) async fn post(address: &Target, path: &str, text: String) -> Result<String, Reason> {
+    post_for_stream(address, path, text.into()).await?.text().await
 }
 
 /// Like `post`, for bytes, and with the body still to come.
-pub(super) async fn post_for_stream(address: &str, path: &str, body: Bytes) -> Result<Stream, Reason> {
+pub(super) async fn post_for_stream(address: &Target, path: &str, body: Bytes) -> Result<Stream, Reason> {
     let response = ask(address, Method::POST, path, body).await?;
-    match response.status().is_success() {
-        true => Ok(Stream { address: address.to_owned(), response }),
-        false => Err(response.text().await.map_err(|error| interrupted(address, &error))?),
+    if response.status.is_success() { Ok(response) } else { Err(response.text().await?) }
+}
+
+/// A response whose body is still to come.
+pub(super) struct Stream {
+    address: String,
+    status: StatusCode,
+    body: Source,
+}
+
+enum Source {
+    Port(Response),
+    User(Remote, Incoming),
+}
+
+impl Stream {
+    /// The next bytes of a response that does not end by itself.
+    pub(super) async fn next(&mut self) -> Result<Bytes, Reason> {
+        self.chunk().await?.ok_or_else(|| format!("the response from {} has ended too early", self.address))
+    }
+
+    async fn chunk(&mut self) -> Result<Option<Bytes>, Reason> {
+        match &mut self.body {
+            Source::Port(response) => response.chunk().await.map_err(|error| interrupted(&self.address, &error)),
+            Source::User(remote, response) => Ok(remote.next(response).await?),
+        }
+    }
+
+    async fn text(mut self) -> Result<String, Reason> {
+        let mut whole = Vec::new();
+        while let Some(bytes) = self.chunk().await? {
+            whole.extend_from_slice(&bytes);
+        }
+        Ok(String::from_utf8_lossy(&whole).into_owned())
     }
 }
 
-async fn ask(address: &str, method: Method, path: &str, body: Bytes) -> Result<Response, Reason> {
+async fn ask(target: &Target, method: Method, path: &str, body: Bytes) -> Result<Stream, Reason> {
+    let (status, body) = match target {
+        Target::Port(address) => {
+            ask_port(address, method, path, body).await.map(|it| (it.status(), Source::Port(it)))?
+        }
+        Target::User(login) => {
+            // A connection belongs to a runtime, and some commands have one for each request.
+            let mut remote = login.another();
+            let (status, response) = remote.request(method, path, body).await?;
+            (status, Source::User(remote, response))
+        }
+    };
+    Ok(Stream { address: target.to_string(), status, body })
+}
+
+async fn ask_port(address: &str, method: Method, path: &str, body: Bytes) -> Result<Response, Reason> {
     let path = PathAndQuery::try_from(path).map_err(|error| format!("{path}: {error}"))?;
     let asked = async {
         let sockets: Vec<_> = tokio::net::lookup_host(address).await.map_err(|error| error.to_string())?.collect();

@@ -42,14 +42,21 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
         let answer = runtime.block_on(post_json(&node.address(Preferred::Trader)?, InvitationOrder::PATH, &order))?;
         return say(format_args!("{answer}"));
     }
-    let (expires_ms, (config, address)) = (expiry(until)?, node.configured()?);
-    let keys = &config.process.keys;
-    let (own, id) = NodeKeys::owner(keys).map_err(|error| error.to_string())?;
-    let identity = Identity::load(keys, own, id).map_err(|error| format!("inviting takes the node's keys: {error}"))?;
+    let expires_ms = expiry(until)?;
+    let (identity, address) = if node.login.is_given() {
+        (None, node.address(Preferred::Trader)?)
+    } else {
+        let (config, address) = node.configured()?;
+        let keys = &config.process.keys;
+        let (own, id) = NodeKeys::owner(keys).map_err(|error| error.to_string())?;
+        let identity =
+            Identity::load(keys, own, id).map_err(|error| format!("inviting takes the node's keys: {error}"))?;
+        (Some(identity), address)
+    };
     let deadline = Instant::now() + START_TIMEOUT;
     let Inviter { network: Hex(network), node: Hex(entry) } = loop {
         match runtime.block_on(get_json(&address, InvitationOrder::PATH)) {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(START_TIMEOUT / 50),
+            Err(_) if identity.is_some() && Instant::now() < deadline => std::thread::sleep(START_TIMEOUT / 50),
             answer => break answer?,
         }
     };
@@ -60,7 +67,7 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
     let code = Code::generate(pin, dialled(&entry, &org)?).ok_or("the system's random number generator failed")?;
     let invitation =
         Invitation { key: code.key(), org, role: if core { Role::Core } else { Role::Member }, expires_ms };
-    let signature = Hex(identity.sign_as(&entry.key, &invitation.signed().0));
+    let signature = identity.as_ref().map(|identity| Hex(identity.sign_as(&entry.key, &invitation.signed().0)));
     let order = InvitationOrder::Issue { invitation: Hex(invitation.clone()), signature };
     let note = runtime.block_on(post_json(&address, InvitationOrder::PATH, &order))?;
     say(format_args!("{code}"))?;
@@ -76,6 +83,9 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
         utc(expires_ms),
         invitation.words(&pin)
     ));
+    if identity.is_none() {
+        remark("A login does not stand for the root, so the guest will wait for your `waybill approve`.");
+    }
     Ok(())
 }
 

@@ -367,7 +367,7 @@ struct DevArguments {
     log_format: LogFormat,
 }
 
-/// Which running node to ask.
+/// Which running node to ask: at its HTTP port or, with a login, at a Kafka listener.
 #[derive(Debug, clap::Args)]
 struct NodeArguments {
     /// The node's directory, with its node.toml. Not needed in that directory, or if you have set up only one on this machine.
@@ -379,6 +379,8 @@ struct NodeArguments {
     /// The data directory of `waybill dev`.
     #[arg(long, default_value = client::DEV_DATA_DIR, global = true)]
     data_dir: PathBuf,
+    #[command(flatten)]
+    login: remote::LoginArguments,
 }
 
 /// Filters for an audit.

@@ -3,9 +3,8 @@
 mod compare;
 pub(super) mod content;
 
-use super::client::{DEV_DATA_DIR, Preferred, find_dir, get};
+use super::client::{Preferred, find_dir, get};
 use super::output::Stdout;
-use super::remote::LoginArguments;
 use super::{NodeArguments, Reason, runtime, say, unwritten};
 use compare::Comparison;
 use hyper::StatusCode;
@@ -69,8 +68,6 @@ pub(super) struct ExportArguments {
     output: PathBuf,
     #[command(flatten)]
     node: NodeArguments,
-    #[command(flatten)]
-    login: LoginArguments,
 }
 
 #[derive(Debug, clap::Args)]
@@ -211,15 +208,11 @@ fn print_json(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> 
 
 /// The file is created with the first bytes, so a refusal leaves an earlier one as it was.
 fn export(arguments: &ExportArguments) -> Result<(), Reason> {
-    let ExportArguments { node, login, .. } = arguments;
-    let names_node = node.node.is_some() || node.data_dir.as_os_str() != DEV_DATA_DIR;
-    match (arguments.with_content, login.bootstrap_server.is_some() || login.command_config.is_some()) {
-        (true, false) if names_node => {
+    if arguments.with_content {
+        if arguments.node.names_port() && !arguments.node.login.is_given() {
             return Err("content is only for users: name the node's Kafka listener with --bootstrap-server".into());
         }
-        (true, _) => return runtime()?.block_on(content::of_records(arguments)),
-        (false, true) => return Err("only --with-content logs in: add it, or name the node with --node instead".into()),
-        (false, false) => {}
+        return runtime()?.block_on(content::of_records(arguments));
     }
     let address = arguments.node.address(Preferred::Trader)?;
     let ((path, what), name) = (arguments.request(), arguments.output.display());

@@ -26,7 +26,7 @@ pub(super) fn run(Arguments { json, node }: &Arguments) -> Result<(), Reason> {
     let (address, dir) = (node.address(Preferred::Trader)?, node.found_dir()?);
     let asked = runtime()?.block_on(get_json::<Status>(&address, Status::PATH));
     let status = match &dir {
-        Some(dir) => of_dir(dir, &address, asked),
+        Some(dir) => of_dir(dir, &address.to_string(), asked),
         None => asked,
     };
     match (status, json) {
@@ -35,7 +35,9 @@ pub(super) fn run(Arguments { json, node }: &Arguments) -> Result<(), Reason> {
             all["running"] = true.into();
             say(format_args!("{all:#}"))
         }
-        (Ok(status), false) => say(format_args!("{}", Report::of(&status, &address, &flags(node)).0.trim_end())),
+        (Ok(status), false) => {
+            say(format_args!("{}", Report::of(&status, &address.to_string(), &flags(node)).0.trim_end()))
+        }
         (Err(reason), true) => {
             say(format_args!("{:#}", json!({ "running": false, "reason": reason }))).and(Err(reason))
         }
@@ -65,11 +67,13 @@ fn of_dir(dir: &NodeDir, address: &str, asked: Result<Status, Reason>) -> Result
 
 /// What the commands that are suggested need to find the same node.
 fn flags(node: &NodeArguments) -> String {
-    match (&node.dir, &node.node) {
-        (Some(dir), _) => format!(" --dir {}", word(dir)),
-        (None, Some(address)) => format!(" --node {}", word(address)),
-        (None, None) => String::new(),
-    }
+    let place = match (&node.dir, &node.node, &node.login.bootstrap_server) {
+        (.., Some(servers)) => format!(" --bootstrap-server {}", word(servers)),
+        (Some(dir), ..) => format!(" --dir {}", word(dir)),
+        (None, Some(address), _) => format!(" --node {}", word(address)),
+        (None, None, None) => String::new(),
+    };
+    node.login.command_config.iter().fold(place, |place, file| format!("{place} --command-config {}", word(file)))
 }
 
 struct Report(String);
@@ -175,8 +179,12 @@ fn some_of(names: &[String]) -> String {
 fn approval(approval: &Approval, flags: &str) -> String {
     let Approval { organisation, change, words, proposed_by, waits_for, needs_us, .. } = approval;
     let said = format!("{change}\n  proposed by {proposed_by}; waits for {waits_for}\n  words: {words}");
-    // Approving takes the node's directory.
-    let flags = if flags.starts_with(" --node") { " --dir DIR" } else { flags };
+    // Approving takes the node's directory, or else the root and the genesis.
+    let flags = match flags.split(' ').nth(1) {
+        Some("--node") => " --dir DIR".to_owned(),
+        Some("--bootstrap-server" | "--command-config") => format!("{flags} --root DIR --genesis FILE"),
+        _ => flags.to_owned(),
+    };
     if *needs_us { format!("{said}\n  to agree: waybill approve {organisation} {words}{flags}") } else { said }
 }
 

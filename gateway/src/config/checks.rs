@@ -7,6 +7,7 @@ use super::values::Mistakes;
 use crate::credentials::NodeKeys;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::MetadataExt;
+use waybill_broker::audit::Destination;
 use waybill_connector::store::choice::Choice;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::journal::Journal;
@@ -44,6 +45,12 @@ impl ProcessConfig {
         })
     }
 
+    pub(super) fn check_audit_log(&self) -> Result<(), Mistakes> {
+        let setting =
+            if self.audit.destination == Destination::File { "audit.log.dir" } else { "audit.log.destination" };
+        self.audit.check().map_err(|reason| self.wrong(setting, format!("{setting}: {reason}")))
+    }
+
     /// The first start writes a note beside the keys. After that their directory may be read-only.
     pub(super) fn check_keys_can_be_bound(&self) -> Result<(), Mistakes> {
         if !NodeKeys::are_unused(&self.keys) {
@@ -74,6 +81,9 @@ impl ProcessConfig {
     /// The warnings about settings that nodes and connectors share.
     pub(super) fn warnings(&self, has_connector: bool, ports: Ports) -> Vec<String> {
         let mut warnings = self.origins.ignored.clone();
+        if self.audit.destination != Destination::File {
+            warnings.extend(self.without_effect(&super::audit::OF_FILES, "audit.log.destination is not file"));
+        }
         if !ports.peer {
             let reason = format!("{} gives this node no address, so it only dials out", self.genesis());
             warnings.extend(self.without_effect(&["peer.listener", "connector.listener"], &reason));

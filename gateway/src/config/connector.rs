@@ -76,6 +76,7 @@ impl ConnectorConfig {
         settings.cleaner_backoff = self.process.cleaner_backoff;
         settings.ledger_retention = self.process.ledger_retention;
         settings.events = self.process.events.clone();
+        settings.audit = self.process.audit.clone();
         settings.detector = self.process.detector;
         settings.load_policy = self.process.load_policy;
         settings.payloads.cache_bytes_limit = self.cache_bytes;

@@ -7,6 +7,7 @@
 //!
 //! The whole file is checked, and all problems are reported together with their lines ([`Mistakes`]).
 
+mod audit;
 mod checks;
 mod connector;
 mod detector;
@@ -274,6 +275,7 @@ impl NodeConfig {
             ledger_retention: self.process.ledger_retention,
             events: self.process.events.clone(),
             detector: self.process.detector,
+            audit: self.process.audit.clone(),
             load_policy: self.process.load_policy,
             default_partitions: self.num_partitions,
             auto_create_topics: self.auto_create_topics,

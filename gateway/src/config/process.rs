@@ -56,6 +56,8 @@ pub struct ProcessConfig {
     pub(super) ledger_retention: Option<Duration>,
     /// The event log and webhooks.
     pub(super) events: waybill_broker::observe::events::Settings,
+    /// The audit log.
+    pub(super) audit: waybill_broker::audit::Settings,
     /// Sources and sinks.
     pub folders: waybill_folders::Settings,
     /// The detector of unusual behaviour.
@@ -108,10 +110,12 @@ impl ProcessConfig {
         let backoff_ms = values.read("log.cleaner.backoff.ms", "15000", |text| number(text, 1..=WEEK_MS));
         let ledger_retention = values.read("ledger.retention", "never", duration_or_never);
         let events = super::events::read(values, &dir);
+        let audit = super::audit::read(values, &dir);
         let own = [
             ("data.dir", data_dir.as_deref()),
             ("keys", keys.as_deref()),
             ("root.dir", root.as_ref().and_then(Option::as_deref)),
+            ("audit.log.dir", audit.as_ref().and_then(|audit| audit.dir.as_deref())),
             ("this file", Some(file)),
         ];
         let folders = super::folders::read(values, &dir, &own);
@@ -134,6 +138,7 @@ impl ProcessConfig {
             cleaner_backoff: Duration::from_millis(backoff_ms?.unsigned_abs()),
             ledger_retention: ledger_retention?,
             events: events?,
+            audit: audit?,
             folders: folders?,
             detector: detector?,
             load_policy: load_policy?,
@@ -161,7 +166,7 @@ impl ProcessConfig {
         let prepared = self.find_keys_and_network();
         let listeners = self.listeners(prepared.as_ref().ok().map(|prepared| prepared.ports));
         let ports = self.check_ports(&[clients, &listeners].concat());
-        both(prepared, both(ports, self.check_data_dir())).map(|(prepared, _)| prepared)
+        both(prepared, both(ports, both(self.check_data_dir(), self.check_audit_log()))).map(|(prepared, _)| prepared)
     }
 
     /// Where the process listens, apart from Kafka's listeners.

@@ -30,6 +30,7 @@ use tokio::net::TcpListener;
 use waybill_admin::web::WebListener;
 use waybill_admin::{http, web};
 use waybill_broker::access::Permissions;
+use waybill_broker::audit;
 use waybill_broker::broker::{Broker, BrokerError, BrokerParts};
 use waybill_broker::observe::events::{self, Webhook};
 use waybill_broker::security::tls::TlsError;
@@ -88,6 +89,8 @@ pub struct Options {
     pub authentication_timeout: Duration,
     /// How long a client may be idle: Kafka's `connections.max.idle.ms`.
     pub connection_idle_max: Duration,
+    /// Every node's `audit.log.level`.
+    pub audit_level: audit::Level,
 }
 
 impl Options {
@@ -108,6 +111,7 @@ impl Options {
             webhooks: Vec::new(),
             authentication_timeout: AUTHENTICATION_TIMEOUT,
             connection_idle_max: CONNECTION_IDLE_MAX,
+            audit_level: audit::Level::Changes,
         }
     }
 }
@@ -272,6 +276,7 @@ impl Dev {
             },
             authentication_timeout: options.authentication_timeout,
             connection_idle_max: options.connection_idle_max,
+            audit_level: options.audit_level,
         };
         waybill_node::data_dir::check_writable(&data_dir).map_err(DevError::Unwritable)?;
         fs::create_dir_all(&data_dir).map_err(|source| file_error(&data_dir, source))?;
@@ -454,6 +459,7 @@ struct SharedSettings {
     groups: group::Limits,
     authentication_timeout: Duration,
     connection_idle_max: Duration,
+    audit_level: audit::Level,
 }
 
 async fn start_node(
@@ -486,6 +492,7 @@ async fn start_node(
         permissions: Permissions { anyone_shares: true, ..Permissions::default() },
         default_readers: traders.filter_map(|(name, _)| OrgId::new(name).ok()).collect(),
         groups: shared.groups,
+        audit: audit::Settings { level: shared.audit_level, ..audit::Settings::default() },
         events: events::Settings { webhooks: Vec::from_iter(webhook), ..events::Settings::default() },
         ..Settings::new(doors.listeners)
     };

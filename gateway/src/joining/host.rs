@@ -169,7 +169,9 @@ impl Host {
             // It was withdrawn a moment before there was a proposal to withdraw with it.
             proposals.decline(&id).map_err(Answer::Later)?;
         }
-        self.sign(&id, roster).await;
+        if issued.is_signed {
+            self.sign(&id, roster).await;
+        }
         proposals.settled(&id, Instant::now() + SETTLE_TIMEOUT).await;
         Ok(self.outcome(node.id, node.key, signed).await)
     }

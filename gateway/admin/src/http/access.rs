@@ -3,12 +3,10 @@
 
 use super::call::Call;
 use super::query::{is_json, pairs, time};
-use crate::orders::{AccessChange, AccessError, change_access, describe, verb};
+use crate::orders::{describe, verb};
 use crate::reply::{JSON, Refused, Reply, TEXT, json, text, typed};
 use serde::Serialize;
 use std::fmt::Write;
-use std::sync::Arc;
-use waybill_broker::broker::Broker;
 use waybill_ledger::audit::{self, PermissionQuery};
 use waybill_ledger::organisation::NameTarget;
 use waybill_ledger::receipt::utc;
@@ -126,7 +124,7 @@ fn listed(ledgers: &Ledgers) -> Listed {
 /// Lists offers and requests.
 pub(super) async fn tell(call: Call) -> Reply {
     let mut listed = listed(call.ledgers());
-    if call.is_local() {
+    if call.is_insider() {
         listed.rules = call.ledgers().system().partner_rules(&call.ledgers().org).iter().map(describe).collect();
         listed.pending = pending(call.ledgers()).await;
     } else {
@@ -180,10 +178,6 @@ fn table(listed: &Listed) -> String {
         let _ = writeln!(out, "{made:<24}  {here:<14} {:<20} {change}", waits_for.join(", "));
     }
     out
-}
-
-pub(super) async fn change(broker: Arc<Broker>, change: AccessChange) -> Result<String, AccessError> {
-    change_access(&broker.naming, change).await
 }
 
 /// Who could use topics, and when.

@@ -14,7 +14,7 @@ use std::io::{self, Write};
 use tokio::sync::mpsc;
 use waybill_ledger::audit::{self, AuditError, EvidenceQuery, Query};
 use waybill_ledger::global::GlobalLedger;
-use waybill_ledger::organisation::CommittedOffset;
+use waybill_ledger::organisation::{AclOperation, CommittedOffset};
 use waybill_node::ledgers::Ledgers;
 use waybill_tasks::spawn_blocking;
 use waybill_types::LedgerId;
@@ -129,8 +129,11 @@ impl Asked {
 }
 
 pub(super) async fn deliveries(call: Call) -> Reply {
-    let asked = Asked::deliveries(call.topic().as_deref(), call.query());
-    rows(call.ledgers(), asked.map_err(Refused::bad_request)?).await
+    let asked = Asked::deliveries(call.topic().as_deref(), call.query()).map_err(Refused::bad_request)?;
+    if let Some(group) = &asked.group {
+        call.session.known_group(group, AclOperation::Describe).map_err(Refused::denied)?;
+    }
+    rows(call.ledgers(), asked).await
 }
 
 pub(super) async fn evidence(call: Call) -> Reply {

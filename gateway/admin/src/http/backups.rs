@@ -1,6 +1,7 @@
 //! The routes behind `waybill backup` and `waybill restore --confirm`.
 
 use super::call::Call;
+use crate::orders::{self, Told};
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
@@ -8,8 +9,11 @@ use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_node::backup::{ORDER_BYTES_MAX, Order};
+use waybill_protocol::error::Failure;
 use waybill_types::Codec;
 
 /// Takes an encoded [`Order`], and answers with [`Frame`](waybill_node::backup::Frame)s. Only the organisation's root can read their pieces.
@@ -28,7 +32,9 @@ pub(super) async fn send(mut call: Call) -> Reply {
     let order = Order::from_bytes(&call.read(ORDER_BYTES_MAX, "the destination's index is too long").await?);
     let order = order.map_err(|error| Refused::bad_request(format!("not an order of `waybill backup`: {error}")))?;
     let (frames, mut body) = mpsc::channel(1);
-    let run = call.port.broker.backups.begin(order, frames).await.map_err(Refused::conflict)?;
+    let begun = call.session.begin(Change::export("node", "backup", call.ledgers().node.to_string()));
+    let run = begun.end(call.port.broker.backups.begin(order, frames).await.map_err(|error| error.to_string()));
+    let run = run.map_err(Refused::conflict)?;
     let connection = call.connection;
     call.port.tasks.job("backup", async move {
         run.send().await;
@@ -39,7 +45,21 @@ pub(super) async fn send(mut call: Call) -> Reply {
     typed("application/octet-stream", Body::from_stream(body))
 }
 
-pub(super) async fn confirm(broker: Arc<Broker>, _: Confirming) -> Result<String, String> {
+impl orders::Order for Confirming {
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.super_user("confirm a restore")
+    }
+
+    fn change(&self, broker: &Broker) -> Change {
+        Change::new("node", "confirm-restore", broker.ledgers.node.to_string())
+    }
+
+    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+        Box::pin(confirm(broker))
+    }
+}
+
+async fn confirm(broker: Arc<Broker>) -> Result<String, String> {
     if broker.arrears.predecessor().is_none() {
         return Err("this node was not restored from a backup: there is nothing to confirm".into());
     }

@@ -1,18 +1,26 @@
-//! A request to the HTTP port, as its handlers get it.
+//! A request to one of the routes, as its handler gets it.
 
 use super::Port;
-use crate::reply::Refused;
+use crate::orders::{self, Order, OrderError};
+use crate::reply::{Refused, Reply, text};
 use crate::web::Connection;
 use axum::body::{Body, to_bytes};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use std::sync::Arc;
+use waybill_broker::access::Session;
 use waybill_node::ledgers::Ledgers;
+
+/// The largest order in JSON, which is a contract in Base64.
+pub(super) const ORDER_BYTES_MAX: usize = 512 << 10;
 
 pub(super) struct Call {
     pub port: Arc<Port>,
     pub connection: Connection,
+    /// A user's, or the HTTP port's own.
+    pub session: Session,
     pub head: Parts,
     pub body: Body,
 }
@@ -22,9 +30,9 @@ impl Call {
         &self.port.broker.ledgers
     }
 
-    /// Whether the request comes from the node's own machine. That is all the authentication this port has.
-    pub fn is_local(&self) -> bool {
-        self.connection.address.ip().to_canonical().is_loopback()
+    /// Whether it may see what is private to the organisation: it is a user's, or comes from the node's own machine.
+    pub fn is_insider(&self) -> bool {
+        !self.session.is_operator() || self.connection.is_local()
     }
 
     pub fn query(&self) -> &str {
@@ -42,6 +50,21 @@ impl Call {
         let meant = naming.names().find(name).ok().filter(|found| found.has_ledgers()).map(|found| found.topic.id);
         let known = self.ledgers().consensus.global().topic(name).map(|known| known.topic.id);
         Some(meant.filter(|id| known != Some(*id)).map_or_else(|| name.to_owned(), |id| id.to_string()))
+    }
+
+    /// Takes an order in JSON from the body.
+    pub async fn order<T: DeserializeOwned>(&mut self) -> Result<T, Refused> {
+        let body = self.read(ORDER_BYTES_MAX, "the request body is too long").await?;
+        serde_json::from_slice(&body).map_err(Refused::bad_request)
+    }
+
+    /// The response is the order's result, or the reason for its refusal.
+    pub async fn obey(self, order: impl Order) -> Reply {
+        match orders::obey(&self.port.broker, &self.session, order).await {
+            Ok(done) => text(done),
+            Err(OrderError::Denied(reason)) => Err(Refused::forbidden(reason)),
+            Err(OrderError::Failed(reason)) => Err(Refused::conflict(reason)),
+        }
     }
 
     /// Takes the body. One that is too long, or cut off, is refused with `too_long`.

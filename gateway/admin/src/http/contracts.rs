@@ -3,24 +3,27 @@
 
 use super::call::Call;
 use super::query::only_format;
+use crate::orders::{Deciding, Order, Told, obey};
 use crate::reply::{Refused, Reply, check_not_withheld, json, text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_broker::access::Acls;
+use waybill_broker::access::{Login, Session};
+use waybill_broker::audit::{Change, Door};
 use waybill_broker::broker::Broker;
-use waybill_broker::security::Principal;
+use waybill_broker::security::{Principal, host_of};
+use waybill_broker::session::Context;
 use waybill_broker::topics::install;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::receipt::utc;
-use waybill_node::contracts::holds;
+use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
-use waybill_types::conditions::Ruling;
+use waybill_types::hex;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -42,35 +45,6 @@ impl Installing {
     pub const PATH: &str = "/v1/contracts";
 }
 
-/// A decision about the held batches that have some of the offsets `first..=last`.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Deciding {
-    /// The topic.
-    pub topic: String,
-    /// Its partition.
-    pub partition: i32,
-    /// The first offset.
-    pub first: i64,
-    /// The last offset.
-    pub last: i64,
-    /// True to release the batches, false to reject them.
-    pub release: bool,
-    /// The reason. Partners can read it.
-    #[serde(default)]
-    pub reason: String,
-    /// The Kafka user who decides; none for an anonymous operator.
-    pub user: Option<String>,
-    /// That user's password.
-    #[serde(default)]
-    pub password: String,
-}
-
-impl Deciding {
-    /// The route to post it to.
-    pub const PATH: &str = "/v1/holds";
-}
-
 #[derive(Serialize)]
 struct Held {
     partition: u32,
@@ -81,8 +55,24 @@ struct Held {
     reason: String,
 }
 
+impl Order for Installing {
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.cluster(AclOperation::Alter)?;
+        self.topics.iter().try_for_each(|topic| session.known_topic(topic, AclOperation::AlterConfigs))
+    }
+
+    fn change(&self, _: &Broker) -> Change {
+        let module = STANDARD.decode(&self.module).ok().map(|module| hex::encode(digest(&SHA256, &module).as_ref()));
+        Change::new("contract", "install", &self.name).with("topics", self.topics.clone()).with("sha256", module)
+    }
+
+    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+        Box::pin(install(broker, self))
+    }
+}
+
 /// Answers with the topic setting that names the contract.
-pub(super) async fn install(broker: Arc<Broker>, wanted: Installing) -> Result<String, String> {
+async fn install(broker: Arc<Broker>, wanted: Installing) -> Result<String, String> {
     let module = STANDARD.decode(&wanted.module).map_err(|error| format!("the module is not Base64: {error}"))?;
     let installed =
         install::install(&broker.topics, wanted.name, module.into(), &wanted.topics, Instant::now() + TIMEOUT).await;
@@ -90,30 +80,20 @@ pub(super) async fn install(broker: Arc<Broker>, wanted: Installing) -> Result<S
     Ok(format!("waybill.contract={}", installed.map_err(|failure| failure.reason.unwrap_or_else(unanswered))?))
 }
 
-/// Answers with a line for each batch. It is an error if one of them stays held.
-pub(super) async fn decide(broker: Arc<Broker>, wanted: Deciding) -> Result<String, String> {
-    let Deciding { topic: name, partition: index, first, last, release, reason, user, password } = wanted;
-    let unknown = || format!("there is no partition {index} of a topic {name}");
-    let topic = broker.naming.names().find(&name).ok().filter(|found| found.has_ledgers()).ok_or_else(unknown)?;
-    let partition = broker.ledgers.partition(&topic.topic, index).map_err(|_| unknown())?;
-    let mut principal = Principal::Anonymous;
-    if let Some(user) = user {
-        let host = Ipv4Addr::LOCALHOST.into();
-        let signed_in = broker.users.sign_in(host, &user, &password).await;
-        principal = Principal::User(signed_in.ok_or_else(|| format!("there is no user {user:?} with this password"))?);
-        if !Acls::of(broker.gate.clone(), &principal, host).may_use(AclOperation::Alter, &topic) {
-            return Err(format!("{principal} needs the permission Alter on topic {name}"));
-        }
+/// At the HTTP port, the order may have a user's name and password.
+pub(super) async fn decide(mut call: Call) -> Reply {
+    let (wanted, broker): (Deciding, _) = (call.order().await?, call.port.broker.clone());
+    let (Some(user), address) = (&wanted.user, call.connection.address) else { return call.obey(wanted).await };
+    if !call.session.is_operator() {
+        return Err(Refused::bad_request("the login says who decides: leave out --user"));
     }
-    let (ruling, done) = if release { (Ruling::Release, "released") } else { (Ruling::Reject, "rejected") };
-    let decided =
-        holds::decide(&broker.ledgers, &partition, first..=last, ruling, principal.logged_in(), &reason).await?;
-    let lines = decided.iter().map(|(offsets, result)| match result {
-        Ok(()) => format!("offsets {} to {} are {done}", offsets.start(), offsets.end()),
-        Err(why) => format!("offsets {} to {} are not {done}: {}", offsets.start(), offsets.end(), plain(why)),
-    });
-    let lines = lines.collect::<Vec<_>>().join("\n");
-    if decided.iter().all(|(_, result)| result.is_ok()) { Ok(lines) } else { Err(lines) }
+    let signed_in = broker.users.sign_in(host_of(address.ip()), user, &wanted.password).await;
+    let login = if signed_in.is_some() { Login::Done(user) } else { Login::WrongPassword(user) };
+    broker.gate.note_login(Door::Http, address.ip(), "password", login);
+    let user = signed_in.ok_or_else(|| Refused::conflict(format!("there is no user {user:?} with this password")))?;
+    let context = Context::outside(Principal::User(user), address, "");
+    let session = Session::new(broker.gate.clone(), context, Door::Http, format!("POST {}", Deciding::PATH));
+    text(obey(&broker, &session, wanted).await.map_err(Refused::conflict)?)
 }
 
 /// The held batches of a topic.

@@ -1,15 +1,20 @@
 //! Non-delivery, for `waybill delivery`: `POST /v1/delivery` answers a claim or chooses to skip, `GET /v1/delivery/TOPIC` shows both sides.
 
 use super::call::Call;
+use crate::orders::{Order, Told, find_topic, with_fields};
 use crate::reply::{Refused, Reply, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 use std::sync::Arc;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::contract::{Topic, conditions};
+use waybill_ledger::organisation::AclOperation;
 use waybill_node::delivery::claims::answer::answer;
 use waybill_node::delivery::claims::skip;
 use waybill_node::names::Naming;
+use waybill_protocol::error::Failure;
 use waybill_types::OrgId;
 use waybill_types::claims::Answer;
 
@@ -44,8 +49,28 @@ pub enum DeliveryOrder {
     },
 }
 
+impl Order for DeliveryOrder {
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        let (Self::Answer { topic, .. } | Self::Skip { topic } | Self::Wait { topic }) = self;
+        session.known_topic(topic, AclOperation::Alter)
+    }
+
+    fn change(&self, _: &Broker) -> Change {
+        let (action, topic) = match self {
+            Self::Answer { topic, .. } => ("answer", topic),
+            Self::Skip { topic } => ("skip", topic),
+            Self::Wait { topic } => ("wait", topic),
+        };
+        with_fields(Change::new("delivery", action, topic), self, &["partition", "first", "last", "reader", "text"])
+    }
+
+    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+        Box::pin(order(broker, self))
+    }
+}
+
 /// Carries out a decision, and describes the result.
-pub(super) async fn order(broker: Arc<Broker>, order: DeliveryOrder) -> Result<String, String> {
+async fn order(broker: Arc<Broker>, order: DeliveryOrder) -> Result<String, String> {
     let (naming, ledgers) = (&broker.naming, &broker.ledgers);
     if !ledgers.system().rules().know_conditions() {
         return Err("the network does not yet follow the rules that this needs: see `waybill network rules`".into());
@@ -53,14 +78,14 @@ pub(super) async fn order(broker: Arc<Broker>, order: DeliveryOrder) -> Result<S
     let skips = matches!(order, DeliveryOrder::Skip { .. });
     match order {
         DeliveryOrder::Answer { topic, partition, first, last, reader, text } => {
-            let found = ledgers.partition(&find(naming, &topic)?, partition);
+            let found = ledgers.partition(&find_topic(naming, &topic)?, partition);
             let found = found.map_err(|_| format!("this node has no partition {partition} of {topic}"))?;
             let reader = OrgId::new(&reader).map_err(|_| format!("{reader:?} is not the name of an organisation"))?;
             answer(&found.replica, &ledgers.org, Answer { reader, first, last, text }).await?;
             Ok(format!("the answer is on the ledger: receipts for offsets {first} to {last} show it beside the claim"))
         }
         DeliveryOrder::Skip { topic } | DeliveryOrder::Wait { topic } => {
-            let topic = find(naming, &topic)?;
+            let topic = find_topic(naming, &topic)?;
             skip::choose(ledgers, topic.id, skips)
                 .await
                 .map_err(|refusal| format!("the choice was not stored ({refusal:?}): try again"))?;
@@ -72,13 +97,8 @@ pub(super) async fn order(broker: Arc<Broker>, order: DeliveryOrder) -> Result<S
 /// A topic's deadline, our choice, and where readers have made claims.
 pub(super) async fn tell(call: Call) -> Reply {
     let naming = &call.port.broker.naming;
-    let topic = find(naming, call.parameter(0).unwrap_or_default()).map_err(Refused::not_found)?;
+    let topic = find_topic(naming, call.parameter(0).unwrap_or_default()).map_err(Refused::not_found)?;
     text(status(naming, &topic))
-}
-
-pub(super) fn find(naming: &Naming, name: &str) -> Result<Arc<Topic>, String> {
-    let found = naming.names().find(name).ok().filter(|found| found.has_ledgers());
-    found.map(|found| found.topic.clone()).ok_or_else(|| format!("there is no topic {name}"))
 }
 
 fn status(naming: &Naming, topic: &Topic) -> String {

@@ -9,7 +9,7 @@ use waybill_tasks::spawn_blocking;
 
 pub(super) async fn tell(call: Call) -> Reply {
     // Whoever knows the usual ranges can stay within them.
-    if !call.is_local() {
+    if !call.is_insider() {
         return Err(Refused::forbidden("the detector is shown only on the node's own machine: ask there"));
     }
     let broker = call.port.broker.clone();

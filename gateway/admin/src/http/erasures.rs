@@ -2,6 +2,7 @@
 
 use super::call::Call;
 use super::query::only_format;
+use crate::orders::{Order, Told, with_fields};
 use crate::reply::{Refused, Reply, check_not_withheld, json, text};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -9,12 +10,16 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::audit::{Answer, Copies, answers};
 use waybill_ledger::contract::Erasure;
+use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::receipt::utc;
 use waybill_node::deletion::erase;
 use waybill_node::ledgers::{self, Ledgers};
+use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
 use waybill_types::Transaction;
 
@@ -47,8 +52,22 @@ struct Erased {
     copies: Vec<Answer>,
 }
 
+impl Order for Erasing {
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.known_topic(&self.topic, AclOperation::Delete)
+    }
+
+    fn change(&self, _: &Broker) -> Change {
+        with_fields(Change::new("topic", "erase", &self.topic), self, &["partition", "first", "last", "reason"])
+    }
+
+    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+        Box::pin(order(broker, self))
+    }
+}
+
 /// Orders an erasure, and describes the result.
-pub(super) async fn order(broker: Arc<Broker>, wanted: Erasing) -> Result<String, String> {
+async fn order(broker: Arc<Broker>, wanted: Erasing) -> Result<String, String> {
     let Erasing { topic: name, partition: index, first, last, reason } = &wanted;
     let (ledgers, unknown) = (&broker.ledgers, || format!("there is no partition {index} of a topic {name}"));
     let found = broker.naming.names().find(name).ok().filter(|found| found.has_ledgers()).ok_or_else(unknown)?;

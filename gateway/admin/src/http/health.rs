@@ -18,5 +18,5 @@ pub(super) async fn ready(call: Call) -> Reply {
 pub(super) async fn status(call: Call) -> Reply {
     let status = Status::of(&call.port.broker);
     // Whom the organisation has invited, and what it is about to share, is private to it.
-    json(&if call.is_local() { status } else { Status { invitations: Vec::new(), grants: Vec::new(), ..status } })
+    json(&if call.is_insider() { status } else { Status { invitations: Vec::new(), grants: Vec::new(), ..status } })
 }

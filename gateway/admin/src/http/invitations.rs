@@ -1,14 +1,19 @@
 //! `/v1/invitations`, for `waybill invite`. The command makes the code, and the node gets only its public key.
 
 use super::call::Call;
+use crate::orders::{Order, Told};
 use crate::reply::{Refused, Reply, json};
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
+use waybill_ledger::calendar::utc;
 use waybill_ledger::invitation::{Invitation, Pin};
 use waybill_ledger::roster::{CORE_MAX, Roster};
 use waybill_node::joining::{Issued, Usage};
+use waybill_protocol::error::Failure;
 use waybill_types::network::Role;
 use waybill_types::{Digest, NodeEntry, OrgId, Signature};
 
@@ -29,8 +34,9 @@ pub enum InvitationOrder {
     Issue {
         /// What it is for.
         invitation: Hex<Invitation>,
-        /// By the node's own key, over [`Invitation::signed`].
-        signature: Hex<Signature>,
+        /// By the node's own key, over [`Invitation::signed`]. A super user needs none, but a login does not stand for the root:
+        /// the guest then waits for `waybill approve`.
+        signature: Option<Hex<Signature>>,
     },
     /// Take back the codes for an organisation, and its application if that still waits for approval.
     Withdraw {
@@ -52,20 +58,44 @@ pub(super) async fn tell(call: Call) -> Reply {
 
 const LEFT: &str = "this node is not in the network any more";
 
-pub(super) async fn order(broker: Arc<Broker>, order: InvitationOrder) -> Result<String, String> {
+impl Order for InvitationOrder {
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.super_user("invite")
+    }
+
+    fn change(&self, _: &Broker) -> Change {
+        match self {
+            Self::Issue { invitation: Hex(Invitation { org, role, expires_ms, .. }), .. } => {
+                let change = Change::new("invitation", "issue", org.as_str());
+                change.with("role", role.to_string()).with("until", utc(*expires_ms))
+            }
+            Self::Withdraw { organisation } => Change::new("invitation", "withdraw", organisation),
+        }
+    }
+
+    fn carry_out(self, broker: Arc<Broker>, session: Session) -> Told {
+        Box::pin(async move { order(&broker, &session, self) })
+    }
+}
+
+fn order(broker: &Broker, session: &Session, order: InvitationOrder) -> Result<String, String> {
     match order {
-        InvitationOrder::Issue { invitation, signature } => issue(&broker, invitation.0, &signature.0),
+        InvitationOrder::Issue { signature: None, .. } if session.is_operator() => {
+            Err("inviting takes the node's keys, or a super user's login".into())
+        }
+        InvitationOrder::Issue { invitation, signature } => issue(broker, invitation.0, signature.map(|it| it.0)),
         InvitationOrder::Withdraw { organisation } => {
-            withdraw(&broker, &OrgId::new(&organisation).map_err(|error| format!("{organisation}: {error}"))?)
+            withdraw(broker, &OrgId::new(&organisation).map_err(|error| format!("{organisation}: {error}"))?)
         }
     }
 }
 
 /// Returns what the operator should know besides the code.
-fn issue(broker: &Broker, invitation: Invitation, signature: &Signature) -> Result<String, String> {
+fn issue(broker: &Broker, invitation: Invitation, signature: Option<Signature>) -> Result<String, String> {
     let (ledgers, roster, org) = (&broker.ledgers, broker.ledgers.consensus.roster(), invitation.org.clone());
     let key = roster.member(ledgers.node).ok_or(LEFT)?.key;
-    if !key.verifies(&invitation.signed().0, signature) {
+    let is_signed = signature.is_some();
+    if signature.is_some_and(|signature| !key.verifies(&invitation.signed().0, &signature)) {
         return Err(format!("these are not the keys of node {} of {}: check --dir", ledgers.node, ledgers.org));
     }
     // A node that has just started may not have executed its genesis yet.
@@ -77,7 +107,7 @@ fn issue(broker: &Broker, invitation: Invitation, signature: &Signature) -> Resu
         check_newcomer(broker, &roster, &invitation)?;
     }
     let pin = Pin::new(ledgers.consensus.network(), &key);
-    let has_replaced = broker.invitations.issue(invitation, &pin, is_newcomer, ledgers.now_ms())?;
+    let has_replaced = broker.invitations.issue((invitation, is_signed), &pin, is_newcomer, ledgers.now_ms())?;
     Ok(if has_replaced { format!("The earlier code for {org} is withdrawn.") } else { String::new() })
 }
 

@@ -2,13 +2,18 @@
 
 use super::call::Call;
 use super::query::only_format;
+use crate::orders::{Order, Told};
 use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 use std::sync::Arc;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
+use waybill_ledger::organisation::AclOperation;
 use waybill_node::reconcile::Reconciler;
 use waybill_node::reconcile::losses::{Lack, Loss};
+use waybill_protocol::error::Failure;
 
 /// An operator's order to give up a topic's lost batches.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,10 +49,21 @@ enum State {
     Awaited,
 }
 
-pub(super) async fn order(
-    broker: Arc<Broker>,
-    GivingUp { topic: name, without_partners }: GivingUp,
-) -> Result<String, String> {
+impl Order for GivingUp {
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.known_topic(&self.topic, AclOperation::Delete)
+    }
+
+    fn change(&self, _: &Broker) -> Change {
+        Change::new("topic", "give-up-lost", &self.topic).with("without_partners", self.without_partners)
+    }
+
+    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+        Box::pin(order(broker, self))
+    }
+}
+
+async fn order(broker: Arc<Broker>, GivingUp { topic: name, without_partners }: GivingUp) -> Result<String, String> {
     let found = broker.naming.names().find(&name).ok().filter(|found| found.has_ledgers());
     let reconciler = reconciler(&broker)?;
     let topic = found.ok_or_else(|| format!("there is no topic {name}"))?.topic.id;

@@ -21,7 +21,7 @@ use waybill_types::LedgerId;
 const AGGREGATE_EVERY: Duration = Duration::from_secs(5);
 
 pub(super) async fn tell(Call { port, .. }: Call) -> Reply {
-    text(spawn_blocking("http-request", move || page(&port.broker, &port.metrics)).await.unwrap_or_default())
+    text(spawn_blocking("http-request", move || page(&port.broker, port.metrics.as_ref())).await.unwrap_or_default())
 }
 
 pub(super) async fn aggregate(recorded: PrometheusHandle) {
@@ -32,8 +32,8 @@ pub(super) async fn aggregate(recorded: PrometheusHandle) {
     }
 }
 
-fn page(broker: &Broker, recorded: &PrometheusHandle) -> String {
-    let mut page = Page::new(&recorded.render());
+fn page(broker: &Broker, recorded: Option<&PrometheusHandle>) -> String {
+    let mut page = Page::new(&recorded.map(PrometheusHandle::render).unwrap_or_default());
     readiness(&mut page, broker);
     peers(&mut page, &broker.ledgers);
     replicas(&mut page, broker);

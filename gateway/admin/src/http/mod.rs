@@ -1,7 +1,8 @@
 //! A node's HTTP port: `/livez`, `/readyz`, `/metrics` and `/events`, and the routes behind the commands
 //! `waybill receipt`, `audit`, `network`, `access`, `contract`, `delivery` and `payload`.
 //!
-//! It is for the organisation's own operators: it listens on loopback unless configured otherwise.
+//! It is for the organisation's own operators: it listens on loopback unless configured otherwise. Commands that have logged in
+//! reach the same routes through [`UserRoutes`].
 //!
 //! [`routes()`] lists what is served, [`call`] and [`query`] are what handlers share, and each other module has the
 //! handlers of one subject.
@@ -30,27 +31,27 @@ mod routes;
 mod rules;
 mod takeovers;
 
-pub use crate::orders::AccessChange;
+pub use crate::orders::{AccessChange, Deciding, Expecting, HoldOrder};
 pub use crate::wire::Hex;
-pub use alerts::Expecting;
 pub use backups::{BACKUP_PATH, Confirming};
 pub use browsers::may_be_rebound;
-pub use contracts::{Deciding, Installing};
+pub use contracts::Installing;
 pub use delivery::DeliveryOrder;
 pub use erasures::Erasing;
 pub use invitations::{InvitationOrder, Inviter};
 pub use losses::GivingUp;
-pub use partner_holds::HoldOrder;
 pub use proposals::{ProposalOrder, Proposed};
-pub use routes::{Route, routes};
+pub use routes::{Needs, Route, routes};
 pub use takeovers::{Founding, Planned};
 
 use crate::reply::{Refused, Reply};
 use crate::web::{self, Connection, Server, Site};
+use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::ORIGIN;
+use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, any};
 use axum::{Extension, Router};
 use call::Call;
@@ -59,8 +60,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
+use tower_service::Service;
+use waybill_broker::access::Session;
 use waybill_broker::broker::Broker;
-use waybill_tasks::Tasks;
+use waybill_tasks::{BoxFuture, Tasks};
 
 /// Operators and scrapers are few.
 const CONNECTIONS_MAX: usize = 64;
@@ -68,7 +71,8 @@ const CONNECTIONS_MAX: usize = 64;
 /// What the requests to one socket share.
 struct Port {
     broker: Arc<Broker>,
-    metrics: PrometheusHandle,
+    /// `None` for [`UserRoutes`].
+    metrics: Option<PrometheusHandle>,
     site: Arc<Site>,
     /// The names under which browsers may ask.
     hosts: Vec<String>,
@@ -81,11 +85,10 @@ struct Port {
 /// as localhost, or under one of `hosts`, which are in lower case.
 pub fn serve(broker: Arc<Broker>, metrics: PrometheusHandle, listener: TcpListener, hosts: Vec<String>, tasks: &Tasks) {
     tasks.essential("metrics-upkeep", self::metrics::aggregate(metrics.clone()));
-    let (site, streams) = (Site::new(broker.clone()), Arc::new(Semaphore::new(events::STREAMS_MAX)));
     let server = Server {
         name: "http",
         connection_name: "http-connection",
-        router: router(Arc::new(Port { broker, metrics, site, hosts, streams, tasks: tasks.clone() })),
+        router: router(broker, Some(metrics), hosts, tasks.clone()),
         tls: None,
         connections_max: CONNECTIONS_MAX,
         connections_per_host_max: CONNECTIONS_MAX,
@@ -94,12 +97,37 @@ pub fn serve(broker: Arc<Broker>, metrics: PrometheusHandle, listener: TcpListen
     server.start(listener, tasks);
 }
 
-fn router(port: Arc<Port>) -> Router {
+/// The same routes for users, each of whom gets what the gate allows.
+#[derive(Clone)]
+pub(crate) struct UserRoutes(Router);
+
+impl UserRoutes {
+    pub fn new(broker: Arc<Broker>) -> Self {
+        let tasks = broker.tasks();
+        UserRoutes(router(broker, None, Vec::new(), tasks))
+    }
+
+    /// The largest body that any route takes from this user.
+    pub fn body_bytes_max(session: &Session) -> usize {
+        if session.may_share() { waybill_node::backup::ORDER_BYTES_MAX } else { call::ORDER_BYTES_MAX }
+    }
+
+    pub fn answer(&self, session: Session, mut request: Request) -> BoxFuture<'static, Response> {
+        request.extensions_mut().insert(Connection::new(session.context.address));
+        request.extensions_mut().insert(session);
+        // A router is always ready.
+        let answered = self.0.clone().call(request);
+        Box::pin(async { answered.await.into_response() })
+    }
+}
+
+fn router(broker: Arc<Broker>, metrics: Option<PrometheusHandle>, hosts: Vec<String>, tasks: Tasks) -> Router {
+    let (site, streams) = (Site::new(broker.clone()), Arc::new(Semaphore::new(events::STREAMS_MAX)));
+    let port = Arc::new(Port { broker, metrics, site, hosts, streams, tasks });
     let handler = |route: Option<Arc<Route>>| {
         let port = port.clone();
         move |Extension(connection): Extension<Connection>, request: Request| async move {
-            let (head, body) = request.into_parts();
-            let reply = answer(route.as_deref(), Call { port, connection, head, body }).await;
+            let reply = answer(port, route.as_deref(), connection, request.into_parts()).await;
             reply.unwrap_or_else(|Refused(status, reason)| (status, reason).into_response())
         }
     };
@@ -117,27 +145,56 @@ fn router(port: Arc<Port>) -> Router {
 }
 
 /// Every request passes here, with or without a route.
-async fn answer(route: Option<&Route>, call: Call) -> Reply {
-    let is_post = call.head.method == Method::POST;
-    if browsers::may_be_rebound(&call.head.headers, &call.port.hosts) {
-        return Err(Refused::forbidden("a browser must use the node's IP address, localhost, or a name in web.hosts"));
-    }
-    // Browsers send `Origin`, and no web page may act as an operator.
-    if is_post && call.head.headers.contains_key(ORIGIN) {
-        return Err(Refused::forbidden("this is not for web pages: use the command line"));
-    }
-    // This port has no authentication, and may be exposed to metrics collectors.
-    if route.map_or(is_post, |route| route.trusts_loopback) && !call.is_local() {
-        return Err(Refused::forbidden("changes are accepted only from the node's own machine: run the command there"));
-    }
+async fn answer(
+    port: Arc<Port>,
+    route: Option<&Route>,
+    connection: Connection,
+    (mut head, body): (Parts, Body),
+) -> Reply {
+    let session = match (head.extensions.remove::<Session>(), route) {
+        (Some(_), None) => {
+            return Err(Refused(StatusCode::NOT_IMPLEMENTED, "the node does not know this command: upgrade it".into()));
+        }
+        (Some(session), Some(_)) => session,
+        (None, _) => {
+            let request = format!("{} {}", head.method, head.uri.path());
+            let session = Session::of_operator(port.broker.gate.clone(), connection.address, request);
+            admit(&port, route, &connection, &head)
+                .inspect_err(|Refused(_, reason)| session.note_refusal("", "", reason))?;
+            session
+        }
+    };
     match route {
-        Some(route) => (route.handler)(call).await,
-        None if call.head.method != Method::GET => {
+        Some(route) => {
+            let call = Call { port, connection, session, head, body };
+            route.needs.check(&call)?;
+            (route.handler)(call).await
+        }
+        None if head.method != Method::GET => {
             Err(Refused(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here".into()))
         }
-        None if call.is_local() && web::loopback::serves(call.head.uri.path()) => {
-            Ok(web::loopback::answer(&call.port.site, call.head).await)
+        None if connection.is_local() && web::loopback::serves(head.uri.path()) => {
+            Ok(web::loopback::answer(&port.site, head).await)
         }
         None => Err(Refused::not_found(routes::HINT)),
     }
+}
+
+/// Decides about a request to the HTTP port, which has no authentication, and may be exposed to metrics collectors.
+fn admit(port: &Port, route: Option<&Route>, connection: &Connection, head: &Parts) -> Result<(), Refused> {
+    let is_post = head.method == Method::POST;
+    if browsers::may_be_rebound(&head.headers, &port.hosts) {
+        return Err(Refused::forbidden("a browser must use the node's IP address, localhost, or a name in web.hosts"));
+    }
+    // Browsers send `Origin`, and no web page may act as an operator.
+    if is_post && head.headers.contains_key(ORIGIN) {
+        return Err(Refused::forbidden("this is not for web pages: use the command line"));
+    }
+    if route.map_or(is_post, |route| route.trusts_loopback) && !connection.is_local() {
+        return Err(Refused::forbidden(
+            "changes are accepted only from the node's own machine: run the command there, or log in with --bootstrap-server \
+             and --command-config",
+        ));
+    }
+    Ok(())
 }

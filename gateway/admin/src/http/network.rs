@@ -3,8 +3,10 @@
 
 use super::call::Call;
 use crate::reply::{JSON, Refused, Reply, text, typed};
+use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::genesis::{is_same_change, parse_changes, render_changes};
+use waybill_ledger::proposal::describe;
 use waybill_node::joining;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::reconcile::only_copies::{self, Dismissal};
@@ -36,11 +38,19 @@ pub(super) async fn take(mut call: Call) -> Reply {
     }
     for change in changes.into_iter().skip(known.len()) {
         let org = change.part.org.id.clone();
-        apply(&call.port.broker, change, call.query() == "force")
-            .await
+        let (broker, is_forced) = (&call.port.broker, call.query() == "force");
+        let begun = call.session.begin(noted(broker, "submit", &change).with("force", is_forced));
+        begun
+            .end(apply(broker, change, is_forced).await)
             .map_err(|reason| Refused::conflict(format!("the change of {org}: {reason}")))?;
     }
     text(format!("{} changes of the network are in force", ledgers.system().roster().revision()))
+}
+
+/// What the audit log says of a change of the network.
+pub(super) fn noted(broker: &Broker, action: &'static str, change: &NetworkChange) -> Change {
+    let what = describe(&broker.ledgers.consensus.roster(), change);
+    Change::new("network", action, change.part.org.id.as_str()).with("change", what)
 }
 
 async fn apply(broker: &Broker, change: NetworkChange, is_forced: bool) -> Result<(), String> {

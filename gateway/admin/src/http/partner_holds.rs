@@ -3,59 +3,13 @@
 use super::call::Call;
 use super::query::{is_json, pairs};
 use crate::reply::{Refused, Reply, json, text};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::fmt::Write;
-use std::sync::Arc;
-use waybill_broker::broker::Broker;
 use waybill_ledger::receipt::utc;
 use waybill_node::holds::{self, Held, Reach};
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::text::plain;
 use waybill_tasks::spawn_blocking;
-use waybill_types::OrgId;
-
-/// Who decides, as the log names it: nobody signs in at this port.
-const BY: &str = "the HTTP port";
-
-/// What an operator decides about a partner.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(tag = "action", rename_all = "lowercase", deny_unknown_fields)]
-pub enum HoldOrder {
-    /// Place a hold.
-    Place {
-        /// One of our topics.
-        topic: String,
-        /// Who is to be held.
-        partner: String,
-        /// `pulls`, `writes` or `both`.
-        pause: String,
-        /// Why. Every organisation can read it.
-        reason: String,
-    },
-    /// End it, and let the partner go on.
-    Release {
-        /// One of our topics.
-        topic: String,
-        /// Who is held.
-        partner: String,
-        /// Why. Every organisation can read it.
-        reason: String,
-    },
-    /// End it, and take away the access that it has paused.
-    Revoke {
-        /// One of our topics.
-        topic: String,
-        /// Who is held.
-        partner: String,
-        /// Why. Every organisation can read it.
-        reason: String,
-    },
-}
-
-impl HoldOrder {
-    /// Where holds are listed, and orders taken.
-    pub const PATH: &str = "/v1/partner-holds";
-}
 
 #[derive(Serialize)]
 struct Row {
@@ -66,20 +20,6 @@ struct Row {
     since: String,
     reason: String,
     partitions: Vec<Reach>,
-}
-
-/// Carries out an order, and says what came of it.
-pub(super) async fn order(broker: Arc<Broker>, order: HoldOrder) -> Result<String, String> {
-    let (HoldOrder::Place { topic, partner, reason, .. }
-    | HoldOrder::Release { topic, partner, reason }
-    | HoldOrder::Revoke { topic, partner, reason }) = &order;
-    let (ledgers, topic) = (&broker.ledgers, super::delivery::find(&broker.naming, topic)?.id);
-    let partner = OrgId::new(partner).map_err(|_| format!("{partner:?} is not the name of an organisation"))?;
-    match &order {
-        HoldOrder::Place { pause, .. } => holds::place(ledgers, topic, &partner, pause.parse()?, reason, BY).await,
-        HoldOrder::Release { .. } => holds::release(ledgers, topic, &partner, reason, BY).await,
-        HoldOrder::Revoke { .. } => holds::revoke(ledgers, topic, &partner, reason, BY).await,
-    }
 }
 
 /// The holds in force, with how far each partner has the data.

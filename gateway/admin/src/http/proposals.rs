@@ -1,7 +1,8 @@
 //! `/v1/proposals`, for `waybill approve`, `role` and `remove`: changes of the network that wait for signatures.
 
 use super::call::Call;
-use super::network::check_nothing_is_lost;
+use super::network::{check_nothing_is_lost, noted};
+use crate::orders::{Order, Told};
 use crate::reply::{Reply, json};
 use crate::wire::Hex;
 use bytes::Bytes;
@@ -9,9 +10,12 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::proposal::{Admission, Filed};
 use waybill_node::joining::{Approval, Pending};
+use waybill_protocol::error::Failure;
 use waybill_types::{Digest, NetworkChange, Signature};
 
 /// How long an answer waits for a signed change to come into force.
@@ -75,8 +79,28 @@ pub(super) async fn tell(call: Call) -> Reply {
     json(&call.port.broker.proposals.pending().into_iter().map(proposed).collect::<Vec<_>>())
 }
 
+impl Order for ProposalOrder {
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.super_user("change the network")
+    }
+
+    fn change(&self, broker: &Broker) -> Change {
+        let (action, Hex(id)) = match self {
+            Self::Propose { change, force } => return noted(broker, "propose", &change.0).with("force", *force),
+            Self::Approve { id, .. } => ("approve", id),
+            Self::Decline { id } => ("decline", id),
+        };
+        let filed = broker.proposals.all().into_iter().find(|filed| filed.id == *id);
+        filed.map_or_else(|| Change::new("network", action, ""), |filed| noted(broker, action, &filed.proposal.change))
+    }
+
+    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+        Box::pin(order(broker, self))
+    }
+}
+
 /// Answers with what has become of the change.
-pub(super) async fn order(broker: Arc<Broker>, order: ProposalOrder) -> Result<String, String> {
+async fn order(broker: Arc<Broker>, order: ProposalOrder) -> Result<String, String> {
     let (proposals, revision) = (&broker.proposals, broker.ledgers.consensus.roster().revision());
     let find = |id| proposals.all().into_iter().find(|filed| filed.id == id);
     let (id, change) = match order {

@@ -5,6 +5,7 @@ use crate::reply::{Refused, Reply, json, text};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt::Write;
+use waybill_broker::audit::Change;
 use waybill_consensus::node::{NodeStatus, RulesStatus};
 use waybill_types::NodeId;
 
@@ -44,10 +45,12 @@ pub(super) async fn leave_out(mut call: Call) -> Reply {
     let body = call.read(BODY_BYTES_MAX, "too many nodes in one request").await?;
     let listed = String::from_utf8_lossy(&body);
     let numbers = listed.split(',').map(str::trim).filter(|number| !number.is_empty());
-    let nodes: Result<_, _> = numbers.map(|number| number.parse().map(NodeId).map_err(|_| number)).collect();
+    let nodes: Result<BTreeSet<_>, _> = numbers.map(|number| number.parse().map(NodeId).map_err(|_| number)).collect();
     let nodes = nodes.map_err(|word| Refused::bad_request(format!("{word:?} is not the number of a node")))?;
     let node = &call.ledgers().consensus;
-    node.leave_out(nodes).map_err(Refused::conflict)?;
+    let change = Change::new("rules", "leave-out", "").with("nodes", nodes.iter().map(|it| it.0).collect::<Vec<_>>());
+    let begun = call.session.begin(change);
+    begun.end(node.leave_out(nodes).map_err(|error| error.to_string())).map_err(Refused::conflict)?;
     text(table(&node.rules()))
 }
 

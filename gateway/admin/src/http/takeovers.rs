@@ -6,6 +6,7 @@ use crate::reply::{Refused, Reply, json};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use waybill_broker::audit::Change;
 use waybill_node::ledgers::Ledgers;
 use waybill_types::{Codec, LedgerId, Membership, OrgId, Takeover, hex};
 
@@ -28,10 +29,8 @@ impl Planned {
     pub const PATH: &str = "/v1/takeovers";
 
     fn new(ledgers: &Ledgers, ledger: LedgerId, step: Result<Takeover, impl ToString>) -> Self {
-        let topic =
-            ledgers.system().topic(ledger.topic).map_or_else(|| ledger.topic.to_string(), |topic| topic.name.clone());
         let step = step.map(|step| hex::encode(&step.to_bytes())).map_err(|obstacle| obstacle.to_string());
-        Planned { topic, partition: ledger.partition, step }
+        Planned { topic: name_of(ledgers, ledger), partition: ledger.partition, step }
     }
 
     /// Decodes a step.
@@ -39,6 +38,10 @@ impl Planned {
         let bytes = hex::decode(step).ok_or("a takeover's step is not hexadecimal")?;
         Takeover::from_bytes(&bytes.into()).map_err(|error| format!("a takeover's step is damaged: {error}"))
     }
+}
+
+fn name_of(ledgers: &Ledgers, ledger: LedgerId) -> String {
+    ledgers.system().topic(ledger.topic).map_or_else(|| ledger.topic.to_string(), |topic| topic.name.clone())
 }
 
 /// The step that founds the system ledger anew. It is also the file that goes from root to root.
@@ -95,12 +98,16 @@ pub(super) async fn plan(call: Call) -> Reply {
 pub(super) async fn carry_out(mut call: Call) -> Reply {
     let body = call.read(BODY_BYTES_MAX, "too many takeovers in one request").await?;
     let steps: Vec<String> = serde_json::from_slice(&body).map_err(Refused::bad_request)?;
-    let (ledgers, mut under_way) = (call.ledgers(), Vec::new());
+    let (ledgers, session, mut under_way) = (call.ledgers(), &call.session, Vec::new());
     for step in steps {
         let step = Planned::decode(&step).map_err(Refused::bad_request)?;
         under_way.push(async move {
-            let done = ledgers.consensus.take_over(step.clone()).await;
-            Planned::new(ledgers, step.last.ledger, done.map(|()| step))
+            let ledger = step.last.ledger;
+            let change =
+                Change::new("topic", "take-over", name_of(ledgers, ledger)).with("partition", ledger.partition);
+            let begun = session.begin(change);
+            let done = begun.end(ledgers.consensus.take_over(step.clone()).await.map_err(|it| it.to_string()));
+            Planned::new(ledgers, ledger, done.map(|()| step))
         });
     }
     json(&join_all(under_way).await)

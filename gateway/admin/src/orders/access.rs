@@ -1,10 +1,15 @@
 //! The rules for offers, requests and approvals between organisations, and for local names of partners' topics.
 
-use super::AccessError;
+use super::{AccessError, Order, Told, with_fields};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use waybill_broker::access::Session;
 use waybill_broker::access::rules::{check_partner, replaced};
+use waybill_broker::audit::Change;
+use waybill_broker::broker::Broker;
+use waybill_broker::observe::detector::Signal;
 use waybill_ledger::organisation::{Answer, BindName, Command, NameChange, NameTarget, PartnerTopic};
 use waybill_ledger::receipt::{parse_utc, utc};
 use waybill_node::ledgers::Ledgers;
@@ -118,6 +123,40 @@ pub enum AccessChange {
     },
 }
 
+impl Order for AccessChange {
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.partner_rules()
+    }
+
+    fn change(&self, _: &Broker) -> Change {
+        let (resource, action, name) = match self {
+            Self::Grant { topics, .. } => ("access", "grant", topics),
+            Self::Revoke { topics, .. } => ("access", "revoke", topics),
+            Self::Offer { topics, .. } => ("access", "offer", topics),
+            Self::Withdraw { topics } => ("access", "withdraw", topics),
+            Self::Ask { topics, .. } => ("access", "ask", topics),
+            Self::Approve { topics, .. } => ("access", "approve", topics),
+            Self::Decline { topics, .. } => ("access", "decline", topics),
+            Self::Consent { topic, .. } => ("access", "consent", topic),
+            Self::Free { name } => ("name", "free", name),
+            Self::Name { name, .. } => ("name", "bind", name),
+        };
+        let fields = ["partner", "owner", "topic", "read", "write", "until", "purpose", "reason", "withdraw"];
+        with_fields(Change::new(resource, action, name), self, &fields)
+    }
+
+    fn carry_out(self, broker: Arc<Broker>, session: Session) -> Told {
+        Box::pin(async move {
+            let changes_rules = matches!(self, Self::Grant { .. } | Self::Revoke { .. } | Self::Approve { .. });
+            let done = change_access(&broker.naming, self).await.map_err(|error| error.to_string())?;
+            if changes_rules {
+                session.count(None, Signal::PermissionChanges, 1);
+            }
+            Ok(done)
+        })
+    }
+}
+
 /// A change for the system ledger, and what either outcome means to the operator.
 struct Proposal {
     change: SystemChange,
@@ -126,7 +165,7 @@ struct Proposal {
 }
 
 /// Applies an operator's change, and describes the result.
-pub(crate) async fn change_access(names: &Naming, change: AccessChange) -> Result<String, AccessError> {
+async fn change_access(names: &Naming, change: AccessChange) -> Result<String, AccessError> {
     let ledgers = &names.ledgers;
     let proposal = match change {
         AccessChange::Grant { partner, topics, write, until } => {

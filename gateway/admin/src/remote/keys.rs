@@ -6,6 +6,7 @@ use crate::reply::Refused;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
 use waybill_broker::security::access_keys::KeyError;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::organisation::access_keys::ANONYMOUS;
@@ -74,7 +75,10 @@ pub(super) async fn create(Call { broker, session, .. }: Call, Create { user }: 
     let by = &session.context.principal;
     let user = user.unwrap_or_else(|| by.user().to_owned());
     check_may_alter(&session, &user)?;
-    let (id, secret) = broker.access_keys.create(&user).await?;
+    let mut begun = session.begin(Change::new("user", "create-key", format!("User:{user}")));
+    let created = broker.access_keys.create(&user).await;
+    begun.add("id", created.as_ref().ok().map(|(id, _)| id.clone()));
+    let (id, secret) = begun.end(created)?;
     tracing::info!(id, user, %by, "access key created");
     Ok(Created { id, secret, user })
 }
@@ -83,7 +87,7 @@ pub(super) async fn list(Call { broker, session, .. }: Call, List { user, all }:
     let own = session.context.principal.user();
     let user = user.as_deref().unwrap_or(own);
     if all || user != own {
-        check_cluster(&session, AclOperation::Describe)?;
+        session.cluster(AclOperation::Describe).map_err(Refused::denied)?;
     }
     let _ = broker.ledgers.organisation_loaded().await;
     let list = broker.ledgers.organisation().access_keys();
@@ -98,7 +102,8 @@ pub(super) async fn revoke(Call { broker, session, .. }: Call, Revoke { id }: Re
     let _ = broker.ledgers.organisation_loaded().await;
     let user = broker.access_keys.principal(&id)?.user().to_owned();
     check_may_alter(&session, &user)?;
-    broker.access_keys.revoke(&id).await?;
+    let begun = session.begin(Change::new("user", "revoke-key", format!("User:{user}")).with("id", &*id));
+    begun.end(broker.access_keys.revoke(&id).await)?;
     tracing::info!(id, user, by = %session.context.principal, "access key revoked");
     Ok(user)
 }
@@ -107,16 +112,14 @@ fn check_may_alter(session: &Session, user: &str) -> Result<(), Refused> {
     if user == session.context.principal.user() || session.is_super_user() {
         return Ok(());
     }
-    check_cluster(session, AclOperation::Alter)?;
+    session.cluster(AclOperation::Alter).map_err(Refused::denied)?;
     // ANONYMOUS is often a super user, and would pass as one that awaits its first password.
-    if user == ANONYMOUS || !session.may_alter_user(user) {
-        return Err(Refused(StatusCode::FORBIDDEN, format!("only super users manage the keys of User:{user}")));
+    let reason = format!("only super users manage the keys of User:{user}");
+    if user == ANONYMOUS {
+        session.note_refusal("user", &format!("User:{user}"), &reason);
+        return Err(Refused::forbidden(reason));
     }
-    Ok(())
-}
-
-fn check_cluster(session: &Session, operation: AclOperation) -> Result<(), Refused> {
-    session.cluster(operation).map_err(|failure| Refused(StatusCode::FORBIDDEN, failure.reason.unwrap_or_default()))
+    session.may_alter_user(user).map_err(|_| Refused::forbidden(reason))
 }
 
 impl From<KeyError> for Refused {

@@ -1,8 +1,10 @@
 //! What commands ask as a user. They log in on a Kafka listener, which [hands](waybill_broker::server::handover) the connection
-//! over, and then speak HTTP/1.1. None of this is served on the operators' port.
+//! over, and then speak HTTP/1.1. What is in this module is not served on the operators' port.
 //!
-//! Every request is a POST, so that no name is in a path. An error is a sentence for the user, and status 503 says that repeating
-//! the request may help. Handlers authorise through the [`Call`]'s session. A new route is a line in [`route`].
+//! Its own requests are POSTs, so that no file's name is in a path. An error is a sentence for the user, and status 503 says that
+//! repeating the request may help. Handlers authorise through the [`Call`]'s session. A new route is a line in [`route`].
+//!
+//! Any other request goes to the operators' routes in [`crate::http`].
 
 mod call;
 pub mod files;
@@ -10,11 +12,14 @@ pub mod keys;
 pub mod receipts;
 mod stall;
 
+use crate::http::UserRoutes;
 use crate::reply::{Refused, Reply};
 use axum::body::Body;
-use axum::http::{Method, Request, StatusCode};
+use axum::http::request::Parts;
+use axum::http::{Method, Request};
 use axum::response::IntoResponse;
 use call::{Call, Connection};
+use futures_util::stream;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -24,6 +29,8 @@ use stall::TimedWrites;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Door;
 use waybill_broker::broker::Broker;
 use waybill_broker::server::handover::{Handler, Handover};
 use waybill_tasks::BoxFuture;
@@ -38,11 +45,12 @@ pub trait Question: Serialize + DeserializeOwned {
 
 /// What serves the commands that reach a node's Kafka listeners.
 pub fn handler(broker: Arc<Broker>) -> Handler {
-    Arc::new(move |handover| Box::pin(serve(broker.clone(), handover)))
+    let operators = UserRoutes::new(broker.clone());
+    Arc::new(move |handover| Box::pin(serve(broker.clone(), operators.clone(), handover)))
 }
 
-fn route(path: &str, call: Call) -> Option<BoxFuture<'static, Reply>> {
-    Some(match path {
+fn route(head: Parts, call: Call, operators: &UserRoutes) -> BoxFuture<'static, Reply> {
+    match if head.method == Method::POST { head.uri.path() } else { "" } {
         keys::Create::PATH => call.answer(keys::create),
         keys::List::PATH => call.answer(keys::list),
         keys::Revoke::PATH => call.answer(keys::revoke),
@@ -59,25 +67,29 @@ fn route(path: &str, call: Call) -> Option<BoxFuture<'static, Reply>> {
         files::Remove::PATH => call.answer(files::sending::remove),
         receipts::OfRecords::PATH => Box::pin(receipts::of_records(call)),
         receipts::OfFile::PATH => Box::pin(receipts::of_file(call)),
-        _ => return None,
-    })
+        _ => operate(head, call, operators),
+    }
 }
 
-async fn serve(broker: Arc<Broker>, Handover { socket, session, share, stop }: Handover) {
-    let (idle_max, address) = (broker.settings.connection_idle_max, session.context.address);
+/// The body is read within the connection's limits, and only if the route asks for it.
+fn operate(head: Parts, mut call: Call, operators: &UserRoutes) -> BoxFuture<'static, Reply> {
+    let session = call.session.clone();
+    let bytes_max = UserRoutes::body_bytes_max(&session);
+    let body = stream::once(async move { call.read(bytes_max).await.map_err(|Refused(_, reason)| reason) });
+    let answered = operators.answer(session, Request::from_parts(head, Body::from_stream(body)));
+    Box::pin(async { Ok(answered.await) })
+}
+
+async fn serve(broker: Arc<Broker>, operators: UserRoutes, Handover { socket, context, share, stop }: Handover) {
+    let (idle_max, address) = (broker.settings.connection_idle_max, context.address);
     let connection = Arc::new(Connection { share, upload: Default::default() });
     let service = service_fn(move |request: Request<Incoming>| {
         let (head, body) = request.into_parts();
-        let call = Call::new(broker.clone(), session.clone(), connection.clone(), Body::new(body));
-        let routed = route(head.uri.path(), call).filter(|_| head.method == Method::POST);
+        let request = format!("{} {}", head.method, head.uri.path());
+        let session = Session::new(broker.gate.clone(), context.clone(), Door::Command, request);
+        let reply = route(head, Call::new(broker.clone(), session, connection.clone(), Body::new(body)), &operators);
         async move {
-            let reply = match routed {
-                Some(reply) => reply.await,
-                None => {
-                    Err(Refused(StatusCode::NOT_IMPLEMENTED, "the node does not know this command: upgrade it".into()))
-                }
-            };
-            Ok::<_, Infallible>(reply.unwrap_or_else(|Refused(status, reason)| (status, reason).into_response()))
+            Ok::<_, Infallible>(reply.await.unwrap_or_else(|Refused(status, reason)| (status, reason).into_response()))
         }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_broker::exchange::disclose::openings;
 use waybill_broker::files::{File, FileError};
@@ -96,6 +97,12 @@ pub async fn export_file(
     file: &File,
     receiver: Option<OrgId>,
 ) -> Result<(Vec<u8>, Exported), FileError> {
+    let (begun, exported) = (file.begin_export(), Box::pin(prove_file(broker, file, receiver)).await);
+    begun.into_iter().for_each(|begun| begun.end_with(exported.as_ref().err().map(ToString::to_string)));
+    exported
+}
+
+async fn prove_file(broker: &Broker, file: &File, receiver: Option<OrgId>) -> Result<(Vec<u8>, Exported), FileError> {
     let (id, offset, began) = (file.entry.ledger.topic, file.entry.base_offset, Instant::now());
     let partition = broker.ledgers.partition(broker.ledgers.system().topic(id).ok_or(FileError::NoFile)?, 0)?;
     let selection =
@@ -144,6 +151,10 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
         Selection { topic: topic.clone(), partition, offsets: from..=to, receiver: organisation(&broker, receiver)? };
     let turn =
         EXPORTS.try_acquire().map_err(|_| FileError::Unavailable("the node is busy with other exports".into()))?;
+    let change = Change::export("topic", "receipt", &topic).with("partition", partition).with("first", from);
+    let change = change.with("last", Some(to).filter(|to| *to < Offset::MAX)).with("whole_batches", whole_batches);
+    // Before any content leaves: whoever reads it may then cut the export off.
+    session.begin(change).end_with(None);
     let (global, (sender, steps)) = (broker.ledgers.consensus.global().clone(), mpsc::channel(1));
     spawn_blocking("http-request", move || {
         let (_turn, mut io) = (turn, Relay(sender));

@@ -85,7 +85,7 @@ async fn show(
         return to_sign_in(head.uri.path_and_query().map_or("/", |here| here.as_str()));
     };
     let notice = if head.headers.contains_key(REFRESH) { None } else { session.notice.lock().take() };
-    let viewer = Viewer::user(&door.site.broker, &session, address);
+    let viewer = Viewer::user(&door.site.broker, &session, address, &head);
     door.site.render(viewer, head.uri, notice).await
 }
 
@@ -98,7 +98,7 @@ async fn change(
         Ok(session) => session,
         Err(refusal) => return *refusal,
     };
-    let viewer = Viewer::user(&door.site.broker, &session, address);
+    let viewer = Viewer::user(&door.site.broker, &session, address, &head);
     let (user, path) = (session.user.user(), head.uri.path());
     let notice = match actions::perform(&door.site.broker, &viewer, path, &form).await {
         Ok(done) => {

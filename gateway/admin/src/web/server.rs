@@ -48,6 +48,15 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    pub fn new(address: SocketAddr) -> Self {
+        Connection { address, closing: Arc::default() }
+    }
+
+    /// Whether it comes from the node's own machine.
+    pub fn is_local(&self) -> bool {
+        self.address.ip().to_canonical().is_loopback()
+    }
+
     /// Closes the socket, even in the middle of a response.
     pub fn close(&self) {
         self.closing.notify_one();
@@ -79,7 +88,7 @@ impl Server {
                 tracing::debug!(listener = self.name, %address, "too many HTTP connections: closed");
                 continue;
             }
-            let (server, connection) = (self.clone(), Connection { address, closing: Arc::default() });
+            let (server, connection) = (self.clone(), Connection::new(address));
             let job = tasks.job(self.connection_name, async move {
                 tokio::select! {
                     ended = server.drive(stream, &connection) => if let Err(error) = ended {

@@ -1,20 +1,18 @@
 //! What the person in front of the page may see and change. For a user, the gate of Kafka requests decides.
 //!
-//! Pages ask at every refresh what to leave out, so they use the checks that the detector does not count as denied requests.
+//! Pages ask at every refresh what to leave out, so they use the checks that do not count as denials.
 
 use super::sessions::SignedIn;
+use crate::orders::alerts;
+use axum::http::request::Parts;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
 use waybill_broker::access::{Acls, CLUSTER, Session};
+use waybill_broker::audit::Door;
 use waybill_broker::broker::Broker;
-use waybill_broker::observe::detector::Signal;
 use waybill_broker::security::Principal;
 use waybill_broker::session::Context;
-use waybill_ledger::findings::Subject;
 use waybill_ledger::organisation::alerts::Alert;
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
-use waybill_node::listener::{Listener, SecurityProtocol};
 use waybill_node::names::{NamedTopic, Naming};
 use waybill_types::TopicId;
 
@@ -35,22 +33,11 @@ impl Viewer {
         Viewer { naming, user: None }
     }
 
-    pub fn user(broker: &Broker, signed_in: &SignedIn, address: SocketAddr) -> Self {
+    pub fn user(broker: &Broker, signed_in: &SignedIn, address: SocketAddr, head: &Parts) -> Self {
         let principal = Principal::User(signed_in.user.clone());
         let acls = Acls::of(broker.gate.clone(), &principal, address.ip());
-        // The gate reads only the principal and the address.
-        let context = Context {
-            version: 0,
-            correlation_id: 0,
-            client_id: Default::default(),
-            address,
-            listener: Arc::new(Listener::new(SecurityProtocol::SaslSsl, address.into())),
-            principal,
-            throttle_time: Duration::ZERO,
-            fetch_session: Default::default(),
-            software: Default::default(),
-        };
-        let session = Session::new(broker.gate.clone(), context);
+        let request = format!("{} {}", head.method, head.uri.path());
+        let session = Session::new(broker.gate.clone(), Context::outside(principal, address, ""), Door::Web, request);
         Viewer { naming: broker.naming.clone(), user: Some(User { session, acls, token: signed_in.token.clone() }) }
     }
 
@@ -72,8 +59,9 @@ impl Viewer {
 
     /// A topic that the viewer may not describe looks like one that does not exist.
     pub fn topic(&self, name: &str) -> Result<NamedTopic, String> {
-        let found = self.naming.names().find(name).ok().filter(|topic| self.sees(topic));
-        found.ok_or_else(|| format!("There is no topic “{name}” that you may see."))
+        let found = self.naming.names().find(name).ok().filter(NamedTopic::has_ledgers);
+        let may = || self.user.as_ref().is_none_or(|it| it.session.known_topic(name, AclOperation::Describe).is_ok());
+        found.filter(|_| may()).ok_or_else(|| format!("There is no topic “{name}” that you may see."))
     }
 
     pub fn topic_by_id(&self, id: TopicId) -> Option<NamedTopic> {
@@ -103,31 +91,15 @@ impl Viewer {
         self.user.as_ref().is_none_or(|user| user.session.may_see(ResourceKind::Group, name))
     }
 
-    /// An alert outlives its topic, and our access to it. Then ACLs apply to the name that it had last.
     pub fn sees_alert(&self, alert: &Alert) -> bool {
-        let Some(user) = &self.user else { return true };
-        let sees_topic = |id| {
-            let Some(known) = self.naming.ledgers.consensus.global().topic_by_id(id) else { return true };
-            let names = self.naming.names();
-            let name = names.last_name_of(&known.topic);
-            match names.find(&name) {
-                Ok(topic) => user.acls.may_use(AclOperation::Describe, &topic),
-                Err(_) => user.session.may_see(ResourceKind::Topic, &name),
-            }
-        };
-        self.sees_cluster().is_ok() && alert.finding.topic.is_none_or(sees_topic)
+        self.user.as_ref().is_none_or(|user| alerts::is_visible(&user.session, alert))
     }
 
-    /// The detector learns from a mark, so a stolen password must not be enough to silence the alerts about its use.
-    pub fn may_mark_expected(&self, alert: &Alert) -> Result<&Principal, String> {
-        let user = self.signed_in()?;
-        let (session, principal) = (&user.session, &user.session.context.principal);
-        user.on_cluster(AclOperation::Alter)?;
-        if matches!(&alert.finding.subject, Subject::User(name) if name == principal.user()) && !session.is_super_user()
-        {
-            return Err("This alert is about you, so another user must mark it.".into());
-        }
-        Ok(principal)
+    pub fn may_mark_expected(&self, alert: &Alert) -> bool {
+        self.user.as_ref().is_some_and(|user| {
+            let is_other = !alerts::is_about(&user.session, alert);
+            user.on_cluster(AclOperation::Alter).is_ok() && (is_other || user.session.is_super_user())
+        })
     }
 
     /// As for ACLs with an `Org:` principal.
@@ -138,19 +110,19 @@ impl Viewer {
         session.may_share().then_some(principal).ok_or_else(refusal)
     }
 
-    /// Releasing or rejecting a held batch needs `Alter` on its topic, as on the command line.
-    pub fn may_decide_batches(&self, topic: &NamedTopic) -> Result<&Principal, String> {
-        let user = self.signed_in()?;
-        let principal = &user.session.context.principal;
-        let may = user.acls.may_use(AclOperation::Alter, topic);
-        may.then_some(principal).ok_or_else(|| format!("{principal} needs the permission Alter on {}.", topic.name))
+    /// Releasing or rejecting a held batch needs `Alter` on its topic.
+    pub fn may_decide_batches(&self, topic: &NamedTopic) -> bool {
+        self.user.as_ref().is_some_and(|user| user.acls.may_use(AclOperation::Alter, topic))
     }
 
-    /// Tells the detector that the user has changed a permission, as CreateAcls and DeleteAcls do.
-    pub fn count_permission_change(&self) {
-        if let Some(user) = &self.user {
-            user.session.count(None, Signal::PermissionChanges, 1);
-        }
+    /// What orders are given with.
+    pub fn session(&self) -> Result<&Session, String> {
+        self.signed_in().map(|user| &user.session)
+    }
+
+    /// Tells the audit log that a whole page or a download was refused.
+    pub fn note_refusal(&self, resource: &'static str, name: &str, reason: &str) {
+        self.user.iter().for_each(|user| user.session.note_refusal(resource, name, reason));
     }
 
     fn signed_in(&self) -> Result<&User, String> {

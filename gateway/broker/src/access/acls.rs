@@ -14,17 +14,25 @@ pub struct Acls {
     /// The user's principal, as written in ACLs.
     principal: String,
     host: String,
+    is_super_user: bool,
 }
 
 impl Acls {
     /// The ACLs for this user and host.
     pub fn of(gate: Arc<Gate>, principal: &Principal, host: IpAddr) -> Self {
-        Acls { gate, principal: principal.to_string(), host: host.to_canonical().to_string() }
+        let principal = principal.to_string();
+        let is_super_user = gate.permissions.super_users.contains(&principal);
+        Acls { gate, principal, host: host.to_canonical().to_string(), is_super_user }
+    }
+
+    /// The same, but nothing is denied.
+    pub(super) fn unlimited(self) -> Self {
+        Acls { is_super_user: true, ..self }
     }
 
     /// Whether the user may do everything.
     pub fn is_super_user(&self) -> bool {
-        self.gate.permissions.super_users.contains(&self.principal)
+        self.is_super_user
     }
 
     pub(super) fn actor(&self) -> Actor<'_> {

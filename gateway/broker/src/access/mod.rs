@@ -8,25 +8,34 @@
 //! | what may this organisation do with a partner's topic | the owner's rules on the system ledger |
 //!
 //! Each batch is checked again when it is served, against its partition's own configuration.
+//!
+//! Checks that return a `Result` write their denials to the audit log. Those that return a `bool` only say what a listing shows.
 
 mod acls;
+mod operating;
 pub mod rules;
+mod trail;
 
 pub use acls::Acls;
-use waybill_node::policy;
+pub use trail::Login;
 
+use crate::audit::{Audit, Door};
 use crate::observe::detector::{Detection, Signal};
+use crate::security::Principal;
 use crate::session::Context;
 use dashmap::DashMap;
 use kafka_protocol::messages::{GroupId, TransactionalId};
+use std::borrow::Cow;
+use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 use tokio::time::Instant;
+use trail::Trail;
 use waybill_ledger::organisation::{AclOperation, NameTarget, ResourceKind};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::log_limiter::LogLimiter;
 use waybill_node::names::{NamedTopic, Names, Naming, UnresolvedName};
-use waybill_node::policy::NewTopic;
+use waybill_node::policy::{self, NewTopic};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::TopicId;
 use waybill_types::access::PartnerOperation;
@@ -76,6 +85,7 @@ pub struct Gate {
     naming: Naming,
     permissions: Permissions,
     detection: Arc<Detection>,
+    audit: Arc<Audit>,
     /// Limits logging of refused writes to partners' topics, by topic name.
     unwritable: LogLimiter<String>,
     /// Caches the name under which clients last used each topic id. A miss may scan all topics.
@@ -83,10 +93,10 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// `detection` is told what clients do, and are denied.
-    pub fn new(naming: Naming, permissions: Permissions, detection: Arc<Detection>) -> Self {
+    /// `detection` and `audit` are told what clients do, and are denied.
+    pub fn new(naming: Naming, permissions: Permissions, detection: Arc<Detection>, audit: Arc<Audit>) -> Self {
         let (ledgers, unwritable, names_by_id) = (naming.ledgers.clone(), LogLimiter::default(), DashMap::new());
-        Gate { ledgers, naming, permissions, detection, unwritable, names_by_id }
+        Gate { ledgers, naming, permissions, detection, audit, unwritable, names_by_id }
     }
 }
 
@@ -97,13 +107,27 @@ pub struct Session {
     pub context: Context,
     gate: Arc<Gate>,
     acls: Acls,
+    trail: Trail,
 }
 
 impl Session {
-    /// Creates the session for one request.
-    pub fn new(gate: Arc<Gate>, context: Context) -> Self {
+    /// Creates the session for one request, which the audit log calls `request`.
+    pub fn new(gate: Arc<Gate>, context: Context, door: Door, request: impl Into<Cow<'static, str>>) -> Self {
         let acls = Acls::of(gate.clone(), &context.principal, context.address.ip());
-        Session { context, gate, acls }
+        let session = Session { context, gate, acls, trail: Trail::new(door, request.into()) };
+        session.note_request();
+        session
+    }
+
+    /// The session of a request to the HTTP port. It may do everything: that port decides by the address.
+    pub fn of_operator(gate: Arc<Gate>, address: SocketAddr, request: String) -> Self {
+        let session = Session::new(gate, Context::outside(Principal::Anonymous, address, ""), Door::Http, request);
+        Session { acls: session.acls.unlimited(), ..session }
+    }
+
+    /// Whether this is [`Self::of_operator`], and no user's.
+    pub fn is_operator(&self) -> bool {
+        self.trail.door == Door::Http && self.context.principal == Principal::Anonymous
     }
 
     /// A snapshot of what topic names mean to this organisation's clients.
@@ -113,7 +137,9 @@ impl Session {
 
     /// Tells the detector of something that the user has done.
     pub fn count(&self, topic: Option<TopicId>, signal: Signal, amount: u64) {
-        self.detection().count(&self.context.principal, topic, signal, amount);
+        if !self.is_operator() {
+            self.detection().count(&self.context.principal, topic, signal, amount);
+        }
     }
 
     /// Where what is not about the user is counted.
@@ -147,25 +173,35 @@ impl Session {
             Err(_) => self.acls.may(operation, ResourceKind::Topic, name),
         };
         if !may {
-            return Err(self.denied(operation, &format!("topic '{name:.QUOTED_MAX$}'")));
+            return Err(self.denied(operation, ResourceKind::Topic, name));
         }
         match found {
-            Ok(topic) => self.among_partners(topic, operation),
+            Ok(topic) => self.admit(topic, operation),
             Err(UnresolvedName::Unknown) => {
                 Err(Failure::new(Refusal::UnknownTopicOrPartition, format!("there is no topic '{name:.QUOTED_MAX$}'")))
             }
             Err(UnresolvedName::Withdrawn(owner)) => {
-                Err(Failure::new(Refusal::TopicDenied, format!("{owner} no longer shares topic '{name}'")))
+                let reason = format!("{owner} no longer shares topic '{name}'");
+                self.note_denial(operation, ResourceKind::Topic, name, &reason);
+                Err(Failure::new(Refusal::TopicDenied, reason))
             }
         }
     }
 
     /// Like `topic`, for a topic id.
     pub fn topic_by_id(&self, id: uuid::Uuid, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
-        let topic = self.names().find_by_id(TopicId(*id.as_bytes()));
-        // A client that may not see a topic gets the same error as if it did not exist.
-        let topic = topic.filter(|topic| self.acls.may_use(operation, topic));
-        self.among_partners(topic.ok_or(Refusal::UnknownTopicId)?, operation)
+        let topic = self.names().find_by_id(TopicId(*id.as_bytes())).ok_or(Refusal::UnknownTopicId)?;
+        if !self.acls.may_use(operation, &topic) {
+            self.note_denial(operation, ResourceKind::Topic, &topic.name, "");
+            // A client that may not see a topic gets the same error as if it did not exist.
+            return Err(Refusal::UnknownTopicId.into());
+        }
+        self.admit(topic, operation)
+    }
+
+    /// A topic that a listing may show.
+    pub fn visible_topic(&self, id: TopicId) -> Option<Authorised<NamedTopic>> {
+        self.names().find_by_id(id).filter(|topic| self.may_use(topic, AclOperation::Describe)).map(Authorised)
     }
 
     /// Resolves a topic in Produce or Fetch, whose newer versions send an id instead of a name. A denial is reported as
@@ -200,30 +236,51 @@ impl Session {
 
     /// Every topic on which the client may perform `operation`.
     pub fn topics(&self, operation: AclOperation) -> Vec<Authorised<NamedTopic>> {
-        let known = self.names().all().into_iter();
-        let allowed = known.filter(|topic| self.acls.may_use(operation, topic));
-        allowed.filter_map(|topic| self.among_partners(topic, operation).ok()).collect()
+        self.names().all().into_iter().filter(|topic| self.may_use(topic, operation)).map(Authorised).collect()
     }
 
     /// Checks that the client may erase from a topic. Like deleting records, that needs `Delete`.
     pub fn may_erase(&self, topic: &NamedTopic) -> Result<(), Failure> {
         let may = self.acls.may_use(AclOperation::Delete, topic);
-        if may { Ok(()) } else { Err(self.denied(AclOperation::Delete, &format!("topic '{}'", topic.name))) }
+        if may { Ok(()) } else { Err(self.denied(AclOperation::Delete, ResourceKind::Topic, &topic.name)) }
     }
 
     /// Whether [`Self::topic`] would let the client read. A refusal does not count as a denial.
     pub fn may_read(&self, topic: &NamedTopic) -> bool {
-        self.acls.may_use(AclOperation::Read, topic) && self.among_partners(topic.clone(), AclOperation::Read).is_ok()
+        self.may_use(topic, AclOperation::Read)
+    }
+
+    /// The same for any operation.
+    pub fn may_use(&self, topic: &NamedTopic, operation: AclOperation) -> bool {
+        self.acls.may_use(operation, topic) && self.among_partners(topic, operation).is_ok()
+    }
+
+    /// Ends a check that the ACLs have passed.
+    fn admit(&self, topic: NamedTopic, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
+        let (name, owner) = (&topic.name, &topic.topic.owner);
+        let Err(failure) = self.among_partners(&topic, operation) else {
+            self.note_access(operation, name);
+            return Ok(Authorised(topic));
+        };
+        self.note_denial(operation, ResourceKind::Topic, name, failure.reason.as_deref().unwrap_or_default());
+        if operation == AclOperation::Write
+            && *owner != self.gate.ledgers.org
+            && self.gate.unwritable.due(name.clone(), Instant::now()).is_some()
+        {
+            tracing::warn!(topic = %name, %owner, "a client may not write to a partner's topic: for one of your own, create it \
+                with `kafka-topics --create --topic {name}`, after `waybill access free {name}` if the name is taken");
+        }
+        Err(failure)
     }
 
     /// Checks an operation on a partner's topic against what its owner allows.
-    fn among_partners(&self, topic: NamedTopic, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
+    fn among_partners(&self, topic: &NamedTopic, operation: AclOperation) -> Result<(), Failure> {
         if !matches!(operation, AclOperation::Describe | AclOperation::DescribeConfigs | AclOperation::Read) {
             topic.check_not_events()?;
         }
         let (org, owner) = (&self.gate.ledgers.org, &topic.topic.owner);
         if owner == org {
-            return Ok(Authorised(topic));
+            return Ok(());
         }
         let now_ms = self.gate.ledgers.now_ms();
         let allows = |operation| topic.topic.allows(org, operation, now_ms);
@@ -232,20 +289,13 @@ impl Session {
             Err(Failure::new(Refusal::TopicDenied, reason))
         };
         match operation {
-            AclOperation::Describe | AclOperation::DescribeConfigs => Ok(Authorised(topic)),
-            AclOperation::Read if allows(PartnerOperation::Read) => Ok(Authorised(topic)),
+            AclOperation::Describe | AclOperation::DescribeConfigs => Ok(()),
+            AclOperation::Read if allows(PartnerOperation::Read) => Ok(()),
             AclOperation::Read => denied("read it"),
-            AclOperation::Write if allows(PartnerOperation::Write) => Ok(Authorised(topic)),
-            AclOperation::Write => {
-                let name = &topic.name;
-                if self.gate.unwritable.due(name.clone(), Instant::now()).is_some() {
-                    tracing::warn!(topic = %name, %owner, "a client may not write to a partner's topic: for one of your own, create it \
-                        with `kafka-topics --create --topic {name}`, after `waybill access free {name}` if the name is taken");
-                }
-                denied("write to it: for a topic of your own, create one of that name")
-            }
+            AclOperation::Write if allows(PartnerOperation::Write) => Ok(()),
+            AclOperation::Write => denied("write to it: for a topic of your own, create one of that name"),
             // Deleting a partner's topic only unbinds its name.
-            AclOperation::Delete if topic.is_bound() => Ok(Authorised(topic)),
+            AclOperation::Delete if topic.is_bound() => Ok(()),
             _ => denied("change it"),
         }
     }
@@ -255,13 +305,12 @@ impl Session {
         policy::check_name(&new.name)?;
         let may = self.acls.may(AclOperation::Create, ResourceKind::Cluster, CLUSTER)
             || self.acls.may(AclOperation::Create, ResourceKind::Topic, &new.name);
-        if may { Ok(Authorised(new)) } else { Err(self.denied(AclOperation::Create, &format!("topic '{}'", new.name))) }
+        if may { Ok(Authorised(new)) } else { Err(self.denied(AclOperation::Create, ResourceKind::Topic, &new.name)) }
     }
 
     /// Checks that the client may perform `operation` on a consumer group.
     pub fn group(&self, group: &GroupId, operation: AclOperation) -> Result<Authorised<GroupId>, Refusal> {
-        let may = self.acls.may(operation, ResourceKind::Group, group);
-        if may { Ok(Authorised(group.clone())) } else { Err(self.counted(Refusal::GroupDenied)) }
+        Ok(self.known_group(group, operation).map(|()| Authorised(group.clone()))?)
     }
 
     /// Checks that the client may perform `operation` on a transactional id.
@@ -271,17 +320,17 @@ impl Session {
         operation: AclOperation,
     ) -> Result<Authorised<TransactionalId>, Refusal> {
         let may = self.acls.may(operation, ResourceKind::TransactionalId, id);
-        if may { Ok(Authorised(id.clone())) } else { Err(self.counted(Refusal::TxnIdDenied)) }
+        if may {
+            Ok(Authorised(id.clone()))
+        } else {
+            Err(self.denied(operation, ResourceKind::TransactionalId, id).refusal)
+        }
     }
 
     /// Checks that the client may perform `operation` on the organisation's cluster.
     pub fn cluster(&self, operation: AclOperation) -> Result<(), Failure> {
         let may = self.acls.may(operation, ResourceKind::Cluster, CLUSTER);
-        if may {
-            Ok(())
-        } else {
-            Err(Failure { refusal: Refusal::ClusterDenied, ..self.denied(operation, "the cluster") })
-        }
+        if may { Ok(()) } else { Err(self.denied(operation, ResourceKind::Cluster, CLUSTER)) }
     }
 
     /// Whether a listing may show a resource. What it leaves out does not count as a denial.
@@ -289,14 +338,15 @@ impl Session {
         self.acls.may(AclOperation::Describe, resource, name)
     }
 
-    /// Whether the client may produce idempotently: with that permission, or with one to write to any topic (KIP-679).
-    pub fn may_be_idempotent(&self) -> bool {
+    /// Checks that the client may produce idempotently: with that permission, or with one to write to any topic (KIP-679).
+    pub fn may_be_idempotent(&self) -> Result<(), Failure> {
         /// No topic has this name. Kafka uses the same trick to ask whether topics without ACLs are writable.
         const SOME_TOPIC: &str = "";
         let organisation = self.gate.ledgers.organisation();
-        self.acls.may(AclOperation::IdempotentWrite, ResourceKind::Cluster, CLUSTER)
+        let may = self.acls.may(AclOperation::IdempotentWrite, ResourceKind::Cluster, CLUSTER)
             || self.acls.may(AclOperation::Write, ResourceKind::Topic, SOME_TOPIC)
-            || organisation.allows_any(&self.acls.actor(), AclOperation::Write, ResourceKind::Topic)
+            || organisation.allows_any(&self.acls.actor(), AclOperation::Write, ResourceKind::Topic);
+        if may { Ok(()) } else { Err(self.denied(AclOperation::IdempotentWrite, ResourceKind::Cluster, CLUSTER)) }
     }
 
     /// Whether the client may change the organisation's ACLs.
@@ -305,14 +355,19 @@ impl Session {
         if self.gate.permissions.anyone_shares { Ok(()) } else { self.cluster(AclOperation::Alter) }
     }
 
-    /// Whether the client may change this user's credentials. Changing a super user's password would amount to being
+    /// Checks that the client may change this user's credentials. Changing a super user's password would amount to being
     /// one.
-    pub fn may_alter_user(&self, name: &str) -> bool {
+    pub fn may_alter_user(&self, name: &str) -> Result<(), Failure> {
         let super_users = &self.gate.permissions.super_users;
         let is_super_user = super_users.iter().any(|user| user.strip_prefix("User:") == Some(name));
         // The first password is exempt, so that the operator who sets up the node can create it.
         let has_password = || self.gate.ledgers.organisation().users().iter().any(|(user, _)| user == name);
-        self.is_super_user() || !is_super_user || !has_password()
+        if self.is_super_user() || !is_super_user || !has_password() {
+            return Ok(());
+        }
+        let reason = "only super users change how a super user logs in";
+        self.note_refusal("user", &format!("User:{name}"), reason);
+        Err(Failure::new(Refusal::ClusterDenied, reason))
     }
 
     /// What [`Self::partner_rules`] decides, without counting a denial.
@@ -322,27 +377,27 @@ impl Session {
 
     /// Only super users change what partners may do.
     pub fn partner_rules(&self) -> Result<(), Failure> {
-        let reason = || {
-            format!(
-                "{} may not change what partners may do: only super.users of the node's configuration may",
-                self.context.principal
-            )
+        self.super_user("change what partners may do")
+    }
+
+    fn denied(&self, operation: AclOperation, resource: ResourceKind, name: &str) -> Failure {
+        self.count_denial();
+        self.note_denial(operation, resource, name, "");
+        let (refusal, what) = match resource {
+            ResourceKind::Topic => (Refusal::TopicDenied, format!("topic '{name:.QUOTED_MAX$}'")),
+            ResourceKind::Group => (Refusal::GroupDenied, format!("group '{name:.QUOTED_MAX$}'")),
+            ResourceKind::TransactionalId => (Refusal::TxnIdDenied, format!("transactional id '{name:.QUOTED_MAX$}'")),
+            _ => (Refusal::ClusterDenied, "the cluster".to_owned()),
         };
-        if self.may_share() { Ok(()) } else { Err(Failure::new(self.counted(Refusal::ClusterDenied), reason())) }
+        let (principal, host) = (&self.context.principal, self.context.address.ip().to_canonical());
+        Failure::new(
+            refusal,
+            format!("{principal} from {host} may not {operation:?} {what}, by the organisation's ACLs"),
+        )
     }
 
-    fn denied(&self, operation: AclOperation, what: &str) -> Failure {
-        let reason = format!(
-            "{} from {} may not {operation:?} {what}, by the organisation's ACLs",
-            self.context.principal,
-            self.context.address.ip().to_canonical()
-        );
-        Failure::new(self.counted(Refusal::TopicDenied), reason)
-    }
-
-    fn counted(&self, denial: Refusal) -> Refusal {
+    fn count_denial(&self) {
         self.count(None, Signal::DeniedRequests, 1);
-        denial
     }
 
     /// The client's authorised operations on a resource, as the bit field of KIP-430.

@@ -2,6 +2,7 @@
 //! the principal `Org:NAME` and are on the system ledger.
 
 use super::Session;
+use crate::audit::Change;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 use waybill_ledger::organisation::{
@@ -71,6 +72,17 @@ impl Rule {
             Rule::Partner(PartnerRule { topics, partner, operation: *operation, allow: acl.allow, until_ms: None })
         };
         Ok(operations.iter().map(rule).collect())
+    }
+
+    fn change(&self, action: &'static str) -> Change {
+        let Acl { resource, pattern, name, principal, host, operation, allow } = self.to_acl();
+        Change::new("acl", action, principal)
+            .with("permission", if allow { "Allow" } else { "Deny" })
+            .with("operation", format!("{operation:?}"))
+            .with("resource", format!("{resource:?}"))
+            .with("pattern", format!("{pattern:?}"))
+            .with("name", name)
+            .with("host", host)
     }
 
     /// The rule as an ACL.
@@ -183,6 +195,17 @@ impl Session {
 
     /// Changes rules. Only super users change those for partners.
     pub async fn alter_rules(&self, removed: Vec<Rule>, added: Vec<Rule>, deadline: Instant) -> Result<(), Failure> {
+        if removed.iter().chain(&added).any(|rule| matches!(rule, Rule::Partner(_))) {
+            self.partner_rules()?;
+        }
+        let changes =
+            removed.iter().map(|rule| rule.change("delete")).chain(added.iter().map(|it| it.change("create")));
+        let begun: Vec<_> = changes.map(|change| self.begin(change)).collect();
+        let stored = self.store_rules(removed, added, deadline).await;
+        begun.into_iter().fold(stored, |stored, begun| begun.end(stored))
+    }
+
+    async fn store_rules(&self, removed: Vec<Rule>, added: Vec<Rule>, deadline: Instant) -> Result<(), Failure> {
         let ledgers = &self.gate.ledgers;
         if !ledgers.system().rules().policies_can_change() {
             let reason = "the network does not yet follow the rules that allow changing permissions: see `waybill network rules`";
@@ -191,7 +214,6 @@ impl Session {
         let (removed_acls, removed_rules) = divided(removed);
         let (added_acls, added_rules) = divided(added);
         if !removed_rules.is_empty() || !added_rules.is_empty() {
-            self.partner_rules()?;
             added_rules.iter().filter(|rule| rule.allow).try_for_each(|rule| check_names(ledgers, rule))?;
             check_paths(ledgers, &removed_rules, &added_rules)?;
             let removed = removed_rules.into_iter().chain(replaced(ledgers, &added_rules)).collect();

@@ -5,7 +5,8 @@
 use super::describe_client_quotas::{CLIENT_ID, IP, USER, is_of_ip, key_name};
 use super::together::repeated;
 use crate::access::Session;
-use kafka_protocol::messages::alter_client_quotas_request::{EntityData, OpData};
+use crate::audit::Change;
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse, alter_client_quotas_response};
 use rustls::pki_types::ServerName;
 use waybill_ledger::organisation::{AclOperation, Answer, Command, QuotaChange, QuotaEntity, QuotaKey};
@@ -32,7 +33,9 @@ pub async fn handle(
             }
             changes(entity, &entry.ops, know_all)
         }) {
-            Ok(changes) if !request.validate_only && !changes.is_empty() => alter(ledgers, changes).await,
+            Ok(changes) if !request.validate_only && !changes.is_empty() => {
+                session.begin(change(&entry)).end(alter(ledgers, changes).await)
+            }
             checked => checked.map(drop),
         };
         let (code, reason) = match altered {
@@ -52,6 +55,15 @@ pub async fn handle(
         );
     }
     AlterClientQuotasResponse::default().with_entries(entries)
+}
+
+/// The entity is named as in `user=alice,client-id=<default>`. A quota that is removed is null.
+fn change(entry: &EntryData) -> Change {
+    let part =
+        |it: &EntityData| format!("{}={}", it.entity_type.as_str(), it.entity_name.as_deref().unwrap_or("<default>"));
+    let quotas = entry.ops.iter().map(|op| (op.key.as_str(), (!op.remove).then_some(op.value)));
+    Change::new("quota", "set", entry.entity.iter().map(part).collect::<Vec<_>>().join(","))
+        .with("quotas", quotas.collect::<serde_json::Value>())
 }
 
 async fn alter(ledgers: &Ledgers, changes: Vec<QuotaChange>) -> Result<(), Refused> {

@@ -7,6 +7,7 @@
 use crate::access::Session;
 use crate::api::describe_configs::{BROKER, GROUP, TOPIC, WITHOUT_EFFECT, broker_resource};
 use crate::api::together::repeated;
+use crate::audit::Change;
 use crate::topics::Topics;
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, GroupId, IncrementalAlterConfigsRequest,
@@ -140,11 +141,13 @@ async fn alter(
     if validate_only {
         return Ok(());
     }
-    let settings = BTreeMap::from_iter(settings).into_iter().collect();
-    match ledgers.write_organisation(Command::Configure(Configure { resource, settings })).await? {
-        Answer::Refused(refusal) => Err(Failure::new(Refusal::InvalidRequest, refusal)),
-        _ => Ok(()),
-    }
+    let change =
+        Change::new(if kind == GROUP { "group" } else { "broker" }, "configure", name).with_settings(&settings);
+    let (begun, settings) = (session.begin(change), BTreeMap::from_iter(settings).into_iter().collect());
+    begun.end(match ledgers.write_organisation(Command::Configure(Configure { resource, settings })).await {
+        Ok(Answer::Refused(refusal)) => Err(Failure::new(Refusal::InvalidRequest, refusal)),
+        written => written.map(drop).map_err(Failure::from),
+    })
 }
 
 fn check_for_broker(settings: &Settings) -> Result<(), Failure> {
@@ -190,8 +193,9 @@ async fn alter_topic(
     let is_meant =
         topics.copy_rule.is_in_force() && wanted(&without)?.iter().any(|(name, _)| name == settings::MIN_INSYNC);
     let topic = topics.created(session, topic, AclOperation::AlterConfigs).await?;
+    let begun = session.begin(Change::new("topic", "configure", name).with_settings(&settings));
     let settings = settings::stored(&topic.topic.policy.settings, settings, is_meant);
-    topics.alter_settings(&topic, settings, Instant::now() + TIMEOUT).await
+    begun.end(topics.alter_settings(&topic, settings, Instant::now() + TIMEOUT).await)
 }
 
 /// Applies incremental changes to settings. As in Kafka, only the result is checked for unknown names.

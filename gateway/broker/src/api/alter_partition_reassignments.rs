@@ -4,6 +4,7 @@
 //! A request without replicas cancels a pending reassignment.
 
 use crate::access::Session;
+use crate::audit::Change;
 use crate::topics::{self, Topics};
 use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use kafka_protocol::messages::alter_partition_reassignments_response::{
@@ -48,7 +49,8 @@ async fn of_topic(
     let moves: Vec<(u32, Vec<NodeId>)> = moves.collect();
     if let Ok(topic) = &topic
         && !moves.is_empty()
-        && let Err(failure) = topics.relocate(topic, moves, timeout).await
+        && let Err(failure) =
+            session.begin(change(&topic.name, &moves)).end(topics.relocate(topic, moves, timeout).await)
     {
         outcomes.iter_mut().filter(|(_, placed)| placed.is_ok()).for_each(|(_, placed)| *placed = Err(failure.clone()));
     }
@@ -62,6 +64,11 @@ async fn of_topic(
         }
     });
     ReassignableTopicResponse::default().with_name(wanted.name).with_partitions(partitions.collect())
+}
+
+fn change(topic: &str, moves: &[(u32, Vec<NodeId>)]) -> Change {
+    let nodes = moves.iter().map(|(index, nodes)| (index.to_string(), nodes.iter().map(|it| it.0).collect::<Vec<_>>()));
+    Change::new("topic", "reassign", topic).with("replicas", nodes.collect::<serde_json::Value>())
 }
 
 /// A partition's target replicas, or its current ones if the move is cancelled.

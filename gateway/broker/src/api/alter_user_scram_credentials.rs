@@ -5,6 +5,8 @@
 //! The client salts and hashes the password. The gateway derives the two SCRAM keys from that and discards the rest.
 
 use crate::access::Session;
+use crate::audit::Change;
+use crate::security::Mechanism;
 use crate::security::from_salted_password;
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -46,7 +48,7 @@ pub async fn handle(
             Ok(_) if permitted.is_err() => {
                 outcomes.insert(user, Err((Refusal::ClusterDenied, "the organisation's ACLs do not allow it")));
             }
-            Ok(_) if !session.may_alter_user(&user) => {
+            Ok(_) if session.may_alter_user(&user).is_err() => {
                 outcomes
                     .insert(user, Err((Refusal::ClusterDenied, "only super users change how a super user logs in")));
             }
@@ -55,9 +57,10 @@ pub async fn handle(
         }
     }
     for changes in commands(accepted) {
-        for (user, outcome) in write(ledgers, changes).await {
+        let begun: Vec<_> = changes.iter().map(|it| session.begin(described(it))).collect();
+        for ((user, outcome), begun) in write(ledgers, changes).await.into_iter().zip(begun) {
             let known = outcomes.entry(user).or_insert(Ok(()));
-            *known = known.and(outcome);
+            *known = known.and(begun.end(outcome));
         }
     }
     let results = outcomes.into_iter().map(|(user, outcome)| result(user, outcome));
@@ -81,6 +84,12 @@ fn mechanism(change: &UserChange) -> ScramMechanism {
         UserChange::Set(set) => set.mechanism,
         UserChange::Delete(delete) => delete.mechanism,
     }
+}
+
+fn described(change: &UserChange) -> Change {
+    let action = if matches!(change, UserChange::Set(_)) { "set-password" } else { "delete-password" };
+    Change::new("user", action, format!("User:{}", change.user()))
+        .with("mechanism", Mechanism::Scram(mechanism(change)).name())
 }
 
 /// Groups changes into ledger commands. A user's changes stay in one command, since a command is atomic.

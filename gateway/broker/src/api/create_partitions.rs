@@ -3,6 +3,7 @@
 
 use crate::access::Session;
 use crate::api::together::{distinct, together};
+use crate::audit::Change;
 use crate::topics::{self, Topics};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -54,5 +55,6 @@ async fn add_partitions(
     if validate_only {
         return Ok(());
     }
-    topics.add_partitions(planned, timeout).await
+    let change = Change::new("topic", "add-partitions", &topic.name).with("partitions", wanted.count);
+    session.begin(change).end(topics.add_partitions(planned, timeout).await)
 }

@@ -104,7 +104,7 @@ async fn create(
         let planned = topics.plan(&new)?;
         (Uuid::nil(), planned.partitions, planned.settings)
     } else {
-        let created = topics.create(&new, timeout).await?;
+        let created = topics.create_for(session, &new, timeout).await?;
         (Uuid::from_bytes(created.id.0), created.partitions.clone(), created.policy.settings.clone())
     };
     Ok(Created { id, partitions: partitions.len(), replicas: partitions.first().map_or(0, Vec::len), settings })

@@ -1,6 +1,7 @@
 //! DeleteGroups, versions 0 to 2: deletes groups without members, and their offsets.
 
 use crate::access::Session;
+use crate::audit::Change;
 use crate::groups::coordinator::Coordinator;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
@@ -12,16 +13,17 @@ pub async fn handle(session: &Session, groups: &Coordinator, request: DeleteGrou
     let mut results = Vec::with_capacity(request.groups_names.len());
     for name in request.groups_names {
         let deleted = match session.group(&name, AclOperation::Delete) {
-            Ok(group) => groups.delete(&group).await,
+            Ok(group) => {
+                session.begin(Change::new("group", "delete", name.as_str())).end(match groups.delete(&group).await {
+                    Ok(Ok(true)) => Ok(()),
+                    Ok(Ok(false)) => Err(Refusal::UnknownGroup),
+                    Ok(Err(error)) => Err(Refusal::from(error)),
+                    Err(refusal) => Err(refusal),
+                })
+            }
             Err(refusal) => Err(refusal),
         };
-        let refusal = match deleted {
-            Ok(Ok(true)) => None,
-            Ok(Ok(false)) => Some(Refusal::UnknownGroup),
-            Ok(Err(error)) => Some(Refusal::from(error)),
-            Err(refusal) => Some(refusal),
-        };
-        let result = DeletableGroupResult::default().with_error_code(refusal.map_or(0, Refusal::code));
+        let result = DeletableGroupResult::default().with_error_code(deleted.err().map_or(0, Refusal::code));
         results.push(result.with_group_id(name));
     }
     DeleteGroupsResponse::default().with_results(results)

@@ -3,6 +3,7 @@
 
 use crate::access::{Authorised, Session};
 use crate::api::together::{partitions_once, together};
+use crate::audit::Change;
 use crate::exchange::Exchange;
 use crate::topics;
 use kafka_protocol::messages::delete_records_request::DeleteRecordsPartition;
@@ -31,7 +32,7 @@ pub async fn handle(
         let known = &shortenable(session, exchange, &topic.name);
         let partitions = together(topic.partitions, |wanted| async move {
             let shortened = match known {
-                Ok(topic) => Box::pin(shorten(exchange, topic, &wanted, deadline)).await,
+                Ok(topic) => Box::pin(shorten(session, exchange, topic, &wanted, deadline)).await,
                 Err(failure) => Err(failure.refusal),
             };
             DeleteRecordsPartitionResult::default()
@@ -60,6 +61,7 @@ fn shortenable(session: &Session, exchange: &Exchange, name: &str) -> Result<Aut
 }
 
 async fn shorten(
+    session: &Session,
     exchange: &Exchange,
     topic: &Authorised<NamedTopic>,
     wanted: &DeleteRecordsPartition,
@@ -74,7 +76,9 @@ async fn shorten(
         return Err(Refusal::OffsetOutOfRange);
     }
     if log_start > reader.log_start_offset() {
-        retention::delete_before(&partition.replica, log_start, deadline).await?;
+        let change = Change::new("topic", "delete-records", &topic.name);
+        let begun = session.begin(change.with("partition", wanted.partition_index).with("before", log_start));
+        begun.end(retention::delete_before(&partition.replica, log_start, deadline).await)?;
     }
     Ok(reader.log_start_offset())
 }

@@ -3,6 +3,7 @@
 
 use crate::access::Session;
 use crate::api::together::{distinct, together};
+use crate::audit::Change;
 use crate::topics::{self, Topics};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
@@ -55,7 +56,10 @@ async fn delete(
         Err(Failure { refusal, reason }) => {
             let name = wanted.name.as_ref().filter(|name| session.may_free(name));
             return match name {
-                Some(name) => match topics.naming.free_name(name).await {
+                Some(name) => match session
+                    .begin(Change::new("name", "free", name.as_str()))
+                    .end(topics.naming.free_name(name).await)
+                {
                     Ok(()) => result,
                     Err(refusal) => refused(result, refusal, None),
                 },
@@ -66,7 +70,7 @@ async fn delete(
     let result = result
         .with_name(Some(TopicName(StrBytes::from_string(topic.name.clone()))))
         .with_topic_id(uuid::Uuid::from_bytes(topic.id().0));
-    match topics.delete(&topic, timeout).await {
+    match topics.delete(session, &topic, timeout).await {
         Ok(()) => result,
         Err(Failure { refusal, reason }) => refused(result, refusal, reason),
     }

@@ -11,7 +11,6 @@ use kafka_protocol::messages::{
     ProducerId, TopicName, TransactionalId,
 };
 use std::collections::HashSet;
-use uuid::Uuid;
 use waybill_ledger::organisation::{AclOperation, ResourceKind, Txn, TxnPhase};
 use waybill_protocol::error::Refusal;
 use waybill_protocol::pattern;
@@ -61,7 +60,7 @@ pub async fn describe(
 fn described(session: &Session, txn: &Txn) -> Described {
     let ledgers = Vec::from_iter(&txn.partitions);
     let topics = ledgers.chunk_by(|one, next| one.topic == next.topic).filter_map(|ledgers| {
-        let topic = session.topic_by_id(Uuid::from_bytes(ledgers[0].topic.0), AclOperation::Describe).ok()?;
+        let topic = session.visible_topic(ledgers[0].topic)?;
         let partitions = ledgers.iter().map(|ledger| ledger.partition as i32);
         Some(
             TopicData::default().with_topic(TopicName(topic.name.clone().into())).with_partitions(partitions.collect()),

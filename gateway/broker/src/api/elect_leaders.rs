@@ -2,6 +2,7 @@
 //! the gateway that is asked can lead.
 
 use crate::access::Session;
+use crate::audit::Change;
 use crate::leaders;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
@@ -43,7 +44,12 @@ pub async fn handle(session: &Session, ledgers: &Ledgers, request: ElectLeadersR
     let planned: Vec<_> = asked.into_iter().map(of_topic).collect();
     let wanted: BTreeMap<_, _> =
         planned.iter().flat_map(|(_, elections)| elections).filter_map(|(_, election)| election.ok()).collect();
+    let change = || Change::new("cluster", "elect-leaders", "").with("partitions", wanted.len());
+    let (begun, count) = ((!wanted.is_empty()).then(|| session.begin(change())), wanted.len());
     let elected = leaders::elect(ledgers, wanted).await;
+    if let Some(begun) = begun {
+        begun.end_with((elected.len() < count).then(|| format!("only {} have moved", elected.len())));
+    }
     let results = planned.into_iter().map(|(topic, elections)| {
         let partitions = elections.into_iter().filter_map(|(index, election)| {
             let code = match election {

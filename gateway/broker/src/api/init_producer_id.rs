@@ -34,8 +34,10 @@ async fn init(
     request: &InitProducerIdRequest,
 ) -> Result<ProducerEpoch, Refusal> {
     let id = match &request.transactional_id {
-        None if !session.may_be_idempotent() => return Err(Refusal::ClusterDenied),
-        None => return Ok(ProducerEpoch { id: ids.next().await?, epoch: 0 }),
+        None => {
+            session.may_be_idempotent()?;
+            return Ok(ProducerEpoch { id: ids.next().await?, epoch: 0 });
+        }
         Some(id) if id.is_empty() => return Err(Refusal::InvalidRequest),
         Some(id) => session.txn_id(id, AclOperation::Write)?,
     };

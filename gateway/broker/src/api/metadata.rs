@@ -114,7 +114,7 @@ pub(super) async fn named(
     match session.topic(name, AclOperation::Describe) {
         Err(Failure { refusal: Refusal::UnknownTopicOrPartition, .. }) if may_create => {
             session.new_topic(NewTopic::named(name))?;
-            topics.ensure(name, CREATE_TIMEOUT).await.map_err(|failure| match failure.refusal {
+            topics.ensure(session, name, CREATE_TIMEOUT).await.map_err(|failure| match failure.refusal {
                 // The name is bound to a partner's topic that is not available now.
                 Refusal::TopicExists => Refusal::UnknownTopicOrPartition.into(),
                 _ => failure,

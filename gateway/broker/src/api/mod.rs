@@ -55,6 +55,7 @@ use std::sync::Arc;
 use waybill_tasks::Tasks;
 
 use crate::access::Session;
+use crate::audit::Door;
 use crate::broker::Broker;
 use crate::observe::detector::Signal;
 use crate::session::ConnectionError;
@@ -84,7 +85,7 @@ pub enum Begun {
 
 /// Accepts a request. Only Produce starts work before its turn to respond.
 pub async fn begin(broker: &Arc<Broker>, context: Context, request: Request) -> Begun {
-    let session = Session::new(broker.gate.clone(), context);
+    let session = Session::new(broker.gate.clone(), context, Door::Kafka, request.api().name());
     session.count(None, Signal::Requests, 1);
     match request {
         Request::CreateAcls(_) | Request::DeleteAcls(_) => session.count(None, Signal::PermissionChanges, 1),

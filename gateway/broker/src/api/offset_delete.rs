@@ -4,6 +4,7 @@
 //! group must be empty.
 
 use crate::access::{Authorised, Session};
+use crate::audit::Change;
 use crate::groups::coordinator::Coordinator;
 use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use kafka_protocol::messages::{GroupId, OffsetDeleteRequest, OffsetDeleteResponse};
@@ -48,7 +49,7 @@ pub async fn handle(session: &Session, groups: &Coordinator, request: OffsetDele
         OffsetDeleteResponseTopic::default().with_partitions(answers.collect()).with_name(topic.name)
     });
     let topics = topics.collect();
-    match delete(groups, &group, partitions).await {
+    match delete(session, groups, &group, partitions).await {
         Ok(()) => OffsetDeleteResponse::default().with_topics(topics),
         Err(refusal) => OffsetDeleteResponse::default().with_error_code(refusal.code()),
     }
@@ -60,6 +61,7 @@ async fn subscription(groups: &Coordinator, group: &Authorised<GroupId>) -> Resu
 }
 
 async fn delete(
+    session: &Session,
     groups: &Coordinator,
     group: &Authorised<GroupId>,
     partitions: Vec<(TopicId, u32)>,
@@ -67,12 +69,15 @@ async fn delete(
     if partitions.is_empty() {
         return Ok(());
     }
+    let begun =
+        session.begin(Change::new("group", "delete-offsets", group.as_str()).with("partitions", partitions.len()));
     let delete = DeleteOffsets { group: group.to_string(), partitions };
-    match groups.write(&Command::DeleteOffsets(delete)).await? {
-        Answer::OffsetsDeleted(_) => Ok(()),
-        other => {
+    begun.end(match groups.write(&Command::DeleteOffsets(delete)).await {
+        Ok(Answer::OffsetsDeleted(_)) => Ok(()),
+        Err(refusal) => Err(refusal),
+        Ok(other) => {
             tracing::error!(group = group.as_str(), answer = ?other, "the organisation's ledger did not delete the offsets");
             Err(Refusal::CoordinatorUnavailable)
         }
-    }
+    })
 }

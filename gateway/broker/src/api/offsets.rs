@@ -313,8 +313,7 @@ fn positions(
     let committed = ledger.committed_all(group);
     let of_topics = committed.chunk_by(|(one, ..), (next, ..)| one == next);
     let known = of_topics.filter_map(|of_topic| {
-        let id = uuid::Uuid::from_bytes(of_topic[0].0.0);
-        let topic = session.topic_by_id(id, AclOperation::Describe).ok()?;
+        let topic = session.visible_topic(of_topic[0].0)?;
         let positions =
             of_topic.iter().map(|(id, index, committed)| position(*id, *index as i32, Some(committed.clone())));
         Some((TopicName(StrBytes::from_string(topic.name.clone())), positions.collect()))

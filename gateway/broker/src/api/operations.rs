@@ -30,7 +30,7 @@ pub(super) fn on_topic(session: &Session, topic: &Authorised<NamedTopic>) -> i32
             let trades = session.trades() || !matches!(operation, Read | Write);
             // Deleting a partner's topic only unbinds its name, which does not count.
             let deletes = *operation != Delete || !topic.is_bound();
-            trades && deletes && session.topic(&topic.name, *operation).is_ok()
+            trades && deletes && session.may_use(topic, *operation)
         });
     allowed.fold(0, |bits, operation| bits | 1 << operation.code())
 }

@@ -3,6 +3,7 @@
 //! transaction's atomicity, and is refused.
 
 use crate::access::Session;
+use crate::audit::Change;
 use crate::exchange::Exchange;
 use crate::exchange::publish::acknowledge;
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
@@ -64,8 +65,11 @@ async fn abort(
     }
     let marker =
         Marker { producer_id, producer_epoch: asked.producer_epoch, number: txn.number, ending: Ending::Abort };
-    match ledgers::order(&replica, Transaction::Marker(marker)).await.ok_or(Refusal::RequestTimedOut)? {
-        Outcome::Rejected(Rejection::TxnExpired) => Ok(()),
-        outcome => acknowledge(outcome).map(drop),
-    }
+    let change =
+        Change::new("topic", "abort-transaction", topic).with("partition", index).with("producer", producer_id);
+    session.begin(change).end(match ledgers::order(&replica, Transaction::Marker(marker)).await {
+        None => Err(Refusal::RequestTimedOut),
+        Some(Outcome::Rejected(Rejection::TxnExpired)) => Ok(()),
+        Some(outcome) => acknowledge(outcome).map(drop),
+    })
 }

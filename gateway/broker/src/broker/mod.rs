@@ -3,6 +3,7 @@
 mod background;
 
 use crate::access::Gate;
+use crate::audit::Audit;
 use crate::exchange::Exchange;
 use crate::files::Files;
 use crate::groups::commits::Commits;
@@ -83,6 +84,9 @@ pub enum BrokerError {
     /// The connector's stores failed to open.
     #[error("the connector's stores: {0}")]
     Connector(#[from] waybill_connector::store::disk::OpenError),
+    /// The audit log cannot be opened.
+    #[error("the audit log: {0}")]
+    Audit(std::io::Error),
     /// A file in its directory cannot be used.
     #[error("{path}: {source}")]
     File {
@@ -149,6 +153,7 @@ pub struct Broker {
     pub arrears: Arrears,
     /// The memory for requests with many elements, while they are answered.
     pub(crate) decoding: Arc<Budget>,
+    audit: Arc<Audit>,
     group_key: GroupKey,
     tasks: Tasks,
 }
@@ -164,6 +169,8 @@ impl Broker {
         data_dir::check_unused(&dir)?;
         let arrears =
             Arrears::load(&dir).map_err(|source| BrokerError::File { path: dir.display().to_string(), source })?;
+        let audit = Audit::open(settings.audit.clone(), &dir, identity.org.clone(), identity.node);
+        let audit = audit.map_err(BrokerError::Audit)?;
         let has_connector = roster.node(identity.node).is_some_and(|entry| entry.connector_address.is_some());
         // Before the port starts, or it would take early pulls for links.
         let entrances = has_connector.then(|| Entrances::new(&port, connector_listener));
@@ -253,7 +260,8 @@ impl Broker {
             files: Files::new(exchange.clone(), topics.clone(), quotas.clone()),
             exchange,
             txns: TxnCoordinator::new(ledgers.clone(), groups.clone(), commits.clone(), timeout_ms_max, tasks.clone()),
-            gate: Arc::new(Gate::new(naming.clone(), settings.permissions.clone(), detection.clone())),
+            gate: Arc::new(Gate::new(naming.clone(), settings.permissions.clone(), detection.clone(), audit.clone())),
+            audit,
             topics,
             events: Arc::new(Events { naming: naming.clone(), settings: settings.events.clone() }),
             users: Arc::new(Users::new(consensus.organisation().clone(), &secret)),
@@ -310,6 +318,7 @@ impl Broker {
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             self.tasks.shutdown().await;
+            self.audit.close().await;
             self.exchange.shutdown().await;
             self.ledgers.consensus.shutdown().await;
         })

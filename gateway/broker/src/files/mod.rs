@@ -119,8 +119,11 @@ impl Files {
         let given = given.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
         let settings = settings::check(given.chain([(CONTENT, Some("files"))]), self.exchange.ledgers.system().rules());
         let new = NewTopic { settings: settings.map_err(FileError::Invalid)?, ..NewTopic::named(name) };
-        session.map(|session| session.new_topic(new.clone())).transpose()?;
-        match Box::pin(self.topics.create(&new, TIMEOUT)).await {
+        let created = match session {
+            Some(session) => Box::pin(self.topics.create_for(session, &*session.new_topic(new)?, TIMEOUT)).await,
+            None => Box::pin(self.topics.create(&new, TIMEOUT)).await,
+        };
+        match created {
             Ok(_) => Ok(true),
             Err(Failure { refusal: Refusal::TopicExists, .. }) => {
                 let is_known = || self.find(None, name, AclOperation::Describe).ok();

@@ -4,6 +4,7 @@ use super::layout::Note;
 use super::log::AT_ONCE;
 use super::writer::rejected;
 use super::{Condition, File, FileError, FileTopic, TIMEOUT};
+use crate::audit::{Begun, Change};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,8 +80,10 @@ impl FileTopic {
         if files.is_empty() && erased.unknown == 0 {
             return self.guard(name, &Condition::None).await.and(Err(FileError::NoFile));
         }
-        let erasing = erase_files(&partition, org, files, reason, Instant::now() + TIMEOUT);
-        Box::pin(erasing).await.map(|()| erased).map_err(FileError::Unavailable)
+        let change = Change::new("file", "erase", &*self.name).with("offsets", Vec::from_iter(files.iter().copied()));
+        let begun = self.session.as_ref().map(|session| session.begin(change.with("reason", reason)));
+        let done = Box::pin(erase_files(&partition, org, files, reason, Instant::now() + TIMEOUT)).await;
+        begun.into_iter().fold(done, |done, begun| begun.end(done)).map(|()| erased).map_err(FileError::Unavailable)
     }
 
     /// The manifests with this name, oldest first, and how many others cannot be read now.
@@ -142,6 +145,12 @@ impl FileTopic {
 }
 
 impl File {
+    /// Begins the export of the file's receipt, which has its name and metadata. `None` for the node's own work.
+    pub fn begin_export(&self) -> Option<Begun> {
+        let change = Change::export("file", "receipt", &*self.topic.name).with("offset", self.entry.base_offset);
+        self.topic.session.as_ref().map(|session| session.begin(change))
+    }
+
     /// Drops this version of a file of ours, whose original has changed.
     pub async fn withdraw(&self) -> Result<(), FileError> {
         match self.topic.log.drop_files(vec![self.id()], DropReason::Withdrawn, None).await? {

@@ -3,7 +3,7 @@
 //! ApiVersions does not list it. It has a version 1 header and no body, and its response is an error code. After code 0 the
 //! connection belongs to a [`Handler`], and still counts towards the listener's limits.
 
-use crate::access::Session;
+use crate::session::Context;
 use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -27,7 +27,7 @@ pub struct Handover {
     /// What follows the response.
     pub socket: Box<dyn Socket>,
     /// Who is at its other end.
-    pub session: Session,
+    pub context: Context,
     /// Its access to the node's memory for large requests.
     pub share: Share,
     /// Stops when the node does.

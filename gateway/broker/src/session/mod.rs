@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use waybill_node::listener::Listener;
+use waybill_node::listener::{Listener, SecurityProtocol};
 use waybill_protocol::fetch::FetchSession;
 use waybill_protocol::wire::frame::RequestHeader;
 use waybill_protocol::wire::response::{EncodeError, Response};
@@ -76,6 +76,21 @@ impl Context {
             throttle_time: Duration::ZERO,
             fetch_session: caller.fetch_session.clone(),
             software: caller.software.clone(),
+        }
+    }
+
+    /// For a request that has not come in Kafka's protocol. The gate and the quotas read only what is given here.
+    pub fn outside(principal: Principal, address: SocketAddr, client_id: &'static str) -> Self {
+        Context {
+            version: 0,
+            correlation_id: 0,
+            client_id: client_id.into(),
+            address,
+            listener: Arc::new(Listener::new(SecurityProtocol::SaslSsl, address.into())),
+            principal,
+            throttle_time: Duration::ZERO,
+            fetch_session: Default::default(),
+            software: Default::default(),
         }
     }
 

@@ -2,6 +2,8 @@
 
 use super::Topics;
 use crate::access::Authorised;
+use crate::access::Session;
+use crate::audit::Change;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -43,7 +45,18 @@ fn created(topic: &NamedTopic) -> Result<&Topic, Failure> {
 impl Topics {
     /// Deletes a topic of ours and waits until this node has applied that. For a partner's topic, only removes its
     /// local name.
-    pub async fn delete(&self, topic: &Authorised<NamedTopic>, timeout: Duration) -> Result<(), Failure> {
+    pub async fn delete(
+        &self,
+        session: &Session,
+        topic: &Authorised<NamedTopic>,
+        timeout: Duration,
+    ) -> Result<(), Failure> {
+        let (resource, action) =
+            if topic.is_awaited() || topic.is_bound() { ("name", "free") } else { ("topic", "delete") };
+        session.begin(Change::new(resource, action, &topic.name)).end(self.remove(topic, timeout).await)
+    }
+
+    async fn remove(&self, topic: &NamedTopic, timeout: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
         if topic.is_awaited() || topic.is_bound() {
             // Consumers that still read the topic bind the name again.

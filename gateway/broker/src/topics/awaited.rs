@@ -23,7 +23,7 @@ impl Topics {
         if !topic.is_awaited() {
             return Ok(topic);
         }
-        self.create_awaited(&topic, CREATE_TIMEOUT).await?;
+        self.create_awaited(session, &topic, CREATE_TIMEOUT).await?;
         session.topic(&topic.name, operation)
     }
 
@@ -43,9 +43,9 @@ impl Topics {
     }
 
     /// Creates an awaited topic as the organisation's own, with the id that clients already know.
-    async fn create_awaited(&self, awaited: &NamedTopic, timeout: Duration) -> Result<(), Failure> {
+    async fn create_awaited(&self, session: &Session, awaited: &NamedTopic, timeout: Duration) -> Result<(), Failure> {
         let new = NewTopic { partitions: awaited.topic.partitions.len() as i32, ..NewTopic::named(&awaited.name) };
-        match self.create(&new, timeout).await {
+        match self.create_for(session, &new, timeout).await {
             // Another client may have created it concurrently.
             Ok(_) | Err(Failure { refusal: Refusal::TopicExists, .. }) => Ok(()),
             Err(failure) => Err(failure),

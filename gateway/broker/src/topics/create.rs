@@ -1,6 +1,8 @@
 //! Creates topics by transactions on the system ledger, or on the organisation's. A topic is usable once this node's replicas have started.
 
 use super::Topics;
+use crate::access::Session;
+use crate::audit::Change;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -214,9 +216,21 @@ impl Topics {
         Ok(topic)
     }
 
+    /// Like [`create`](Self::create), at the request of a user who may.
+    pub async fn create_for(
+        &self,
+        session: &Session,
+        new: &NewTopic,
+        timeout: Duration,
+    ) -> Result<Arc<Topic>, Failure> {
+        let change = Change::new("topic", "create", &new.name).with_settings(&new.settings);
+        let begun = session.begin(change.with("partitions", Some(new.partitions).filter(|count| *count > 0)));
+        begun.end(self.create(new, timeout).await)
+    }
+
     /// Makes a name that a client asked for resolve: to an awaited topic or, under older rules, to a new topic of our
     /// own with the defaults.
-    pub async fn ensure(&self, name: &str, timeout: Duration) -> Result<(), Failure> {
+    pub async fn ensure(&self, session: &Session, name: &str, timeout: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
         if let Some(NameTarget::Partner(bound)) = self.ledgers.organisation().meaning(name)
             && bound.owner != self.ledgers.org
@@ -227,7 +241,7 @@ impl Topics {
         if self.ledgers.system().rules().names_belong_to_organisations() && !self.naming.is_own_name(name) {
             return self.await_topic(name, timeout).await;
         }
-        match self.create(&NewTopic::named(name), timeout).await {
+        match self.create_for(session, &NewTopic::named(name), timeout).await {
             Err(Failure { refusal: Refusal::TopicExists, .. }) => {
                 // Ordered before ours, and perhaps not known here yet.
                 let found = || self.naming.names().find(name).ok().map(|found| found.topic);

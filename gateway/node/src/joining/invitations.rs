@@ -21,8 +21,10 @@ pub struct Issued {
     pub words: String,
     /// Who has used it.
     pub usage: Usage,
+    /// Whether it was issued with the node's key. Only then does a root in `root.dir` sign for its guest unasked.
+    pub is_signed: bool,
 }
-codec_struct!(Issued { invitation, words, usage });
+codec_struct!(Issued { invitation, words, usage, is_signed });
 
 /// Whether a code is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +71,13 @@ impl Invitations {
     }
 
     /// Adds a code. With `replaces`, unused ones for the same organisation are withdrawn; returns whether there were any.
-    pub fn issue(&self, invitation: Invitation, pin: &Pin, replaces: bool, now_ms: u64) -> Result<bool, String> {
+    pub fn issue(
+        &self,
+        (invitation, is_signed): (Invitation, bool),
+        pin: &Pin,
+        replaces: bool,
+        now_ms: u64,
+    ) -> Result<bool, String> {
         if !(now_ms + 1..=now_ms + VALID_MS_MAX + CLOCK_SLACK_MS).contains(&invitation.expires_ms) {
             return Err("an invitation must expire within a week from now, by the node's clock".into());
         }
@@ -85,7 +93,7 @@ impl Invitations {
             let earlier =
                 all.iter_mut().filter(|it| replaces && it.invitation.org == invitation.org && it.is_open(now_ms));
             let replaced = earlier.map(|issued| issued.usage = Usage::Withdrawn).count();
-            all.push(Issued { invitation, words, usage: Usage::Unused });
+            all.push(Issued { invitation, words, usage: Usage::Unused, is_signed });
             Ok(replaced > 0)
         })
     }

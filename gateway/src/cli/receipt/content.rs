@@ -47,7 +47,7 @@ pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArgument
 }
 
 pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), Reason> {
-    let ExportArguments { topic, partition, offset, from, to, receiver, output, whole_batches, login, .. } = arguments;
+    let ExportArguments { topic, partition, offset, from, to, receiver, output, whole_batches, node, .. } = arguments;
     let bound = |given: &Option<u64>| offset.or(given.map(|given| given.try_into().unwrap_or(Offset::MAX)));
     let request = to_json(&OfRecords {
         topic: topic.clone(),
@@ -56,7 +56,7 @@ pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), Reason
         receiver: receiver.as_ref().map(OrgId::to_string),
         whole_batches: *whole_batches,
     });
-    let (mut remote, deadline) = (login.connect(arguments.node.dir.as_deref()).await?, Instant::now() + EXPORT_TIMEOUT);
+    let (mut remote, deadline) = (node.login.connect(node.dir.as_deref()).await?, Instant::now() + EXPORT_TIMEOUT);
     let (spool, Exported { records, without_content, .. }, _) = loop {
         match download(&mut remote, OfRecords::PATH, &request, output).await {
             Err(RemoteError::Unavailable(_)) if Instant::now() < deadline => tokio::time::sleep(EXPORT_PAUSE).await,

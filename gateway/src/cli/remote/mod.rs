@@ -12,7 +12,7 @@ use config::Config;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::{Request, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,7 +29,7 @@ const PROBE_EVERY: Duration = Duration::from_secs(30);
 /// Where a command logs in, and as whom.
 #[derive(Debug, clap::Args)]
 pub(super) struct LoginArguments {
-    /// Kafka listeners of your organisation, separated by commas. The default is bootstrap.servers of --command-config, or else
+    /// Act as a user, at these Kafka listeners of your organisation, separated by commas. The default is bootstrap.servers of --command-config, or else
     /// the node's own, or else 127.0.0.1:9092.
     #[arg(long, value_name = "HOST:PORT", global = true)]
     pub bootstrap_server: Option<String>,
@@ -88,10 +88,20 @@ impl Drop for Link {
 impl LoginArguments {
     /// Logs in at the first server that answers. Where none is named, `dir` says which node is meant.
     pub async fn connect(&self, dir: Option<&Path>) -> Result<Remote, Reason> {
-        let config = Arc::new(Config::load(self, dir)?);
-        let mut remote = Remote { patience: Duration::ZERO, config, server: 0, link: None, failing_since: None };
+        let mut remote = self.load(dir)?;
         remote.link = Some(remote.dial().await?);
         Ok(remote)
+    }
+
+    /// The same, but the first request logs in.
+    pub fn load(&self, dir: Option<&Path>) -> Result<Remote, Reason> {
+        let config = Arc::new(Config::load(self, dir)?);
+        Ok(Remote { patience: Duration::ZERO, config, server: 0, link: None, failing_since: None })
+    }
+
+    /// Whether the command line asks for a login.
+    pub fn is_given(&self) -> bool {
+        self.bootstrap_server.is_some() || self.command_config.is_some()
     }
 }
 
@@ -121,7 +131,26 @@ impl Remote {
 
     /// Returns a response that is read with [`Remote::next`].
     pub async fn open(&mut self, path: &str, body: Bytes) -> Result<Incoming, RemoteError> {
-        let request = Request::post(path).header("host", "waybill").body(Full::new(body));
+        let (status, response) = self.request(Method::POST, path, body).await?;
+        if status.is_success() {
+            return Ok(response);
+        }
+        let reason = self.watched(response.collect()).await?.to_bytes();
+        let reason = plain(&String::from_utf8_lossy(&reason));
+        Err(match status {
+            StatusCode::SERVICE_UNAVAILABLE => RemoteError::Unavailable(reason),
+            _ => RemoteError::Refused(reason),
+        })
+    }
+
+    /// Like [`Remote::open`], whatever the status.
+    pub async fn request(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<(StatusCode, Incoming), RemoteError> {
+        let request = Request::builder().method(method).uri(path).header("host", "waybill").body(Full::new(body));
         let request = request.map_err(|error| RemoteError::Refused(error.to_string()))?;
         let mut link = match self.link.take().filter(|link| !link.sender.is_closed()) {
             Some(link) => link,
@@ -130,15 +159,12 @@ impl Remote {
         self.watched(link.sender.ready()).await?;
         let (head, response) = self.watched(link.sender.send_request(request)).await?.into_parts();
         self.link = Some(link);
-        if head.status.is_success() {
-            return Ok(response);
-        }
-        let reason = self.watched(response.collect()).await?.to_bytes();
-        let reason = plain(&String::from_utf8_lossy(&reason));
-        Err(match head.status {
-            StatusCode::SERVICE_UNAVAILABLE => RemoteError::Unavailable(reason),
-            _ => RemoteError::Refused(reason),
-        })
+        Ok((head.status, response))
+    }
+
+    /// The server that is asked first.
+    pub fn server(&self) -> String {
+        self.config.servers[self.server].to_string()
     }
 
     /// The next bytes of a response.

@@ -71,7 +71,7 @@ fn card(visit: &Visit, alert: &Alert) -> Markup {
                 @if let (Subject::Partner(partner), Some(named)) = (&finding.subject, &named) {
                     (holds::control(visit, named, partner, if is_about_writes { HoldScope::Writes } else { HoldScope::Pulls }))
                 }
-                @if visit.viewer.may_mark_expected(alert).is_ok() {
+                @if visit.viewer.may_mark_expected(alert) {
                     (form(visit, EXPECT, &[("alert", &id)], html! { button { "Mark as expected" } }))
                 }
             }

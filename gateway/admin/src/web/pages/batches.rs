@@ -51,7 +51,7 @@ fn card(visit: &Visit, Held { named, partition, .. }: &Held, first: Offset, hold
         }
         blockquote { (text(&hold.reason)) }
         p.quiet { "Consumers wait at this batch. Unless it is released, it is rejected at " (date(hold.deadline_ms)) "." }
-        @if visit.viewer.may_decide_batches(named).is_ok() {
+        @if visit.viewer.may_decide_batches(named) {
             (form(visit, RELEASE_BATCH, &[("topic", &named.name), ("partition", &partition), ("offset", &offset)], html! {
                 label { "Reason (partners see it)" input name="reason"; }
                 (no_default_button())

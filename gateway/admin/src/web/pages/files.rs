@@ -71,6 +71,7 @@ pub(super) fn list(visit: &Visit, name: &str, files: &Files) -> Markup {
 /// The receipt of one version, as a download.
 pub(in crate::web) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fields) -> Result<Response, String> {
     let (named, offset) = (viewer.topic(query.text("topic"))?, query.number("offset")?);
+    viewer.may_read(&named).inspect_err(|reason| viewer.note_refusal("topic", &named.name, reason))?;
     let file = open(broker, viewer, &named).await?.version(offset).await.map_err(unavailable)?;
     let (bytes, _) = export_file(broker, &file, None).await.map_err(unavailable)?;
     let reply = response::new(StatusCode::OK, "application/octet-stream", bytes.into());

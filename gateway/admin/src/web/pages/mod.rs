@@ -125,7 +125,10 @@ pub(super) fn answer(visit: &Visit, files: Option<files::Files>, notice: Option<
     let explain = |title, reason: String| Page::new(title, html! { p.empty { (text(reason)) } });
     let (status, page) = match page {
         Ok(page) => (StatusCode::OK, page),
-        Err(Unavailable::Forbidden(reason)) => (StatusCode::FORBIDDEN, explain("Not allowed", reason)),
+        Err(Unavailable::Forbidden(reason)) => {
+            visit.viewer.note_refusal("page", visit.uri.path(), &reason);
+            (StatusCode::FORBIDDEN, explain("Not allowed", reason))
+        }
         Err(Unavailable::NotFound(reason)) => (StatusCode::NOT_FOUND, explain("Not found", reason)),
     };
     response::html(status, layout::frame(visit, &page, notice))

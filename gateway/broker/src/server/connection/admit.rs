@@ -1,7 +1,6 @@
 //! Sets up a new connection: the TLS handshake and authentication, if its listener requires them.
 
 use super::{Connection, Incoming, Times};
-use crate::access::Session;
 use crate::broker::Broker;
 use crate::security::Principal;
 use crate::server::Acceptor;
@@ -127,9 +126,9 @@ where
     let mut connection = Connection { broker, incoming, decoding, writer, caller, dialogue, stop, times, muted_until };
     let served = connection.serve().await;
     if let Ok(Some(context)) = served {
-        let Connection { broker, incoming, writer, stop, .. } = connection;
-        let ((reader, share), session) = (incoming.into_parts(), Session::new(broker.gate.clone(), context));
-        commands(Handover { socket: Box::new(tokio::io::join(reader, writer)), session, share, stop }).await;
+        let Connection { incoming, writer, stop, .. } = connection;
+        let (reader, share) = incoming.into_parts();
+        commands(Handover { socket: Box::new(tokio::io::join(reader, writer)), context, share, stop }).await;
         return Ok(());
     }
     farewell(&mut connection.writer).await;

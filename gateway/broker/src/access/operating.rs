@@ -1,0 +1,77 @@
+//! The permissions for operators' commands. These also concern topics that are deleted, or that the organisation only witnesses,
+//! so only its own ACLs decide.
+
+use super::{CLUSTER, Session};
+use waybill_ledger::contract::Topic;
+use waybill_ledger::organisation::{AclOperation, ResourceKind};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::TopicId;
+
+impl Session {
+    /// Checks `operation` on the topic that the ledgers know by this name or id.
+    pub fn known_topic(&self, name: &str, operation: AclOperation) -> Result<(), Failure> {
+        let may = self.is_super_user()
+            || match self.names().find(name) {
+                Ok(topic) if topic.has_ledgers() => self.acls.may_use(operation, &topic),
+                _ => match self.gate.ledgers.consensus.global().topic(name) {
+                    Some(known) => self.may_under_last_name(operation, &known.topic),
+                    None => self.acls.may(operation, ResourceKind::Topic, name),
+                },
+            };
+        if may { Ok(()) } else { Err(self.denied(operation, ResourceKind::Topic, name)) }
+    }
+
+    /// Like [`Self::group`], with a reason in words.
+    pub fn known_group(&self, name: &str, operation: AclOperation) -> Result<(), Failure> {
+        let may = self.acls.may(operation, ResourceKind::Group, name);
+        if may { Ok(()) } else { Err(self.denied(operation, ResourceKind::Group, name)) }
+    }
+
+    /// Whether a listing may show what concerns this topic.
+    pub fn may_see_known(&self, id: TopicId) -> bool {
+        let known = self.gate.ledgers.consensus.global().topic_by_id(id);
+        known.is_none_or(|known| self.may_under_last_name(AclOperation::Describe, &known.topic))
+    }
+
+    /// Checks that the user may describe the cluster, and any topic that there is or was.
+    pub fn every_topic(&self) -> Result<(), Failure> {
+        self.cluster(AclOperation::Describe)?;
+        // A name that no ACL has stands for all the others.
+        let mut acls = self.gate.ledgers.organisation().acls();
+        acls.retain(|acl| acl.resource == ResourceKind::Topic);
+        let mut names = acls.iter().map(|acl| acl.name.as_str()).chain([""]);
+        if names.all(|name| self.may_see(ResourceKind::Topic, name)) {
+            return Ok(());
+        }
+        let failure = self.denied(AclOperation::Describe, ResourceKind::Topic, "*");
+        Err(Failure::new(
+            failure.refusal,
+            format!("this lists all topics, and {} may not Describe all", self.context.principal),
+        ))
+    }
+
+    /// Checks that the user may act for the whole organisation. `what` follows "may not".
+    pub fn super_user(&self, what: &str) -> Result<(), Failure> {
+        if self.may_share() {
+            return Ok(());
+        }
+        self.count_denial();
+        self.note_refusal("cluster", CLUSTER, &format!("only super users may {what}"));
+        let principal = &self.context.principal;
+        let reason = format!("{principal} may not {what}: only super.users of the node's configuration may");
+        Err(Failure::new(Refusal::ClusterDenied, reason))
+    }
+
+    fn may_under_last_name(&self, operation: AclOperation, topic: &Topic) -> bool {
+        let names = self.names();
+        let (last, qualified) = (names.last_name_of(topic), format!("{}.{}", topic.owner, topic.name));
+        match names.find(&last) {
+            Ok(named) => self.acls.may_use(operation, &named),
+            Err(_) => {
+                let is_partners = topic.owner != self.gate.ledgers.org;
+                let names = [&*last].into_iter().chain(is_partners.then_some(&*qualified));
+                self.acls.may_as(operation, ResourceKind::Topic, names)
+            }
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! What the gate writes to the [audit log](crate::audit).
+
+use super::{Gate, Session};
+use crate::audit::{Begun, Change, Door, Entry, Event, Level, Noted, Outcome, Who};
+use std::borrow::Cow;
+use std::net::IpAddr;
+use std::sync::Arc;
+use waybill_ledger::organisation::{AclOperation, ResourceKind, ScramMechanism};
+
+/// How a login has ended.
+#[derive(Clone, Copy, Debug)]
+pub enum Login<'a> {
+    /// This user is let in.
+    Done(&'a str),
+    /// The password does not fit this name.
+    WrongPassword(&'a str),
+    /// Anything else. Neither text may have a secret.
+    Refused {
+        /// Whose login it was, if that is known.
+        user: Option<&'a str>,
+        /// Why it has failed.
+        reason: &'a str,
+    },
+}
+
+/// Which request a session serves.
+#[derive(Clone)]
+pub(super) struct Trail {
+    pub door: Door,
+    request: Cow<'static, str>,
+    noted: Arc<Noted>,
+}
+
+impl Trail {
+    pub fn new(door: Door, request: Cow<'static, str>) -> Self {
+        Trail { door, request, noted: Arc::default() }
+    }
+}
+
+impl Gate {
+    /// Notes a login at any door.
+    pub fn note_login(&self, door: Door, address: IpAddr, mechanism: &str, login: Login<'_>) {
+        let exists =
+            |user| ScramMechanism::ALL.iter().any(|it| self.ledgers.organisation().credential(user, *it).is_some());
+        let (user, outcome, reason) = match login {
+            Login::Done(user) => (Some(user), Outcome::Done, ""),
+            Login::WrongPassword(user) if exists(user) => (Some(user), Outcome::Failed, "wrong password"),
+            // People type their passwords where the name belongs.
+            Login::WrongPassword(_) => (None, Outcome::Failed, "no such user"),
+            Login::Refused { user, reason } => (user, Outcome::Failed, reason),
+        };
+        let who = Who { user: user.map(Into::into), address, door, request: "".into(), client: Default::default() };
+        let entry = Entry { action: mechanism, outcome: Some(outcome), reason, ..Entry::new(&who, Event::Login) };
+        self.audit.fold(&entry, None);
+    }
+}
+
+impl Session {
+    /// Begins a change or an export that has been authorised. `session.begin(change).end(work.await)` leaves its line even if the
+    /// work is cut off.
+    pub fn begin(&self, change: Change) -> Begun {
+        Begun::new(self.gate.audit.clone(), self.who(), change)
+    }
+
+    /// Notes a refusal for which no ACL is the reason.
+    pub fn note_refusal(&self, resource: &'static str, name: &str, reason: &str) {
+        let who = self.who();
+        self.note(&Entry { resource, name, reason, ..Entry::new(&who, Event::Denied) });
+    }
+
+    /// Without a reason, the ACLs are the reason.
+    pub(super) fn note_denial(&self, operation: AclOperation, resource: ResourceKind, name: &str, reason: &str) {
+        let resource = match resource {
+            ResourceKind::Topic => "topic",
+            ResourceKind::Group => "group",
+            ResourceKind::TransactionalId => "transactional-id",
+            _ => "cluster",
+        };
+        let (who, action) = (self.who(), &format!("{operation:?}"));
+        self.note(&Entry { resource, action, name, reason, ..Entry::new(&who, Event::Denied) });
+    }
+
+    pub(super) fn note_access(&self, operation: AclOperation, topic: &str) {
+        let action = match operation {
+            _ if !self.gate.audit.has(Level::Access) => return,
+            AclOperation::Read => "Read",
+            AclOperation::Write => "Write",
+            _ => return,
+        };
+        self.note(&Entry { resource: "topic", action, name: topic, ..Entry::new(&self.who(), Event::Access) });
+    }
+
+    pub(super) fn note_request(&self) {
+        if self.gate.audit.has(Level::Requests) {
+            self.gate.audit.fold(&Entry::new(&self.who(), Event::Request), None);
+        }
+    }
+
+    fn note(&self, entry: &Entry<'_>) {
+        self.gate.audit.fold(entry, Some(&self.trail.noted));
+    }
+
+    fn who(&self) -> Who {
+        let (context, Trail { door, request, .. }) = (&self.context, &self.trail);
+        let user = (!self.is_operator()).then(|| context.principal.shared_name());
+        Who {
+            user,
+            address: context.address.ip(),
+            door: *door,
+            request: request.clone(),
+            client: context.client_id.clone(),
+        }
+    }
+}

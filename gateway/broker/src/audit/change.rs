@@ -1,0 +1,126 @@
+//! Changes and exports. Each gets a line when it has ended, however it ends.
+
+use super::Audit;
+use super::line::{Entry, Event, Line, Outcome, Who};
+use crate::security::access_keys::KeyError;
+use serde_json::{Map, Value};
+use std::sync::Arc;
+use waybill_protocol::error::{Failure, Refusal};
+
+/// What a user is about to change or to export. It must have no secret, no payload and no file's name.
+#[derive(Clone, Debug)]
+pub struct Change {
+    event: Event,
+    resource: &'static str,
+    action: &'static str,
+    name: String,
+    details: Map<String, Value>,
+}
+
+impl Change {
+    /// As in `("topic", "create", "orders")`. Each pair of the first two has a row in `docs/audit-log.md`.
+    pub fn new(resource: &'static str, action: &'static str, name: impl Into<String>) -> Self {
+        Change { event: Event::Change, resource, action, name: name.into(), details: Map::new() }
+    }
+
+    /// Content that leaves the node in another way than to a consumer.
+    pub fn export(resource: &'static str, action: &'static str, name: impl Into<String>) -> Self {
+        Change { event: Event::Export, ..Change::new(resource, action, name) }
+    }
+
+    /// Adds a detail, unless it is null.
+    pub fn with(mut self, key: &'static str, value: impl Into<Value>) -> Self {
+        self.add(key, value.into());
+        self
+    }
+
+    fn add(&mut self, key: &'static str, value: Value) {
+        self.details.extend((!value.is_null()).then(|| (key.to_owned(), value)));
+    }
+
+    /// Adds the settings that the resource has afterwards.
+    pub fn with_settings(self, settings: &[(String, String)]) -> Self {
+        self.with("settings", settings.iter().cloned().collect::<Value>())
+    }
+}
+
+/// A change that is under way. If this is dropped, the line says that the outcome is unknown.
+#[must_use = "`end` tells the log what became of the change"]
+pub struct Begun {
+    audit: Arc<Audit>,
+    who: Who,
+    change: Change,
+    outcome: Outcome,
+    reason: String,
+}
+
+impl Begun {
+    pub(crate) fn new(audit: Arc<Audit>, who: Who, change: Change) -> Self {
+        Begun { audit, who, change, outcome: Outcome::Unknown, reason: String::new() }
+    }
+
+    /// Adds a detail that was not known before.
+    pub fn add(&mut self, key: &'static str, value: impl Into<Value>) {
+        self.change.add(key, value.into());
+    }
+
+    /// Writes the line, and passes the result on.
+    pub fn end<T, E: Explain>(self, result: Result<T, E>) -> Result<T, E> {
+        self.end_with(result.as_ref().err().map(Explain::explain));
+        result
+    }
+
+    /// Writes the line: the change has failed if there is a reason.
+    pub fn end_with(mut self, reason: Option<String>) {
+        (self.outcome, self.reason) = reason.map_or((Outcome::Done, String::new()), |it| (Outcome::Failed, it));
+    }
+}
+
+impl Drop for Begun {
+    fn drop(&mut self) {
+        let Change { event, resource, action, name, details } = &self.change;
+        let (details, outcome, reason) = (Some(details), Some(self.outcome), &*self.reason);
+        let entry = Entry { who: &self.who, event: *event, resource, action, name, details, outcome, reason };
+        match self.outcome {
+            // Many applications try to create their topics at each start.
+            Outcome::Failed => self.audit.fold(&entry, None),
+            Outcome::Done | Outcome::Unknown => self.audit.write(&Line::of(&entry)),
+        }
+    }
+}
+
+/// An error that can say why a change has failed.
+pub trait Explain {
+    /// In words, for the log.
+    fn explain(&self) -> String;
+}
+
+impl Explain for String {
+    fn explain(&self) -> String {
+        self.clone()
+    }
+}
+
+impl Explain for KeyError {
+    fn explain(&self) -> String {
+        self.to_string()
+    }
+}
+
+impl Explain for Refusal {
+    fn explain(&self) -> String {
+        format!("{self:?}")
+    }
+}
+
+impl Explain for Failure {
+    fn explain(&self) -> String {
+        self.reason.clone().unwrap_or_else(|| self.refusal.explain())
+    }
+}
+
+impl<S: AsRef<str>> Explain for (Refusal, S) {
+    fn explain(&self) -> String {
+        self.1.as_ref().to_owned()
+    }
+}

@@ -1,0 +1,78 @@
+//! Counts repeats instead of writing them, and keeps one caller from pushing everything else out of the log.
+
+use super::line::{Entry, Event, Line, Outcome, Who};
+use crate::security::host_of;
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+
+/// Beyond this many different lines, repeats of a new one are written out.
+const LINES_MAX: usize = 50_000;
+/// How many different lines of one kind a caller can cause in an interval, where that takes no permission.
+pub(super) const LINES_PER_CALLER_MAX: usize = 100;
+/// The lines of further callers are counted with those of the first of them.
+const CALLERS_MAX: usize = 1_000;
+const TOO_MANY: &str = "too many different lines at once: further ones are only counted";
+
+/// The lines of the current interval, by the hashes of their entries.
+#[derive(Default)]
+pub(super) struct Folds {
+    lines: HashMap<u64, Fold>,
+    /// How many of them each limited caller has.
+    callers: HashMap<u64, usize>,
+}
+
+struct Fold {
+    line: Line,
+    caller: Option<u64>,
+}
+
+impl Folds {
+    /// Returns the line that is to be written now, if there is one.
+    pub fn add(&mut self, hasher: &RandomState, mut key: u64, entry: &Entry<'_>) -> Option<Line> {
+        let (mut entry, vague) = (*entry, caller_of(entry));
+        let mut caller = vague.as_ref().map(|who| hasher.hash_one((entry.event, who)));
+        if let Some((who, known)) = vague.as_ref().zip(caller).filter(|_| !self.lines.contains_key(&key)) {
+            let is_pooled = self.callers.len() >= CALLERS_MAX && !self.callers.contains_key(&known);
+            if is_pooled || self.callers.get(&known).is_some_and(|count| *count >= LINES_PER_CALLER_MAX) {
+                entry = Entry { outcome: entry.outcome, reason: TOO_MANY, ..Entry::new(who, entry.event) };
+                (key, caller) = (if is_pooled { hasher.hash_one(entry.event) } else { known }, None);
+            } else {
+                *self.callers.entry(known).or_default() += 1;
+            }
+        }
+        if let Some(fold) = self.lines.get_mut(&key) {
+            fold.line.repeats += 1;
+            return None;
+        }
+        let line = Line::of(&entry);
+        if self.lines.len() < LINES_MAX || vague.is_some() {
+            let mut kept = line.clone();
+            kept.client = String::new();
+            self.lines.insert(key, Fold { line: kept, caller });
+        }
+        Some(line)
+    }
+
+    /// Ends an interval. Lines that were not repeated in it are forgotten, so they are written at once when they come again.
+    pub fn take_repeats(&mut self) -> Vec<Line> {
+        self.lines.retain(|_, fold| fold.line.repeats > 0);
+        self.callers.clear();
+        let mut repeated = Vec::with_capacity(self.lines.len());
+        for Fold { line, caller } in self.lines.values_mut() {
+            repeated.push(line.clone());
+            line.repeats = 0;
+            caller.iter().for_each(|caller| *self.callers.entry(*caller).or_default() += 1);
+        }
+        repeated
+    }
+}
+
+/// For a line that anybody can cause with names of their choice: what is known for sure of who did.
+fn caller_of(&Entry { who, event, outcome, .. }: &Entry<'_>) -> Option<Who> {
+    let user = match (event, outcome) {
+        (Event::Denied | Event::Request, _) => who.user.clone(),
+        (Event::Login, Some(Outcome::Failed)) => None,
+        _ => return None,
+    };
+    Some(Who { user, address: host_of(who.address), door: who.door, request: "".into(), client: Default::default() })
+}
