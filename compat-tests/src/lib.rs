@@ -27,13 +27,14 @@
 //! - [`browser`] clicks through the web page in Chromium.
 //! - [`events`] reads event streams, and receives webhooks.
 //! - [`fixture`] holds data stored by an earlier version, and what its users saw.
-//! - [`http`] and [`process`] look at a running node from outside, and so does a real [`prometheus`].
+//! - [`http`] and [`process`] look at a running node from outside, and so does a real [`prometheus`]; [`audit_log`] reads its log of users.
 //!
 //! # Deliberately absent
 //! Mocks, the installation of system packages, and any way to skip: a test that needs a tool is marked `#[ignore]` with
 //! that need, and fails without it.
 
 pub mod alerts;
+pub mod audit_log;
 pub mod binary;
 pub mod browser;
 pub mod client;

@@ -1,6 +1,8 @@
 //! An organisation loses the nodes that ordered its topics, and a successor continues them.
 
+use serde_json::json;
 use std::fs;
+use waybill_compat_tests::audit_log;
 use waybill_compat_tests::command::Finished;
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{create_topic, produce_texts, read_all, texts};
@@ -65,6 +67,10 @@ fn the_last_of_three_nodes_continues_shared_and_private_topics() {
     take_over_says(&organisations, "acme", "", "orders, partition 0, can be taken over by node 1");
     assert!(take_over(&organisations, "acme", "--root globex/root").stderr.contains("not the current root of acme"));
     let said = take_over(&organisations, "acme", "--root acme/root").expect_success("the takeover").text();
+    audit_log::expect(
+        &organisations.data("acme"),
+        &json!({"action": "take-over", "name": "orders", "outcome": "done"}),
+    );
     assert!(
         said.contains(&format!("notes, partition 0, is taken over by node 1: offsets 1 to {GAP} are skipped")),
         "{said}"

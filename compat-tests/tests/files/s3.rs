@@ -11,7 +11,7 @@ use waybill_compat_tests::network::Data;
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations, free_port, take};
 use waybill_compat_tests::s3::{self, Key};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{command, http, turn, wire};
+use waybill_compat_tests::{audit_log, command, http, turn, wire};
 
 const NODES: [(&str, &str); 4] = [("acme", "acme"), ("acme-2", "acme"), ("acme-3", "acme"), ("globex", "globex")];
 
@@ -107,6 +107,15 @@ fn an_access_key_works_at_every_node_until_it_or_its_user_goes() {
         command::run(Command::new("grep").args(["-rqF", text]).arg(organisations.path()), b"", LIMIT).status.success()
     };
     assert!(is_on_disk(&alice.id) && !is_on_disk(&alice.secret));
+    for wanted in [
+        json!({"event": "login", "via": "s3", "user": "User:bob", "outcome": "failed"}),
+        json!({"event": "login", "via": "s3", "user": null, "reason": "no access key"}),
+        json!({"event": "denied", "user": "User:alice", "name": "User:root"}),
+        json!({"user": "User:alice", "action": "create-key", "details": {"id": alice.id}}),
+    ] {
+        audit_log::expect(&organisations.data("acme"), &wanted);
+    }
+    audit_log::expect(&organisations.data("acme-2"), &json!({"via": "s3", "user": "User:bob", "outcome": "done"}));
 
     // A node that was away gets the secrets, and so does one that has lost its own key.
     take(&mut nodes, "acme-2").kill();

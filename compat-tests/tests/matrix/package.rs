@@ -67,8 +67,13 @@ fn it_is_installed_and_upgraded_while_its_node_runs() {
 
     // A node as it is in the world.
     machine.run(CONFIGURE);
+    machine.run(r#"sed -i '1i audit.log.destination = "journal"' /etc/waybill/node.toml"#);
     machine.run("systemctl enable --now waybill-node");
     expect_exchange(&machine, "127.0.0.1:9092", "127.0.0.1:9092");
+    eventually("the journal has the audit log", LIMIT, || {
+        let lines = machine.run("journalctl -t waybill-audit -o cat");
+        lines.contains(r#""resource":"topic","action":"create","name":"orders""#).then_some(())
+    });
     machine.run("systemctl reload waybill-node; test -s /etc/ssl/certs/ca-certificates.crt");
     assert_eq!(machine.run("systemctl show --property StartLimitIntervalUSec --value waybill-node"), "0\n");
     let process = "systemctl show --property MainPID waybill-node";

@@ -45,6 +45,7 @@
 //! | unknown topics, auto-creation | `table::topics::metadata_creates`, [`metadata`]`::a_topic_that_many_ask_for_at_once_is_one_to_all_clients_of_an_organisation` |
 //! | sessions last; bare tokens after handshake 0, SaslAuthenticate after 1 | [`security`]`::login`, `table::security` |
 
+mod audit;
 mod client;
 mod compaction;
 mod configs;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use waybill_admin::telemetry;
+use waybill_broker::audit::Level;
 use waybill_broker::broker::Broker;
 use waybill_gateway::dev::{Dev, Endpoint, Options, Secured};
 use waybill_gateway::logging;
@@ -41,6 +42,7 @@ pub fn network() -> &'static Network {
             secure: true,
             users: users.to_vec(),
             authentication_timeout: AUTHENTICATION_TIMEOUT,
+            audit_level: Level::Requests,
             ..Options::new(dir)
         };
         let dev = runtime.block_on(Dev::start(options, telemetry::metrics())).expect("the network starts");

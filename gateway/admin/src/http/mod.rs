@@ -155,6 +155,12 @@ async fn answer(
         (Some(_), None) => {
             return Err(Refused(StatusCode::NOT_IMPLEMENTED, "the node does not know this command: upgrade it".into()));
         }
+        // Whatever has no ACL is allowed by default, and a listener without logins is often open to the whole company.
+        (Some(session), Some(_)) if session.context.principal.logged_in().is_none() && !connection.is_local() => {
+            let reason = "from another machine this command needs a login: give --command-config a file with one";
+            session.note_refusal("", "", reason);
+            return Err(Refused::forbidden(reason));
+        }
         (Some(session), Some(_)) => session,
         (None, _) => {
             let request = format!("{} {}", head.method, head.uri.path());

@@ -16,8 +16,9 @@ const PREFERRED: i8 = 0;
 /// Responds for each partition. As in Kafka, a request for all partitions omits those that need no election.
 pub async fn handle(session: &Session, ledgers: &Ledgers, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let (serving, registered) = (ledgers.gateways(&session.context.listener), ledgers.organisation().gateways());
+    let permitted = session.cluster(AclOperation::Alter).map_err(Refusal::from);
     let election = |topic: &str, index| {
-        session.cluster(AclOperation::Alter)?;
+        permitted?;
         let ledger = session.topic(topic, AclOperation::Describe)?.ledger(index)?;
         let preferred = leaders::eligible(ledgers, ledger, &registered).first().copied();
         match preferred.filter(|node| request.election_type == PREFERRED && *node != ledgers.leader(ledger, &serving)) {
@@ -45,7 +46,7 @@ pub async fn handle(session: &Session, ledgers: &Ledgers, request: ElectLeadersR
     let wanted: BTreeMap<_, _> =
         planned.iter().flat_map(|(_, elections)| elections).filter_map(|(_, election)| election.ok()).collect();
     let change = || Change::new("cluster", "elect-leaders", "").with("partitions", wanted.len());
-    let (begun, count) = ((!wanted.is_empty()).then(|| session.begin(change())), wanted.len());
+    let (begun, count) = (permitted.is_ok().then(|| session.begin(change())), wanted.len());
     let elected = leaders::elect(ledgers, wanted).await;
     if let Some(begun) = begun {
         begun.end_with((elected.len() < count).then(|| format!("only {} have moved", elected.len())));

@@ -29,7 +29,14 @@ pub async fn handle(
         for topic in &marker.topics {
             let mut partitions = Vec::new();
             for index in &topic.partition_indexes {
-                let code = abort(session, exchange, marker, &topic.name, *index).await.err().map_or(0, Refusal::code);
+                let aborted = async {
+                    session.cluster(AclOperation::Alter)?;
+                    let change =
+                        Change::new("topic", "abort-transaction", topic.name.as_str()).with("partition", *index);
+                    let begun = session.begin(change.with("producer", marker.producer_id.0));
+                    begun.end(abort(session, exchange, marker, &topic.name, *index).await)
+                };
+                let code = aborted.await.err().map_or(0, Refusal::code);
                 partitions.push(
                     WritableTxnMarkerPartitionResult::default().with_partition_index(*index).with_error_code(code),
                 );
@@ -52,7 +59,6 @@ async fn abort(
     topic: &str,
     index: i32,
 ) -> Result<(), Refusal> {
-    session.cluster(AclOperation::Alter)?;
     if asked.transaction_result || asked.producer_epoch < 0 {
         return Err(Refusal::InvalidRequest);
     }
@@ -65,11 +71,8 @@ async fn abort(
     }
     let marker =
         Marker { producer_id, producer_epoch: asked.producer_epoch, number: txn.number, ending: Ending::Abort };
-    let change =
-        Change::new("topic", "abort-transaction", topic).with("partition", index).with("producer", producer_id);
-    session.begin(change).end(match ledgers::order(&replica, Transaction::Marker(marker)).await {
-        None => Err(Refusal::RequestTimedOut),
-        Some(Outcome::Rejected(Rejection::TxnExpired)) => Ok(()),
-        Some(outcome) => acknowledge(outcome).map(drop),
-    })
+    match ledgers::order(&replica, Transaction::Marker(marker)).await.ok_or(Refusal::RequestTimedOut)? {
+        Outcome::Rejected(Rejection::TxnExpired) => Ok(()),
+        outcome => acknowledge(outcome).map(drop),
+    }
 }

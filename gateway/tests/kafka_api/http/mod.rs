@@ -1,6 +1,7 @@
 //! The HTTP port, `web.listener`, and the command line's HTTP client.
 
 mod command_line;
+mod orders;
 mod port;
 mod web;
 

@@ -1,12 +1,14 @@
 //! `web.listener`, asked over TLS from loopback.
 
 use super::{Response, connect, exchange, is_closed, read_until};
+use crate::audit;
 use crate::network::{USERS, secured};
 use crate::requests::eventually;
 use parking_lot::{Mutex, MutexGuard};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use serde_json::json;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -71,6 +73,14 @@ fn a_user_signs_in_acts_and_signs_out() {
     let form = format!("partner=globex&topics=http-*&access=read&next=/ui/access&token={token}");
     assert_eq!(page.ask("POST /ui/access/approve", &cookie, &form).header("location"), Some("/ui/access"));
     assert!(page.ask("GET /ui/access", &cookie, "").body.contains("globex has not asked to read http-*"));
+    let line = audit::expect_change("POST /ui/access/approve", ("access", "approve"));
+    assert_eq!([&line["user"], &line["via"], &line["outcome"]], ["User:alice", "web", "failed"]);
+    for outcome in ["failed", "done"] {
+        assert!(
+            !audit::lines(&json!({"event": "login", "via": "web", "user": "User:alice", "outcome": outcome}))
+                .is_empty()
+        );
+    }
 
     assert_eq!(page.ask("GET /ui/sign-out", &cookie, "").status, 404);
     assert_eq!(page.ask("POST /ui/sign-out", &cookie, "").status, 403);

@@ -30,7 +30,7 @@ struct Clients {
 }
 
 #[test]
-fn every_version_of_every_api_is_answered_in_kind() {
+fn every_version_of_every_api_is_answered_in_kind_and_leaves_its_line() {
     let mut clients = Clients {
         owner: Client::connect(acme()),
         reader: Client::connect(globex()),
@@ -41,6 +41,7 @@ fn every_version_of_every_api_is_answered_in_kind() {
         for version in row.min..=row.max {
             exercise(row.api, version, &mut clients, &data);
         }
+        crate::audit::expect_lines_of(row.api);
     }
 }
 
