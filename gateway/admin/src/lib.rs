@@ -4,14 +4,16 @@
 //! |---|---|
 //! | [`http`] | the HTTP port: health, metrics, receipts, audits, and orders from this machine |
 //! | [`web`] | the web page, read-only on the HTTP port and with a sign-in on `web.listener` |
-//! | [`orders`] | the operator's orders that both of these take |
+//! | [`orders`] | the operator's orders that these two and `remote` take |
 //! | [`remote`] | what commands ask as a user, after a login on a Kafka listener |
 //! | [`status`] | who is connected, and what waits for whom |
 //! | [`telemetry`] | the metrics of the process |
+//! | `content` | the receipt of a file, for `remote` and `web` |
 //! | `reply`, `wire` | responses, and values in JSON, for `http` and `remote` |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
+mod content;
 pub mod http;
 pub mod orders;
 pub mod remote;

@@ -4,35 +4,28 @@
 //! length of 0, and then an [`Ending`] in JSON.
 
 use super::call::Call;
+use crate::content::{TIMEOUT, export_file, unexported, unread};
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_broker::exchange::disclose::openings;
-use waybill_broker::files::{File, FileError};
+use waybill_broker::files::FileError;
 use waybill_broker::observe::detector::Signal;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
-use waybill_ledger::receipt::{
-    ContentIo, ExportError, Exported, Extent, Opening, Selection, SourceError, export_content,
-};
+use waybill_ledger::receipt::{ContentIo, Exported, Extent, Opening, Selection, SourceError, export_content};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_protocol::error::{Failure, Refusal};
-use waybill_tasks::{blocking, spawn_blocking};
+use waybill_tasks::spawn_blocking;
 use waybill_types::{Offset, OrgId, TopicId};
 
-/// How long reading a few batches may take, and how long a new file may take to be certified.
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a file's receipt waits for a witness.
-const COUNTERSIGNED_WITHIN: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(100);
 const BINARY: &str = "application/octet-stream";
 const NO_FILE: &str = "there is no such file. If it was erased, `waybill payload erase --status` has its offset for `waybill receipt export`";
 
@@ -89,40 +82,6 @@ pub enum Ending {
     Unavailable(String),
     /// It will not.
     Refused(String),
-}
-
-/// The receipt of a file. Finding the file has authorised the user.
-pub async fn export_file(
-    broker: &Broker,
-    file: &File,
-    receiver: Option<OrgId>,
-) -> Result<(Vec<u8>, Exported), FileError> {
-    let (begun, exported) = (file.begin_export(), Box::pin(prove_file(broker, file, receiver)).await);
-    begun.into_iter().for_each(|begun| begun.end_with(exported.as_ref().err().map(ToString::to_string)));
-    exported
-}
-
-async fn prove_file(broker: &Broker, file: &File, receiver: Option<OrgId>) -> Result<(Vec<u8>, Exported), FileError> {
-    let (id, offset, began) = (file.entry.ledger.topic, file.entry.base_offset, Instant::now());
-    let partition = broker.ledgers.partition(broker.ledgers.system().topic(id).ok_or(FileError::NoFile)?, 0)?;
-    let selection =
-        Selection { topic: partition.topic.name.clone(), partition: Some(0), offsets: offset..=offset, receiver };
-    loop {
-        let manifest =
-            Box::pin(openings(&broker.exchange, &partition, &[offset], began + TIMEOUT)).await.map_err(unread)?;
-        let (global, selection) = (broker.ledgers.consensus.global().clone(), selection.clone());
-        let exporting = move || {
-            let mut io = InMemory { manifest, receipt: Vec::new() };
-            export_content(&global, (id, &selection), Extent::File, read_for_receipt, &mut io)
-                .map(|it| (io.receipt, it))
-        };
-        match blocking(exporting).await.map_err(unexported) {
-            Ok((_, it)) if it.checks > 0 && it.lacks_countersignature && began.elapsed() < COUNTERSIGNED_WITHIN => {}
-            Err(FileError::Unavailable(_)) if began.elapsed() < TIMEOUT => {}
-            done => return done,
-        }
-        sleep(PAUSE).await;
-    }
 }
 
 pub(super) async fn of_file(mut call: Call) -> Reply {
@@ -220,21 +179,6 @@ impl ContentIo for Relay {
     }
 }
 
-struct InMemory {
-    manifest: Vec<Option<Opening>>,
-    receipt: Vec<u8>,
-}
-
-impl ContentIo for InMemory {
-    fn open(&mut self, _: u32, _: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError> {
-        Ok(self.manifest.clone())
-    }
-    fn write(&mut self, bytes: Vec<u8>) -> Result<(), SourceError> {
-        self.receipt.extend(bytes);
-        Ok(())
-    }
-}
-
 fn piece(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
 }
@@ -252,28 +196,4 @@ fn organisation(broker: &Broker, name: Option<String>) -> Result<Option<OrgId>, 
     let Some(name) = name else { return Ok(None) };
     let known = broker.ledgers.system().roster().organisations_ever().find(|org| org.as_str() == name).cloned();
     known.map(Some).ok_or_else(|| FileError::Invalid(format!("{name} has never been in the network")))
-}
-
-/// The errors of files fit records too, except for a few words.
-fn unread(failure: impl Into<Failure>) -> FileError {
-    let failure = failure.into();
-    match failure.refusal {
-        Refusal::PayloadUnreachable => FileError::Unavailable("a batch's sender does not serve it now".into()),
-        Refusal::PayloadDamaged | Refusal::KeyLost | Refusal::BatchTooLarge => {
-            FileError::Invalid("a batch or its key cannot be read: the node's log has its offset".into())
-        }
-        Refusal::UnknownTopicOrPartition | Refusal::PartnerHeld => {
-            FileError::Denied(FileError::from(failure).to_string())
-        }
-        _ => failure.into(),
-    }
-}
-
-fn unexported(error: ExportError) -> FileError {
-    use ExportError::{Empty, NotCertified, Source, UnknownOffset, UnknownTopic};
-    match &error {
-        Source(source) => source.downcast_ref().cloned().unwrap_or_else(|| FileError::Invalid(error.to_string())),
-        UnknownTopic(_) | UnknownOffset(_) | NotCertified(_) | Empty(_) => FileError::Unavailable(error.to_string()),
-        _ => FileError::Invalid(error.to_string()),
-    }
 }

@@ -1,7 +1,7 @@
 //! A topic's files. Their names are content, so only a signed-in user with `Read` sees them.
 
 use super::Visit;
-use crate::remote::receipts::export_file;
+use crate::content::export_file;
 use crate::web::lists::{ROWS_PER_PAGE, Row, table};
 use crate::web::request::{Fields, link};
 use crate::web::response;
