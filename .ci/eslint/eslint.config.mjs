@@ -1,4 +1,8 @@
 import js from "@eslint/js";
 import globals from "globals";
 
-export default [js.configs.recommended, { languageOptions: { globals: globals.browser } }];
+export default [
+  js.configs.recommended,
+  { files: ["gateway/**/*.js"], languageOptions: { globals: globals.browser } },
+  { files: ["compat-tests/**/*.js"], languageOptions: { globals: globals.node } },
+];

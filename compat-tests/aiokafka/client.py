@@ -5,8 +5,10 @@ import base64
 import json
 import sys
 import time
+import urllib.request
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
+from aiokafka.abc import AbstractTokenProvider
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.errors import for_code
@@ -30,11 +32,33 @@ def connection(task, bootstrap=None):
         settings["security_protocol"] = security["protocol"]
         if "ca" in security:
             settings["ssl_context"] = create_ssl_context(cafile=security["ca"])  # host names are verified by default
-        if "mechanism" in security:
+        if "certificate" in security:
+            settings["ssl_context"].load_cert_chain(security["certificate"])
+        if "token_endpoint" in security:
+            settings["sasl_mechanism"] = security["mechanism"]
+            settings["sasl_oauth_token_provider"] = ClientCredentials(security)
+        elif "mechanism" in security:
             settings["sasl_mechanism"] = security["mechanism"]
             settings["sasl_plain_username"] = security["username"]  # for SCRAM too
             settings["sasl_plain_password"] = security["password"]
     return settings
+
+
+class ClientCredentials(AbstractTokenProvider):
+    """aiokafka leaves it to its user to ask the provider."""
+
+    def __init__(self, security):
+        self.security = security
+
+    async def token(self) -> str:
+        return await asyncio.to_thread(self.ask)
+
+    def ask(self) -> str:
+        login = base64.b64encode("{username}:{password}".format(**self.security).encode()).decode()
+        form, headers = b"grant_type=client_credentials", {"Authorization": f"Basic {login}"}
+        request = urllib.request.Request(self.security["token_endpoint"], form, headers)
+        with urllib.request.urlopen(request, context=create_ssl_context(cafile=self.security["ca"])) as response:
+            return json.load(response)["access_token"]
 
 
 # Produce

@@ -34,7 +34,16 @@ def connection(task, bootstrap=None):
         settings["security.protocol"] = security["protocol"]
         if "ca" in security:
             settings["ssl.ca.location"] = security["ca"]  # host names are verified by default
-        if "mechanism" in security:
+        if "certificate" in security:
+            settings["ssl.certificate.location"] = settings["ssl.key.location"] = security["certificate"]
+        if "token_endpoint" in security:
+            settings["sasl.mechanism"] = security["mechanism"]
+            settings["sasl.oauthbearer.method"] = "oidc"
+            settings["sasl.oauthbearer.token.endpoint.url"] = security["token_endpoint"]
+            settings["sasl.oauthbearer.client.id"] = security["username"]
+            settings["sasl.oauthbearer.client.secret"] = security["password"]
+            settings["https.ca.location"] = security["ca"]
+        elif "mechanism" in security:
             settings["sasl.mechanism"] = security["mechanism"]
             settings["sasl.username"] = security["username"]
             settings["sasl.password"] = security["password"]

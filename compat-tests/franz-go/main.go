@@ -44,6 +44,15 @@ type security struct {
 	Mechanism string `json:"mechanism"`
 	Username  string `json:"username"`
 	Password  string `json:"password"`
+
+	Certificate   string `json:"certificate"`
+	TokenEndpoint string `json:"token_endpoint"`
+
+	Certificate   string `json:"certificate"`
+	TokenEndpoint string `json:"token_endpoint"`
+
+	Certificate   string `json:"certificate"`
+	TokenEndpoint string `json:"token_endpoint"`
 }
 
 func main() {
@@ -102,5 +111,17 @@ func (s security) tls() (*tls.Config, error) {
 	if !roots.AppendCertsFromPEM(pem) {
 		return nil, fmt.Errorf("%s holds no certificate", s.CA)
 	}
-	return &tls.Config{RootCAs: roots}, nil
+	if s.Certificate == "" {
+		if s.Certificate == "" {
+		if s.Certificate == "" {
+		return &tls.Config{RootCAs: roots}, nil
+	}
+	own, err := tls.LoadX509KeyPair(s.Certificate, s.Certificate)
+	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}}, err
+	}
+	own, err := tls.LoadX509KeyPair(s.Certificate, s.Certificate)
+	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}}, err
+	}
+	own, err := tls.LoadX509KeyPair(s.Certificate, s.Certificate)
+	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}}, err
 }

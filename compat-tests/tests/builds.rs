@@ -5,13 +5,14 @@
 use waybill_compat_tests::client::CLIENTS;
 use waybill_compat_tests::{release, s3};
 
-use crate::{matrix, suites};
+use crate::{logins, matrix, suites};
 
 #[test]
 #[ignore = "needs Python, Node.js, Go, a JDK, Maven and libssl-dev"]
 fn every_client_is_installed() {
     CLIENTS.iter().for_each(|client| _ = client.installed());
     matrix::installed_tools();
+    logins::company::installed_provider();
 }
 
 #[test]
@@ -33,7 +34,7 @@ fn earlier_releases_are_built() {
 }
 
 #[test]
-#[ignore = "needs libssl-dev, zlib1g-dev and rapidjson-dev"]
+#[ignore = "needs libssl-dev, libcurl4-openssl-dev, zlib1g-dev and rapidjson-dev"]
 fn librdkafkas_suite_is_built() {
     suites::build();
 }

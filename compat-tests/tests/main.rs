@@ -8,5 +8,6 @@ mod clients;
 mod failures;
 mod files;
 mod invitations;
+mod logins;
 mod matrix;
 mod suites;

@@ -13,6 +13,7 @@ use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConf
 use crate::credentials::certificates::Certificates;
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use waybill_admin::web::WebListener;
@@ -58,6 +59,8 @@ pub struct Node {
     doors: Vec<BoundListener>,
     s3: Option<S3Listener>,
     certificates: Arc<Certificates>,
+    /// Read again for clients' certificates. A connector has no clients.
+    config_file: Option<PathBuf>,
     serving: Tasks,
 }
 
@@ -65,7 +68,7 @@ impl Node {
     /// Starts the node. The Kafka listeners are bound, but accept no clients yet.
     pub async fn start(config: &NodeConfig, metrics: PrometheusHandle) -> Result<Self, NodeError> {
         config.process.check_data_dir().map_err(NodeError::Unwritable)?;
-        let prepared = config.prepare()?;
+        let (prepared, trust) = (config.prepare()?, config.trust()?);
         let mut doors = Vec::new();
         for listener in &config.listeners {
             let socket = bind("listeners", &listener.bind).await?;
@@ -77,7 +80,8 @@ impl Node {
         let mut page = None;
         if let (Some(address), Some(keystore)) = (&config.web.listener, prepared.tls.clone()) {
             let socket = bind("web.listener", address).await?;
-            page = Some((address, WebListener { socket, keystore, hosts: config.process.web_hosts.clone() }));
+            let (hosts, client) = (config.process.web_hosts.clone(), config.web.client.clone());
+            page = Some((address, WebListener { socket, keystore, hosts, client }));
         }
         let mut s3 = None;
         if let Some(address) = &config.s3.listener {
@@ -87,11 +91,12 @@ impl Node {
             s3 = Some(S3Listener { sockets: vec![bind("s3.listener", address).await?], keystore, settings });
         }
         let node = Self::start_process(&config.process, prepared, settings, doors, metrics).await?;
+        node.broker.logins.replace_trust(Arc::new(trust));
         if let Some((address, listener)) = page {
             tracing::info!(%address, "the web page is served over HTTPS");
             web::serve(node.broker.clone(), listener, &node.serving);
         }
-        Ok(Node { s3, ..node })
+        Ok(Node { s3, config_file: Some(config.process.file.clone()), ..node })
     }
 
     /// Starts a separate connector process.
@@ -143,7 +148,7 @@ impl Node {
         crate::backup::start(broker.ledgers.clone(), identity.clone(), &port, &serving);
         crate::joining::start(config, &agreement, (broker.clone(), identity), &serving);
         serving.restarting("certificates", certificates.clone(), Certificates::watch);
-        Ok(Node { broker, doors, s3: None, certificates, serving })
+        Ok(Node { broker, doors, s3: None, certificates, config_file: None, serving })
     }
 
     /// The node's broker.
@@ -153,7 +158,11 @@ impl Node {
 
     /// A handle for reloading keys and certificates while the node runs.
     pub fn renewal(&self) -> Renewal {
-        Renewal { certificates: self.certificates.clone(), broker: self.broker.clone() }
+        Renewal {
+            certificates: self.certificates.clone(),
+            config_file: self.config_file.clone(),
+            broker: self.broker.clone(),
+        }
     }
 
     /// Waits until the node can serve reads, and lets Kafka clients in, if it has listeners for them.
@@ -182,14 +191,19 @@ impl Node {
 
 /// Reloads the keys and certificates that an operator has renewed.
 pub struct Renewal {
+    config_file: Option<PathBuf>,
     certificates: Arc<Certificates>,
     broker: Arc<Broker>,
 }
 
 impl Renewal {
-    /// Reloads the certificates, and generates a new key for group names if the old key's file was deleted.
+    /// Reloads the certificates and the provider's keys, and generates a new key for group names if the old key's file was deleted.
     pub fn start(&self) {
         self.certificates.reload();
+        if let Some(file) = &self.config_file {
+            crate::credentials::clients::reload(file, &self.broker.logins);
+        }
+        self.broker.logins.refresh_keys();
         let broker = self.broker.clone();
         // In the background, since the organisation's other nodes may be down.
         self.broker.tasks().job("group-key", async move { broker.renew_group_key().await });

@@ -8,6 +8,7 @@
 //! The suite's quick mode (`-Q`) is never used: it makes tests return at once and still print PASSED.
 
 mod build;
+mod logins;
 mod relay;
 mod run;
 mod setup;
@@ -33,13 +34,13 @@ const SLOWEST: [&str; 3] = ["0113", "0150", "0139"];
 const ALONE: [&str; 3] = ["0055", "0077", "0081"];
 
 #[test]
-#[ignore = "needs libssl-dev, zlib1g-dev and rapidjson-dev; slow: builds librdkafka"]
+#[ignore = "needs libssl-dev, libcurl4-openssl-dev, zlib1g-dev and rapidjson-dev; slow: builds librdkafka"]
 fn its_own_tests_pass_as_listed() {
     story(Mode::Plain, include_str!("../../librdkafka/tests.txt"));
 }
 
 #[test]
-#[ignore = "needs libssl-dev, zlib1g-dev and rapidjson-dev; slow: builds librdkafka"]
+#[ignore = "needs libssl-dev, libcurl4-openssl-dev, zlib1g-dev and rapidjson-dev; slow: builds librdkafka"]
 fn its_own_tests_pass_as_listed_with_idempotent_producers() {
     story(Mode::Idempotent, include_str!("../../librdkafka/tests-idempotent.txt"));
 }

@@ -33,7 +33,7 @@
 //! | [`observe`] | events, alerts, backlogs and the detector |
 //! | [`quotas`] | how much clients may send and read |
 //! | [`session`] | what is known of a connection and a request |
-//! | [`security`] | TLS, SASL and users |
+//! | [`security`] | TLS, SASL, users, tokens and certificates |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

@@ -3,6 +3,7 @@
 use crate::access::Permissions;
 use crate::leaders::Policy;
 use crate::observe::{detector, events};
+use crate::security::LoginSettings;
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::METADATA_LOG_BYTES;
@@ -20,6 +21,8 @@ pub struct Settings {
     pub listeners: Vec<Arc<Listener>>,
     /// How long a client may take for the TLS handshake and to log in.
     pub authentication_timeout: Duration,
+    /// How clients log in with SASL.
+    pub logins: LoginSettings,
     /// How long a client may be idle, or not read a response: Kafka's `connections.max.idle.ms`.
     pub connection_idle_max: Duration,
     /// Whether a topic that a client asks for is created (Kafka's `auto.create.topics.enable`).
@@ -75,6 +78,7 @@ impl Settings {
         Settings {
             listeners,
             authentication_timeout: Duration::from_secs(30),
+            logins: LoginSettings::default(),
             connection_idle_max: Duration::from_secs(600),
             auto_create_topics: true,
             default_partitions: 1,

@@ -5,12 +5,34 @@ use crate::batch::{
     Canonical, RecordRules, RecordsError, edited, first_at_or_after, inspect, read_for_receipt, renumbered, taken_out,
     without,
 };
+use crate::login::bearer::Greeting;
+use crate::login::principal_rules::PrincipalRules;
 use crate::properties;
 use bytes::Bytes;
 use waybill_types::fuzzing::Target;
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 2] = [BATCHES, PROPERTIES];
+pub const TARGETS: [Target; 3] = [BATCHES, LOGINS, PROPERTIES];
+
+/// The input is OAUTHBEARER's first message, or else rules for names and, on the last line, a subject.
+const LOGINS: Target = Target {
+    name: "gateway_logins",
+    run: |input| {
+        if let Some(greeting) = Greeting::parse(input) {
+            let again = Greeting::presenting(greeting.token).expect("a token that was read can be presented");
+            return Greeting::parse(again.as_bytes()).is_some_and(|read| read.token == greeting.token);
+        }
+        // A name can be as long as the subject times the replacement.
+        let text = String::from_utf8_lossy(&input[..input.len().min(256)]);
+        let Some((rules, subject)) = text.rsplit_once('\n') else { return false };
+        rules.parse().is_ok_and(|rules: PrincipalRules| rules.apply(subject).is_some())
+    },
+    seeds: || {
+        let rules = b"RULE:^CN=(?<a>.*?),O=(.*)$/${a}\\/$2/L,DEFAULT\nCN=a,O=b";
+        vec![b"n,a=b=2C,\x01auth=Bearer a.b.c\x01k=v\x01\x01".to_vec(), rules.to_vec()]
+    },
+    memory_bytes: (64 << 20, 8),
+};
 
 /// The input is a client's properties, each of which is also read as a login.
 const PROPERTIES: Target = Target {

@@ -12,6 +12,7 @@
 //! | [`batch`] | record batches: checks, canonical form, stamps |
 //! | [`error`] | one table from our refusals to Kafka's codes |
 //! | [`fetch`] | Fetch responses and sessions |
+//! | [`login`] | OAUTHBEARER's messages; rules for the names of certificates |
 //! | [`pattern`] | regular expressions that clients send |
 //! | [`properties`] | the files that configure Kafka's clients |
 //! | [`text`] | text for people: control characters, long numbers |
@@ -26,6 +27,7 @@ pub mod fetch;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod login;
 pub mod pattern;
 pub mod properties;
 pub mod text;

@@ -4,7 +4,15 @@
 use std::collections::BTreeMap;
 
 /// Only librdkafka has these keys, and a backslash in its files is a backslash.
-const VERBATIM: [&str; 3] = ["sasl.username", "sasl.password", "ssl.ca.location"];
+const VERBATIM: [&str; 7] = [
+    "sasl.username",
+    "sasl.password",
+    "sasl.oauthbearer.client.secret",
+    "ssl.ca.location",
+    "ssl.certificate.location",
+    "ssl.key.location",
+    "https.ca.location",
+];
 
 /// Reads keys and values as `java.util.Properties` does, and trims values as Kafka does. Of a repeated key the last counts.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {

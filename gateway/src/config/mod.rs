@@ -14,6 +14,7 @@ mod events;
 mod example;
 mod folders;
 mod groups;
+mod logins;
 mod moving;
 mod payload;
 mod ports;
@@ -40,6 +41,7 @@ use std::time::Duration;
 use values::{Values, address, both, flag, list, number};
 use waybill_broker::access::Permissions;
 use waybill_broker::security::tls::TlsFiles;
+use waybill_broker::security::{LoginSettings, certificates};
 use waybill_broker::settings::Settings;
 use waybill_groups::group;
 use waybill_ledger::contract::Ordering;
@@ -64,6 +66,8 @@ pub struct NodeConfig {
     /// The S3 endpoint.
     pub s3: S3Config,
     keystore: Option<PathBuf>,
+    logins: LoginSettings,
+    certificates: certificates::Settings,
     num_partitions: i32,
     auto_create_topics: bool,
     default_readers: Vec<OrgId>,
@@ -113,7 +117,8 @@ impl NodeConfig {
             number(text, 0..=i64::from(i32::MAX)).map(|id| u32::try_from(id).ok().filter(|id| *id > 0).map(NodeId))
         });
         let keystore = values.read("ssl.keystore.location", "", |text| Ok((!text.is_empty()).then(|| dir.join(text))));
-        let web = web::read(values, keystore == Some(None));
+        let (logins, certificates) = (logins::read(values, &dir), logins::certificates(values, &dir));
+        let web = web::read(values, &dir, keystore == Some(None), logins.as_ref());
         let listeners = values.read("listeners", "PLAINTEXT://127.0.0.1:9092", listeners);
         let advertised = values.read("advertised.listeners", "", |text| match text {
             "" => Ok(None),
@@ -127,7 +132,7 @@ impl NodeConfig {
             "*" => Ok(PlainNames::All),
             text => organisations(text).map(PlainNames::Of),
         });
-        let super_users = values.read("super.users", "", users);
+        let super_users = values.read("super.users", "", logins::users);
         let allow_without_acl = values.read("allow.everyone.if.no.acl.found", "true", flag);
         let connections_max = values.read("max.connections", "10000", |text| number(text, 1..=1_000_000));
         let queued_bytes = values.read("queued.max.request.bytes", "268435456", |text| number(text, 1 << 20..=1 << 40));
@@ -158,6 +163,8 @@ impl NodeConfig {
                 web: web?,
                 s3: s3?,
                 keystore: keystore?,
+                logins: logins?,
+                certificates: certificates?,
                 num_partitions: i32::try_from(num_partitions?).ok()?,
                 auto_create_topics: auto_create_topics?,
                 default_readers: default_readers?,
@@ -199,8 +206,8 @@ impl NodeConfig {
             self.keystore.as_ref().map(|path| TlsFiles { certificate_chain: path.clone(), private_key: path.clone() });
         let tls = files.map(|files| files.load()).transpose();
         let tls = tls.map_err(|error| self.process.wrong("ssl.keystore.location", error));
-        let (prepared, tls) = both(prepared, tls)?;
-        let warnings = [prepared.warnings.clone(), self.warnings(&prepared)].concat();
+        let (prepared, (tls, trust)) = both(prepared, both(tls, self.trust()))?;
+        let warnings = [prepared.warnings.clone(), self.warnings(&prepared), self.login_warnings(&trust)].concat();
         Ok(Prepared { tls, warnings, ..prepared })
     }
 
@@ -208,7 +215,7 @@ impl NodeConfig {
     fn warnings(&self, prepared: &Prepared) -> Vec<String> {
         let (process, mut warnings) = (&self.process, Vec::new());
         if self.web.listener.is_none() {
-            warnings.extend(process.without_effect(&["web.hosts"], "web.listener is not set"));
+            warnings.extend(process.without_effect(&["web.hosts", "web.oidc.client.id"], "web.listener is not set"));
         }
         if self.s3.listener.is_none() {
             warnings.extend(process.without_effect(&s3::DETAILS, "s3.listener is not set"));
@@ -281,6 +288,7 @@ impl NodeConfig {
             default_ordering: self.default_ordering,
             plain_names: self.plain_names.clone(),
             permissions: self.permissions.clone(),
+            logins: self.logins.clone(),
             connections_max: self.connections_max,
             queued_requests_bytes_max: self.queued_requests_bytes_max,
             connection_idle_max: self.connection_idle_max,
@@ -296,16 +304,6 @@ impl NodeConfig {
 
 fn organisations(text: &str) -> Result<Vec<OrgId>, String> {
     list(text).map(|name| OrgId::new(name).map_err(|error| format!("{name}: {error}"))).collect()
-}
-
-/// `User:alice;User:bob`, as in Kafka. Commas work too.
-fn users(text: &str) -> Result<Vec<String>, String> {
-    let users = text.split([';', ',']).map(str::trim).filter(|user| !user.is_empty());
-    let user = |user: &str| match user.strip_prefix("User:") {
-        Some(name) if !name.is_empty() => Ok(user.to_owned()),
-        _ => Err(format!("{user:?} is not User:NAME")),
-    };
-    users.map(user).collect()
 }
 
 /// `PLAINTEXT://host:port,SASL_SSL://host:port`, as in Kafka. Without a host it is every address of the machine.

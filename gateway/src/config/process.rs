@@ -25,7 +25,7 @@ const ADD_NODE: &str =
 #[derive(Clone, Debug)]
 pub struct ProcessConfig {
     /// The file that they are from.
-    pub(super) file: PathBuf,
+    pub file: PathBuf,
     /// The genesis file.
     pub genesis: PathBuf,
     /// Whether the node adds the network's changes to that file.

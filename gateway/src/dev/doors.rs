@@ -57,7 +57,8 @@ impl Doors {
             }
             listeners.push(listener);
         }
-        let web = web.zip(tls).map(|(socket, keystore)| WebListener { socket, keystore, hosts: Vec::new() });
+        let web =
+            web.zip(tls).map(|(socket, keystore)| WebListener { socket, keystore, hosts: Vec::new(), client: None });
         Ok(Doors { all, listeners, plain: plain_address, secured: described, web })
     }
 }

@@ -16,10 +16,11 @@ use waybill_compat_tests::command;
 use crate::suites::sources;
 
 /// `--disable-sasl` drops only Kerberos: PLAIN and SCRAM stay. The tests mostly wait, so optimising takes longer than it saves.
-const OPTIONS: [&str; 4] = ["--disable-curl", "--disable-sasl", "--disable-optimization", "--disable-debug-symbols"];
+const OPTIONS: [&str; 4] = ["--enable-curl", "--disable-sasl", "--disable-optimization", "--disable-debug-symbols"];
 
 /// Without these libraries, tests would be skipped.
-const NEEDED: [(&str, &str); 3] = [
+const NEEDED: [(&str, &str); 4] = [
+    ("WITH_OAUTHBEARER_OIDC", "curl (libcurl4-openssl-dev)"),
     ("WITH_ZLIB", "zlib (zlib1g-dev)"),
     ("WITH_SSL", "OpenSSL (libssl-dev)"),
     ("WITH_RAPIDJSON", "RapidJSON (rapidjson-dev)"),

@@ -15,6 +15,7 @@ use waybill_compat_tests::process;
 use waybill_compat_tests::suite::Expectations;
 
 use super::build::Suite;
+use super::logins;
 use super::setup::Setup;
 
 /// The version of Kafka that the tests are told: they ask for nothing that it has dropped.
@@ -113,8 +114,14 @@ impl<'suite> Runner<'suite> {
         let report = self.logs.join(format!("{number}.json"));
         let _ = fs::remove_file(&report);
         let keys = tempfile::tempdir().expect("a temporary directory");
-        let setup = Setup::of(number, network, keys.path());
-        let verdict = match ended(self.start(number, &setup, &log, &report)) {
+        let run = |setup: &Setup| ended(self.start(number, setup, &log, &report));
+        let status = match (number, self.mode) {
+            // Each mechanism skips a part of 0142, so the two modes take one each.
+            ("0142", Mode::Idempotent) => logins::with_password(run),
+            ("0126" | "0142", _) => logins::with_tokens(run),
+            _ => run(&Setup::of(number, network, keys.path())),
+        };
+        let verdict = match status {
             None => Err(format!("not finished after {} s", LIMIT.as_secs())),
             Some(status) => self.judge(number, status, &report),
         };

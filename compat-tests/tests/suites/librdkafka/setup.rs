@@ -10,8 +10,8 @@ use waybill_compat_tests::wait::LIMIT;
 
 use super::relay::Relay;
 
-const USER: &str = "alice";
-const PASSWORD: &str = "open-sesame";
+pub const USER: &str = "alice";
+pub const PASSWORD: &str = "open-sesame";
 
 /// How a test connects.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub struct Setup {
     /// Lines of `test.conf`.
     pub properties: String,
     pub environment: Vec<(&'static str, String)>,
-    _relay: Option<Relay>,
+    pub _relay: Option<Relay>,
 }
 
 /// Its authors' brokers create topics with four partitions, and their groups wait for a second member: Kafka's default
@@ -39,20 +39,20 @@ impl Setup {
             // It skips itself if `CI` has a value.
             "0055" => Self { environment: vec![("CI", String::new())], ..plain },
             "0097" => Self::tls(network.secured("acme"), folder),
-            "0135" | "0142" => Self::sasl(network.secured("acme")),
+            "0135" => Self::sasl(&network.secured("acme").sasl_plaintext),
             "0153" => Self { environment: vec![("TEST_CONSUMER_GROUP_PROTOCOL", "consumer".into())], ..plain },
             _ => plain,
         }
     }
 
-    fn sasl(listeners: &Secured) -> Self {
+    pub fn sasl(listener: &str) -> Self {
         let properties = format!(
             "security.protocol=SASL_PLAINTEXT\n\
              sasl.mechanism=SCRAM-SHA-256\n\
              sasl.username={USER}\n\
              sasl.password={PASSWORD}\n"
         );
-        Self { broker: listeners.sasl_plaintext.clone(), properties, ..Self::default() }
+        Self { broker: listener.to_owned(), properties, ..Self::default() }
     }
 
     /// The test loads a client key in every encoding, although Waybill's listeners ask for none.

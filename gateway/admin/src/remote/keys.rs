@@ -6,6 +6,7 @@ use crate::reply::Refused;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use waybill_broker::access::Session;
+use waybill_broker::security::Principal;
 use waybill_broker::security::access_keys::KeyError;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::organisation::access_keys::ANONYMOUS;
@@ -74,6 +75,12 @@ pub(super) async fn create(Call { broker, session, .. }: Call, Create { user }: 
     let by = &session.context.principal;
     let user = user.unwrap_or_else(|| by.user().to_owned());
     check_may_alter(&session, &user)?;
+    if matches!(by, Principal::User(it) if !it.mechanism().uses_password())
+        && check_cluster(&session, AclOperation::Alter).is_err()
+    {
+        let reason = "a key would outlast your token or certificate, so making one needs Alter on the cluster";
+        return Err(Refused(StatusCode::FORBIDDEN, reason.into()));
+    }
     let (id, secret) = broker.access_keys.create(&user).await?;
     tracing::info!(id, user, %by, "access key created");
     Ok(Created { id, secret, user })

@@ -1,9 +1,10 @@
 //! What surrounds a page's content, and the sign-in form.
 
 use super::pages::{Page, Visit, Waiting};
-use super::request::Fields;
+use super::request::{Fields, link};
 use super::secure::{SIGN_IN, SIGN_OUT};
 use super::sessions::Notice;
+use super::sign_in::TO_PROVIDER;
 use super::widgets::{Tone, badge, number, text};
 use maud::{DOCTYPE, Markup, html};
 
@@ -78,25 +79,41 @@ fn menu(visit: &Visit) -> Markup {
 }
 
 /// Strangers see this page, so it says nothing about the node.
-pub(super) fn sign_in(fields: &Fields, refusal: Option<&str>) -> Markup {
+pub(super) fn sign_in(fields: &Fields, refusal: Option<&str>, takes_passwords: bool, has_provider: bool) -> Markup {
     let body = html! {
         main.sign-in {
             form.card method="post" action=(SIGN_IN) {
                 h1.brand { img src="/ui/icon.svg" alt="" width="26" height="26"; "Waybill" }
-                p.quiet { "Sign in with the user and password of your Kafka clients." }
                 @if let Some(refusal) = refusal { p.bad role="alert" { (refusal) } }
-                input type="hidden" name="next" value=(fields.next());
-                label {
-                    "User"
-                    input name="user" value=(fields.text("user")) autocomplete="username" autocapitalize="none"
-                        required autofocus;
+                @if has_provider {
+                    a.provider href=(link(TO_PROVIDER, &[("next", fields.next())])) { "Continue with single sign-on" }
                 }
-                label { "Password" input name="password" type="password" autocomplete="current-password" required; }
-                button.primary { "Sign in" }
+                @if takes_passwords {
+                    p.quiet { "Sign in with the user and password of your Kafka clients." }
+                    input type="hidden" name="next" value=(fields.next());
+                    label {
+                        "User"
+                        input name="user" value=(fields.text("user")) autocomplete="username" autocapitalize="none"
+                            required autofocus[!has_provider];
+                    }
+                    label { "Password" input name="password" type="password" autocomplete="current-password" required; }
+                    button.primary[!has_provider] { "Sign in" }
+                } @else if !has_provider {
+                    p.quiet { "This node takes no passwords, and web.oidc.client.id is not set." }
+                }
             }
         }
     };
     document("Sign in", body)
+}
+
+/// Leads the browser on to one of our pages, in a navigation that begins here.
+pub(super) fn onward(next: &str) -> Markup {
+    let body = html! {
+        meta http-equiv="refresh" content={ "0; url=" (next) };
+        main.sign-in { a href=(next) { "Continue" } }
+    };
+    document("Signed in", body)
 }
 
 fn document(title: &str, body: Markup) -> Markup {

@@ -9,13 +9,14 @@
 //! # Invariants
 //! - Values reach HTML only through `maud`, which escapes them. The content security policy allows no inline script or style.
 //! - Pages find topics and groups only through a [`Viewer`], which asks the gate that Kafka requests pass.
-//! - GET changes nothing, and no list on a page is unbounded.
+//! - GET changes nothing but to finish a sign-in, and no list on a page is unbounded.
 //!
 //! # Layout
 //! | module | holds |
 //! |---|---|
 //! | [`server`] | the accept loop and the limits of connections, for the HTTP port too |
 //! | [`loopback`], [`secure`] | the two doors |
+//! | [`sign_in`], [`provider`] | the ways to a session |
 //! | [`sessions`] | who is signed in |
 //! | [`viewer`] | what they may see and change |
 //! | [`pages`], [`actions`] | what is shown, and what buttons do |
@@ -29,14 +30,17 @@ mod layout;
 mod lists;
 pub(crate) mod loopback;
 mod pages;
+mod provider;
 mod request;
 mod response;
 mod secure;
 mod server;
 mod sessions;
+mod sign_in;
 mod viewer;
 mod widgets;
 
+pub use provider::ProviderClient;
 pub(crate) use request::host;
 pub(crate) use server::{Connection, Server};
 
@@ -68,16 +72,18 @@ pub struct WebListener {
     pub keystore: Keystore,
     /// Further names that it answers to, in lower case.
     pub hosts: Vec<String>,
+    /// Its account at the provider, if people sign in there.
+    pub client: Option<ProviderClient>,
 }
 
 /// Starts serving the page over HTTPS. When `tasks` stops, the socket and all its connections are closed at once.
 pub fn serve(broker: Arc<Broker>, listener: WebListener, tasks: &Tasks) {
-    let WebListener { socket, keystore, hosts } = listener;
+    let WebListener { socket, keystore, hosts, client } = listener;
     let server = Server {
         name: "web",
         connection_name: "web-connection",
         tls: Some(keystore.config.clone().into()),
-        router: secure::router(broker, keystore, hosts),
+        router: secure::router(broker, keystore, hosts, client),
         connections_max: 256,
         // A browser opens up to six. One host must not take them all.
         connections_per_host_max: 64,

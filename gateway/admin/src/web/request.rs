@@ -14,6 +14,11 @@ pub(crate) struct Host {
 }
 
 impl Host {
+    /// The HTTPS address of a path at this host.
+    pub fn url(&self, path: &str) -> String {
+        format!("https://{}{path}", self.authority)
+    }
+
     /// Whether the request comes from a page that this host served over HTTPS.
     pub fn is_origin_of(&self, headers: &HeaderMap) -> bool {
         let origin = headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()?.strip_prefix("https://"));

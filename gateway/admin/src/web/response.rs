@@ -27,7 +27,7 @@ pub(super) fn new(status: StatusCode, content_type: &'static str, body: Body) ->
 /// Adds a header, unless the value has control characters.
 pub(super) fn with(mut response: Response, name: HeaderName, value: &str) -> Response {
     if let Ok(value) = HeaderValue::from_str(value) {
-        response.headers_mut().insert(name, value);
+        response.headers_mut().append(name, value);
     }
     response
 }

@@ -1,9 +1,10 @@
 //! The door with a sign-in: the requests that come to `web.listener`.
 
+use super::provider::{Flow, ProviderClient};
 use super::request::{self, Fields, Host};
-use super::sessions::{Credentials, Notice, Sessions, SignedIn};
+use super::sessions::{Notice, Sessions, SignedIn};
 use super::viewer::Viewer;
-use super::{Connection, Site, actions, layout, response};
+use super::{Connection, Site, actions, response, sign_in};
 use axum::body::to_bytes;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::header::{ALLOW, SET_COOKIE};
@@ -19,7 +20,6 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
-use waybill_broker::security::{FAILURE_DELAY, host_of};
 
 pub(super) const SIGN_IN: &str = "/ui/sign-in";
 pub(super) const SIGN_OUT: &str = "/ui/sign-out";
@@ -28,29 +28,40 @@ const REFRESH: &str = "waybill-refresh";
 /// Room for the longest password or reason, percent-encoded.
 const FORM_BYTES_MAX: usize = 64 << 10;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
-const COOKIE_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Strict";
+pub(super) const COOKIE_ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Strict";
 
-struct SecureDoor {
-    site: Arc<Site>,
+pub(super) struct SecureDoor {
+    pub site: Arc<Site>,
     keystore: Keystore,
     hosts: Vec<String>,
-    sessions: Sessions,
+    pub sessions: Sessions,
+    /// The sign-in through the provider, if there is one.
+    pub flow: Option<Flow>,
     /// The cookie's name. Browsers share cookies among the ports of a host, so it has the node's id.
-    cookie: String,
+    pub cookie: String,
     /// Set once the organisation's ledger has caught up after the start. Before that, users and ACLs may be out of date.
-    loaded: OnceCell<()>,
+    pub loaded: OnceCell<()>,
 }
 
-type Door = State<Arc<SecureDoor>>;
+pub(super) type Door = State<Arc<SecureDoor>>;
 
 /// Any other path is a page or an action, so only those who are signed in learn whether it exists.
-pub(super) fn router(broker: Arc<Broker>, keystore: Keystore, hosts: Vec<String>) -> Router {
+pub(super) fn router(
+    broker: Arc<Broker>,
+    keystore: Keystore,
+    hosts: Vec<String>,
+    client: Option<ProviderClient>,
+) -> Router {
     let cookie = format!("__Host-waybill-{}", broker.ledgers.node.0);
     let sessions = Sessions::new(broker.ledgers.consensus.organisation().clone());
     let (site, loaded) = (Site::new(broker), OnceCell::new());
-    let door = Arc::new(SecureDoor { site, keystore, hosts, sessions, cookie, loaded });
+    // Without random numbers no session could begin either.
+    let flow = client.and_then(|client| Flow::new(client).ok());
+    let door = Arc::new(SecureDoor { site, keystore, hosts, sessions, flow, cookie, loaded });
     Router::new()
-        .route(SIGN_IN, any(wrong_method).get(sign_in_form).post(sign_in))
+        .route(SIGN_IN, any(wrong_method).get(sign_in::form).post(sign_in::with_password))
+        .route(sign_in::TO_PROVIDER, any(wrong_method).get(sign_in::to_provider))
+        .route(sign_in::FROM_PROVIDER, any(wrong_method).get(sign_in::from_provider))
         .route(SIGN_OUT, any(wrong_method).get(show).post(sign_out))
         .fallback(any(wrong_method).get(show).post(change))
         .layer(from_fn_with_state(door.clone(), admit))
@@ -111,46 +122,6 @@ async fn change(
     response::redirect(form.next())
 }
 
-async fn sign_in_form(State(door): Door, head: Parts) -> Response {
-    let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
-    match door.session(&head) {
-        Some(_) => response::redirect(query.next()),
-        None => response::html(StatusCode::OK, layout::sign_in(&query, None)),
-    }
-}
-
-async fn sign_in(
-    State(door): Door,
-    Extension(Connection { address, .. }): Extension<Connection>,
-    Posted { head, form }: Posted,
-) -> Response {
-    let (broker, name) = (&door.site.broker, form.text("user"));
-    let refuse = |status, reason: &str| response::html(status, layout::sign_in(&form, Some(reason)));
-    if door.loaded.get_or_try_init(|| broker.ledgers.organisation_loaded()).await.is_err() {
-        return refuse(StatusCode::SERVICE_UNAVAILABLE, "The node is still loading its users. Try again.");
-    }
-    // Read first: a password that changes during the check must end the session too.
-    let credentials = Credentials::of(broker.ledgers.organisation(), name);
-    let check = broker.users.sign_in(host_of(address.ip()), name, form.text("password"));
-    let Ok(checked) = timeout(broker.settings.authentication_timeout, check).await else {
-        return refuse(StatusCode::TOO_MANY_REQUESTS, "Too many sign-ins are waiting. Try again.");
-    };
-    let Some(user) = checked else {
-        tracing::warn!(%address, "a sign-in to the web page failed: wrong user or password");
-        tokio::time::sleep(FAILURE_DELAY).await;
-        return refuse(StatusCode::FORBIDDEN, "Wrong user or password.");
-    };
-    door.sessions.end(door.session_id(&head));
-    match door.sessions.begin(user, credentials, Instant::now()) {
-        Ok(id) => {
-            tracing::info!(user = ?name, %address, "signed in to the web page");
-            let cookie = format!("{}={id}; {COOKIE_ATTRIBUTES}", door.cookie);
-            response::with(response::redirect(form.next()), SET_COOKIE, &cookie)
-        }
-        Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
-    }
-}
-
 async fn sign_out(State(door): Door, Posted { head, form }: Posted) -> Response {
     if let Err(refusal) = door.author(&head, &form) {
         return *refusal;
@@ -168,20 +139,20 @@ impl SecureDoor {
         if session.has_token(form.text("token")) { Ok(session) } else { Err(refusal().into()) }
     }
 
-    fn session(&self, head: &Parts) -> Option<Arc<SignedIn>> {
+    pub fn session(&self, head: &Parts) -> Option<Arc<SignedIn>> {
         self.sessions.find(self.session_id(head), Instant::now())
     }
 
     /// Empty without a cookie.
-    fn session_id<'a>(&self, head: &'a Parts) -> &'a str {
+    pub fn session_id<'a>(&self, head: &'a Parts) -> &'a str {
         request::cookie(&head.headers, &self.cookie).unwrap_or_default()
     }
 }
 
 /// A POST whose form has arrived.
-struct Posted {
-    head: Parts,
-    form: Fields,
+pub(super) struct Posted {
+    pub head: Parts,
+    pub form: Fields,
 }
 
 impl FromRequest<Arc<SecureDoor>> for Posted {

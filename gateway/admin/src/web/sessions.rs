@@ -14,7 +14,7 @@ use waybill_types::Digest;
 use waybill_types::digest::Hasher;
 
 const LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
-/// A further sign-in ends the user's oldest session. The ledger limits the number of users.
+/// A further sign-in ends the user's oldest session. The ledger and the provider limit the number of users.
 const SESSIONS_PER_USER_MAX: usize = 16;
 
 /// What the ledger holds of a user's passwords. A new password has a new salt, even if it is the old one again.
@@ -40,6 +40,8 @@ pub(super) struct SignedIn {
     pub notice: Mutex<Option<Notice>>,
     credentials: Credentials,
     began: Instant,
+    /// After [`LIFETIME`], or with the provider's token.
+    ends: Instant,
 }
 
 impl SignedIn {
@@ -63,14 +65,18 @@ impl Sessions {
     pub fn begin(&self, user: Authenticated, credentials: Credentials, now: Instant) -> Result<String, NoRandomness> {
         let (id, token) = (random()?, random()?);
         let mut open = self.open.lock();
-        open.retain(|_, session| now < session.began + LIFETIME);
-        let own = || open.iter().filter(|(_, session)| session.user == user);
+        open.retain(|_, session| now < session.ends);
+        let own = || open.iter().filter(|(_, session)| session.user.user() == user.user());
         if own().count() >= SESSIONS_PER_USER_MAX
             && let Some(oldest) = own().min_by_key(|(_, session)| session.began).map(|(key, _)| *key)
         {
             open.remove(&oldest);
         }
-        open.insert(key(&id), Arc::new(SignedIn { user, token, notice: Mutex::default(), credentials, began: now }));
+        let ends = user.until().map_or(now + LIFETIME, |until| until.into_std().min(now + LIFETIME));
+        open.insert(
+            key(&id),
+            Arc::new(SignedIn { user, token, notice: Mutex::default(), credentials, began: now, ends }),
+        );
         Ok(id)
     }
 
@@ -78,7 +84,7 @@ impl Sessions {
     pub fn find(&self, id: &str, now: Instant) -> Option<Arc<SignedIn>> {
         let session = self.open.lock().get(&key(id))?.clone();
         let is_unchanged = session.credentials == Credentials::of(&self.organisation, session.user.user());
-        if is_unchanged && now < session.began + LIFETIME {
+        if is_unchanged && now < session.ends {
             return Some(session);
         }
         self.end(id);
@@ -94,7 +100,7 @@ fn key(id: &str) -> Digest {
     Hasher::digest(b"waybill-web-session", id.as_bytes())
 }
 
-fn random() -> Result<String, NoRandomness> {
+pub(super) fn random() -> Result<String, NoRandomness> {
     let bytes: [u8; 32] = ring::rand::generate(&SystemRandom::new()).map_err(|_| NoRandomness)?.expose();
     Ok(URL_SAFE_NO_PAD.encode(bytes))
 }

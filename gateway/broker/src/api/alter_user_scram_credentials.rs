@@ -5,6 +5,7 @@
 //! The client salts and hashes the password. The gateway derives the two SCRAM keys from that and discards the rest.
 
 use crate::access::Session;
+use crate::broker::Broker;
 use crate::security::from_salted_password;
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -29,10 +30,16 @@ type Wanted = Result<Vec<UserChange>, Refused>;
 /// unchanged. (Kafka 4 brokers refuse two mechanisms in one request, but KIP-554 and the tools' manual allow it.)
 pub async fn handle(
     session: &Session,
-    ledgers: &Ledgers,
+    Broker { ledgers, settings, logins, .. }: &Broker,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let permitted = session.cluster(AclOperation::Alter);
+    // A super user with a token or a certificate never gets a first password, so setting that would be a way to become one.
+    let is_guarded = |user: &str| {
+        logins.has_users_without_passwords()
+            && settings.permissions.super_users.contains(&format!("User:{user}"))
+            && !session.is_super_user()
+    };
     let mut wanted: BTreeMap<String, Wanted> = BTreeMap::new();
     let deletions = request.deletions.into_iter().map(|wanted| (wanted.name.to_string(), deletion(&wanted)));
     let upsertions = request.upsertions.into_iter().map(|wanted| (wanted.name.to_string(), upsertion(wanted)));
@@ -46,7 +53,7 @@ pub async fn handle(
             Ok(_) if permitted.is_err() => {
                 outcomes.insert(user, Err((Refusal::ClusterDenied, "the organisation's ACLs do not allow it")));
             }
-            Ok(_) if !session.may_alter_user(&user) => {
+            Ok(_) if is_guarded(&user) || !session.may_alter_user(&user) => {
                 outcomes
                     .insert(user, Err((Refusal::ClusterDenied, "only super users change how a super user logs in")));
             }

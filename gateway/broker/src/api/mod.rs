@@ -123,7 +123,7 @@ async fn handle(
             context.answer(api, &alter_client_quotas::handle(session, ledgers, request).await)
         }
         Request::AlterUserScramCredentials(request) => {
-            context.answer(api, &alter_user_scram_credentials::handle(session, ledgers, request).await)
+            context.answer(api, &alter_user_scram_credentials::handle(session, broker, request).await)
         }
         Request::ApiVersions(request) => {
             context.software.note(&request);

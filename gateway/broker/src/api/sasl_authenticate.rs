@@ -1,10 +1,11 @@
-//! SaslAuthenticate, versions 0 to 2 (KIP-152, KIP-368): one token of the mechanism, and the reply. Sessions do not
-//! expire, so the reported lifetime is 0.
+//! SaslAuthenticate, versions 0 to 2 (KIP-152, KIP-368): one token of the mechanism, and the reply. The last reply
+//! has the session's lifetime, or 0 if it does not end.
 
 use crate::security::sasl::{AuthenticationError, Step};
 use bytes::Bytes;
 use kafka_protocol::messages::SaslAuthenticateResponse;
 use kafka_protocol::protocol::StrBytes;
+use tokio::time::Instant;
 use waybill_protocol::error::Refusal;
 
 /// The mechanism's reply, or why there is none.
@@ -12,6 +13,7 @@ pub fn answer(outcome: &Result<Step, AuthenticationError>) -> SaslAuthenticateRe
     match outcome {
         Ok(step) => SaslAuthenticateResponse::default()
             .with_error_message(None)
+            .with_session_lifetime_ms(lifetime_ms(step))
             .with_auth_bytes(Bytes::copy_from_slice(&step.reply)),
         Err(error) => refused((*error).into(), error.message()),
     }
@@ -21,6 +23,11 @@ pub fn answer(outcome: &Result<Step, AuthenticationError>) -> SaslAuthenticateRe
 pub fn out_of_place() -> SaslAuthenticateResponse {
     let reason = "SaslAuthenticate request received after successful authentication";
     refused(Refusal::IllegalSaslState, reason.into())
+}
+
+fn lifetime_ms(step: &Step) -> i64 {
+    let until = step.authenticated.as_ref().and_then(|user| user.until());
+    until.map_or(0, |until| (until - Instant::now()).as_millis().max(1) as i64)
 }
 
 fn refused(refusal: Refusal, reason: String) -> SaslAuthenticateResponse {

@@ -8,10 +8,10 @@ use kafka_protocol::protocol::StrBytes;
 use waybill_protocol::error::Refusal;
 
 /// Reports whether the mechanism is accepted, and lists the supported ones.
-pub fn answer(outcome: Result<(), AuthenticationError>) -> SaslHandshakeResponse {
-    let mechanisms = Mechanism::ALL.map(|mechanism| StrBytes::from_static_str(mechanism.name()));
+pub fn answer(outcome: Result<(), AuthenticationError>, offered: &[Mechanism]) -> SaslHandshakeResponse {
+    let mechanisms = offered.iter().map(|mechanism| StrBytes::from_static_str(mechanism.name()));
     let code = outcome.map_or_else(|error| Refusal::from(error).code(), |()| 0);
-    SaslHandshakeResponse::default().with_error_code(code).with_mechanisms(mechanisms.to_vec())
+    SaslHandshakeResponse::default().with_error_code(code).with_mechanisms(mechanisms.collect())
 }
 
 /// The response when no login is in progress.

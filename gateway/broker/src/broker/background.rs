@@ -37,6 +37,7 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.restarting("ordering", ledgers.clone(), waybill_node::policy::ordering::follow);
     tasks.restarting("forwarding", ledgers.clone(), waybill_node::registry::forwarding::follow);
     tasks.restarting("access-keys", broker.access_keys.clone(), |keys| keys.follow());
+    tasks.restarting_job("provider-keys", broker.logins.clone(), |logins| logins.follow());
     tasks.restarting("proposals", broker.proposals.clone(), waybill_node::joining::follow);
     tasks.restarting("contracts", node(), contracts::upkeep::follow);
     tasks.restarting("retention", node(), move |node| retention::follow(node, check_every));

@@ -15,8 +15,8 @@ use crate::observe::events::Events;
 use crate::observe::lag::Lag;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
-use crate::security::Users;
 use crate::security::access_keys::AccessKeys;
+use crate::security::{Logins, Users};
 use crate::settings::Settings;
 use crate::topics::Topics;
 use crate::txns::TxnCoordinator;
@@ -119,7 +119,9 @@ pub struct Broker {
     pub commits: Arc<Commits>,
     /// Users and their credentials.
     pub users: Arc<Users>,
-    /// Their keys for the S3 endpoint.
+    /// The ways to log in.
+    pub logins: Arc<Logins>,
+    /// Users' keys for the S3 endpoint.
     pub access_keys: Arc<AccessKeys>,
     /// How much clients may send and read.
     pub quotas: Arc<Quotas>,
@@ -249,6 +251,7 @@ impl Broker {
             copy_rule,
         });
         let quotas = Arc::new(Quotas::new(ledgers.clone()));
+        let users = Arc::new(Users::new(consensus.organisation().clone(), &secret));
         let broker = Broker {
             files: Files::new(exchange.clone(), topics.clone(), quotas.clone()),
             exchange,
@@ -256,7 +259,8 @@ impl Broker {
             gate: Arc::new(Gate::new(naming.clone(), settings.permissions.clone(), detection.clone())),
             topics,
             events: Arc::new(Events { naming: naming.clone(), settings: settings.events.clone() }),
-            users: Arc::new(Users::new(consensus.organisation().clone(), &secret)),
+            logins: Logins::new(users.clone(), settings.logins.clone(), &dir),
+            users,
             access_keys: AccessKeys::new(ledgers.clone(), identity.dir()),
             decoding: Budget::new(settings.queued_requests_bytes_max),
             quotas,

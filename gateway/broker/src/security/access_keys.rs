@@ -39,7 +39,7 @@ pub enum KeyError {
     #[error("there is no such access key")]
     Unknown,
     /// A key's user must exist.
-    #[error("there is no such user: create it with `kafka-configs --entity-type users`")]
+    #[error("there is no such user with a password: create one with `kafka-configs --entity-type users`")]
     NoUser,
     /// A limit is reached.
     #[error("a user can have {KEYS_PER_USER_MAX} access keys, and an organisation {KEYS_MAX}: revoke one")]
@@ -106,7 +106,7 @@ impl AccessKeys {
         Ok(match self.list().keys.get(id).ok_or(KeyError::Unknown)?.user.as_str() {
             ANONYMOUS => Principal::Anonymous,
             // Only Kafka's logins are counted by their mechanism.
-            user => Principal::User(Authenticated { user: user.into(), mechanism: Mechanism::Plain }),
+            user => Principal::User(Authenticated::with_password(user, Mechanism::Plain)),
         })
     }
 

@@ -9,17 +9,25 @@ use waybill_ledger::text_file;
 const FROM_PKCS12: &str = "`openssl pkcs12 -in FILE -nodes -out keystore.pem`";
 
 /// The certificates of a PEM file, in order: at least one.
-pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let chain: Vec<_> =
-        CertificateDer::pem_slice_iter(pem(path)?.as_bytes()).collect::<Result<_, _>>().map_err(damaged)?;
-    if chain.is_empty() {
-        return Err("it has no certificate: append the listener's certificate and then those of its issuers".into());
-    }
-    Ok(chain)
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    at_least_one(&pem(path)?, "append the key's certificate and then those of its issuers")
+}
+
+/// The certificates of a trust store: at least one.
+pub fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    let remedy = "it must be PEM. Convert a JKS or PKCS#12 store with `keytool -list -rfc -keystore FILE`, and DER with \
+                  `openssl x509 -inform der`";
+    at_least_one(&tidy(&bytes), remedy)
+}
+
+fn at_least_one(pem: &str, remedy: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    let found: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().map_err(damaged)?;
+    if found.is_empty() { Err(format!("it has no certificate: {remedy}")) } else { Ok(found) }
 }
 
 /// The first private key of a PEM file.
-pub(super) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
+pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
     let pem = pem(path)?;
     PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| match error {
         pem::Error::NoItemsFound => "it has no private key: append the certificate's key, in PEM form".into(),
@@ -47,14 +55,10 @@ fn pem(path: &Path) -> Result<String, String> {
         }
         _ => {}
     }
-    // Text around the sections, such as the names that OpenSSL prints, may be in any encoding.
-    let text = text_file::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+    let text = tidy(&bytes);
     if text.trim().is_empty() {
         return Err("it is empty: put the private key and the certificate chain into it, in PEM form".into());
     }
-    // Indented sections come from YAML. `cat` joins two lines if the first file lacks its last line end.
-    let lines: Vec<_> = text.lines().map(str::trim).collect();
-    let text = lines.join("\n").replace("----------BEGIN", "-----\n-----BEGIN").replace("-----\u{feff}", "-----\n");
     let has_plain_key = || PrivateKeyDer::from_pem_slice(text.as_bytes()).is_ok();
     if (text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED")) && !has_plain_key() {
         return Err("its private key is encrypted: replace it with the output of `openssl pkey -in FILE`".into());
@@ -62,7 +66,16 @@ fn pem(path: &Path) -> Result<String, String> {
     Ok(text)
 }
 
-fn damaged(error: pem::Error) -> String {
+/// PEM as its parser wants it.
+pub(super) fn tidy(bytes: &[u8]) -> String {
+    // Text around the sections, such as the names that OpenSSL prints, may be in any encoding.
+    let text = text_file::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
+    // Indented sections come from YAML. `cat` joins two lines if the first file lacks its last line end.
+    let lines: Vec<_> = text.lines().map(str::trim).collect();
+    lines.join("\n").replace("----------BEGIN", "-----\n-----BEGIN").replace("-----\u{feff}", "-----\n")
+}
+
+pub(super) fn damaged(error: pem::Error) -> String {
     let what = match error {
         pem::Error::MissingSectionEnd { .. } => "a section has no END line",
         pem::Error::IllegalSectionStart { .. } => "a BEGIN line is malformed",

@@ -1,4 +1,4 @@
-//! Client security: listeners, TLS and SASL authentication.
+//! Client security: TLS, and logins with passwords, [tokens](oidc) and [certificates].
 //!
 //! A node has several [listeners](waybill_node::listener), each with a security protocol as in Kafka, and a socket
 //! ([`crate::server::BoundListener`]). On a SASL listener, every connection goes through `server::authenticate`:
@@ -9,7 +9,8 @@
 //! ```
 //!
 //! # Invariants
-//! - Only a completed [`sasl::Dialogue`] or [`Users::sign_in`] creates an [`Authenticated`].
+//! - Only this module creates an [`Authenticated`], and only from a password, token, certificate or access key that it has checked.
+//! - Every login at a Kafka listener, failed or not, passes [`Logins::conclude`].
 //! - Passwords are neither stored nor logged: users are SCRAM credentials on the organisation's ledger. PLAIN derives
 //!   the SCRAM keys from the password, on blocking threads and only a few at a time ([`Users`]). A successful check is
 //!   cached in memory as a MAC.
@@ -19,12 +20,15 @@
 //! # Deliberately absent
 //! - SASLprep (RFC 4013): names and passwords are taken as their UTF-8 bytes, as Kafka and librdkafka take them. A
 //!   password that is typed in another Unicode form is another password.
-//! - Channel binding (`SCRAM-...-PLUS`), delegation tokens, GSSAPI, OAUTHBEARER, client certificates.
+//! - Channel binding (`SCRAM-...-PLUS`), delegation tokens, GSSAPI, unsigned and opaque tokens, OCSP.
 //! - Authorisation, which is in [`crate::access`].
 
 pub mod access_keys;
+pub mod certificates;
 mod credential;
-mod keystore;
+pub mod keystore;
+mod logins;
+pub mod oidc;
 mod plain;
 mod remembered;
 pub mod sasl;
@@ -36,13 +40,16 @@ mod users;
 
 pub(crate) use credential::from_salted_password;
 pub use credential::{NoRandomness, derive};
+pub(crate) use logins::Attempt;
+pub use logins::{LoginSettings, Logins};
 pub use scram_client::ScramClient;
 pub use users::Users;
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use waybill_ledger::organisation::ScramMechanism;
+use tokio::time::Instant;
+use waybill_ledger::organisation::{ScramMechanism, USER_NAME_BYTES_MAX};
 
 /// The delay before a failed login is reported, to slow down guessing. Kafka's
 /// `connection.failed.authentication.delay.ms`.
@@ -56,6 +63,13 @@ pub fn host_of(address: IpAddr) -> IpAddr {
     }
 }
 
+/// Whether a token or a certificate may give this name. `ANONYMOUS` is often a super user, for a listener on loopback.
+fn is_borrowable(name: &str) -> bool {
+    (1..=USER_NAME_BYTES_MAX).contains(&name.len())
+        && !name.contains(char::is_control)
+        && name != Principal::Anonymous.user()
+}
+
 /// How a user proves who they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
@@ -63,25 +77,36 @@ pub enum Mechanism {
     Plain,
     /// A proof that the password is known (RFC 5802).
     Scram(ScramMechanism),
+    /// A token from the provider (RFC 7628).
+    OAuthBearer,
+    /// A certificate in the TLS handshake. It is no mechanism of SASL.
+    Certificate,
 }
 
 impl Mechanism {
-    /// What is offered on every listener with SASL.
-    pub const ALL: [Mechanism; 3] =
+    /// Those that need a user on the organisation's ledger.
+    pub const PASSWORDS: [Mechanism; 3] =
         [Mechanism::Plain, Mechanism::Scram(ScramMechanism::Sha256), Mechanism::Scram(ScramMechanism::Sha512)];
 
-    /// Its name in the registry of SASL mechanisms.
+    /// Its name in the registry of SASL mechanisms, or `SSL`.
     pub const fn name(self) -> &'static str {
         match self {
             Mechanism::Plain => "PLAIN",
             Mechanism::Scram(ScramMechanism::Sha256) => "SCRAM-SHA-256",
             Mechanism::Scram(ScramMechanism::Sha512) => "SCRAM-SHA-512",
+            Mechanism::OAuthBearer => "OAUTHBEARER",
+            Mechanism::Certificate => "SSL",
         }
     }
 
-    /// The mechanism of this name, if it is offered.
+    /// The SASL mechanism of this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
+        Self::PASSWORDS.into_iter().chain([Self::OAuthBearer]).find(|mechanism| mechanism.name() == name)
+    }
+
+    /// Whether it is one of [`Self::PASSWORDS`].
+    pub fn uses_password(self) -> bool {
+        Self::PASSWORDS.contains(&self)
     }
 }
 
@@ -96,9 +121,19 @@ impl std::fmt::Display for Mechanism {
 pub struct Authenticated {
     user: Arc<str>,
     mechanism: Mechanism,
+    until: Option<Instant>,
 }
 
 impl Authenticated {
+    fn with_password(user: &str, mechanism: Mechanism) -> Self {
+        Authenticated { user: user.into(), mechanism, until: None }
+    }
+
+    /// When the session ends: with its token, or by `connections.max.reauth.ms`.
+    pub fn until(&self) -> Option<Instant> {
+        self.until
+    }
+
     /// The user's name.
     pub fn user(&self) -> &str {
         &self.user

@@ -72,7 +72,7 @@ impl Users {
     /// Signs a user in outside of a Kafka connection, within the limits of PLAIN.
     pub async fn sign_in(&self, host: IpAddr, user: &str, password: &str) -> Option<Authenticated> {
         let is_right = plain::fits(user, password) && self.check_password(host, user, password).await;
-        is_right.then(|| Authenticated { user: user.into(), mechanism: Mechanism::Plain })
+        is_right.then(|| Authenticated::with_password(user, Mechanism::Plain))
     }
 
     /// Checks a password against the user's SCRAM credentials. Both mechanisms are always computed, and a user may have

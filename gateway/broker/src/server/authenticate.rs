@@ -5,7 +5,7 @@
 
 use crate::api::{self, sasl_authenticate, sasl_handshake};
 use crate::security::sasl::{AuthenticationError, Dialogue};
-use crate::security::{Authenticated, FAILURE_DELAY, Users};
+use crate::security::{Authenticated, FAILURE_DELAY, Logins};
 use crate::server::connection::Incoming;
 use crate::server::handover;
 use crate::session::{Caller, ConnectionError, Context};
@@ -17,13 +17,16 @@ use waybill_protocol::wire::request::{DecodeError, Request};
 use waybill_protocol::wire::response::Response;
 use waybill_protocol::wire::versions::Api;
 
+/// What a client without a session may ask for.
+pub(super) const SERVED: [Api; 3] = [Api::ApiVersions, Api::SaslHandshake, Api::SaslAuthenticate];
+
 /// A user, and the dialogue in which they may re-authenticate.
 pub(crate) type LoggedIn = (Authenticated, Dialogue);
 
 /// Serves a client until it has logged in. `None` if it disconnects first.
 pub(crate) async fn authenticate<R, W>(
     caller: &Caller,
-    users: Arc<Users>,
+    logins: Arc<Logins>,
     incoming: &mut Incoming<R>,
     writer: &mut W,
 ) -> Result<Option<LoggedIn>, ConnectionError>
@@ -31,7 +34,7 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    let mut dialogue = Dialogue::new(users, caller.host());
+    let mut dialogue = Dialogue::new(logins, caller.address, caller.listener.clone());
     incoming.cutter.limit(UNAUTHENTICATED_FRAME_BYTES_LIMIT);
     loop {
         incoming.cutter.expect_tokens(dialogue.expects_raw_token());
@@ -42,9 +45,6 @@ where
             request(&mut dialogue, caller, &frame, writer).await?
         };
         if let Some(authenticated) = outcome {
-            metrics::counter!("waybill_kafka_authentications_total", "mechanism" => authenticated.mechanism().name())
-                .increment(1);
-            tracing::debug!(client = %caller.address, user = authenticated.user(), "authenticated");
             incoming.cutter.limit(FRAME_BYTES_LIMIT);
             incoming.cutter.expect_tokens(false);
             return Ok(Some((authenticated, dialogue)));
@@ -68,7 +68,7 @@ pub(crate) async fn step(
     let (response, outcome) = match request {
         Request::SaslHandshake(request) => {
             let outcome = dialogue.handle_handshake(context.version, &request.mechanism);
-            (context.answer(api, &sasl_handshake::answer(outcome))?, outcome.map(|()| None))
+            (context.answer(api, &sasl_handshake::answer(outcome, dialogue.mechanisms()))?, outcome.map(|()| None))
         }
         Request::SaslAuthenticate(request) => {
             let outcome = dialogue.handle_token(&request.auth_bytes).await;
@@ -89,7 +89,6 @@ async fn request<W: AsyncWrite + Unpin>(
     frame: &Bytes,
     writer: &mut W,
 ) -> Result<Option<Authenticated>, ConnectionError> {
-    const SERVED: [Api; 3] = [Api::ApiVersions, Api::SaslHandshake, Api::SaslAuthenticate];
     let (header, body) = RequestHeader::read(frame)?;
     // Check before decoding, so that an unauthenticated client can reach only three decoders.
     if SERVED.iter().all(|api| api.key() != header.api_key) {
@@ -114,7 +113,7 @@ async fn request<W: AsyncWrite + Unpin>(
     }
     let Some(stepped) = step(dialogue, &context, &request).await? else { return Ok(None) };
     Response::write_all(vec![stepped.response], writer).await?;
-    stepped.outcome.map_err(|error| ConnectionError::refused(dialogue, error))
+    Ok(stepped.outcome?)
 }
 
 /// After a version 0 handshake, tokens are sent with just a length prefix. That form cannot carry an error.
@@ -127,7 +126,7 @@ async fn raw_token<W: AsyncWrite + Unpin>(
         Ok(step) => step,
         Err(error) => {
             tokio::time::sleep(FAILURE_DELAY).await;
-            return Err(ConnectionError::refused(dialogue, error));
+            return Err(error.into());
         }
     };
     let mut reply = Vec::with_capacity(4 + step.reply.len());
@@ -144,7 +143,7 @@ mod tests {
     //! connection ends with its stream.
 
     use super::*;
-    use crate::security::Principal;
+    use crate::security::{Principal, Users};
     use proptest::prelude::*;
     use std::time::Duration;
     use tokio::io::AsyncReadExt;
@@ -168,6 +167,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let users = Arc::new(Users::new(Arc::new(Organisation::new(1).unwrap()), b"secret"));
+            let logins = Logins::new(users, Default::default(), "".as_ref());
             let (stranger, gateway) = tokio::io::duplex(64 * 1024);
             let (mut hears, mut says) = tokio::io::split(stranger);
             let (reader, mut writer) = tokio::io::split(gateway);
@@ -187,7 +187,7 @@ mod tests {
                 let _ = hears.read_to_end(&mut heard).await;
             };
             let login = async {
-                let outcome = authenticate(&caller, users, &mut incoming, &mut writer).await;
+                let outcome = authenticate(&caller, logins, &mut incoming, &mut writer).await;
                 let _ = writer.shutdown().await;
                 drop((incoming, writer));
                 outcome

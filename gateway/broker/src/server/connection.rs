@@ -122,6 +122,10 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
                     // The frame holds its share of the budget until the request is answered, or its batches have their
                     // own.
                     let Some((frame, _place)) = frame? else { return self.drain(&mut in_flight).await.map(|()| None) };
+                    if self.has_expired_for(&frame) {
+                        self.drain(&mut in_flight).await?;
+                        return Err(ConnectionError::Expired);
+                    }
                     if frame.starts_with(&handover::API_KEY.to_be_bytes()) {
                         self.drain(&mut in_flight).await?;
                         return Box::pin(self.hand_over(&frame)).await;
@@ -138,6 +142,16 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         let answering = handover::answer(&mut self.writer, &header, if is_known { 0 } else { handover::UNSUPPORTED });
         unless_idle(self.broker.settings.connection_idle_max, answering).await?;
         Ok(is_known.then(|| Context::new(&header, &self.caller)))
+    }
+
+    fn session_end(&self) -> Option<tokio::time::Instant> {
+        self.dialogue.as_ref()?.session_end()
+    }
+
+    /// As in Kafka, an idle connection outlasts its session: clients log in again only when they have something to send.
+    fn has_expired_for(&self, frame: &[u8]) -> bool {
+        let is_login = || authenticate::SERVED.iter().any(|api| frame.starts_with(&api.key().to_be_bytes()));
+        self.session_end().is_some_and(|end| end <= tokio::time::Instant::now() && !is_login())
     }
 
     /// Whether to read another request.
@@ -158,7 +172,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         } else {
             None
         };
-        let request = match Request::decode(&header, body) {
+        let mut request = match Request::decode(&header, body) {
             Ok(request) => request,
             Err(DecodeError::UnsupportedVersion { api: Api::ApiVersions, .. }) => {
                 self.drain(in_flight).await?;
@@ -174,14 +188,18 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         if let Some(dialogue) = &mut self.dialogue
             && let Some(stepped) = authenticate::step(dialogue, &context, &request).await?
         {
-            let user = dialogue.claimed_user();
             self.drain(in_flight).await?;
             self.write(vec![stepped.response]).await?;
             return match stepped.outcome {
                 // An unsolicited token does not change who the client is, so the connection stays open.
                 Ok(_) | Err(AuthenticationError::OutOfTurn) => Ok(()),
-                Err(error) => Err(ConnectionError::Authentication { error, user }),
+                Err(error) => Err(error.into()),
             };
+        }
+        if let (Request::Fetch(fetch), Some(end)) = (&mut request, self.session_end()) {
+            // Or it could wait for records that arrive after the session.
+            let left_ms = (end - tokio::time::Instant::now()).as_millis();
+            fetch.max_wait_ms = fetch.max_wait_ms.min(i32::try_from(left_ms).unwrap_or(i32::MAX));
         }
         let api = request.api();
         if api == Api::Produce {

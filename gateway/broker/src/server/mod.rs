@@ -11,7 +11,6 @@ use waybill_tasks::Tasks;
 
 use crate::broker::Broker;
 use handover::Handler;
-use tokio_rustls::TlsAcceptor;
 use waybill_node::listener::{Listener, SecurityProtocol};
 use waybill_protocol::wire::frame::Budget;
 
@@ -36,7 +35,7 @@ pub struct BoundListener {
 pub(crate) struct Acceptor {
     pub(crate) listener: Arc<Listener>,
     /// Present exactly if the listener's protocol uses TLS.
-    pub(crate) tls: Option<TlsAcceptor>,
+    pub(crate) tls: Option<Arc<ServerConfig>>,
 }
 
 /// A listener with TLS was given no certificate.
@@ -53,7 +52,7 @@ impl BoundListener {
     ) -> Result<Self, NoCertificate> {
         let tls = match (listener.protocol.uses_tls(), tls) {
             (false, _) => None,
-            (true, Some(config)) => Some(TlsAcceptor::from(config)),
+            (true, Some(config)) => Some(config),
             (true, None) => return Err(NoCertificate(listener.protocol)),
         };
         Ok(BoundListener { socket, acceptor: Acceptor { listener, tls } })

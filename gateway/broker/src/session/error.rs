@@ -1,7 +1,6 @@
 //! Why connections end.
 
-use crate::security::Mechanism;
-use crate::security::sasl::{AuthenticationError, Dialogue};
+use crate::security::sasl::AuthenticationError;
 use rustls::{AlertDescription, InvalidMessage};
 use std::net::SocketAddr;
 use waybill_node::listener::Listener;
@@ -27,13 +26,22 @@ pub enum ConnectionError {
     /// The client asked for something before it logged in.
     #[error("API key {0} was asked for before the client logged in")]
     NotLoggedIn(i16),
-    /// The client did not log in.
-    #[error("not authenticated: {error}")]
-    Authentication {
+    /// The client failed to log in.
+    #[error("not authenticated: {0}")]
+    Authentication(#[from] AuthenticationError),
+    /// The client's certificate was refused, or it had none.
+    #[error("not authenticated by a certificate")]
+    Certificate,
+    /// The client went on after the end of its session (KIP-368).
+    #[error("the session has ended, and the client has not logged in again")]
+    Expired,
+    /// The client's certificate would no longer let it in.
+    #[error("{reason}")]
+    Withdrawn {
         /// Why not.
-        error: AuthenticationError,
-        /// The name that it gave, if it got so far.
-        user: Option<String>,
+        reason: String,
+        /// The certificate's subject, if it had one.
+        subject: Option<String>,
     },
     /// The client took too long for the TLS handshake or to log in.
     #[error("the client did not log in in time")]
@@ -56,16 +64,14 @@ pub enum ConnectionError {
 }
 
 impl ConnectionError {
-    /// A failed log-in in this dialogue.
-    pub(crate) fn refused(dialogue: &Dialogue, error: AuthenticationError) -> Self {
-        Self::Authentication { error, user: dialogue.claimed_user() }
-    }
-
     /// Logs the error once, and counts it.
     pub(crate) fn report(&self, client: SocketAddr, listener: &Listener) {
         match self {
             Self::Socket(reason) => return tracing::debug!(%client, %reason, "connection broke"),
-            Self::Idle => return tracing::debug!(%client, "connection closed: {self}"),
+            // A failed login has had its line.
+            Self::Idle | Self::Authentication(_) | Self::Certificate => {
+                return tracing::debug!(%client, "connection closed: {self}");
+            }
             // Probably just a port check.
             Self::Tls(reason) if reason.kind() == std::io::ErrorKind::UnexpectedEof => {
                 return tracing::debug!(%client, "connection left during its TLS handshake");
@@ -74,12 +80,16 @@ impl ConnectionError {
                 metrics::counter!("waybill_kafka_malformed_frames_total").increment(1);
             }
             Self::Tls(_) => metrics::counter!("waybill_kafka_tls_failures_total").increment(1),
-            Self::NotLoggedIn(_) | Self::Authentication { .. } | Self::TooSlow => {
+            Self::NotLoggedIn(_) | Self::TooSlow => {
                 metrics::counter!("waybill_kafka_authentication_failures_total").increment(1);
             }
-            Self::Stalled | Self::Unacknowledged(_) | Self::Encode(_) => {}
+            Self::Expired => {
+                metrics::counter!("waybill_kafka_expired_sessions_total").increment(1);
+                return tracing::info!(%client, "connection closed: {self}");
+            }
+            Self::Withdrawn { .. } | Self::Stalled | Self::Unacknowledged(_) | Self::Encode(_) => {}
         }
-        let user = if let Self::Authentication { user, .. } = self { user.as_deref() } else { None };
+        let user = if let Self::Withdrawn { subject, .. } = self { subject.as_deref() } else { None };
         let (remedy, listener) = (self.remedy(listener), format!("{}://{}", listener.protocol, listener.address));
         // As a string field, the user's name is quoted and escaped: it cannot forge a line.
         tracing::warn!(%client, %listener, user, reason = %self, remedy, "connection closed");
@@ -93,7 +103,9 @@ impl ConnectionError {
             Self::Tls(error) => match error.get_ref()?.downcast_ref()? {
                 rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => protocol("does not use TLS"),
                 rustls::Error::AlertReceived(
-                    AlertDescription::UnknownCA | AlertDescription::BadCertificate | AlertDescription::CertificateUnknown,
+                    AlertDescription::UnknownCA
+                    | AlertDescription::BadCertificate
+                    | AlertDescription::CertificateUnknown,
                 ) => Some(format!(
                     "the client rejects the certificate: it must trust its issuer, and the certificate must be valid for {}",
                     listener.address.host
@@ -102,12 +114,6 @@ impl ConnectionError {
             },
             Self::Frame(error) if error.is_tls_handshake() => protocol("uses TLS"),
             Self::NotLoggedIn(_) => protocol("does not log in"),
-            Self::Authentication { error: AuthenticationError::UnsupportedMechanism, .. } => {
-                Some(format!("set the client's sasl.mechanism to one of {}", Mechanism::ALL.map(Mechanism::name).join(", ")))
-            }
-            Self::Authentication { error: AuthenticationError::InvalidCredentials(_), .. } => Some(
-                "check the password; `kafka-configs --describe --entity-type users` lists the users and their mechanisms".into(),
-            ),
             _ => None,
         }
     }

@@ -1,12 +1,15 @@
 //! `--command-config`, with the keys of Java's client or of librdkafka. Those that say nothing about logging in are ignored.
 
+use super::token::{Credentials, TokenSource};
+use super::trust::Identity;
 use super::{LoginArguments, trust};
 use crate::cli::Reason;
 use crate::cli::client::{DEV_DATA_DIR, find_dir};
 use std::collections::BTreeMap;
 use std::path::Path;
 use tokio_rustls::TlsConnector;
-use waybill_broker::security::Mechanism;
+use waybill_broker::security::oidc::http::{self, Http};
+use waybill_broker::security::{Mechanism, keystore};
 use waybill_gateway::dev::Endpoints;
 use waybill_ledger::text_file;
 use waybill_node::listener::{Address, SecurityProtocol};
@@ -22,10 +25,9 @@ pub(super) struct Config {
     pub login: Option<Login>,
 }
 
-pub(super) struct Login {
-    pub mechanism: Mechanism,
-    pub user: String,
-    pub password: String,
+pub(super) enum Login {
+    Password { mechanism: Mechanism, user: String, password: String },
+    Token(TokenSource),
 }
 
 #[derive(Default)]
@@ -83,7 +85,10 @@ impl Properties {
     fn login(&self) -> Result<Login, Reason> {
         let name = self.any(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or_default();
         let mechanism = Mechanism::named(&name.to_ascii_uppercase())
-            .ok_or("set sasl.mechanism to SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN: Waybill has no others")?;
+            .ok_or("set sasl.mechanism to SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER: Waybill has no others")?;
+        if mechanism == Mechanism::OAuthBearer {
+            return self.token_source().map(Login::Token);
+        }
         let (user, password) = match self.any(&["sasl.jaas.config"]) {
             Some(text) => properties::jaas_options(text)
                 .and_then(|mut options| options.remove("username").zip(options.remove("password")))
@@ -92,18 +97,74 @@ impl Properties {
                 .zip(self.any(&["sasl.password"]).map(str::to_owned))
                 .ok_or("set sasl.jaas.config, or sasl.username and sasl.password")?,
         };
-        Ok(Login { mechanism, user, password })
+        Ok(Login::Password { mechanism, user, password })
+    }
+
+    fn token_source(&self) -> Result<TokenSource, Reason> {
+        const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+        let url =
+            self.any(&[URL]).ok_or(format!("set {URL} to the provider's token endpoint, or to a token's file: URL"))?;
+        if let Some(path) = http::file_path(url) {
+            return Ok(TokenSource::File(path));
+        }
+        let url = http::endpoint(url).map_err(|what| format!("{URL} is {what}"))?;
+        let options = self.any(&["sasl.jaas.config"]).map_or(Some(BTreeMap::new()), properties::jaas_options);
+        let options =
+            options.ok_or("sasl.jaas.config must read `MODULE required clientId=\"ID\" clientSecret=\"SECRET\";`")?;
+        let setting = |keys: &[&str], option: &str| self.any(keys).or(options.get(option).map(String::as_str));
+        let id = setting(&["sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"], "clientId");
+        let secret = setting(
+            &["sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret"],
+            "clientSecret",
+        );
+        let (id, secret) = id.zip(secret).ok_or(
+            "set clientId and clientSecret in sasl.jaas.config, or sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret",
+        )?;
+        // Kafka's clients send them as they are, although OAuth wants them encoded.
+        let encodes = self.any(&["sasl.oauthbearer.header.urlencode"]) == Some("true");
+        let [id, secret] = [id, secret].map(|text| if encodes { http::form_encoded(text) } else { text.to_owned() });
+        let text = setting(&["https.ca.pem"], "ssl.truststore.certificates");
+        let authorities = trust::authorities(text, setting(&["https.ca.location"], "ssl.truststore.location"))?;
+        let (http, scope) =
+            (Http { authorities: authorities.unwrap_or_default() }, setting(&["sasl.oauthbearer.scope"], "scope"));
+        let credentials =
+            Credentials { http, url, id, secret, scope: scope.map(str::to_owned), last: Default::default() };
+        Ok(TokenSource::Provider(credentials.into()))
+    }
+
+    /// Our own certificate and its key, if we have one.
+    fn identity(&self) -> Result<Option<Identity>, Reason> {
+        let file = |key| self.any(&["ssl.keystore.location", key]).map(Path::new);
+        let at = |path: &Path, reason| format!("{}: {reason}", path.display());
+        let chain = match (
+            self.any(&["ssl.keystore.certificate.chain", "ssl.certificate.pem"]),
+            file("ssl.certificate.location"),
+        ) {
+            (Some(text), _) => Some(trust::from_pem(text).ok_or("the client's certificate in it is not valid PEM")?),
+            (None, path) => {
+                path.map(|path| keystore::certificates(path).map_err(|reason| at(path, reason))).transpose()?
+            }
+        };
+        let key = match (self.any(&["ssl.keystore.key", "ssl.key.pem"]), file("ssl.key.location")) {
+            (Some(text), _) => {
+                Some(trust::key_from_pem(text).ok_or("the private key in it is encrypted, or not valid PEM")?)
+            }
+            (None, path) => {
+                path.map(|path| keystore::private_key(path).map_err(|reason| at(path, reason))).transpose()?
+            }
+        };
+        if chain.is_some() != key.is_some() {
+            return Err("it has only one of the client's certificate and its private key: name both".into());
+        }
+        Ok(chain.zip(key))
     }
 
     fn tls(&self) -> Result<TlsConnector, Reason> {
-        let location = self.any(&["ssl.truststore.location", "ssl.ca.location"]).filter(|it| *it != "probe");
-        let trusted = match (self.any(&["ssl.truststore.certificates", "ssl.ca.pem"]), location) {
-            (Some(text), _) => trust::from_pem(text).ok_or("the certificates in it are not valid PEM")?,
-            (None, Some(path)) => trust::from_path(Path::new(path)).map_err(|reason| format!("{path}: {reason}"))?,
-            (None, None) => rustls_native_certs::load_native_certs().certs,
-        };
+        let location = self.any(&["ssl.truststore.location", "ssl.ca.location"]);
+        let trusted = trust::authorities(self.any(&["ssl.truststore.certificates", "ssl.ca.pem"]), location)?;
+        let trusted = trusted.unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);
         let identification = self.0.get("ssl.endpoint.identification.algorithm");
-        trust::connector(trusted, !identification.is_some_and(|it| it.is_empty() || it == "none"))
+        trust::connector(trusted, !identification.is_some_and(|it| it.is_empty() || it == "none"), self.identity()?)
     }
 }
 

@@ -6,6 +6,7 @@ use super::config::{Config, Login};
 use bytes::{Buf, BufMut, Bytes};
 use rustix::net::sockopt;
 use rustls::pki_types::ServerName;
+use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -13,6 +14,7 @@ use tokio::time::timeout;
 use waybill_broker::security::{Mechanism, ScramClient};
 use waybill_broker::server::handover::{self, Socket};
 use waybill_node::listener::Address;
+use waybill_protocol::login::bearer::Greeting;
 use waybill_protocol::wire::versions::Api;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -22,14 +24,24 @@ const CLIENT_ID: &str = "waybill";
 
 /// Returns a connection on which HTTP follows.
 pub(super) async fn connect(config: &Config, server: &Address) -> Result<Box<dyn Socket>, RemoteError> {
+    let token = match &config.login {
+        Some(Login::Token(source)) => {
+            source.token().await.map_err(|reason| Unavailable(format!("was not asked: {reason}")))?
+        }
+        _ => String::new(),
+    };
     let connecting = async {
         let mut socket = greet(config, server).await?;
-        if let Some(login) = &config.login {
-            log_in(&mut socket, login).await?;
+        match &config.login {
+            Some(Login::Password { mechanism, user, password }) => {
+                log_in(&mut socket, *mechanism, user, password).await?
+            }
+            Some(Login::Token(_)) => present(&mut socket, &token).await?,
+            None => {}
         }
         match ask(&mut socket, handover::API_KEY, handover::VERSION, &[]).await {
-            Some((0, _)) => Ok(socket),
-            Some((handover::NOT_LOGGED_IN, _)) => Err(Refused(
+            Ok((0, _)) => Ok(socket),
+            Ok((handover::NOT_LOGGED_IN, _)) => Err(Refused(
                 "wants a login: give --command-config a file with security.protocol=SASL_SSL or SASL_PLAINTEXT".into(),
             )),
             _ => Err(Unavailable(
@@ -57,57 +69,105 @@ async fn greet(config: &Config, server: &Address) -> Result<Box<dyn Socket>, Rem
         Some(tls) => {
             let name =
                 ServerName::try_from(server.host.clone()).map_err(|_| Refused("is not a name for TLS".into()))?;
-            Box::new(tls.connect(name, stream).await.map_err(|error| {
-                Unavailable(match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-                    Some(rustls::Error::InvalidCertificate(reason)) => {
-                        format!("has a certificate that is not trusted ({reason}): check the address and ssl.truststore.location")
-                    }
-                    _ => "does not answer with TLS: check the port and security.protocol".into(),
-                })
-            })?)
+            let advice = "does not answer with TLS: check the port and security.protocol";
+            Box::new(tls.connect(name, stream).await.map_err(|error| explain(&error, advice))?)
         }
     };
     let advice = "does not answer as a Kafka listener: check the port, and security.protocol in --command-config";
-    ask(&mut socket, Api::ApiVersions.key(), 0, &[]).await.map(|_| socket).ok_or_else(|| Unavailable(advice.into()))
+    // With TLS 1.3, only the first read tells that our certificate was refused.
+    ask(&mut socket, Api::ApiVersions.key(), 0, &[]).await.map(|_| socket).map_err(|error| explain(&error, advice))
 }
 
-async fn log_in(socket: &mut dyn Socket, Login { mechanism, user, password }: &Login) -> Result<(), RemoteError> {
-    let broken = || Unavailable("closed the connection during the login".into());
-    if ask(socket, Api::SaslHandshake.key(), 1, &string(mechanism.name())).await.ok_or_else(broken)?.0 != 0 {
-        return Err(Refused(format!("takes no login with {mechanism}: check the port and security.protocol")));
-    }
-    let mut exchange = async |token: String| {
-        let body = [&(token.len() as u32).to_be_bytes(), token.as_bytes()].concat();
-        let (code, mut rest) = ask(socket, Api::SaslAuthenticate.key(), 0, &body).await.ok_or_else(broken)?;
-        if code != 0 {
-            return Err(Refused(format!("does not let {user:?} in with {mechanism}: check the name and the password")));
+fn explain(error: &io::Error, otherwise: &str) -> RemoteError {
+    use rustls::AlertDescription::*;
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(reason)) => Unavailable(format!(
+            "has a certificate that is not trusted ({reason}): check the address and ssl.truststore.location"
+        )),
+        Some(rustls::Error::AlertReceived(CertificateRequired)) => {
+            Refused("wants a client certificate: set ssl.keystore.location in --command-config".into())
         }
-        // An error message and the token's length come first.
-        let message_bytes = rest.try_get_i16().unwrap_or(0).max(0) as usize;
-        Ok(rest.slice(rest.len().min(message_bytes + 4)..))
-    };
+        Some(rustls::Error::AlertReceived(
+            alert @ (BadCertificate
+            | UnsupportedCertificate
+            | CertificateRevoked
+            | CertificateExpired
+            | CertificateUnknown
+            | UnknownCA
+            | AccessDenied),
+        )) => Refused(format!("refuses the client certificate ({alert:?}): the node's log says why")),
+        _ => Unavailable(otherwise.into()),
+    }
+}
+
+async fn log_in(socket: &mut dyn Socket, mechanism: Mechanism, user: &str, password: &str) -> Result<(), RemoteError> {
+    choose(socket, mechanism).await?;
+    let refused = || Refused(format!("does not let {user:?} in with {mechanism}: check the name and the password"));
+    let mut exchange = async |message: String| exchange(socket, &message).await?.ok_or_else(refused);
     let Mechanism::Scram(scram) = mechanism else { return exchange(format!("\0{user}\0{password}")).await.map(drop) };
     let impostor = || Refused("does not prove that it knows the user: check the address".into());
     let (client, first) =
-        ScramClient::begin(*scram, user).map_err(|error| Refused(format!("was not asked: {error}")))?;
+        ScramClient::begin(scram, user).map_err(|error| Refused(format!("was not asked: {error}")))?;
     let (last, expected) = client.prove(password, &exchange(first).await?).ok_or_else(impostor)?;
     if exchange(last).await? == expected { Ok(()) } else { Err(impostor()) }
 }
 
+async fn present(socket: &mut dyn Socket, token: &str) -> Result<(), RemoteError> {
+    let greeting = Greeting::presenting(token);
+    let greeting =
+        greeting.ok_or_else(|| Refused("was not asked: the token is empty, or more than one word".into()))?;
+    choose(socket, Mechanism::OAuthBearer).await?;
+    match exchange(socket, &greeting).await? {
+        Some(reply) if reply.is_empty() => Ok(()),
+        _ => Err(Refused(
+            "refuses the token: it may have expired, or be for another audience; the node's log says".into(),
+        )),
+    }
+}
+
+async fn choose(socket: &mut dyn Socket, mechanism: Mechanism) -> Result<(), RemoteError> {
+    match ask(socket, Api::SaslHandshake.key(), 1, &string(mechanism.name())).await.map_err(broken)? {
+        (0, _) => Ok(()),
+        _ => Err(Refused(format!("takes no login with {mechanism}: check the port and security.protocol"))),
+    }
+}
+
+/// The server's reply to a message of the mechanism. `None` if the login has failed.
+async fn exchange(socket: &mut dyn Socket, message: &str) -> Result<Option<Bytes>, RemoteError> {
+    let body = [&(message.len() as u32).to_be_bytes(), message.as_bytes()].concat();
+    let (code, mut rest) = ask(socket, Api::SaslAuthenticate.key(), 0, &body).await.map_err(broken)?;
+    // An error message and the reply's length come first.
+    let message_bytes = rest.try_get_i16().unwrap_or(0).max(0) as usize;
+    Ok((code == 0).then(|| rest.slice(rest.len().min(message_bytes + 4)..)))
+}
+
+fn broken(_: io::Error) -> RemoteError {
+    Unavailable("closed the connection during the login".into())
+}
+
 /// The error code with which all these responses begin, and the rest.
-async fn ask(socket: &mut dyn Socket, key: i16, version: i16, body: &[u8]) -> Option<(i16, Bytes)> {
+async fn ask(socket: &mut dyn Socket, key: i16, version: i16, body: &[u8]) -> io::Result<(i16, Bytes)> {
     let (mut frame, client_id, correlation_id) = (Vec::new(), string(CLIENT_ID), i32::from(key));
     frame.put_u32((8 + client_id.len() + body.len()) as u32);
     frame.put_i16(key);
     frame.put_i16(version);
     frame.put_i32(correlation_id);
-    socket.write_all(&[&frame, &client_id, body].concat()).await.ok()?;
-    socket.flush().await.ok()?;
-    let mut response = vec![0; socket.read_u32().await.ok().filter(|bytes| *bytes <= RESPONSE_BYTES_MAX)? as usize];
-    socket.read_exact(&mut response).await.ok()?;
+    // If the server has closed the connection, reading may still tell why.
+    if socket.write_all(&[&frame, &client_id, body].concat()).await.is_ok() {
+        let _ = socket.flush().await;
+    }
+    let bytes = socket.read_u32().await?;
+    if !(6..=RESPONSE_BYTES_MAX).contains(&bytes) {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut response = vec![0; bytes as usize];
+    socket.read_exact(&mut response).await?;
     let mut response = Bytes::from(response);
-    response.try_get_i32().ok().filter(|id| *id == correlation_id)?;
-    Some((response.try_get_i16().ok()?, response))
+    if response.get_i32() == correlation_id {
+        Ok((response.get_i16(), response))
+    } else {
+        Err(io::ErrorKind::InvalidData.into())
+    }
 }
 
 fn string(text: &str) -> Vec<u8> {

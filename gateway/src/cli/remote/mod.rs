@@ -3,6 +3,7 @@
 
 mod config;
 mod login;
+mod token;
 mod trust;
 
 use super::Reason;

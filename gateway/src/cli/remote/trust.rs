@@ -1,4 +1,4 @@
-//! Which certificates of listeners a command accepts.
+//! Which certificates of listeners a command accepts, and which it shows.
 
 use crate::cli::Reason;
 use base64::Engine;
@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use std::io::ErrorKind;
@@ -18,8 +18,20 @@ use waybill_ledger::text_file;
 
 type Certificates = Vec<CertificateDer<'static>>;
 
+/// A client's certificate with its issuers, and its key.
+pub(super) type Identity = (Certificates, PrivateKeyDer<'static>);
+
+/// Those of a text in PEM form, or else of a path. `None` means the system's, as librdkafka's `probe` does.
+pub(super) fn authorities(text: Option<&str>, path: Option<&str>) -> Result<Option<Certificates>, Reason> {
+    Ok(match (text, path.filter(|path| *path != "probe")) {
+        (Some(text), _) => Some(from_pem(text).ok_or("the certificates in it are not valid PEM")?),
+        (None, Some(path)) => Some(from_path(Path::new(path)).map_err(|reason| format!("{path}: {reason}"))?),
+        (None, None) => None,
+    })
+}
+
 /// Those of a PEM file, or of a folder of them.
-pub(super) fn from_path(path: &Path) -> Result<Certificates, Reason> {
+fn from_path(path: &Path) -> Result<Certificates, Reason> {
     match text_file::read(path) {
         Err(_) if path.is_dir() => Ok(rustls_native_certs::load_certs_from_paths(None, Some(path)).certs),
         Err(error) if error.kind() != ErrorKind::InvalidData => Err(error.to_string()),
@@ -39,13 +51,31 @@ pub(super) fn from_pem(text: &str) -> Option<Certificates> {
     certificates.collect::<Option<Certificates>>().filter(|all| !all.is_empty())
 }
 
-pub(super) fn connector(trusted: Certificates, checks_name: bool) -> Result<TlsConnector, Reason> {
+/// The same for a private key that is not encrypted.
+pub(super) fn key_from_pem(text: &str) -> Option<PrivateKeyDer<'static>> {
+    let (label, rest) = text.split_once("PRIVATE KEY-----")?;
+    let encoded: String = rest.split_once("-----END")?.0.split_whitespace().collect();
+    STANDARD.decode(encoded).ok().filter(|_| !label.ends_with("ENCRYPTED "))?.try_into().ok()
+}
+
+pub(super) fn connector(
+    trusted: Certificates,
+    checks_name: bool,
+    own: Option<Identity>,
+) -> Result<TlsConnector, Reason> {
     let (provider, mut roots) = (tls_provider(), RootCertStore::empty());
     roots.add_parsable_certificates(trusted.iter().cloned());
     let verifier = Verifier { trusted, roots, checks_name, algorithms: provider.signature_verification_algorithms };
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?.dangerous();
-    Ok(Arc::new(builder.with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth()).into())
+    let builder = builder.with_custom_certificate_verifier(Arc::new(verifier));
+    let config = match own {
+        Some((chain, key)) => builder
+            .with_client_auth_cert(chain, key)
+            .map_err(|error| format!("the client's certificate cannot be used with its key: {error}"))?,
+        None => builder.with_no_client_auth(),
+    };
+    Ok(Arc::new(config).into())
 }
 
 /// Unlike that of rustls, and like Kafka's clients, it can trust a listener's own certificate, and leave its name unchecked.

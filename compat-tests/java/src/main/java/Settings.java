@@ -5,6 +5,7 @@ import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.apache.kafka.clients.producer.ProducerConfig;
 import org.apache.kafka.common.config.SaslConfigs;
 import org.apache.kafka.common.config.SslConfigs;
+import org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler;
 
 /** The clients' settings. */
 final class Settings {
@@ -27,6 +28,15 @@ final class Settings {
         if (security.ca() != null) {
             settings.put(SslConfigs.SSL_TRUSTSTORE_TYPE_CONFIG, "PEM");
             settings.put(SslConfigs.SSL_TRUSTSTORE_LOCATION_CONFIG, security.ca());
+        }
+        if (security.certificate() != null) {
+            settings.put(SslConfigs.SSL_KEYSTORE_TYPE_CONFIG, "PEM");
+            settings.put(SslConfigs.SSL_KEYSTORE_LOCATION_CONFIG, security.certificate());
+        }
+        if (security.tokenEndpoint() != null) {
+            System.setProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", security.tokenEndpoint());
+            settings.put(SaslConfigs.SASL_OAUTHBEARER_TOKEN_ENDPOINT_URL, security.tokenEndpoint());
+            settings.put(SaslConfigs.SASL_LOGIN_CALLBACK_HANDLER_CLASS, OAuthBearerLoginCallbackHandler.class);
         }
         if (security.mechanism() != null) {
             settings.put(SaslConfigs.SASL_MECHANISM, security.mechanism());
@@ -64,6 +74,11 @@ final class Settings {
 
     /** The login modules are named by class; user and password are quoted as JAAS wants it. */
     private static String login(Task.Security security) {
+        if (security.tokenEndpoint() != null) {
+            return ("org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required clientId=%s"
+                            + " clientSecret=%s scope=kafka ssl.truststore.type=PEM ssl.truststore.location=%s;")
+                    .formatted(quoted(security.username()), quoted(security.password()), quoted(security.ca()));
+        }
         String module = security.mechanism().equals("PLAIN") ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
         return "org.apache.kafka.common.security.%s required username=%s password=%s;"
                 .formatted(module, quoted(security.username()), quoted(security.password()));

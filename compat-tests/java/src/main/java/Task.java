@@ -21,5 +21,12 @@ record Task(
         Path out) {
 
     /** How the listener is protected; an open one has none of it. */
-    record Security(String protocol, String ca, String mechanism, String username, String password) {}
+    record Security(
+            String protocol,
+            String ca,
+            String certificate,
+            String mechanism,
+            String username,
+            String password,
+            @JsonProperty("token_endpoint") String tokenEndpoint) {}
 }

@@ -3,7 +3,6 @@
 use super::{Refused, Setting, Source};
 use crate::access::Session;
 use crate::api::brokers;
-use crate::security::Mechanism;
 use crate::settings::Settings;
 use waybill_ledger::contract::PRODUCER_EXPIRATION_MS;
 use waybill_ledger::organisation::{
@@ -86,7 +85,7 @@ fn of_node(ledgers: &Ledgers, settings: &Settings, (id, org): (NodeId, OrgId)) -
     let advertised = joined(advertised.collect());
     let protocols = settings.listeners.iter().map(|listener| format!("{}:{}", listener.name, listener.protocol));
     let protocols = joined(protocols.collect());
-    let mechanisms = joined(Mechanism::ALL.map(|mechanism| mechanism.name().to_string()).to_vec());
+    let mechanisms = joined(settings.logins.mechanisms.iter().map(ToString::to_string).collect());
     let set = |name, kind, value: &dyn ToString, documentation| {
         Setting::fixed(name, kind, value.to_string(), Source::Broker, documentation)
     };
@@ -128,6 +127,12 @@ fn of_node(ledgers: &Ledgers, settings: &Settings, (id, org): (NodeId, OrgId)) -
             Kind::Long,
             &settings.connection_idle_max.as_millis(),
             "How long a client may be idle before its connection is closed.",
+        ),
+        set(
+            "connections.max.reauth.ms",
+            Kind::Long,
+            &settings.logins.session_max.unwrap_or_default().as_millis(),
+            "How long a SASL session lasts until the client must log in again. 0 means no limit.",
         ),
         set("max.connections", Kind::Int, &settings.connections_max, "Clients that may be connected at a time."),
         set(

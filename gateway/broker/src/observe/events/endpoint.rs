@@ -1,13 +1,13 @@
 //! One call of a webhook, signed as Standard Webhooks specifies (<https://www.standardwebhooks.com>).
 
 use super::Filter;
+use crate::security::oidc::http::reason;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Certificate, Client, Url, redirect};
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
-use std::error::Error;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
@@ -133,13 +133,6 @@ impl Webhook {
             retry_after: Duration::from_secs(seconds.unwrap_or(0)),
         })
     }
-}
-
-/// Formats the error with its causes, since reqwest's own message says only that the request failed.
-fn reason(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
 #[cfg(test)]

@@ -3,19 +3,22 @@
 use super::{Connection, Incoming, Times};
 use crate::access::Session;
 use crate::broker::Broker;
-use crate::security::Principal;
+use crate::security::{Attempt, Mechanism, Principal};
 use crate::server::Acceptor;
 use crate::server::authenticate::authenticate;
 use crate::server::handover::{Handler, Handover};
 use crate::session::{Caller, ConnectionError};
-use std::future::Future;
+use rustls::ServerConfig;
+use std::future::{Future, pending};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
-use waybill_protocol::wire::frame::Budget;
+use tokio_rustls::TlsAcceptor;
+use waybill_protocol::wire::frame::{Budget, Share};
 use waybill_tasks::Tasks;
 
 /// How long a graceful close may take.
@@ -49,18 +52,49 @@ pub(crate) async fn drive(
             let (reader, writer) = stream.into_split();
             serve(broker, caller, (Incoming::new(reader, share), writer), deadline, commands, stop).await
         }
-        Some(acceptor) => match within(deadline, stop.clone(), acceptor.accept(stream)).await {
-            Some(Ok(Ok(stream))) => {
-                let (reader, writer) = tokio::io::split(stream);
-                serve(broker, caller, (Incoming::new(reader, share), writer), deadline, commands, stop).await
-            }
-            Some(Ok(Err(error))) => Err(ConnectionError::Tls(error)),
-            Some(Err(too_slow)) => Err(too_slow),
-            None => Ok(()),
-        },
+        Some(config) => serve_tls(broker, caller, (stream, config, share), deadline, commands, stop).await,
     };
     if let Err(error) = served {
         error.report(address, &listener);
+    }
+}
+
+/// Makes the handshake, and serves the client for as long as its certificate, or the lack of one, is accepted.
+async fn serve_tls(
+    broker: Arc<Broker>,
+    mut caller: Caller,
+    (stream, config, share): (TcpStream, Arc<ServerConfig>, Share),
+    deadline: Instant,
+    commands: &Handler,
+    stop: Tasks,
+) -> Result<(), ConnectionError> {
+    let examination = broker.logins.examination(caller.listener.protocol);
+    let config = examination.config(&config).map_err(|error| ConnectionError::Tls(io::Error::other(error)))?;
+    let Some(shaken) = within(deadline, stop.clone(), TlsAcceptor::from(config).accept(stream)).await else {
+        return Ok(());
+    };
+    let (subject, mechanism) = (examination.subject(), Some(Mechanism::Certificate));
+    let conclude = |outcome: Result<&_, &str>| {
+        let (client, listener, claimed) = (caller.address, &*caller.listener, subject.as_deref());
+        broker.logins.conclude(&Attempt { client, listener, mechanism, claimed, is_repeated: false, outcome });
+    };
+    let stream = match shaken? {
+        Ok(stream) => stream,
+        Err(error) => {
+            let Some(reason) = examination.refusal(&error) else { return Err(ConnectionError::Tls(error)) };
+            conclude(Err(&reason));
+            return Err(ConnectionError::Certificate);
+        }
+    };
+    if let Some(user) = examination.user() {
+        conclude(Ok(&user));
+        caller.principal = Principal::User(user);
+    }
+    let (reader, writer) = tokio::io::split(stream);
+    tokio::select! {
+        biased;
+        reason = examination.withdrawn() => Err(ConnectionError::Withdrawn { reason, subject }),
+        served = serve(broker, caller, (Incoming::new(reader, share), writer), deadline, commands, stop) => served,
     }
 }
 
@@ -108,7 +142,7 @@ where
 {
     let mut dialogue = None;
     if caller.listener.protocol.uses_sasl() {
-        let login = authenticate(&caller, broker.users.clone(), &mut incoming, &mut writer);
+        let login = authenticate(&caller, broker.logins.clone(), &mut incoming, &mut writer);
         match within(deadline, stop.clone(), login).await {
             Some(Ok(Ok(Some((user, begun))))) => {
                 caller.principal = Principal::User(user);
@@ -127,10 +161,21 @@ where
     let mut connection = Connection { broker, incoming, decoding, writer, caller, dialogue, stop, times, muted_until };
     let served = connection.serve().await;
     if let Ok(Some(context)) = served {
+        let end = connection.session_end();
         let Connection { broker, incoming, writer, stop, .. } = connection;
         let ((reader, share), session) = (incoming.into_parts(), Session::new(broker.gate.clone(), context));
-        commands(Handover { socket: Box::new(tokio::io::join(reader, writer)), session, share, stop }).await;
-        return Ok(());
+        // HTTP has no way to log in again, so the command connects anew.
+        let ended = async {
+            match end {
+                Some(end) => tokio::time::sleep_until(end).await,
+                None => pending().await,
+            }
+        };
+        return tokio::select! {
+            biased;
+            () = ended => Err(ConnectionError::Expired),
+            () = commands(Handover { socket: Box::new(tokio::io::join(reader, writer)), session, share, stop }) => Ok(()),
+        };
     }
     farewell(&mut connection.writer).await;
     served.map(drop)

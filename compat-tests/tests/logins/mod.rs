@@ -1,0 +1,8 @@
+//! Logins with a company's own provider and certificates.
+
+mod certificates;
+mod clients;
+pub mod company;
+mod page;
+mod peer;
+mod tokens;

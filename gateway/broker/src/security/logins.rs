@@ -1,0 +1,117 @@
+//! The ways to log in at one node, and the one place where each login at a Kafka listener ends.
+
+use super::certificates::{ClientAuth, Examination, Trust};
+use super::oidc::{self, Provider};
+use super::{Authenticated, Mechanism, Users};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use waybill_ledger::organisation::USER_NAME_BYTES_MAX;
+use waybill_node::listener::{Listener, SecurityProtocol};
+
+/// How clients log in with SASL.
+#[derive(Clone, Debug)]
+pub struct LoginSettings {
+    /// `sasl.enabled.mechanisms`.
+    pub mechanisms: Vec<Mechanism>,
+    /// `connections.max.reauth.ms`.
+    pub session_max: Option<Duration>,
+    /// Whose tokens are accepted.
+    pub provider: Option<oidc::Settings>,
+}
+
+impl Default for LoginSettings {
+    fn default() -> Self {
+        LoginSettings { mechanisms: Mechanism::PASSWORDS.into(), session_max: None, provider: None }
+    }
+}
+
+/// What checks passwords, tokens and certificates.
+pub struct Logins {
+    /// The settings for SASL.
+    pub settings: LoginSettings,
+    /// The provider of tokens.
+    pub provider: Option<Provider>,
+    pub(super) users: Arc<Users>,
+    trust: watch::Sender<Arc<Trust>>,
+}
+
+/// A login at a Kafka listener that has succeeded or failed. It holds no secret.
+pub(crate) struct Attempt<'a> {
+    pub client: SocketAddr,
+    pub listener: &'a Listener,
+    /// `None` if the client has chosen none that is offered.
+    pub mechanism: Option<Mechanism>,
+    /// The name that the client gave, or its certificate's subject. Unless the login has succeeded, it can be any text.
+    pub claimed: Option<&'a str>,
+    /// Whether the connection had a user already (KIP-368).
+    pub is_repeated: bool,
+    /// The user, or the reason.
+    pub outcome: Result<&'a Authenticated, &'a str>,
+}
+
+impl Logins {
+    /// No certificates are asked for until [`Self::replace_trust`]. `dir` is the node's data directory.
+    pub(crate) fn new(users: Arc<Users>, settings: LoginSettings, dir: &Path) -> Arc<Self> {
+        let provider = settings.provider.clone().map(|provider| Provider::new(provider, dir));
+        Arc::new(Logins { settings, provider, users, trust: watch::Sender::default() })
+    }
+
+    /// Which certificates are accepted now.
+    pub fn trust(&self) -> Arc<Trust> {
+        self.trust.borrow().clone()
+    }
+
+    /// Applies to open connections too.
+    pub fn replace_trust(&self, trust: Arc<Trust>) {
+        self.trust.send_replace(trust);
+    }
+
+    /// Has the provider's keys fetched within seconds.
+    pub fn refresh_keys(&self) {
+        self.provider.iter().for_each(|provider| provider.keys.ask_again());
+    }
+
+    /// Whether a user can log in who has no password.
+    pub fn has_users_without_passwords(&self) -> bool {
+        self.provider.is_some() || self.trust().settings.on_ssl != ClientAuth::None
+    }
+
+    /// Keeps the provider's keys current. It ends at once if there is no provider.
+    pub(crate) async fn follow(self: Arc<Self>) {
+        if let Some(provider) = &self.provider {
+            provider.keys.follow().await;
+        }
+    }
+
+    pub(crate) fn examination(&self, protocol: SecurityProtocol) -> Examination {
+        Examination::new(self.trust.subscribe(), protocol)
+    }
+
+    /// Counts and logs a login. Every mechanism, repeated logins and certificates pass here, once each.
+    pub(crate) fn conclude(&self, attempt: &Attempt<'_>) {
+        let Attempt { client, listener, is_repeated, .. } = *attempt;
+        let mechanism = attempt.mechanism.map(Mechanism::name);
+        match attempt.outcome {
+            Ok(authenticated) => {
+                let name = authenticated.mechanism().name();
+                match is_repeated {
+                    true => {
+                        metrics::counter!("waybill_kafka_reauthentications_total", "mechanism" => name).increment(1)
+                    }
+                    false => metrics::counter!("waybill_kafka_authentications_total", "mechanism" => name).increment(1),
+                }
+                tracing::debug!(%client, user = authenticated.user(), mechanism, is_repeated, "authenticated");
+            }
+            Err(reason) => {
+                metrics::counter!("waybill_kafka_authentication_failures_total").increment(1);
+                let user = attempt.claimed.map(|name| &name[..name.floor_char_boundary(USER_NAME_BYTES_MAX)]);
+                let listener = format!("{}://{}", listener.protocol, listener.address);
+                // As a string field, the user's name is quoted and escaped: it cannot forge a line.
+                tracing::warn!(%client, %listener, user, mechanism, is_repeated, reason, "not authenticated");
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Requests to the provider: for its keys, its description and tokens. No error quotes a URL or a secret.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use reqwest::{Certificate, Client, RequestBuilder, redirect};
+use rustls::pki_types::CertificateDer;
+use serde_json::Value;
+use std::error::Error;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+use waybill_tasks::{BoxFuture, blocking};
+
+pub use reqwest::Url;
+
+/// For a whole request.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+
+/// Reads an address of the provider. Whoever could change or read what passes there could log in, so it must be HTTPS.
+pub fn endpoint(text: &str) -> Result<Url, String> {
+    let url = Url::parse(text).ok().filter(|url| url.scheme() == "https" || url.scheme() == "http" && is_local(url));
+    url.ok_or_else(|| "not a URL that begins with https:// (http:// is only for localhost)".into())
+}
+
+/// The path of a `file:` URL. As in Java, `file:name` is relative.
+pub fn file_path(text: &str) -> Option<PathBuf> {
+    let rest = text.strip_prefix("file:")?;
+    if rest.starts_with('/') { Url::parse(text).ok()?.to_file_path().ok() } else { Some(rest.into()) }
+}
+
+/// A text as it is written in a form.
+pub fn form_encoded(text: &str) -> String {
+    form_urlencoded::byte_serialize(text.as_bytes()).collect()
+}
+
+fn is_local(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+}
+
+/// Whom requests trust. They follow `HTTPS_PROXY` and `NO_PROXY`, and no redirects.
+#[derive(Clone, Debug, Default)]
+pub struct Http {
+    /// Empty means the system's.
+    pub authorities: Vec<CertificateDer<'static>>,
+}
+
+impl Http {
+    /// Fetches a JSON document.
+    pub fn get(&self, url: &Url) -> BoxFuture<'static, Result<Value, String>> {
+        let (http, url) = (self.clone(), url.clone());
+        Box::pin(async move { answer(http.client(&url).await?.get(url)).await })
+    }
+
+    /// Posts a form to a token endpoint, with a client's id and secret if it has one (RFC 6749, section 2.3.1).
+    pub fn post(
+        &self,
+        url: &Url,
+        client: Option<(&str, &str)>,
+        fields: &[(&str, &str)],
+    ) -> BoxFuture<'static, Result<Value, String>> {
+        let (http, url) = (self.clone(), url.clone());
+        let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+        let login = client.map(|(id, secret)| format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))));
+        Box::pin(async move {
+            let mut request = http.client(&url).await?.post(url);
+            if let Some(login) = login {
+                request = request.header(AUTHORIZATION, login);
+            }
+            answer(request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form)).await
+        })
+    }
+
+    /// Requests are rare, so each has a client of its own. Making one may read the system's authorities.
+    async fn client(self, url: &Url) -> Result<Client, String> {
+        waybill_ledger::identity::install_tls_provider();
+        let mut client = Client::builder().redirect(redirect::Policy::none()).timeout(TIMEOUT).user_agent("waybill");
+        if is_local(url) {
+            client = client.no_proxy();
+        }
+        // Plain HTTP must work on a system that has no authorities.
+        if !self.authorities.is_empty() || url.scheme() == "http" {
+            client = client.tls_certs_only(self.authorities.iter().filter_map(|it| Certificate::from_der(it).ok()));
+        }
+        blocking(move || client.build().map_err(reason)).await
+    }
+}
+
+async fn answer(request: RequestBuilder) -> Result<Value, String> {
+    let mut response = request.header(ACCEPT, "application/json").send().await.map_err(reason)?;
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(reason)? {
+        body.extend(chunk);
+        if body.len() > ANSWER_BYTES_MAX {
+            return Err(format!("its answer has more than {ANSWER_BYTES_MAX} bytes"));
+        }
+    }
+    let (status, document) = (response.status(), serde_json::from_slice::<Value>(&body).ok());
+    if status.is_success() {
+        return document.ok_or_else(|| "its answer is not JSON".into());
+    }
+    let code = document.and_then(|it| Some(format!(", {}", error_code(it["error"].as_str()?))));
+    Err(format!("it answered {status}{}", code.unwrap_or_default()))
+}
+
+/// One of OAuth's error codes, without whatever else somebody has put there.
+pub fn error_code(text: &str) -> String {
+    text.chars().take_while(|it| it.is_ascii_alphanumeric() || *it == '_').take(40).collect()
+}
+
+/// Formats the error with its causes, since reqwest's own message says only that the request failed.
+pub(crate) fn reason(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
+    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_http_is_only_for_this_machine() {
+        for url in ["https://id.example/keys", "http://localhost:1/", "http://127.0.0.2/", "http://[::1]/"] {
+            assert!(endpoint(url).is_ok(), "{url}");
+        }
+        for url in ["http://id.example/", "http://localhost@id.example/", "javascript:a", "id.example", ""] {
+            assert!(endpoint(url).is_err(), "{url}");
+        }
+    }
+
+    #[test]
+    fn a_file_is_named_as_in_java() {
+        for (url, path) in [("file:/a/b", "/a/b"), ("file:///a%20b", "/a b"), ("file:keys.json", "keys.json")] {
+            assert_eq!(file_path(url), Some(path.into()));
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! The provider's keys. One task fetches them: at an interval, and when a token names a key that we lack.
+//!
+//! A failed fetch changes nothing. The last set is also kept on disk, for a start while the provider is down.
+
+use super::TokenError;
+use super::http::{self, Http, Url};
+use super::jose::{KeySet, Token};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+use waybill_ledger::files::{self, Readers};
+use waybill_ledger::text_file;
+use waybill_tasks::{Backoff, blocking};
+use waybill_types::digest::Hasher;
+
+/// In the data directory.
+const KEPT_FILE: &str = "provider-keys.json";
+/// The least time between a fetch and one that a token causes, since anybody can send such tokens.
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// `sasl.oauthbearer.jwks.endpoint.url`.
+#[derive(Clone, Debug)]
+pub enum KeySource {
+    /// The provider's `jwks_uri`.
+    Endpoint(Url),
+    /// A copy of what that answers.
+    File(PathBuf),
+}
+
+/// The settings `sasl.oauthbearer.jwks.*`.
+#[derive(Clone, Debug)]
+pub struct KeySettings {
+    /// Where the keys are.
+    pub source: KeySource,
+    /// How the provider is asked.
+    pub http: Http,
+    /// The time between two fetches.
+    pub refresh: Duration,
+    /// The first and the longest pause after one that has failed.
+    pub retry_backoff: (Duration, Duration),
+}
+
+impl KeySource {
+    /// Checks that a file has usable keys. An endpoint is not asked.
+    pub fn check(&self) -> Result<(), String> {
+        let KeySource::File(path) = self else { return Ok(()) };
+        match read(path).and_then(|document| KeySet::parse(&document)).map(|keys| keys.len()) {
+            Ok(0) => Err(format!("{}: it has no public key for signatures", path.display())),
+            counted => counted.map(drop).map_err(|reason| format!("{}: {reason}", path.display())),
+        }
+    }
+}
+
+pub(in crate::security) struct Keys {
+    settings: KeySettings,
+    kept: PathBuf,
+    known: watch::Sender<Known>,
+    wanted: Notify,
+}
+
+struct Known {
+    keys: Arc<KeySet>,
+    /// When the last fetch began, whether or not it succeeded.
+    asked_at: Option<Instant>,
+}
+
+impl Keys {
+    pub(super) fn open(settings: KeySettings, dir: &Path) -> Self {
+        let kept = dir.join(KEPT_FILE);
+        let document = match &settings.source {
+            KeySource::File(path) => read(path).ok(),
+            KeySource::Endpoint(url) => read(&kept).ok().filter(|document| document["source"] == mark(url)),
+        };
+        let keys = Arc::new(document.and_then(|document| KeySet::parse(&document).ok()).unwrap_or_default());
+        Keys { settings, kept, known: watch::Sender::new(Known { keys, asked_at: None }), wanted: Notify::new() }
+    }
+
+    /// A token with an unknown key waits for the next fetch, because many clients give up after one refusal.
+    pub(super) async fn verify(&self, token: &Token<'_>) -> Result<(), TokenError> {
+        let (mut changes, arrived) = (self.known.subscribe(), Instant::now());
+        let waiting = async {
+            loop {
+                let (keys, asked_at) = {
+                    let known = changes.borrow_and_update();
+                    (known.keys.clone(), known.asked_at)
+                };
+                match keys.verify(token) {
+                    Err(TokenError::UnknownKey) if asked_at.is_none_or(|at| at <= arrived) => self.ask_again(),
+                    verdict => return verdict,
+                }
+                changes.changed().await.map_err(|_| TokenError::UnknownKey)?;
+            }
+        };
+        timeout(PAUSE + http::TIMEOUT, waiting).await.unwrap_or(Err(TokenError::UnknownKey))
+    }
+
+    /// Brings the next fetch forward.
+    pub fn ask_again(&self) {
+        self.wanted.notify_one();
+    }
+
+    /// Fetches, until the node stops.
+    pub async fn follow(&self) {
+        let KeySettings { refresh, retry_backoff: (first, longest), .. } = self.settings;
+        let (mut backoff, mut last) = (Backoff::new(first, longest), None);
+        loop {
+            let asked_at = Some(Instant::now());
+            let fetched = self.fetch().await;
+            let outcome = fetched.as_ref().map(KeySet::len).map_err(String::clone);
+            self.known.send_modify(|known| {
+                *known = Known { keys: fetched.map_or_else(|_| known.keys.clone(), Arc::new), asked_at };
+            });
+            let result = if outcome.is_ok() { "ok" } else { "failed" };
+            metrics::counter!("waybill_oidc_key_fetches_total", "result" => result).increment(1);
+            match &outcome {
+                _ if last.as_ref() == Some(&outcome) => {}
+                Ok(0) => tracing::warn!("the provider has no public key for signatures, so no token is accepted"),
+                Ok(keys) => tracing::info!(keys, "the provider's keys were fetched"),
+                Err(reason) => tracing::warn!(reason, "the provider's keys cannot be fetched: the known ones stay"),
+            }
+            if outcome.is_ok() {
+                backoff.reset();
+            }
+            let wanted = async {
+                sleep(PAUSE).await;
+                self.wanted.notified().await;
+            };
+            let _ = timeout(if outcome.is_ok() { refresh } else { backoff.pause() }, wanted).await;
+            last = Some(outcome);
+        }
+    }
+
+    async fn fetch(&self) -> Result<KeySet, String> {
+        let url = match self.settings.source.clone() {
+            KeySource::File(path) => return KeySet::parse(&blocking(move || read(&path)).await?),
+            KeySource::Endpoint(url) => url,
+        };
+        let document = self.settings.http.get(&url).await?;
+        let keys = KeySet::parse(&document)?;
+        let (kept, copy) = (self.kept.clone(), json!({"source": mark(&url), "keys": document["keys"]}));
+        blocking(move || {
+            if read(&kept).ok().as_ref() != Some(&copy)
+                && let Err(error) = files::replace(&kept, copy.to_string().as_bytes(), Readers::Owner)
+            {
+                tracing::warn!(file = %kept.display(), %error, "the provider's keys cannot be kept for the next start");
+            }
+        })
+        .await;
+        Ok(keys)
+    }
+}
+
+/// Stands for the URL, which may have a secret. Keys from an address that is no longer configured must not count.
+fn mark(url: &Url) -> String {
+    Hasher::digest(b"waybill provider keys", url.as_str().as_bytes()).to_string()
+}
+
+fn read(path: &Path) -> Result<Value, String> {
+    let text = text_file::read(path).map_err(|error| error.to_string())?;
+    serde_json::from_str(&text).map_err(|error| format!("it is not JSON: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{Signer, settings};
+    use super::*;
+
+    async fn verified(keys: &Keys, signer: &Signer) -> Result<(), TokenError> {
+        keys.verify(&Token::parse(&signer.token("alice", 60)).unwrap()).await
+    }
+
+    #[tokio::test]
+    async fn keys_are_replaced_at_the_interval_and_outlast_a_failed_fetch() {
+        let (dir, old, new) = (tempfile::tempdir().unwrap(), Signer::new(1), Signer::new(2));
+        old.publish(dir.path());
+        let often = Duration::from_millis(5);
+        let settings = KeySettings { refresh: often, retry_backoff: (often, often), ..settings(dir.path()).keys };
+        let keys = Keys::open(settings, dir.path());
+        let story = async {
+            std::fs::write(dir.path().join("jwks.json"), "<html>").unwrap();
+            assert_eq!(verified(&keys, &new).await, Err(TokenError::UnknownKey));
+            assert_eq!(verified(&keys, &old).await, Ok(()));
+            new.publish(dir.path());
+            while verified(&keys, &old).await.is_ok() {
+                sleep(often).await;
+            }
+            assert_eq!(verified(&keys, &new).await, Ok(()));
+        };
+        tokio::select! {
+            () = keys.follow() => {}
+            ended = timeout(Duration::from_secs(30), story) => ended.unwrap(),
+        }
+    }
+
+    #[test]
+    fn kept_keys_count_only_for_their_address() {
+        let (dir, url) = (tempfile::tempdir().unwrap(), |text| Url::parse(text).unwrap());
+        let kept = json!({"source": mark(&url("https://a.example")), "keys": [Signer::new(1).key()]});
+        std::fs::write(dir.path().join(KEPT_FILE), kept.to_string()).unwrap();
+        for (address, count) in [("https://a.example", 1), ("https://b.example", 0)] {
+            let settings = KeySettings { source: KeySource::Endpoint(url(address)), ..settings(dir.path()).keys };
+            assert_eq!(Keys::open(settings, dir.path()).known.borrow().keys.len(), count);
+        }
+    }
+}

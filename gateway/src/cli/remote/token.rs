@@ -1,0 +1,51 @@
+//! Where a command gets its token for OAUTHBEARER: from a file, or from the provider with client credentials.
+
+use crate::cli::Reason;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+use waybill_broker::security::oidc::http::{Http, Url};
+use waybill_ledger::text_file;
+
+/// A token is used again for half of its lifetime, and at most this long.
+const REUSE_MAX_S: u64 = 60 * 60;
+
+pub(super) enum TokenSource {
+    /// It is read for each connection, since something else may renew it.
+    File(PathBuf),
+    Provider(Box<Credentials>),
+}
+
+pub(super) struct Credentials {
+    pub http: Http,
+    pub url: Url,
+    pub id: String,
+    pub secret: String,
+    pub scope: Option<String>,
+    /// The last token, and until when it is used again.
+    pub last: Mutex<Option<(String, Instant)>>,
+}
+
+impl TokenSource {
+    pub async fn token(&self) -> Result<String, Reason> {
+        let Credentials { http, url, id, secret, scope, last } = match self {
+            Self::File(path) => {
+                let text = text_file::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+                return Ok(text.trim().to_owned());
+            }
+            Self::Provider(credentials) => &**credentials,
+        };
+        let mut last = last.lock().await;
+        if let Some((token, _)) = last.as_ref().filter(|(_, until)| Instant::now() < *until) {
+            return Ok(token.clone());
+        }
+        let mut fields = vec![("grant_type", "client_credentials")];
+        fields.extend(scope.as_deref().map(|scope| ("scope", scope)));
+        let answer = http.post(url, Some((id, secret)), &fields).await;
+        let answer =
+            answer.map_err(|reason| format!("sasl.oauthbearer.token.endpoint.url gives no token: {reason}"))?;
+        let token = answer["access_token"].as_str().ok_or("the provider's answer has no access_token")?;
+        let reuse = Duration::from_secs((answer["expires_in"].as_u64().unwrap_or(0) / 2).min(REUSE_MAX_S));
+        Ok(last.insert((token.to_owned(), Instant::now() + reuse)).0.clone())
+    }
+}

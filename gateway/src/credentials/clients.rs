@@ -1,0 +1,27 @@
+//! Reads again which clients' certificates a running node accepts.
+
+use crate::config::NodeConfig;
+use std::path::Path;
+use std::sync::Arc;
+use waybill_broker::security::Logins;
+
+/// A mistake elsewhere in the configuration must not hold up a revocation, so the files are then read under the old settings.
+pub fn reload(config_file: &Path, logins: &Logins) {
+    let loaded = match NodeConfig::load(config_file) {
+        Ok(config) => config.trust().map_err(|mistakes| mistakes.to_string()),
+        Err(mistakes) => {
+            tracing::error!(%mistakes, "the settings for clients' certificates were not read: the old ones stay");
+            logins.trust().settings.load().map_err(|(_, reason)| reason)
+        }
+    };
+    match loaded {
+        Ok(trust) => {
+            if trust.has_stale_list {
+                tracing::warn!("ssl.crl.location has a list that is past its next update");
+            }
+            logins.replace_trust(Arc::new(trust));
+            tracing::info!("the trust in clients' certificates was loaded again");
+        }
+        Err(error) => tracing::error!(error, "the trust in clients' certificates was not loaded: the old one stays"),
+    }
+}
