@@ -14,11 +14,11 @@ fn certificates_name_users_until_they_are_withdrawn() {
     let company = Company::alone();
     company.configure(
         "ssl.client.auth = 'requested'\nssl.truststore.location = 'trusted.pem'\nssl.crl.location = 'crl.pem'\n\
-         super.users = 'User:CN=root,O=Acme\\, Inc.'\nallow.everyone.if.no.acl.found = false",
+         super.users = 'User:CN=admin,O=Acme\\, Inc.'\nallow.everyone.if.no.acl.found = false",
     );
     fs::copy(company.file("ca.pem"), company.file("trusted.pem")).unwrap();
     company.revoke(&[]);
-    for (name, serial) in [("root", 2), ("Alice", 3), ("Bob", 4)] {
+    for (name, serial) in [("admin", 2), ("Alice", 3), ("Bob", 4)] {
         company.issue(name, subject(name, serial));
     }
     let other = rcgen::generate_simple_self_signed(["stranger".into()]).unwrap();
@@ -37,7 +37,7 @@ fn certificates_name_users_until_they_are_withdrawn() {
     let (mut alice, mut anonymous) = (connect(Some("Alice")), connect(None));
     assert_eq!(alice.principal().unwrap(), r"User:CN=Alice,O=Acme\, Inc.");
     assert_eq!(anonymous.principal().unwrap(), "User:ANONYMOUS");
-    assert_eq!(principal(Some("root")).unwrap(), "allowed");
+    assert_eq!(principal(Some("admin")).unwrap(), "allowed");
     assert_eq!(principal(Some("stranger")), None);
     commands_log_in(&company);
 
@@ -77,11 +77,11 @@ fn certificates_name_users_until_they_are_withdrawn() {
     company.configure("listener.name.sasl_ssl.ssl.client.auth = 'required'");
     reload();
     [alice, anonymous].iter_mut().for_each(Peer::wait_until_closed);
-    assert_eq!([Some("Alice"), Some("root"), None].map(principal), [Some("User:alice".into()), None, None]);
+    assert_eq!([Some("Alice"), Some("admin"), None].map(principal), [Some("User:alice".into()), None, None]);
     for (protocol, properties, expected) in [
         ("SSL", "", "wants a client certificate"),
         ("SASL_SSL", "", "wants a client certificate"),
-        ("SASL_SSL", "ssl.keystore.location=acme/root", "check the name and the password"),
+        ("SASL_SSL", "ssl.keystore.location=acme/admin", "check the name and the password"),
     ] {
         let properties = format!("{properties}\nsasl.mechanism=PLAIN\nsasl.username=root\nsasl.password=none");
         let refused = company.command(protocol, &properties, "s3 key list").stderr;
@@ -99,10 +99,10 @@ fn certificates_name_users_until_they_are_withdrawn() {
 
 /// With the keys of Java and of librdkafka. Only a super user may list everybody's keys here.
 fn commands_log_in(company: &Company) {
-    let pem = fs::read_to_string(company.file("root")).unwrap().replace('\n', " \\\n ");
+    let pem = fs::read_to_string(company.file("admin")).unwrap().replace('\n', " \\\n ");
     for properties in [
-        "ssl.keystore.location=acme/root",
-        "ssl.certificate.location=acme/root\nssl.key.location=acme/root",
+        "ssl.keystore.location=acme/admin",
+        "ssl.certificate.location=acme/admin\nssl.key.location=acme/admin",
         &format!("ssl.keystore.key={pem}\nssl.keystore.certificate.chain={pem}"),
     ] {
         company.command("SSL", properties, "s3 key list --all").expect_success(properties);
