@@ -32,6 +32,13 @@
       <version>${jackson.version}</version>
     </dependency>
     <dependency>
+      <!-- Version 4 needs it for OAUTHBEARER, and does not bring it. -->
+      <groupId>org.bitbucket.b_c</groupId>
+      <artifactId>jose4j</artifactId>
+      <version>0.9.6</version>
+      <scope>runtime</scope>
+    </dependency>
+    <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
       <version>${slf4j.version}</version>

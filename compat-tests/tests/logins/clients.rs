@@ -10,7 +10,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::company::{Company, SECRET, subject};
 
-/// Each writes with a certificate, and reads on with a token after its first one has expired.
+/// Each writes with a certificate, and reads on with a new token on the same connection.
 #[test]
 #[ignore = "needs Python, Node.js, Go, a JDK and Maven"]
 fn clients_log_in_with_a_certificate_and_with_one_token_after_another() {

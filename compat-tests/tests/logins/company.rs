@@ -57,7 +57,7 @@ impl Company {
         self.configure(&format!(
             "sasl.oauthbearer.jwks.endpoint.url = '{issuer}/jwks'\nsasl.oauthbearer.ca.file = 'ca.pem'\n\
              sasl.oauthbearer.expected.issuer = '{issuer}'\nsasl.oauthbearer.expected.audience = 'waybill'\n\
-             sasl.oauthbearer.principal.prefix = 'oidc:'\nsasl.oauthbearer.clock.skew.seconds = 0"
+             sasl.oauthbearer.principal.prefix = 'oidc:'"
         ));
     }
 

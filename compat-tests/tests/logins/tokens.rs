@@ -19,6 +19,7 @@ use super::peer::Peer;
 fn tokens_let_in_whom_they_name_for_as_long_as_they_last() {
     let company = Company::alone();
     company.trust_provider();
+    company.configure("sasl.oauthbearer.clock.skew.seconds = 0");
     company
         .configure("super.users = 'User:ANONYMOUS;User:root;User:oidc:brief'\nallow.everyone.if.no.acl.found = false");
     let provider = company.start_provider("first");

@@ -29,6 +29,7 @@ pub fn with_tokens<T>(run: impl Fn(&Setup) -> T) -> T {
         command::run(&mut openssl, b"", LIMIT).expect_success(arguments);
     }
     let (_provider, _nodes) = (company.start_provider("first"), company.organisations.start());
+    // librdkafka renews a token up to a second late, which is too late for one that lasts for seconds.
     let url = |client| format!("{}/librdkafka/{client}", company.issuer());
     let file = |name| company.file(name).display().to_string();
     // With an endpoint in every configuration, the client never falls back on Azure's own address.
@@ -36,11 +37,11 @@ pub fn with_tokens<T>(run: impl Fn(&Setup) -> T) -> T {
         "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.method=oidc\n\
          sasl.oauthbearer.client.id=billing\nsasl.oauthbearer.client.secret={SECRET}\nsasl.oauthbearer.scope=kafka\n\
          sasl.oauthbearer.token.endpoint.url={}\nhttps.ca.location={}\n",
-        url("brief"),
+        url("billing"),
         file("ca.pem")
     );
     let environment = vec![
-        ("VALID_OIDC_URL", url("brief")),
+        ("VALID_OIDC_URL", url("billing")),
         ("INVALID_OIDC_URL", url("payroll")),
         ("EXPIRED_TOKEN_OIDC_URL", url("expired")),
         ("OAUTHBEARER_CLIENT_PRIVATE_KEY", file("assertion.pem")),
