@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use waybill_broker::access::{Login, Session};
 use waybill_broker::audit::{Change, Door};
 use waybill_broker::broker::Broker;
-use waybill_broker::security::{Principal, host_of};
+use waybill_broker::security::{Mechanism, Principal, host_of};
 use waybill_broker::session::Context;
 use waybill_broker::topics::install;
 use waybill_ledger::organisation::AclOperation;
@@ -89,7 +89,7 @@ pub(super) async fn decide(mut call: Call) -> Reply {
     }
     let signed_in = broker.users.sign_in(host_of(address.ip()), user, &wanted.password).await;
     let login = if signed_in.is_some() { Login::Done(user) } else { Login::WrongPassword(user) };
-    broker.gate.note_login(Door::Http, address.ip(), "password", login);
+    broker.gate.note_login(Door::Http, address.ip(), Mechanism::Plain.name(), login);
     let user = signed_in.ok_or_else(|| Refused::conflict(format!("there is no user {user:?} with this password")))?;
     let context = Context::outside(Principal::User(user), address, "");
     let session = Session::new(broker.gate.clone(), context, Door::Http, format!("POST {}", Deciding::PATH));

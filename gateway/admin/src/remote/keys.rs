@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
+use waybill_broker::security::Principal;
 use waybill_broker::security::access_keys::KeyError;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::organisation::access_keys::ANONYMOUS;
@@ -75,6 +76,12 @@ pub(super) async fn create(Call { broker, session, .. }: Call, Create { user }: 
     let by = &session.context.principal;
     let user = user.unwrap_or_else(|| by.user().to_owned());
     check_may_alter(&session, &user)?;
+    if matches!(by, Principal::User(it) if !it.mechanism().uses_password())
+        && session.cluster(AclOperation::Alter).is_err()
+    {
+        let reason = "a key would outlast your token or certificate, so making one needs Alter on the cluster";
+        return Err(Refused(StatusCode::FORBIDDEN, reason.into()));
+    }
     let mut begun = session.begin(Change::new("user", "create-key", format!("User:{user}")));
     let created = broker.access_keys.create(&user).await;
     begun.add("id", created.as_ref().ok().map(|(id, _)| id.clone()));
@@ -113,13 +120,12 @@ fn check_may_alter(session: &Session, user: &str) -> Result<(), Refused> {
         return Ok(());
     }
     session.cluster(AclOperation::Alter).map_err(Refused::denied)?;
-    // ANONYMOUS is often a super user, and would pass as one that awaits its first password.
     let reason = format!("only super users manage the keys of User:{user}");
     if user == ANONYMOUS {
         session.note_refusal("user", &format!("User:{user}"), &reason);
         return Err(Refused::forbidden(reason));
     }
-    session.may_alter_user(user).map_err(|_| Refused::forbidden(reason))
+    session.may_alter_user(user, false).map_err(|_| Refused::forbidden(reason))
 }
 
 impl From<KeyError> for Refused {

@@ -357,12 +357,12 @@ impl Session {
 
     /// Checks that the client may change this user's credentials. Changing a super user's password would amount to being
     /// one.
-    pub fn may_alter_user(&self, name: &str) -> Result<(), Failure> {
+    pub fn may_alter_user(&self, name: &str, is_first_free: bool) -> Result<(), Failure> {
         let super_users = &self.gate.permissions.super_users;
         let is_super_user = super_users.iter().any(|user| user.strip_prefix("User:") == Some(name));
-        // The first password is exempt, so that the operator who sets up the node can create it.
+        // The first password may be exempt, so that the operator who sets up the node can create it.
         let has_password = || self.gate.ledgers.organisation().users().iter().any(|(user, _)| user == name);
-        if self.is_super_user() || !is_super_user || !has_password() {
+        if self.is_super_user() || !is_super_user || is_first_free && !has_password() {
             return Ok(());
         }
         let reason = "only super users change how a super user logs in";

@@ -2,6 +2,7 @@
 
 use super::{Gate, Session};
 use crate::audit::{Begun, Change, Door, Entry, Event, Level, Noted, Outcome, Who};
+use crate::security::{Authenticated, Mechanism, OnLogin};
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use waybill_ledger::organisation::{AclOperation, ResourceKind, ScramMechanism};
 pub enum Login<'a> {
     /// This user is let in.
     Done(&'a str),
-    /// The password does not fit this name.
+    /// A login with a password has failed for this name.
     WrongPassword(&'a str),
     /// Anything else. Neither text may have a secret.
     Refused {
@@ -21,6 +22,17 @@ pub enum Login<'a> {
         /// Why it has failed.
         reason: &'a str,
     },
+}
+
+impl<'a> Login<'a> {
+    /// From the name that a client has given, if any, and the user or the reason.
+    pub fn of(mechanism: Mechanism, claimed: Option<&'a str>, outcome: Result<&'a Authenticated, &'a str>) -> Self {
+        match (outcome, claimed) {
+            (Ok(authenticated), _) => Login::Done(authenticated.user()),
+            (Err(_), Some(name)) if mechanism.uses_password() => Login::WrongPassword(name),
+            (Err(reason), user) => Login::Refused { user, reason },
+        }
+    }
 }
 
 /// Which request a session serves.
@@ -38,13 +50,27 @@ impl Trail {
 }
 
 impl Gate {
+    /// What notes the logins at Kafka listeners.
+    pub(crate) fn login_noter(self: &Arc<Self>) -> OnLogin {
+        let gate = self.clone();
+        Box::new(move |attempt| {
+            let (name, login) = match attempt.mechanism {
+                Some(mechanism) => (mechanism.name(), Login::of(mechanism, attempt.claimed, attempt.outcome)),
+                None => ("", Login::Refused { user: None, reason: attempt.outcome.err().unwrap_or_default() }),
+            };
+            gate.note_login(Door::Kafka, attempt.client.ip(), name, login);
+        })
+    }
+
     /// Notes a login at any door.
     pub fn note_login(&self, door: Door, address: IpAddr, mechanism: &str, login: Login<'_>) {
         let exists =
             |user| ScramMechanism::ALL.iter().any(|it| self.ledgers.organisation().credential(user, *it).is_some());
         let (user, outcome, reason) = match login {
             Login::Done(user) => (Some(user), Outcome::Done, ""),
-            Login::WrongPassword(user) if exists(user) => (Some(user), Outcome::Failed, "wrong password"),
+            Login::WrongPassword(user) if exists(user) => {
+                (Some(user), Outcome::Failed, "the password is wrong, or does not count here")
+            }
             // People type their passwords where the name belongs.
             Login::WrongPassword(_) => (None, Outcome::Failed, "no such user"),
             Login::Refused { user, reason } => (user, Outcome::Failed, reason),

@@ -16,8 +16,8 @@ use crate::observe::events::Events;
 use crate::observe::lag::Lag;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
-use crate::security::Users;
 use crate::security::access_keys::AccessKeys;
+use crate::security::{Logins, Users};
 use crate::settings::Settings;
 use crate::topics::Topics;
 use crate::txns::TxnCoordinator;
@@ -123,7 +123,9 @@ pub struct Broker {
     pub commits: Arc<Commits>,
     /// Users and their credentials.
     pub users: Arc<Users>,
-    /// Their keys for the S3 endpoint.
+    /// The ways to log in.
+    pub logins: Arc<Logins>,
+    /// Users' keys for the S3 endpoint.
     pub access_keys: Arc<AccessKeys>,
     /// How much clients may send and read.
     pub quotas: Arc<Quotas>,
@@ -256,15 +258,17 @@ impl Broker {
             copy_rule,
         });
         let quotas = Arc::new(Quotas::new(ledgers.clone()));
+        let users = Arc::new(Users::new(consensus.organisation().clone(), &secret));
+        let gate = Arc::new(Gate::new(naming.clone(), settings.permissions.clone(), detection.clone(), audit.clone()));
         let broker = Broker {
             files: Files::new(exchange.clone(), topics.clone(), quotas.clone()),
             exchange,
             txns: TxnCoordinator::new(ledgers.clone(), groups.clone(), commits.clone(), timeout_ms_max, tasks.clone()),
-            gate: Arc::new(Gate::new(naming.clone(), settings.permissions.clone(), detection.clone(), audit.clone())),
             audit,
             topics,
             events: Arc::new(Events { naming: naming.clone(), settings: settings.events.clone() }),
-            users: Arc::new(Users::new(consensus.organisation().clone(), &secret)),
+            logins: Logins::new(users.clone(), settings.logins.clone(), &dir, gate.login_noter()),
+            users,
             access_keys: AccessKeys::new(ledgers.clone(), identity.dir()),
             decoding: Budget::new(settings.queued_requests_bytes_max),
             quotas,
@@ -285,6 +289,7 @@ impl Broker {
             detection,
             groups,
             commits,
+            gate,
             group_key,
             tasks,
         };
