@@ -20,6 +20,8 @@ pub struct Machine {
     home: TempDir,
     /// For other nodes, Kafka clients and operators.
     ports: [HeldPort; 3],
+    /// The environment of its commands.
+    pub variables: Vec<(&'static str, String)>,
 }
 
 /// A command that goes on in the background. Killed when dropped; its output is shown if the test fails.
@@ -31,7 +33,8 @@ pub struct Running {
 
 impl Default for Machine {
     fn default() -> Self {
-        Machine { node: None, home: TempDir::new().expect("a directory"), ports: Default::default() }
+        let home = TempDir::new().expect("a directory");
+        Machine { node: None, home, ports: Default::default(), variables: Vec::new() }
     }
 }
 
@@ -86,6 +89,7 @@ impl Machine {
     pub fn command(&self, words: &str) -> Command {
         let mut command = binary::command(&words.split_whitespace().collect::<Vec<_>>());
         at_home(&mut command, self.home.path());
+        command.envs(self.variables.iter().cloned());
         command
     }
 
@@ -193,6 +197,13 @@ impl Machine {
     /// The process of the node, which must be running.
     pub fn pid(&self) -> u32 {
         self.node.as_ref().expect("a running node").child.id()
+    }
+
+    /// SIGHUP for the node. Waits until its log has this text.
+    pub fn reload(&self, text: &str) {
+        let node = self.node.as_ref().expect("a running node");
+        process::hang_up(&node.child);
+        node.prints(text);
     }
 
     /// SIGKILL for the node.

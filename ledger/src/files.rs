@@ -16,6 +16,16 @@ pub enum Readers {
 
 /// Replaces a file atomically. On success the new content is durable; on failure the file is unchanged.
 pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
+    replace_checked(path, bytes, readers, |_, _| Ok(()))
+}
+
+/// The same, if `check` accepts the new file. It gets that file once it is synced, and may change its owner and permissions.
+pub fn replace_checked(
+    path: &Path,
+    bytes: &[u8],
+    readers: Readers,
+    check: impl FnOnce(&File, &Path) -> io::Result<()>,
+) -> io::Result<()> {
     let mut making = path.as_os_str().to_owned();
     making.push(".new");
     // A file left by an earlier attempt may have another owner or other permissions.
@@ -27,6 +37,7 @@ pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&making)?;
     file.write_all(bytes)?;
     file.sync_all()?;
+    check(&file, Path::new(&making)).inspect_err(|_| drop(fs::remove_file(&making)))?;
     fs::rename(&making, path)?;
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     File::open(dir.unwrap_or(Path::new(".")))?.sync_all()

@@ -264,7 +264,7 @@ const TLS_KEY: &str = "tls.key.der";
 
 fn read(dir: &Path, file: &str) -> Result<Vec<u8>, IdentityError> {
     let path = dir.join(file);
-    std::fs::read(&path).map_err(|source| IdentityError::File { path, source })
+    crate::key_file::read(&path).map_err(|source| IdentityError::File { path, source })
 }
 
 /// Does not check that key and certificate match each other or the node: their users do.

@@ -38,6 +38,7 @@
 //! | [`address`] | `host:port` |
 //! | [`calendar`] | ledger time as ISO 8601 |
 //! | [`files`] | atomic replacement of small files |
+//! | [`key_file`] | files with private keys, plain or encrypted |
 //! | [`derived`] | handling of damaged databases that can be rebuilt |
 //! | [`identity`] | a node's keys; identifying a peer by its certificate |
 //! | [`placement`] | which nodes order a ledger |
@@ -90,6 +91,7 @@ pub mod global;
 pub mod identity;
 pub mod invitation;
 pub mod journal;
+pub mod key_file;
 pub mod keyring;
 pub mod keys;
 pub mod manifest;

@@ -36,7 +36,7 @@ mod panics;
 mod policies;
 mod restored;
 mod sealing;
-mod separate_connector;
+pub mod separate_connector;
 mod seven;
 mod several_nodes;
 mod story;

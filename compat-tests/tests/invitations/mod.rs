@@ -1,6 +1,7 @@
 //! From empty directories to an exchange, with `waybill init`, `invite`, `join`, `approve` and `status`.
 
 mod approvals;
+mod encrypted_keys;
 mod further_nodes;
 mod inspected;
 mod readme;

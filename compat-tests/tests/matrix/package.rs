@@ -28,6 +28,19 @@ const CONFIGURE: &str = "
     chown -R waybill /etc/waybill/keys
     waybill config check /etc/waybill/node.toml";
 
+/// The keys' secret as a credential of systemd, with the commands of the manual. The machine has no TPM and no disk, so
+/// systemd-creds chooses no key by itself.
+const ENCRYPT: &str = r#"
+    mkdir -p /etc/credstore.encrypted /etc/systemd/system/waybill-node.service.d
+    head -c 32 /dev/urandom | base64 | systemd-creds encrypt --with-key=host - /etc/credstore.encrypted/waybill
+    waybill keys encrypt /etc/waybill --command 'systemd-creds decrypt /etc/credstore.encrypted/waybill'
+    cp /usr/share/doc/waybill/examples/key-credential.conf /etc/systemd/system/waybill-node.service.d
+    waybill config check /etc/waybill/node.toml
+    systemctl daemon-reload
+    systemctl restart waybill-node
+    systemctl reload waybill-node
+    grep -l 'BEGIN WAYBILL ENCRYPTED KEY' /etc/waybill/keys/* | xargs stat -c '%U %n'"#;
+
 /// Has the script pack the binary under test, and returns the files that it has made.
 pub fn pack(output: &Path, options: &[&str], environment: &[(&str, &str)]) -> Vec<PathBuf> {
     let mut script = command::build(SCRIPT);
@@ -71,6 +84,11 @@ fn it_is_installed_and_upgraded_while_its_node_runs() {
     expect_exchange(&machine, "127.0.0.1:9092", "127.0.0.1:9092");
     machine.run("systemctl reload waybill-node; test -s /etc/ssl/certs/ca-certificates.crt");
     assert_eq!(machine.run("systemctl show --property StartLimitIntervalUSec --value waybill-node"), "0\n");
+    let encrypted =
+        ["sealing.key", "signing.pk8", "tls.key.der"].map(|key| format!("waybill /etc/waybill/keys/{key}\n"));
+    let printed = machine.run(ENCRYPT);
+    assert!(printed.ends_with(&encrypted.concat()), "{printed}");
+    expect_records(&machine, "127.0.0.1:9092");
     let process = "systemctl show --property MainPID waybill-node";
     let before = machine.run(process);
     install(1);

@@ -11,8 +11,7 @@ use ring::hmac;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::{fs, io};
-use waybill_ledger::files::{self, Readers};
-use waybill_ledger::text_file;
+use waybill_ledger::key_file;
 use waybill_types::{Codec, Digest, Salt};
 
 const FILE: &str = "sealing.key";
@@ -32,7 +31,7 @@ impl Secret {
         let file = dir.join(FILE);
         if !file.try_exists().map_err(failed(&file))? {
             let text = format!("{}\n", Digest(random().ok_or(NO_RANDOMNESS)?));
-            files::replace(&file, text.as_bytes(), Readers::Owner).map_err(failed(&file))?;
+            key_file::write(&file, text.as_bytes()).map_err(failed(&file))?;
         }
         let mut earlier = Vec::new();
         for entry in fs::read_dir(dir).map_err(failed(dir))? {
@@ -77,7 +76,7 @@ fn key_at_rest(secret: &hmac::Key, slot: Slot, salt: Salt) -> Option<DataKey> {
 }
 
 fn read(file: &Path) -> Result<hmac::Key, String> {
-    let text = match text_file::read(file) {
+    let text = match key_file::read_text(file) {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => String::new(),
         text => text.map_err(failed(file))?.to_ascii_lowercase(),
     };

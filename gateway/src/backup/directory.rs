@@ -3,9 +3,11 @@
 use super::Failure;
 use super::restore::Restore;
 use super::source::Source;
-use crate::config::{ConnectorConfig, NodeConfig, Prepared, ProcessConfig, with_settings};
+use crate::config::{
+    ConnectorConfig, KEY_COMMAND, NodeConfig, Prepared, ProcessConfig, names_key_file, setting_in, with_settings,
+};
 use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
-use crate::setup::free_number;
+use crate::setup::{free_number, key_command};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +16,7 @@ use waybill_broker::settings::Settings;
 use waybill_consensus::node::Seeding;
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::{Agreement, Genesis};
-use waybill_ledger::text_file;
+use waybill_ledger::{key_file, text_file};
 use waybill_node::backup::{Debts, S3_KEY_FILE};
 use waybill_node::data_dir;
 use waybill_types::{LedgerId, Membership, NodeEntry};
@@ -47,11 +49,20 @@ impl Directory {
             let places = [("genesis", "genesis.json"), ("keys", "keys"), ("data.dir", "data")];
             let places = places.into_iter().chain([("root.dir", if has_root { "root" } else { "" })]);
             let mut wanted: BTreeMap<_, _> = places.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+            let text = text_file::decode(&text)?;
+            let command = successors_key_command(&text)?;
+            let is_added = |name: &str| name.contains("listener") || name == KEY_COMMAND && !command.is_empty();
+            wanted.insert(KEY_COMMAND.to_owned(), command.clone());
             fs::create_dir_all(dir).map_err(failed(dir))?;
             for (setting, content) in files {
                 let place = format!("{NAMED_FILES}/{}", setting.replace('/', "-"));
                 fs::create_dir_all(dir.join(NAMED_FILES)).map_err(failed(dir))?;
-                files::replace(&dir.join(&place), &content, Readers::Owner).map_err(failed(&dir.join(&place)))?;
+                let path = dir.join(&place);
+                let written = match names_key_file(&setting) {
+                    true => key_file::write(&path, &content),
+                    false => files::replace(&path, &content, Readers::Owner),
+                };
+                written.map_err(failed(&path))?;
                 wanted.insert(setting, place);
             }
             let listening = &restore.listening;
@@ -61,7 +72,7 @@ impl Directory {
                 ("http.listener", listening.http_port.map(|port| format!("127.0.0.1:{port}"))),
             ];
             wanted.extend(ports.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
-            let text = with_settings(&text_file::decode(&text)?, &wanted, |name| name.contains("listener"));
+            let text = with_settings(&text, &wanted, is_added);
             files::replace(&file, text.as_bytes(), Readers::All).map_err(failed(&file))?;
         }
         let config = match name == "node.toml" {
@@ -150,7 +161,7 @@ impl Directory {
         };
         let keys = NodeKeys::make(dir, lost.org.clone(), id)?;
         if let Some(key) = source.state.files.get(S3_KEY_FILE) {
-            files::replace(&dir.join(S3_KEY_FILE), key, Readers::Owner).map_err(failed(dir))?;
+            key_file::write(&dir.join(S3_KEY_FILE), key).map_err(failed(dir))?;
         }
         let request = Request::new(&keys, (lost.org.clone(), id), peer_address, connector_address);
         keys.certify(&root.certify(&request)?)?;
@@ -195,6 +206,19 @@ impl Directory {
         }
         seeding.finish()?;
         Ok((system, shortened))
+    }
+}
+
+/// The operator's command, and never the backup's: whoever had broken into the lost node could run it where the root is.
+fn successors_key_command(backed_up: &str) -> Result<String, Failure> {
+    match (key_command(), setting_in(backed_up, KEY_COMMAND).filter(|line| !line.trim().is_empty())) {
+        (None, Some(line)) => Err(format!(
+            "the lost node's keys were encrypted, with {KEY_COMMAND} = {line:?}. A command from a backup is never run: set {} to \
+             the successor's, or to nothing for plain keys",
+            key_file::VARIABLE
+        )
+        .into()),
+        (given, _) => Ok(given.unwrap_or_default()),
     }
 }
 

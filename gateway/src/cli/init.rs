@@ -48,6 +48,7 @@ pub(super) fn init(InitArguments { org, dir, network, listening }: InitArguments
     let network = network.map_or(Ok(org.clone()), |name| organisation(&name))?.to_string();
     split_address(listening.address.as_deref().unwrap_or_default())
         .map_err(|_| "a network's first node needs an --address at which other organisations reach it")?;
+    super::keys::check_command()?;
     let founded = dir.check_unfinished().and_then(|()| {
         let _lock = NodeDir::lock_known();
         let ports = listening.choose()?;
@@ -69,6 +70,7 @@ pub(super) fn join(JoinArguments { code, dir, listening, no_address_check }: Joi
         read.map_err(|error| format!("the code cannot be read: {error}"))?;
     }
     let code = text.parse::<Code>().map_err(|error| error.to_string())?;
+    super::keys::check_command()?;
     let guest = Guest { code, dir: NodeDir::new(dir), listening, checks_address: !no_address_check };
     let mut told = Vec::new();
     let mut tell = |progress: Progress| {

@@ -22,6 +22,7 @@ mod found_anew;
 mod hold;
 mod init;
 mod invite;
+mod keys;
 mod network;
 mod node;
 mod output;
@@ -109,6 +110,9 @@ enum Command {
     Backup(backup::BackupArguments),
     /// Make the successor of a lost node from its backup, in the directory --dir.
     Restore(backup::RestoreArguments),
+    /// Encrypt the keys of a node, a connector or a root; list them, or decrypt them.
+    #[command(subcommand)]
+    Keys(keys::KeysCommand),
     /// Configuration files.
     #[command(subcommand)]
     Config(ConfigCommand),
@@ -474,6 +478,7 @@ pub fn run() -> ExitCode {
         Command::Network(NetworkCommand::FoundAnew(arguments)) => found_anew::run(&arguments),
         Command::Backup(arguments) => backup::back_up(&arguments),
         Command::Restore(arguments) => backup::restore(arguments),
+        Command::Keys(command) => keys::run(command),
         Command::Alerts(arguments) => alerts::run(arguments),
         Command::File(arguments) => file::run(arguments),
         Command::S3(arguments) => s3::run(arguments),

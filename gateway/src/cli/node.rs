@@ -12,6 +12,7 @@ use waybill_gateway::credentials::{NodeKeys, Request, Root};
 use waybill_gateway::logging;
 use waybill_gateway::node::{Node, NodeError};
 use waybill_ledger::files::{self, Readers};
+use waybill_ledger::key_file;
 use waybill_tasks::Tasks;
 use waybill_types::{NodeEntry, NodeId, OrgId};
 
@@ -42,6 +43,10 @@ pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Fai
             _ = terminate.recv() => return Ok(()),
         };
         let mut node = started.map_err(|error| match error {
+            // The service that has the secret may be back at the next start.
+            NodeError::Config(mistakes) if key_file::command().is_some_and(|command| command.has_failed()) => {
+                Failure::Failed(mistakes.to_string())
+            }
             NodeError::Config(mistakes) => Failure::Misconfigured(mistakes.to_string()),
             NodeError::Broker(BrokerError::Node(error @ consensus::NodeError::Outdated(_))) => {
                 Failure::Misconfigured(error.to_string())

@@ -74,6 +74,7 @@ impl ProcessConfig {
     /// The warnings about settings that nodes and connectors share.
     pub(super) fn warnings(&self, has_connector: bool, ports: Ports) -> Vec<String> {
         let mut warnings = self.origins.ignored.clone();
+        warnings.extend(self.plain_keys());
         if !ports.peer {
             let reason = format!("{} gives this node no address, so it only dials out", self.genesis());
             warnings.extend(self.without_effect(&["peer.listener", "connector.listener"], &reason));

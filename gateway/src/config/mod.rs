@@ -14,6 +14,7 @@ mod events;
 mod example;
 mod folders;
 mod groups;
+mod keys;
 mod moving;
 mod payload;
 mod ports;
@@ -27,7 +28,8 @@ mod web;
 
 pub use connector::ConnectorConfig;
 pub use example::{Described, Example};
-pub use moving::with_settings;
+pub use keys::{KEY_COMMAND, KeyFiles, names_key_file};
+pub use moving::{setting_in, with_settings};
 pub use ports::Ports;
 pub use process::{Prepared, ProcessConfig};
 pub use s3::S3Config;

@@ -34,6 +34,11 @@ pub fn with_settings(text: &str, wanted: &BTreeMap<String, String>, is_added: im
     text
 }
 
+/// The value that the text gives a setting, if that is a string.
+pub fn setting_in(text: &str, name: &str) -> Option<String> {
+    settings(text).remove(name).map(|(value, _)| value)
+}
+
 /// Each setting with its value, if that is a string, and its place in the text.
 fn settings(text: &str) -> BTreeMap<String, (String, Range<usize>)> {
     let mut found = BTreeMap::new();

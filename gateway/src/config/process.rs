@@ -97,6 +97,7 @@ impl ProcessConfig {
         let follows_genesis = values.read("follow.genesis", "false", flag);
         let root = values.read("root.dir", "", |text| Ok((!text.is_empty()).then(|| dir.join(text))));
         let keys = values.read("keys", "keys", path);
+        super::keys::read_command(values);
         let data_dir = values.read("data.dir", "data", path);
         let peer_listener = values.read("peer.listener", "0.0.0.0:9094", address);
         let connector_listener = values.read("connector.listener", "0.0.0.0:9095", address);
@@ -174,7 +175,7 @@ impl ProcessConfig {
     }
 
     fn find_keys_and_network(&self) -> Result<Prepared, Mistakes> {
-        let (agreement, identity) = both(self.agreement(), self.identity())?;
+        let (agreement, identity) = both(self.agreement(), self.check_keys_open().and_then(|()| self.identity()))?;
         let (genesis, roster) = (agreement.genesis.clone(), agreement.roster().clone());
         self.check_network(&genesis)?;
         let (org, id) = (identity.org.clone(), identity.node);

@@ -76,6 +76,8 @@ pub(super) struct Values {
     environment: Environment,
     /// The names of all variables in the environment.
     variables: Vec<String>,
+    /// Whether they are this process's own, and not a text that is only looked at.
+    pub(super) are_own: bool,
     pub(super) asked: BTreeSet<String>,
     origins: Origins,
     mistakes: Vec<Mistake>,
@@ -125,7 +127,7 @@ impl Values {
         })?;
         let values = Self::parse(file, &text, |name| std::env::var(name).ok())?;
         let variables = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned()).collect();
-        Ok(Values { variables, ..values })
+        Ok(Values { variables, are_own: true, ..values })
     }
 
     /// `a.b = 1`, `[a] b = 1` and `a = { b = 1 }` all give `a.b`.
@@ -161,7 +163,15 @@ impl Values {
         });
         let environment = Rc::new(environment);
         let origins = Origins { file: file.to_owned(), ..Origins::default() };
-        Ok(Values { given, environment, variables: Vec::new(), asked: BTreeSet::new(), origins, mistakes })
+        Ok(Values {
+            given,
+            environment,
+            variables: Vec::new(),
+            are_own: false,
+            asked: BTreeSet::new(),
+            origins,
+            mistakes,
+        })
     }
 
     /// A setting's value, or its default. `None` if it is invalid.

@@ -31,6 +31,9 @@ pub(super) fn judge(variable: &str, settings: &BTreeSet<String>) -> Verdict {
     if settings.iter().any(|setting| is_variable_of(setting)) || cfg!(feature = "misbehave") && name == "MISBEHAVE" {
         return Verdict::Fine;
     }
+    if variable == waybill_ledger::key_file::ROOT_VARIABLE {
+        return Verdict::Fine;
+    }
     // A node and its connector may share an environment. A number at the end is not a typing error.
     if Example::ALL.iter().flat_map(Example::settings).any(|setting| is_variable_of(&setting.name))
         || name.ends_with(|last: char| last.is_ascii_digit())

@@ -6,7 +6,8 @@
 //! | a node ([`NodeKeys`]), made on its own machine | an Ed25519 key | votes and envelopes |
 //! | | a TLS key, with a certificate of the CA | links |
 //!
-//! Private keys never leave their machine: a node sends its [`Request`] to the root, and gets a certificate back.
+//! Private keys never leave their machine: a node sends its [`Request`] to the root, and gets a certificate back. Their
+//! files may be [encrypted](key_file).
 
 pub mod certificates;
 mod organisation;
@@ -25,7 +26,7 @@ use std::{fs, io};
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::GenesisError;
 use waybill_ledger::identity::node_name;
-use waybill_ledger::text_file;
+use waybill_ledger::{key_file, text_file};
 use waybill_types::{NodeId, OrgId, PublicKey, Signature};
 
 /// Of all keys of certificates. A request for a certificate has the bare public key, which does not name its algorithm.
@@ -88,7 +89,7 @@ impl SigningKey {
     }
 
     fn load(path: &Path) -> Result<Self, CredentialsError> {
-        let pkcs8 = fs::read(path).map_err(file_error(path))?;
+        let pkcs8 = key_file::read(path).map_err(file_error(path))?;
         Self::from_pkcs8(pkcs8).map_err(|_| CredentialsError::InvalidKey(path.to_owned()))
     }
 
@@ -281,9 +282,9 @@ impl NodeKeys {
     }
 }
 
-/// Replaces a file that only its owner may read.
+/// Replaces a key's file.
 pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> Result<(), CredentialsError> {
-    files::replace(path, bytes, Readers::Owner).map_err(file_error(path))
+    key_file::write(path, bytes).map_err(file_error(path))
 }
 
 /// Generates a TLS key and writes it to its file. Returns the public key.
@@ -299,7 +300,7 @@ pub(crate) fn generate_key() -> Result<KeyPair, CredentialsError> {
 }
 
 fn load_key_pair(path: &Path) -> Result<KeyPair, CredentialsError> {
-    let der = fs::read(path).map_err(file_error(path))?;
+    let der = key_file::read(path).map_err(file_error(path))?;
     KeyPair::try_from(der).map_err(|_| CredentialsError::InvalidKey(path.to_owned()))
 }
 

@@ -13,13 +13,14 @@ mod ports;
 
 pub use ports::{Listening, Ports, node_address};
 
-use crate::config::{Mistakes, NodeConfig};
+use crate::config::{KEY_COMMAND, Mistakes, NodeConfig};
 use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
 use ring::rand::{SystemRandom, generate};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
+use waybill_ledger::key_file;
 use waybill_ledger::roster::Roster;
 use waybill_types::{NodeId, OrgId, OrganisationNodes};
 
@@ -227,6 +228,11 @@ pub fn free_number(roster: &Roster) -> Result<NodeId, CredentialsError> {
     }
 }
 
+/// The command that a new node's keys are encrypted for, if the operator has set the variable. Empty asks for plain keys.
+pub fn key_command() -> Option<String> {
+    std::env::var(key_file::VARIABLE).ok().map(|line| line.trim().to_owned())
+}
+
 fn configuration(Ports { peer, kafka, http, uses_proxy }: &Ports) -> String {
     let peer = match peer {
         Some(peer) => {
@@ -241,6 +247,10 @@ fn configuration(Ports { peer, kafka, http, uses_proxy }: &Ports) -> String {
     } else {
         ""
     };
+    // JSON's escapes are TOML's too.
+    let key_command = key_command().filter(|line| !line.is_empty()).map_or_else(String::new, |line| {
+        format!("\n# Prints the secret that opens the keys.\n{KEY_COMMAND} = {}\n", serde_json::Value::from(line))
+    });
     format!(
         r#"# `waybill config example` explains every setting, and `waybill config check` reports mistakes.
 
@@ -258,6 +268,6 @@ super.users = "User:ANONYMOUS"
 # While the organisation's root is here, the node signs for those whom you invite.
 root.dir = "root"
 follow.genesis = true
-"#
+{key_command}"#
     )
 }

@@ -17,12 +17,11 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 use waybill_connector::backup::{RootLock, RootOpener};
-use waybill_ledger::files::{self, Readers};
+use waybill_ledger::key_file;
 use waybill_ledger::organisation::access_keys::{
     ANONYMOUS, AccessKey, KEYS_MAX, KEYS_PER_USER_MAX, KeyChange, KeyList, KeyOutcome, Recipient, Secrets,
 };
 use waybill_ledger::organisation::{Answer, Command};
-use waybill_ledger::text_file;
 use waybill_node::backup::S3_KEY_FILE;
 use waybill_node::ledgers::{Changes, Ledgers};
 use waybill_tasks::{Backoff, blocking};
@@ -204,10 +203,10 @@ impl AccessKeys {
 
 /// Reads the node's key, or stores `fresh` if it has none.
 fn load(file: &Path, fresh: [u8; 32]) -> Option<[u8; 32]> {
-    let loaded = match text_file::read(file) {
+    let loaded = match key_file::read_text(file) {
         Ok(text) => hex::decode_array(text.trim()).ok_or_else(|| io::Error::other("expected 64 hexadecimal digits")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            files::replace(file, format!("{}\n", hex::encode(&fresh)).as_bytes(), Readers::Owner).map(|()| fresh)
+            key_file::write(file, format!("{}\n", hex::encode(&fresh)).as_bytes()).map(|()| fresh)
         }
         Err(error) => Err(error),
     };

@@ -28,7 +28,7 @@ pub(super) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String>
 }
 
 fn pem(path: &Path) -> Result<String, String> {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    let bytes = waybill_ledger::key_file::read(path).map_err(|error| error.to_string())?;
     match bytes[..] {
         // A sequence that begins with version 3.
         [0x30, 0x80, 2, 1, 3, ..] | [0x30, 0x82, _, _, 2, 1, 3, ..] => {
@@ -57,7 +57,7 @@ fn pem(path: &Path) -> Result<String, String> {
     let text = lines.join("\n").replace("----------BEGIN", "-----\n-----BEGIN").replace("-----\u{feff}", "-----\n");
     let has_plain_key = || PrivateKeyDer::from_pem_slice(text.as_bytes()).is_ok();
     if (text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED")) && !has_plain_key() {
-        return Err("its private key is encrypted: replace it with the output of `openssl pkey -in FILE`".into());
+        return Err("its private key is encrypted: replace it with the output of `openssl pkey -in FILE`. `waybill keys encrypt` can then protect it".into());
     }
     Ok(text)
 }

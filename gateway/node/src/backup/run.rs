@@ -221,7 +221,9 @@ impl Run {
         let reading = spawn_blocking("backup", move || {
             let mut files = BTreeMap::new();
             for OwnFile { name, path } in own.into_iter().chain(s3_key.filter(|key| key.path.exists())) {
-                let content = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+                // Opened, so that the root alone can restore. The piece is encrypted to it.
+                let content =
+                    waybill_ledger::key_file::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
                 files.insert(name, content.into());
             }
             Ok(State { organisation, changes: global.network_changes()?, files })

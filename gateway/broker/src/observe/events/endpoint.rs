@@ -23,7 +23,7 @@ pub struct Secrets(Vec<hmac::Key>);
 impl Secrets {
     /// Reads a file that has a secret on each line. Errors never quote it.
     pub fn load(file: &Path) -> Result<Self, String> {
-        let text = text_file::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
+        let text = waybill_ledger::key_file::read_text(file).map_err(|error| format!("{}: {error}", file.display()))?;
         Self::parse(&text).ok_or_else(|| {
             format!(
                 "{} must have a secret on each line: {SECRET_PREFIX} and 24 to 64 random bytes in Base64",

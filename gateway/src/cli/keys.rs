@@ -1,0 +1,177 @@
+//! `waybill keys`: encrypts and decrypts the keys of a node, a connector or a root.
+
+use super::Reason;
+use super::client::find_dir;
+use std::collections::BTreeMap;
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{env, fs, io};
+use waybill_gateway::config::{KEY_COMMAND, KeyFiles, with_settings};
+use waybill_ledger::files::{self, Readers};
+use waybill_ledger::key_file::{self, Conversion, KeyCommand, ROOT_VARIABLE, TIMEOUT_MS_DEFAULT, VARIABLE};
+use waybill_ledger::text_file;
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum KeysCommand {
+    /// Show each key's file, and whether it is plain or encrypted. Fails if one cannot be opened.
+    List(Place),
+    /// Encrypt keys, or change their secret. No file is replaced before its new form has been read back and opened.
+    Encrypt {
+        #[command(flatten)]
+        place: Place,
+        /// The command that prints the secret. It becomes the configuration's key.command. By default, the one that is set.
+        #[arg(long, value_name = "COMMAND")]
+        command: Option<String>,
+    },
+    /// Store keys in the clear again.
+    Decrypt(Place),
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Place {
+    /// A node.toml or connector.toml, or its directory, for all keys that it names. Or a directory of keys, a root's directory, or
+    /// one file. By default, this machine's node.
+    #[arg(value_name = "PATH")]
+    path: Option<PathBuf>,
+}
+
+/// The keys in a [`Place`].
+struct Found {
+    config: Option<PathBuf>,
+    keys: KeyFiles,
+}
+
+pub(super) fn run(command: KeysCommand) -> Result<(), Reason> {
+    match command {
+        KeysCommand::List(place) => list(&place.find()?),
+        KeysCommand::Encrypt { place, command } => encrypt(&place.find()?, command.as_deref()),
+        KeysCommand::Decrypt(place) => {
+            let found = place.find()?;
+            convert(&found, "decrypted", |_| Ok(None))?;
+            found.config.map_or(Ok(()), |config| set_command(&config, ""))
+        }
+    }
+}
+
+/// Fails before anything is made if new keys could not be encrypted.
+pub(super) fn check_command() -> Result<(), Reason> {
+    key_file::command().map_or(Ok(()), |command| command.check())
+}
+
+fn list(found: &Found) -> Result<(), Reason> {
+    let mut outcome = Ok(());
+    for path in &found.keys.files {
+        let is_encrypted = key_file::is_encrypted(path).map_err(failed(path))?;
+        println!("{:9}  {}", if is_encrypted { "encrypted" } else { "plain" }, path.display());
+        outcome = outcome.and_then(|()| key_file::read(path).map(drop).map_err(failed(path)));
+    }
+    outcome
+}
+
+fn encrypt(found: &Found, line: Option<&str>) -> Result<(), Reason> {
+    let given = line.map(|line| KeyCommand::parse(line, found.keys.timeout_ms)).transpose();
+    let given = given.map_err(|reason| format!("--command: {reason}"))?.map(Arc::new);
+    convert(found, "encrypted", |path| {
+        // A root that has a secret of its own keeps it, unless its directory is named.
+        let keeps_own = found.config.is_some() && key_file::is_of_root(path) && is_set(ROOT_VARIABLE);
+        let command = given.clone().filter(|_| !keeps_own).or_else(|| key_file::command_for(path));
+        command.map(Some).ok_or_else(|| "name the command that prints the secret with --command".into())
+    })?;
+    match (&found.config, line) {
+        (Some(config), Some(line)) => set_command(config, line)?,
+        (None, Some(_)) if found.keys.files.iter().all(|path| key_file::is_of_root(path)) => {
+            println!("Commands that use this root need that command in {ROOT_VARIABLE}.");
+        }
+        (None, Some(_)) => println!("Whatever uses these keys needs that command, as {KEY_COMMAND} or in {VARIABLE}."),
+        (_, None) => {}
+    }
+    println!("Without the secret these keys are lost: see that it has a backup.");
+    Ok(())
+}
+
+/// Changes no file unless all can be opened.
+fn convert(
+    found: &Found,
+    done: &str,
+    target: impl Fn(&Path) -> Result<Option<Arc<KeyCommand>>, Reason>,
+) -> Result<(), Reason> {
+    let mut conversions = Vec::new();
+    for path in &found.keys.files {
+        let prepared = Conversion::prepare(path, key_file::command_for(path).as_deref(), target(path)?.as_deref());
+        conversions.extend(prepared.map_err(|error| format!("{}: {error}\nNothing was changed", path.display()))?);
+    }
+    if conversions.is_empty() {
+        println!("All keys are {done} already.");
+    }
+    for conversion in conversions {
+        let path = conversion.path().display().to_string();
+        conversion
+            .apply()
+            .map_err(|error| format!("{path}: {error}\nNo key is lost: correct that, and run this again"))?;
+        println!("{done}  {path}");
+    }
+    Ok(())
+}
+
+/// The file keeps its owner, its permissions and its comments.
+fn set_command(config: &Path, line: &str) -> Result<(), Reason> {
+    let rewrite = || {
+        let config = fs::canonicalize(config)?;
+        let (text, before) = (text_file::read(&config)?, config.metadata()?);
+        let wanted = BTreeMap::from([(KEY_COMMAND.to_owned(), line.to_owned())]);
+        let changed = with_settings(&text, &wanted, |_| !line.is_empty());
+        if changed == text {
+            return Ok(false);
+        }
+        files::replace_checked(&config, changed.as_bytes(), Readers::Owner, |new, _| {
+            fchown(new, Some(before.uid()), Some(before.gid()))?;
+            new.set_permissions(before.permissions())
+        })?;
+        Ok::<_, io::Error>(true)
+    };
+    let remedy = format!("The keys are converted: set {KEY_COMMAND} there yourself");
+    if rewrite().map_err(|error| format!("{}: {error}. {remedy}", config.display()))? {
+        println!("{KEY_COMMAND} in {} is changed. If the process runs, restart it.", config.display());
+    }
+    Ok(())
+}
+
+impl Place {
+    fn find(&self) -> Result<Found, Reason> {
+        let path = match &self.path {
+            Some(path) => path.clone(),
+            None => find_dir(None)?.ok_or("name a configuration, or a directory of keys")?.config(),
+        };
+        let is_dir = path.metadata().map_err(failed(&path))?.is_dir();
+        let configs = match is_dir {
+            true => ["node.toml", "connector.toml"]
+                .map(|name| path.join(name))
+                .into_iter()
+                .filter(|it| it.exists())
+                .collect(),
+            false => Vec::from_iter(path.extension().is_some_and(|it| it == "toml").then(|| path.clone())),
+        };
+        let keys = match &configs[..] {
+            [] => {
+                let files = if is_dir { key_file::keys_in(&path).map_err(failed(&path))? } else { vec![path.clone()] };
+                let timeout_ms = env::var("WAYBILL_KEY_TIMEOUT_MS").ok().and_then(|text| text.trim().parse().ok());
+                KeyFiles { files, timeout_ms: timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT) }
+            }
+            [config] => KeyFiles::named_in(config).map_err(|mistakes| mistakes.to_string())?,
+            _ => return Err(format!("{} has a node.toml and a connector.toml: name one of them", path.display())),
+        };
+        if keys.files.is_empty() {
+            return Err(format!("{} has no keys", path.display()));
+        }
+        Ok(Found { config: configs.into_iter().next(), keys })
+    }
+}
+
+fn is_set(variable: &str) -> bool {
+    env::var_os(variable).is_some_and(|value| !value.is_empty())
+}
+
+fn failed(path: &Path) -> impl FnOnce(io::Error) -> Reason + use<'_> {
+    move |error| format!("{}: {error}", path.display())
+}

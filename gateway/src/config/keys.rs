@@ -1,0 +1,97 @@
+//! `key.command`, and the files with keys that a configuration names.
+
+use super::process::ProcessConfig;
+use super::values::{Mistakes, Values, number};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use waybill_ledger::key_file::{self, KeyCommand, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
+
+/// The setting with the command that prints the secret of encrypted keys.
+pub const KEY_COMMAND: &str = "key.command";
+
+/// Whether a setting names a file that is read through [`key_file`], and so may be encrypted.
+pub fn names_key_file(setting: &str) -> bool {
+    setting == "ssl.keystore.location" || setting.starts_with("webhooks.") && setting.ends_with(".secret.file")
+}
+
+/// Gives the process its command, so it comes before any setting whose file may be encrypted.
+pub(super) fn read_command(values: &mut Values) -> u64 {
+    let timeout_ms =
+        values.read("key.timeout.ms", &TIMEOUT_MS_DEFAULT.to_string(), |text| number(text, 1..=TIMEOUT_MS_MAX as i64));
+    let timeout_ms = timeout_ms.map_or(TIMEOUT_MS_DEFAULT, i64::unsigned_abs);
+    let parse = |line: &str| (!line.is_empty()).then(|| KeyCommand::parse(line, timeout_ms)).transpose();
+    if let Some(command) = values.read(KEY_COMMAND, "", parse).flatten().filter(|_| values.are_own) {
+        let is_from_file = values.environment()(key_file::VARIABLE).is_none();
+        let refusal = foreign_owner(values.file()).filter(|_| is_from_file);
+        key_file::configure(refusal.map_or(command, KeyCommand::refused));
+    }
+    timeout_ms
+}
+
+/// A node's user must not be able to choose what root runs in `waybill config check`.
+fn foreign_owner(file: &Path) -> Option<String> {
+    let owner = file.metadata().ok()?.uid();
+    (![0, rustix::process::geteuid().as_raw()].contains(&owner)).then(|| {
+        let (file, variable) = (file.display(), key_file::VARIABLE);
+        format!(
+            "{KEY_COMMAND} is not run, since {file} belongs to user {owner}: run this as that user, or set {variable}"
+        )
+    })
+}
+
+/// Where a node's or connector's keys are.
+#[derive(Debug)]
+pub struct KeyFiles {
+    /// Those in `keys` and `root.dir`, and those that single settings name.
+    pub files: Vec<PathBuf>,
+    /// `key.timeout.ms`.
+    pub timeout_ms: u64,
+}
+
+impl KeyFiles {
+    /// Reads only the settings about keys, and opens none of these: they may be half-way between two secrets.
+    pub fn named_in(config: &Path) -> Result<Self, Mistakes> {
+        let (mut values, dir) = (Values::load(config)?, config.parent().unwrap_or(Path::new("")));
+        let timeout_ms = read_command(&mut values);
+        let singles: Vec<_> = values.lines().into_keys().filter(|setting| names_key_file(setting)).collect();
+        let mut path = |setting: &str, default: &str| {
+            values.read(setting, default, |text| Ok((!text.is_empty()).then(|| dir.join(text)))).flatten()
+        };
+        let mut files = Vec::new();
+        for dir in path("keys", "keys").into_iter().chain(path("root.dir", "").filter(|root| root.exists())) {
+            let failed = |error| Mistakes::one(config, None, format!("{}: {error}", dir.display()));
+            files.extend(key_file::keys_in(&dir).map_err(failed)?);
+        }
+        files.extend(path("ssl.keystore.location", ""));
+        files.extend(singles.iter().filter_map(|setting| path(setting, "")));
+        files.sort();
+        files.dedup();
+        Ok(KeyFiles { files, timeout_ms })
+    }
+}
+
+impl ProcessConfig {
+    /// Opens the keys that the process needs only later, and asks for the secret of those that it has yet to make.
+    pub(super) fn check_keys_open(&self) -> Result<(), Mistakes> {
+        let mut encrypted = key_file::keys_in(&self.keys).unwrap_or_default();
+        encrypted.retain(|path| !key_file::is_of_root(path) && key_file::is_encrypted(path).unwrap_or(false));
+        if let Some(command) = key_file::command().filter(|_| encrypted.is_empty()) {
+            command.check().map_err(|reason| self.wrong(KEY_COMMAND, reason))?;
+        }
+        encrypted.iter().try_for_each(|path| {
+            let failed = |error| self.wrong(KEY_COMMAND, format!("{}: {error}", path.display()));
+            key_file::read(path).map(drop).map_err(failed)
+        })
+    }
+
+    /// A warning if there is a command, and some keys are plain all the same.
+    pub(super) fn plain_keys(&self) -> Option<String> {
+        key_file::command()?;
+        let files = KeyFiles::named_in(&self.file).ok()?.files;
+        let plain = files.iter().filter(|path| key_file::is_encrypted(path).is_ok_and(|is_encrypted| !is_encrypted));
+        let plain = plain.map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ");
+        let what =
+            format!("these keys are not encrypted: {plain}. `waybill keys encrypt {}` does that", self.file.display());
+        (!plain.is_empty()).then(|| self.wrong(KEY_COMMAND, what).to_string())
+    }
+}

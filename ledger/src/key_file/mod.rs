@@ -1,0 +1,202 @@
+//! Files with private keys and secrets, plain or encrypted. All of them are read and written here.
+//!
+//! An encrypted file keeps its name, and needs nothing but a secret that an operator's [`KeyCommand`] prints. The command is never
+//! taken from a directory of keys or a backup: whoever could write there could then run programs where the root is.
+//!
+//! A process has one command for a node's keys, from [`VARIABLE`] or its [configuration](configure), and may have another for the root.
+//!
+//! # Invariants
+//! - With a command, every new key is encrypted.
+//! - Beside encrypted keys, no key is written in the clear or under another secret.
+//! - Errors have no key or secret in them, and do not name the file: the caller does.
+
+mod command;
+mod convert;
+mod envelope;
+
+pub use command::{KeyCommand, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
+pub use convert::Conversion;
+
+use crate::files::{self, Readers};
+use crate::text_file;
+use parking_lot::Mutex;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
+
+/// Has the command, and overrides `key.command`.
+pub const VARIABLE: &str = "WAYBILL_KEY_COMMAND";
+/// Has the command for the root's keys, if that is another one.
+pub const ROOT_VARIABLE: &str = "WAYBILL_ROOT_KEY_COMMAND";
+
+/// Far above any key store with its chain of certificates.
+const BYTES_MAX: u64 = 16 << 20;
+const ROOT_KEYS: [&str; 2] = ["root.pk8", "ca.key.der"];
+const NODE_KEYS: [&str; 4] = ["signing.pk8", "tls.key.der", "sealing.key", "s3.key"];
+
+static OF_NODE: LazyLock<Mutex<Option<Arc<KeyCommand>>>> =
+    LazyLock::new(|| Mutex::new(KeyCommand::from_variable(VARIABLE).map(Arc::new)));
+static OF_ROOT: LazyLock<Option<Arc<KeyCommand>>> =
+    LazyLock::new(|| KeyCommand::from_variable(ROOT_VARIABLE).map(Arc::new));
+
+/// Sets this process's command. If it has that one already, it keeps the secret.
+pub fn configure(command: KeyCommand) {
+    let mut current = OF_NODE.lock();
+    if !current.as_ref().is_some_and(|current| current.is_same(&command)) {
+        *current = Some(Arc::new(command));
+    }
+}
+
+/// This process's command for a node's keys.
+pub fn command() -> Option<Arc<KeyCommand>> {
+    OF_NODE.lock().clone()
+}
+
+/// This process's command for a file.
+pub fn command_for(path: &Path) -> Option<Arc<KeyCommand>> {
+    OF_ROOT.clone().filter(|_| is_of_root(path)).or_else(command)
+}
+
+/// Reads a file, and decrypts it if it is encrypted. The first time, that runs the command.
+pub fn read(path: &Path) -> io::Result<Vec<u8>> {
+    open(stored(path)?, command_for(path).as_deref())
+}
+
+/// The same for a key in text form, however an editor saved it.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    text_file::decode(&read(path)?)
+}
+
+/// Replaces a file that only its owner may read. It is encrypted if the process has a command.
+pub fn write(path: &Path, key: &[u8]) -> io::Result<()> {
+    write_with(path, key, command_for(path).as_deref())
+}
+
+/// Whether a file is encrypted.
+pub fn is_encrypted(path: &Path) -> io::Result<bool> {
+    Ok(envelope::is_one(&stored(path)?))
+}
+
+/// Whether a file is one of a root's keys, by its name.
+pub fn is_of_root(path: &Path) -> bool {
+    ROOT_KEYS.iter().any(|name| path.ends_with(name))
+}
+
+/// The keys of a node or a root in a directory, and those in its subdirectories, where a node has earlier and later ones.
+pub fn keys_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut keys = Vec::new();
+    for entry in entries(dir)? {
+        // What cannot be listed, such as `lost+found`, has no keys that this process could load.
+        keys.extend(if entry.is_dir() { entries(&entry).unwrap_or_default() } else { vec![entry] });
+    }
+    keys.retain(|path| is_key(path));
+    Ok(keys)
+}
+
+fn is_key(path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    is_of_root(path) || NODE_KEYS.contains(&name) || name.starts_with("sealing-") && name.ends_with(".key")
+}
+
+/// Without hidden ones: Kubernetes mounts each file a second time below `..data`.
+fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
+    let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
+    entries.retain(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
+    entries.sort_by_key(fs::DirEntry::file_name);
+    Ok(entries.iter().map(fs::DirEntry::path).collect())
+}
+
+fn stored(path: &Path) -> io::Result<Vec<u8>> {
+    read_limited(&File::open(path)?)
+}
+
+fn read_limited(file: &File) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    file.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > BYTES_MAX {
+        return Err(io::Error::new(
+            ErrorKind::InvalidData,
+            "it is too large for a key: check that this is the right file",
+        ));
+    }
+    Ok(bytes)
+}
+
+fn open(stored: Vec<u8>, command: Option<&KeyCommand>) -> io::Result<Vec<u8>> {
+    if !envelope::is_one(&stored) {
+        return Ok(stored);
+    }
+    let missing = || format!("it is encrypted: set key.command or {VARIABLE} to the command that prints its secret");
+    let secret = command.ok_or_else(missing).and_then(KeyCommand::secret).map_err(io::Error::other)?;
+    envelope::open(&stored, &secret).map_err(io::Error::other)
+}
+
+fn write_with(path: &Path, key: &[u8], command: Option<&KeyCommand>) -> io::Result<()> {
+    let neighbour = encrypted_neighbour(path);
+    if let Some(neighbour) = &neighbour {
+        open(stored(neighbour)?, command).map_err(|error| {
+            io::Error::other(format!("a new key must be encrypted like {}, but {error}", neighbour.display()))
+        })?;
+    }
+    let Some(command) = command else { return files::replace(path, key, Readers::Owner) };
+    let secret = if neighbour.is_some() { command.secret() } else { command.confirmed_secret() };
+    let closed = secret.and_then(|secret| envelope::close(key, &secret)).map_err(io::Error::other)?;
+    files::replace(path, &closed, Readers::Owner)
+}
+
+/// An encrypted key of the same holder in this directory, or in the one above if this is for a node's next keys.
+fn encrypted_neighbour(path: &Path) -> Option<PathBuf> {
+    let dir = std::path::absolute(path).ok()?.parent()?.to_owned();
+    let above = dir.parent().map(|above| above.join(NODE_KEYS[0]));
+    let mut keys = entries(&dir).unwrap_or_default().into_iter().chain(above);
+    keys.find(|other| is_key(other) && is_of_root(other) == is_of_root(path) && is_encrypted(other).unwrap_or(false))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A command that prints a secret of one letter.
+    pub(super) fn printing(letter: &str) -> KeyCommand {
+        KeyCommand::parse(&format!("echo {}", letter.repeat(32)), TIMEOUT_MS_DEFAULT).unwrap()
+    }
+
+    #[test]
+    fn beside_encrypted_keys_none_is_written_in_the_clear_or_under_another_secret() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, ours, other) = (|name: &str| dir.path().join(name), printing("a"), printing("b"));
+        write_with(&path("signing.pk8"), b"first key", Some(&ours)).unwrap();
+        fs::create_dir(path("next")).unwrap();
+        for name in ["sealing.key", "next/tls.key.der"] {
+            let refusal = |command| write_with(&path(name), b"later key", command).unwrap_err().to_string();
+            assert!(refusal(None).contains("signing.pk8, but it is encrypted: set key.command"));
+            assert!(refusal(Some(&other)).contains("another secret"));
+            assert!(!path(name).exists());
+            write_with(&path(name), b"later key", Some(&ours)).unwrap();
+            assert!(is_encrypted(&path(name)).unwrap());
+            assert_eq!(open(stored(&path(name)).unwrap(), Some(&ours)).unwrap(), b"later key");
+        }
+        // A root has a secret of its own.
+        write_with(&path("root.pk8"), b"root key", Some(&other)).unwrap();
+        fs::write(path("tls.crt.der"), b"public").unwrap();
+        let found = ["next/tls.key.der", "root.pk8", "sealing.key", "signing.pk8"].map(path);
+        assert_eq!(keys_in(dir.path()).unwrap(), found);
+    }
+
+    #[test]
+    fn a_plain_key_needs_no_command() {
+        let failing = KeyCommand::parse("false", TIMEOUT_MS_DEFAULT).unwrap();
+        assert_eq!(open(b"plain".to_vec(), Some(&failing)).unwrap(), b"plain");
+        assert!(!failing.has_failed());
+    }
+
+    /// Callers make a new key in place of one that is not found.
+    #[test]
+    fn a_missing_program_does_not_look_like_a_missing_key() {
+        let closed = envelope::close(b"key", &printing("a").secret().unwrap()).unwrap();
+        let missing = KeyCommand::parse("/no/such/program", TIMEOUT_MS_DEFAULT).unwrap();
+        assert_eq!(open(closed, Some(&missing)).unwrap_err().kind(), ErrorKind::Other);
+    }
+}
