@@ -81,6 +81,7 @@ impl ProcessConfig {
     /// The warnings about settings that nodes and connectors share.
     pub(super) fn warnings(&self, has_connector: bool, ports: Ports) -> Vec<String> {
         let mut warnings = self.origins.ignored.clone();
+        warnings.extend(self.plain_keys());
         if self.audit.destination != Destination::File {
             warnings.extend(self.without_effect(&super::audit::OF_FILES, "audit.log.destination is not file"));
         }

@@ -15,6 +15,7 @@ mod events;
 mod example;
 mod folders;
 mod groups;
+mod keys;
 mod logins;
 mod moving;
 mod payload;
@@ -29,7 +30,8 @@ mod web;
 
 pub use connector::ConnectorConfig;
 pub use example::{Described, Example};
-pub use moving::with_settings;
+pub use keys::{KEY_COMMAND, KeyFiles, names_key_file};
+pub use moving::{setting_in, with_settings};
 pub use ports::Ports;
 pub use process::{Prepared, ProcessConfig};
 pub use s3::S3Config;
