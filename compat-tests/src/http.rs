@@ -9,6 +9,11 @@ pub fn get(address: &str, path: &str) -> Option<(u16, String)> {
     ask(address, &format!("GET {path}"), "\r\n")
 }
 
+/// The same with one more header line.
+pub fn get_with(address: &str, path: &str, header: &str) -> Option<(u16, String)> {
+    ask(address, &format!("GET {path}"), &format!("{header}\r\n\r\n"))
+}
+
 /// What `PUT path` answers at `address`, given this JSON.
 pub fn put(address: &str, path: &str, json: &str) -> Option<(u16, String)> {
     ask_with(address, &format!("PUT {path}"), json)

@@ -24,6 +24,7 @@
 //! - [`client`] installs the programs of the client matrix and gives them tasks; [`records`] are what they carry.
 //! - [`suite`] compares the results of a client's own test suite with the expected ones.
 //! - [`wire`] speaks the Kafka protocol byte by byte, for requests that no client would send; [`login`] does SASL.
+//! - [`schemas`] runs Apicurio, and Confluent's serialisers and deserialisers.
 //! - [`browser`] clicks through the web page in Chromium.
 //! - [`events`] reads event streams, and receives webhooks.
 //! - [`fixture`] holds data stored by an earlier version, and what its users saw.
@@ -58,6 +59,7 @@ pub mod prometheus;
 pub mod records;
 pub mod release;
 pub mod s3;
+pub mod schemas;
 pub mod suite;
 pub mod transactions;
 pub mod turn;

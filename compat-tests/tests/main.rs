@@ -9,4 +9,5 @@ mod failures;
 mod files;
 mod invitations;
 mod matrix;
+mod schemas;
 mod suites;

@@ -22,6 +22,7 @@ use waybill_broker::server::{self, BoundListener, NoCertificate};
 use waybill_broker::settings::Settings;
 use waybill_node::listener::{Address, Listener};
 use waybill_s3::S3Listener;
+use waybill_schemas::SchemaListener;
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
 
@@ -57,6 +58,7 @@ pub struct Node {
     broker: Arc<Broker>,
     doors: Vec<BoundListener>,
     s3: Option<S3Listener>,
+    schemas: Option<SchemaListener>,
     certificates: Arc<Certificates>,
     serving: Tasks,
 }
@@ -86,12 +88,19 @@ impl Node {
             let keystore = prepared.tls.clone().filter(|_| config.s3.uses_tls);
             s3 = Some(S3Listener { sockets: vec![bind("s3.listener", address).await?], keystore, settings });
         }
+        let mut schemas = None;
+        if let Some(address) = &config.schemas.listener {
+            let (hosts, sockets) = (config.process.web_hosts.clone(), vec![bind("schema.listener", address).await?]);
+            let settings = waybill_schemas::Settings { hosts, ..config.schemas.settings.clone() };
+            let keystore = prepared.tls.clone().filter(|_| config.schemas.uses_tls);
+            schemas = Some(SchemaListener { sockets, keystore, settings });
+        }
         let node = Self::start_process(&config.process, prepared, settings, doors, metrics).await?;
         if let Some((address, listener)) = page {
             tracing::info!(%address, "the web page is served over HTTPS");
             web::serve(node.broker.clone(), listener, &node.serving);
         }
-        Ok(Node { s3, ..node })
+        Ok(Node { s3, schemas, ..node })
     }
 
     /// Starts a separate connector process.
@@ -143,7 +152,7 @@ impl Node {
         crate::backup::start(broker.ledgers.clone(), identity.clone(), &port, &serving);
         crate::joining::start(config, &agreement, (broker.clone(), identity), &serving);
         serving.restarting("certificates", certificates.clone(), Certificates::watch);
-        Ok(Node { broker, doors, s3: None, certificates, serving })
+        Ok(Node { broker, doors, s3: None, schemas: None, certificates, serving })
     }
 
     /// The node's broker.
@@ -162,6 +171,10 @@ impl Node {
         if let Some(listener) = self.s3.take() {
             tracing::info!("S3 clients are let in");
             waybill_s3::serve(self.broker.clone(), listener, &self.serving);
+        }
+        if let Some(listener) = self.schemas.take() {
+            tracing::info!("schema registry clients are let in");
+            waybill_schemas::serve(self.broker.clone(), listener, &self.serving);
         }
         let doors = std::mem::take(&mut self.doors);
         for door in &doors {

@@ -6,12 +6,14 @@
 //! | [`web`] | the web page, read-only on the HTTP port and with a sign-in on `web.listener` |
 //! | [`orders`] | the operator's orders that both of these take |
 //! | [`remote`] | what commands ask as a user, after a login on a Kafka listener |
+//! | [`endpoint`] | the connections of the listeners for S3 and for schemas |
 //! | [`status`] | who is connected, and what waits for whom |
 //! | [`telemetry`] | the metrics of the process |
 //! | `reply`, `wire` | responses, and values in JSON, for `http` and `remote` |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
+pub mod endpoint;
 pub mod http;
 pub mod orders;
 pub mod remote;

@@ -23,6 +23,7 @@
 //! | [`api`] | one file per Kafka API |
 //! | [`broker`] | assembles one node, and starts its tasks |
 //! | [`files`] | topics of files, on top of the two paths |
+//! | [`schemas`] | schemas that travel with records, on top of them too |
 //! | [`topics`] | creating, altering and deleting topics on the system ledger |
 //! | [`settings`] | a gateway's settings |
 //! | [`exchange`] | the produce and fetch paths |
@@ -49,6 +50,7 @@ pub mod leaders;
 pub mod observe;
 pub mod producer_ids;
 pub mod quotas;
+pub mod schemas;
 pub mod security;
 pub mod server;
 pub mod session;

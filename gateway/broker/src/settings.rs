@@ -39,6 +39,8 @@ pub struct Settings {
     pub ledger_retention: Option<Duration>,
     /// The event log and webhooks.
     pub events: events::Settings,
+    /// The company's own schema registry, if it has one.
+    pub schema_registry: Option<crate::schemas::Source>,
     /// The detector of unusual behaviour.
     pub detector: detector::Settings,
     /// How work avoids slow nodes.
@@ -84,6 +86,7 @@ impl Settings {
             cleaner_backoff: Duration::from_secs(15),
             ledger_retention: None,
             events: events::Settings::default(),
+            schema_registry: None,
             detector: detector::Settings::default(),
             load_policy: Policy::default(),
             plain_names: PlainNames::All,

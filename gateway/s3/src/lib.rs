@@ -15,7 +15,7 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | `server` | accepting and limiting connections |
+//! | `server` | the listener |
 //! | `front` | what happens to every request and response; answers that take long |
 //! | `operations` | buckets, listings, reading, writing, uploads in parts, copies |
 //! | `door` | who asks, and what is refused whoever asks |

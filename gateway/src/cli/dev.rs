@@ -28,6 +28,7 @@ pub(super) fn run(arguments: DevArguments) -> Result<(), Reason> {
         initial_rebalance_delay_ms: arguments.group_initial_rebalance_delay_ms,
         secure: arguments.secure,
         webhooks: arguments.webhook,
+        schema_registries: arguments.schema_registry,
         users: users.map_err(|error| error.to_string())?,
         ..Options::new(data_dir)
     };

@@ -362,6 +362,9 @@ struct DevArguments {
     /// organisations.
     #[arg(long, value_name = "ORG=URL")]
     webhook: Vec<String>,
+    /// An organisation's own schema registry, for its topics with `waybill.schemas`. May be repeated for other organisations.
+    #[arg(long, value_name = "ORG=URL")]
+    schema_registry: Vec<String>,
     /// The log format.
     #[arg(long, value_enum, default_value = "human")]
     log_format: LogFormat,

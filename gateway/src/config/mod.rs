@@ -21,6 +21,7 @@ mod process;
 #[cfg(test)]
 mod reference;
 mod s3;
+mod schemas;
 mod values;
 mod variables;
 mod web;
@@ -31,6 +32,7 @@ pub use moving::with_settings;
 pub use ports::Ports;
 pub use process::{Prepared, ProcessConfig};
 pub use s3::S3Config;
+pub use schemas::SchemasConfig;
 pub use values::{Mistake, Mistakes};
 pub use web::WebConfig;
 
@@ -63,6 +65,8 @@ pub struct NodeConfig {
     pub web: WebConfig,
     /// The S3 endpoint.
     pub s3: S3Config,
+    /// Schemas that travel with records.
+    pub schemas: SchemasConfig,
     keystore: Option<PathBuf>,
     num_partitions: i32,
     auto_create_topics: bool,
@@ -88,6 +92,14 @@ pub struct ClientListener {
     pub bind: Address,
     /// What clients are told to connect to.
     pub advertised: Address,
+}
+
+impl ClientListener {
+    /// Whether one of these lets in whoever reaches this host, without a login.
+    fn admit_everybody(listeners: &[Self], host: &str) -> bool {
+        let mut plain = listeners.iter().filter(|it| it.protocol == SecurityProtocol::Plaintext);
+        plain.any(|it| [host, "0.0.0.0", "::"].contains(&it.bind.host.as_str()))
+    }
 }
 
 impl NodeConfig {
@@ -149,6 +161,7 @@ impl NodeConfig {
             values.mistaken("ssl.keystore.location", "listeners", what);
         }
         let s3 = s3::read(values, keystore == Some(None), listeners.as_deref());
+        let schemas = schemas::read(values, &dir, keystore == Some(None), listeners.as_deref());
         let origins = values.finish()?;
         let read = || {
             Some(NodeConfig {
@@ -157,6 +170,7 @@ impl NodeConfig {
                 listeners: listeners?,
                 web: web?,
                 s3: s3?,
+                schemas: schemas?,
                 keystore: keystore?,
                 num_partitions: i32::try_from(num_partitions?).ok()?,
                 auto_create_topics: auto_create_topics?,
@@ -187,6 +201,7 @@ impl NodeConfig {
         let mut clients: Vec<_> = self.listeners.iter().map(|listener| ("listeners", &listener.bind)).collect();
         clients.extend(self.web.listener.iter().map(|address| ("web.listener", address)));
         clients.extend(self.s3.listener.iter().map(|address| ("s3.listener", address)));
+        clients.extend(self.schemas.listener.iter().map(|address| ("schema.listener", address)));
         let prepared = self.process.prepare(&clients).and_then(|prepared| {
             if let Some(connector) = self.connector {
                 self.check_connector(connector, &prepared)
@@ -213,8 +228,15 @@ impl NodeConfig {
         if self.s3.listener.is_none() {
             warnings.extend(process.without_effect(&s3::DETAILS, "s3.listener is not set"));
         }
+        if self.schemas.listener.is_none() {
+            warnings.extend(process.without_effect(&schemas::LISTENER_DETAILS, "schema.listener is not set"));
+        }
+        if self.schemas.registry.is_none() {
+            warnings.extend(process.without_effect(&schemas::REGISTRY_DETAILS, "schema.registry.url is not set"));
+        }
         if self.web.listener.is_none()
             && !self.s3.uses_tls
+            && !self.schemas.uses_tls
             && !self.listeners.iter().any(|listener| listener.protocol.uses_tls())
         {
             warnings.extend(process.without_effect(&["ssl.keystore.location"], "no listener is SSL or SASL_SSL"));
@@ -273,6 +295,7 @@ impl NodeConfig {
             cleaner_backoff: self.process.cleaner_backoff,
             ledger_retention: self.process.ledger_retention,
             events: self.process.events.clone(),
+            schema_registry: self.schemas.registry.clone(),
             detector: self.process.detector,
             load_policy: self.process.load_policy,
             default_partitions: self.num_partitions,

@@ -11,7 +11,7 @@ use waybill_node::backup::OwnFile;
 /// The configuration in `file` under this name, and what it names apart from keys and data.
 pub(super) fn own_files(file: &Path, name: &str, genesis: &Path) -> Vec<OwnFile> {
     let (dir, text) = (file.parent().unwrap_or(Path::new("")), text_file::read(file).unwrap_or_default());
-    let names_file = |setting: &str| setting == "ssl.keystore.location" || setting.ends_with(".file");
+    let names_file = |setting: &str| setting.ends_with(".location") || setting.ends_with(".file");
     let named = settings(&text).into_iter().filter(|(setting, (value, _))| names_file(setting) && !value.is_empty());
     let named = named.map(|(setting, (value, _))| OwnFile { name: setting, path: dir.join(value) });
     let own = [(name, file), ("genesis", genesis)].map(|(name, path)| OwnFile { name: name.into(), path: path.into() });

@@ -3,7 +3,7 @@
 use super::values::{Values, address, flag, number};
 use super::{ClientListener, WEEK_MS};
 use std::time::Duration;
-use waybill_node::listener::{Address, SecurityProtocol};
+use waybill_node::listener::Address;
 use waybill_s3::Settings;
 
 /// Those that have no effect without `s3.listener`.
@@ -35,12 +35,11 @@ pub(super) fn read(values: &mut Values, lacks_keystore: bool, kafka: Option<&[Cl
         let what = "is missing: s3.listener is HTTPS, and needs a PEM file with a key and its certificates";
         values.mistaken("ssl.keystore.location", "s3.listener", what.into());
     }
-    if let (Some(Address { host, .. }), true) = (&listener, admits_anonymous?) {
-        let mut plain = kafka?.iter().filter(|it| it.protocol == SecurityProtocol::Plaintext);
-        if !plain.any(|it| [host.as_str(), "0.0.0.0", "::"].contains(&it.bind.host.as_str())) {
-            let what = format!("is true, but no PLAINTEXT listener lets everybody in on {host}: use access keys");
-            values.mistaken("s3.anonymous.enable", "s3.listener", what);
-        }
+    if let (Some(Address { host, .. }), true) = (&listener, admits_anonymous?)
+        && !ClientListener::admit_everybody(kafka?, host)
+    {
+        let what = format!("is true, but no PLAINTEXT listener lets everybody in on {host}: use access keys");
+        values.mistaken("s3.anonymous.enable", "s3.listener", what);
     }
     let settings = Settings {
         admits_anonymous: admits_anonymous?,

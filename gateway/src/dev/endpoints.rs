@@ -23,6 +23,9 @@ pub struct Endpoint {
     /// Its S3 endpoint over plain HTTP, if it trades and the port was free.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<SocketAddr>,
+    /// The same for the schema registry's API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schemas: Option<SocketAddr>,
     /// Its listeners with TLS and log-in, if they were asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secured: Option<Secured>,

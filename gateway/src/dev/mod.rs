@@ -32,6 +32,7 @@ use waybill_admin::{http, web};
 use waybill_broker::access::Permissions;
 use waybill_broker::broker::{Broker, BrokerError, BrokerParts};
 use waybill_broker::observe::events::{self, Webhook};
+use waybill_broker::schemas::{Source, SourceSettings};
 use waybill_broker::security::tls::TlsError;
 use waybill_broker::server::{self, BoundListener, NoCertificate};
 use waybill_broker::settings::Settings;
@@ -40,6 +41,7 @@ use waybill_groups::group;
 use waybill_ledger::contract::Ordering;
 use waybill_ledger::identity::Directory;
 use waybill_s3::{ANONYMOUS_KEY, S3Listener};
+use waybill_schemas::SchemaListener;
 use waybill_tasks::Tasks;
 use waybill_types::OrgId;
 
@@ -84,6 +86,8 @@ pub struct Options {
     pub users: Vec<User>,
     /// Where organisations' events are sent, each as `ORG=URL`.
     pub webhooks: Vec<String>,
+    /// Organisations' own schema registries, each as `ORG=URL`.
+    pub schema_registries: Vec<String>,
     /// How long a client may take for the TLS handshake and to log in.
     pub authentication_timeout: Duration,
     /// How long a client may be idle: Kafka's `connections.max.idle.ms`.
@@ -106,6 +110,7 @@ impl Options {
             secure: false,
             users: Vec::new(),
             webhooks: Vec::new(),
+            schema_registries: Vec::new(),
             authentication_timeout: AUTHENTICATION_TIMEOUT,
             connection_idle_max: CONNECTION_IDLE_MAX,
         }
@@ -164,6 +169,9 @@ pub enum DevError {
     /// A webhook cannot be used.
     #[error("--webhook: {0}")]
     Webhook(String),
+    /// A schema registry cannot be used.
+    #[error("--schema-registry: {0}")]
+    SchemaRegistry(String),
     /// A listener's certificate cannot be loaded.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -248,6 +256,7 @@ struct Bound {
     doors: Doors,
     http: TcpListener,
     s3: Option<TcpListener>,
+    schemas: Option<TcpListener>,
     peers: TcpListener,
     connector: Option<TcpListener>,
 }
@@ -260,7 +269,10 @@ impl Dev {
         if let Some(user) = users.iter().find(|user| !hosts.run(&user.organisation)) {
             return Err(DevError::UserWithoutNode(user.organisation.clone()));
         }
-        let mut urls = webhooks::parse(&options.webhooks, &hosts).map_err(DevError::Webhook)?;
+        let mut urls = webhooks::parse(&options.webhooks, &hosts, Webhook::url).map_err(DevError::Webhook)?;
+        let registry = |url: &str| Source::new(SourceSettings { urls: vec![Source::url(url)?], ..Default::default() });
+        let mut registries =
+            webhooks::parse(&options.schema_registries, &hosts, registry).map_err(DevError::SchemaRegistry)?;
         let shared = SharedSettings {
             default_partitions: options.default_partitions,
             default_ordering: options.default_ordering,
@@ -286,10 +298,10 @@ impl Dev {
             let (node, trades) = (org.identity.node, org.trades);
             if hosts.run(org.id.as_str()) {
                 let sockets = ports.bind(index, hosts.alone(), secure).await?;
-                let Sockets { kafka, http, peers, connector, secured, web, s3 } = sockets;
+                let Sockets { kafka, http, peers, connector, secured, web, s3, schemas } = sockets;
                 let doors = Doors::new(&org, kafka, secured, web)?;
                 let (s3, connector) = (s3.filter(|_| trades), trades.then_some(connector));
-                bound.push(Bound { doors, http, s3, peers, connector, org });
+                bound.push(Bound { doors, http, s3, schemas: schemas.filter(|_| trades), peers, connector, org });
             } else {
                 ports.reserve(index).await?;
             }
@@ -307,7 +319,8 @@ impl Dev {
                 directory.set_addresses(*node, peers.clone(), connector.clone());
             }
             let webhook = urls.remove(bound.org.id.as_str()).map(|url| webhooks::open(&bound.org, url)).transpose()?;
-            starting.push(serving.job("start", start_node(bound, genesis.clone(), directory, shared, webhook)));
+            let own = (webhook, registries.remove(bound.org.id.as_str()));
+            starting.push(serving.job("start", start_node(bound, genesis.clone(), directory, shared, own)));
         }
         let mut nodes = Vec::new();
         while let Some(started) = starting.next().await {
@@ -333,6 +346,14 @@ impl Dev {
             if let Some(sockets) = node.s3.map(ports::with_ipv6) {
                 let settings = waybill_s3::Settings { admits_anonymous: true, ..Default::default() };
                 waybill_s3::serve(node.broker.clone(), S3Listener { sockets, keystore: None, settings }, &serving);
+            }
+            if let Some(sockets) = node.schemas.map(ports::with_ipv6) {
+                let settings = waybill_schemas::Settings { admits_anonymous: true, ..Default::default() };
+                waybill_schemas::serve(
+                    node.broker.clone(),
+                    SchemaListener { sockets, keystore: None, settings },
+                    &serving,
+                );
             }
             if let Some(listener) = node.web {
                 web::serve(node.broker.clone(), listener, &serving);
@@ -373,6 +394,7 @@ impl Dev {
                 writeln!(text, "\nThe web page of {name}: http://{http}/ (read-only; every HTTP port above has one)");
         }
         text.push_str(&self.s3_banner());
+        text.push_str(&self.schemas_banner());
         text.push_str(&self.secured_banner());
         let at = |name: &str| {
             let found = self.endpoints.organisations.iter().find(|endpoint| endpoint.name == name);
@@ -405,6 +427,14 @@ impl Dev {
         match traders.map(line).collect::<String>() {
             lines if lines.is_empty() => lines,
             lines => format!("\nFiles over S3, unsigned or with `{ANONYMOUS_KEY}` as key and secret:\n\n{lines}"),
+        }
+    }
+
+    fn schemas_banner(&self) -> String {
+        let line = |it: &Endpoint| Some(format!("  {:9} schema.registry.url=http://{}\n", it.name, it.schemas?));
+        match self.endpoints.organisations.iter().filter_map(line).collect::<String>() {
+            lines if lines.is_empty() => lines,
+            lines => format!("\nSchemas that have travelled with records, for deserialisers:\n\n{lines}"),
         }
     }
 
@@ -442,6 +472,7 @@ struct Started {
     doors: Vec<BoundListener>,
     http: Option<TcpListener>,
     s3: Option<TcpListener>,
+    schemas: Option<TcpListener>,
     web: Option<WebListener>,
 }
 
@@ -461,9 +492,9 @@ async fn start_node(
     genesis: Arc<waybill_ledger::genesis::Genesis>,
     directory: Arc<Directory>,
     shared: SharedSettings,
-    webhook: Option<Webhook>,
+    (webhook, schema_registry): (Option<Webhook>, Option<Source>),
 ) -> Result<Started, DevError> {
-    let Bound { org, doors, http, s3, peers, connector } = bound;
+    let Bound { org, doors, http, s3, schemas, peers, connector } = bound;
     let address = |listener: &TcpListener| listener.local_addr().map_err(|source| file_error(&org.dir, source));
     let endpoint = Endpoint {
         name: org.id.to_string(),
@@ -472,6 +503,7 @@ async fn start_node(
         kafka: doors.plain,
         http: address(&http)?,
         s3: s3.as_ref().map(address).transpose()?,
+        schemas: schemas.as_ref().map(address).transpose()?,
         secured: doors.secured,
     };
     let traders = ORGANISATIONS.iter().filter(|(_, trades)| *trades);
@@ -487,6 +519,7 @@ async fn start_node(
         default_readers: traders.filter_map(|(name, _)| OrgId::new(name).ok()).collect(),
         groups: shared.groups,
         events: events::Settings { webhooks: Vec::from_iter(webhook), ..events::Settings::default() },
+        schema_registry,
         ..Settings::new(doors.listeners)
     };
     let id = org.id.clone();
@@ -501,7 +534,7 @@ async fn start_node(
         settings,
     };
     let broker = Broker::start(parts).await.map_err(|source| DevError::Node { org: id, source })?;
-    Ok(Started { broker, endpoint, doors: doors.all, http: Some(http), s3, web: doors.web })
+    Ok(Started { broker, endpoint, doors: doors.all, http: Some(http), s3, schemas, web: doors.web })
 }
 
 async fn wait_until_ready(nodes: &[Started], ordering: Ordering) -> Result<(), DevError> {

@@ -20,6 +20,7 @@ const SASL_PLAINTEXT_ABOVE: u16 = 3;
 const SASL_SSL_ABOVE: u16 = 4;
 const WEB_ABOVE: u16 = 5;
 const S3_ABOVE: u16 = 6;
+const SCHEMAS_ABOVE: u16 = 7;
 
 /// One node's ports. 0 where none is chosen yet.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -40,6 +41,8 @@ pub(super) struct NodePorts {
     web: u16,
     #[serde(default)]
     s3: u16,
+    #[serde(default)]
+    schemas: u16,
 }
 
 /// One node's open sockets.
@@ -54,6 +57,8 @@ pub(super) struct Sockets {
     pub(super) web: Option<TcpListener>,
     /// `None` if its port is taken.
     pub(super) s3: Option<TcpListener>,
+    /// The same for the schema registry's API.
+    pub(super) schemas: Option<TcpListener>,
 }
 
 /// The content of `ports.json`.
@@ -116,6 +121,7 @@ impl Ports {
             secured: Vec::new(),
             web: None,
             s3: known_to_clients(known.s3, S3_ABOVE).await.ok(),
+            schemas: known_to_clients(known.schemas, SCHEMAS_ABOVE).await.ok(),
         };
         let port = |listener: &TcpListener| listener.local_addr().map(|address| address.port()).unwrap_or_default();
         if secure {
@@ -143,6 +149,7 @@ impl Ports {
             peers: port(&sockets.peers),
             connector: port(&sockets.connector),
             s3: sockets.s3.as_ref().map_or(known.s3, port),
+            schemas: sockets.schemas.as_ref().map_or(known.schemas, port),
             ..known
         };
         Ok(sockets)

@@ -6,15 +6,19 @@ use reqwest::Url;
 use std::collections::BTreeMap;
 use waybill_broker::observe::events::{Secrets, Webhook};
 
-/// The URLs, by organisation.
-pub(super) fn parse(given: &[String], hosts: &Hosts) -> Result<BTreeMap<String, Url>, String> {
+/// What `read` makes of each URL, by organisation. `--schema-registry` has the same form.
+pub(super) fn parse<T>(
+    given: &[String],
+    hosts: &Hosts,
+    read: impl Fn(&str) -> Result<T, String>,
+) -> Result<BTreeMap<String, T>, String> {
     let mut urls = BTreeMap::new();
     for text in given {
         let (org, url) = text.split_once('=').ok_or("write ORG=URL")?;
         if !super::ORGANISATIONS.iter().any(|(known, _)| *known == org) || !hosts.run(org) {
             return Err(format!("this process runs no node of {org}"));
         }
-        if urls.insert(org.to_owned(), Webhook::url(url)?).is_some() {
+        if urls.insert(org.to_owned(), read(url)?).is_some() {
             return Err(format!("{org} can have only one here; a node.toml can have more"));
         }
     }

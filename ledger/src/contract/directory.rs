@@ -98,12 +98,16 @@ impl SystemState {
 
     /// A topic that the system ledger lacks, with the partners that its owner's rules would give it there.
     pub fn as_ruled(&self, mut topic: Topic) -> Topic {
-        self.access.apply(&mut topic, self.roster().organisations());
+        self.apply_policy(&mut topic);
         topic
     }
 
-    /// Whether a topic concerns other organisations: it has partners, a rule gives it some, or it is offered.
+    /// Whether a topic concerns other organisations: it has partners, a rule gives it some, or it is offered. A schema topic does once
+    /// the topic that it describes is published.
     pub fn concerns_others(&self, topic: &Topic) -> bool {
+        if self.is_schema_topic(topic) {
+            return self.described_topic(topic).is_some_and(|described| !described.is_at_home());
+        }
         topic.is_shared()
             || self.offers().any(|(owner, topics, _)| *owner == topic.owner && topics.matches(&topic.name))
             || self.access.has_rules(&topic.owner) && self.as_ruled(topic.clone()).is_shared()

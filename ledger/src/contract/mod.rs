@@ -36,6 +36,7 @@ mod publication;
 mod requests;
 mod retention;
 mod rights;
+mod schemas;
 mod seats;
 mod settings;
 mod sharded;
@@ -66,6 +67,7 @@ pub use partner_holds::{PARTNER_HOLDS_MAX, PartnerHold};
 pub use producers::{LastBatch, PRODUCER_BATCHES_REMEMBERED, PRODUCER_EXPIRATION_MS, PRODUCERS_PER_ORGANISATION_MAX};
 pub use retention::Marks;
 pub use rights::{may_read, may_write};
+pub use schemas::{SCHEMAS, described_by, registry_in, schema_topic_name};
 pub use settings::{
     BATCH_BYTES_LIMIT_DEFAULT, CONTENT, Settings, SettingsError, Visibility, conditions, has_files, parse_binding,
 };

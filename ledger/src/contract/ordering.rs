@@ -149,8 +149,11 @@ impl SystemState {
         self.consents.0.contains(&(topic, partner.clone()))
     }
 
-    /// The readers and writers that have not agreed to the owner ordering a topic.
+    /// The readers and writers that have not agreed to the owner ordering a topic. A schema topic may follow the one that it describes.
     pub fn without_consent<'a>(&self, topic: &'a Topic, now_ms: u64) -> BTreeSet<&'a OrgId> {
+        if self.described_topic(topic).is_some_and(|described| !self.is_kept_by_network(described, 0)) {
+            return BTreeSet::new();
+        }
         let operations = [PartnerOperation::Read, PartnerOperation::Write];
         let has_access = |org: &&OrgId| operations.iter().any(|operation| topic.allows(org, *operation, now_ms));
         let partners = topic.parties().filter(|org| **org != topic.owner).filter(has_access);

@@ -57,9 +57,10 @@ impl SystemState {
         if !publish.placements.is_empty() {
             Arc::make_mut(&mut self.moves).want(topic.id, &publish.placements);
         }
-        self.access.apply(&mut topic, self.roster().organisations());
+        self.apply_policy(&mut topic);
         let topic = Arc::new(topic);
         Arc::make_mut(&mut self.topics).add(topic.clone());
+        self.renew_schema_topic(&topic);
         topic
     }
 }

@@ -614,13 +614,13 @@ impl SystemState {
 
     pub(super) fn change_by(&mut self, owner: OrgId, call: &Call, change: &SystemChange) -> Option<SystemEvent> {
         self.root = None;
-        let topics = Arc::make_mut(&mut self.topics);
         match change {
             SystemChange::CreateTopic(create) => {
                 let mut topic = Topic::new(owner, create, call.time_ms, call.height);
-                self.access.apply(&mut topic, self.roster.organisations());
+                self.apply_policy(&mut topic);
                 let topic = Arc::new(topic);
-                topics.add(topic.clone());
+                Arc::make_mut(&mut self.topics).add(topic.clone());
+                self.renew_schema_topic(&topic);
                 Some(SystemEvent::TopicCreated(topic))
             }
             SystemChange::DeleteTopic(id) => {
@@ -631,7 +631,9 @@ impl SystemState {
                     Arc::make_mut(&mut self.access).forget(&owner, *id);
                 }
                 Consents::forget(&mut self.consents, *id);
-                topics.delete(*id).map(SystemEvent::TopicDeleted)
+                let topic = Arc::make_mut(&mut self.topics).delete(*id)?;
+                self.renew_schema_topic(&topic);
+                Some(SystemEvent::TopicDeleted(topic))
             }
             SystemChange::MovePartitions(moves) => {
                 Arc::make_mut(&mut self.moves).want(moves.topic, &moves.placements);
@@ -639,8 +641,8 @@ impl SystemState {
             }
             SystemChange::AddPartitions(add) => {
                 let mut topic = Topic::new(owner, &add.topic, add.created_ms, add.created_height);
-                self.access.apply(&mut topic, self.roster.organisations());
-                let topic = Arc::new(topic);
+                self.apply_policy(&mut topic);
+                let (topic, topics) = (Arc::new(topic), Arc::make_mut(&mut self.topics));
                 topics.remove(topic.id);
                 topics.add(topic.clone());
                 Some(SystemEvent::PartitionsAdded(topic))
@@ -725,15 +727,16 @@ impl SystemState {
             return;
         }
         let differing = self.topics().filter(|topic| may_differ(&self.access, topic));
-        let renewed: Vec<Topic> = differing
+        let renewed: Vec<Arc<Topic>> = differing
             .map(|topic| {
                 let mut renewed = (**topic).clone();
-                self.access.apply(&mut renewed, self.roster.organisations());
-                renewed
+                self.apply_policy(&mut renewed);
+                Arc::new(renewed)
             })
             .collect();
         let topics = Arc::make_mut(&mut self.topics);
-        renewed.into_iter().for_each(|topic| topics.replace(Arc::new(topic)));
+        renewed.iter().for_each(|topic| topics.replace(topic.clone()));
+        renewed.iter().for_each(|topic| self.renew_schema_topic(topic));
     }
 }
 
@@ -847,6 +850,7 @@ impl Codec for SystemState {
             state.access = Arc::new(access);
             state.renew_policies(|_, _| true);
         }
+        state.renew_schema_topics();
         Ok(state)
     }
 }

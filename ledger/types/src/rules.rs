@@ -8,7 +8,7 @@
 //! |---|---|
 //! | 0.1 | the baseline that every release supports |
 //! | 0.2 | topic names per organisation; changes to a topic's access rules and settings, after which a former reader can still confirm earlier deliveries; retention, erasure and compaction; cutting ledgers; throttling of origins whose transactions are rejected; delayed checkpoints; Kafka transactions and KIP-848 groups; contracts, events, sealing and delivery deadlines; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block names its initial rules |
-//! | 0.3 | takeovers; an erasure can be confirmed after the log start has passed it; every node takes copies of its organisation's batches; batches of 100 MiB, topics' own codecs, and timestamps more than an hour ahead; quotas without effect; settings of up to 32,767 bytes; throttling of origins whose accepted transactions append nothing; owners order their own topics, on one node or three, and keep private ones at home; numbered changes of access; keys count only with their root's certificate; countersignatures; pushed blocks and open pulls; core and members; nodes without an address; origins change without an epoch; topics of files, and access keys for S3 |
+//! | 0.3 | takeovers; an erasure can be confirmed after the log start has passed it; every node takes copies of its organisation's batches; batches of 100 MiB, topics' own codecs, and timestamps more than an hour ahead; quotas without effect; settings of up to 32,767 bytes; throttling of origins whose accepted transactions append nothing; owners order their own topics, on one node or three, and keep private ones at home; numbered changes of access; keys count only with their root's certificate; countersignatures; pushed blocks and open pulls; core and members; nodes without an address; origins change without an epoch; topics of files, and access keys for S3; schema topics |
 //!
 //! # How a ledger switches to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of members, and
@@ -212,6 +212,11 @@ impl Rules {
 
     /// Topics can hold [files](crate::files), and organisations' ledgers access keys for S3.
     pub fn know_files(self) -> bool {
+        self >= Rules::THIRD
+    }
+
+    /// A schema topic has the partners of the topic that it describes.
+    pub fn know_schemas(self) -> bool {
         self >= Rules::THIRD
     }
 

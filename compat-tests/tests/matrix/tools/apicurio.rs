@@ -1,25 +1,21 @@
 //! Apicurio Registry with its storage in Kafka: two instances share their schemas through a topic, and rebuild them from it.
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use serde_json::{Value, json};
-use waybill_compat_tests::client::{Installed, JAVA_OPTIONS, Toolchain};
 use waybill_compat_tests::http;
 use waybill_compat_tests::network::Network;
+use waybill_compat_tests::schemas::Apicurio;
 
 use super::service::Service;
 use super::{Tools, free_port};
 
-const JAR: &str = "target/dependency/quarkus-run.jar";
 /// In the API that Confluent's serializers use.
 const VERSIONS: &str = "/apis/ccompat/v7/subjects/books-value/versions";
 
 pub fn keeps_its_schemas_in_a_topic(_: &Tools, network: &Network<'_>) {
-    let installed = Installed::new("apicurio", "apicurio", Toolchain::Java, None).expect("Apicurio is installed");
     let files = tempfile::tempdir().expect("a temporary directory");
-    let start = |name| Registry::start(&installed, network.kafka("acme"), files.path(), name);
+    let start = |name| Registry::start(network.kafka("acme"), files.path(), name);
 
     let first = start("first");
     first.register("title");
@@ -35,30 +31,16 @@ pub fn keeps_its_schemas_in_a_topic(_: &Tools, network: &Network<'_>) {
     assert!(newest.contains("author"), "{newest}");
 }
 
-/// Apicurio needs Java 21 or later, which may be installed beside an older default.
-fn java_21() -> PathBuf {
-    let is_new = |home: &PathBuf| {
-        let release = fs::read_to_string(home.join("release")).unwrap_or_default();
-        let version = release.lines().find_map(|line| line.strip_prefix("JAVA_VERSION=\""));
-        version.and_then(|version| version.split(['.', '"']).next()?.parse::<u32>().ok()) >= Some(21)
-    };
-    let mut homes = fs::read_dir("/usr/lib/jvm").into_iter().flatten().flatten().map(|entry| entry.path());
-    homes.find(is_new).map_or_else(|| "java".into(), |home| home.join("bin/java"))
-}
-
 struct Registry {
     service: Service,
     address: String,
 }
 
 impl Registry {
-    fn start(installed: &Installed, broker: &str, folder: &Path, name: &str) -> Self {
+    fn start(broker: &str, folder: &Path, name: &str) -> Self {
         let port = free_port();
-        let mut java = Command::new(java_21());
-        java.args(JAVA_OPTIONS).args(["-Dapicurio.storage.kind=kafkasql", "-Dquarkus.http.host=127.0.0.1"]);
-        java.args(["-Dquarkus.management.host=127.0.0.1", "-Dquarkus.management.port=0"]);
-        java.arg(format!("-Dapicurio.kafkasql.bootstrap.servers={broker}")).arg(format!("-Dquarkus.http.port={port}"));
-        let jar = installed.folder().join(JAR);
+        let (mut java, jar) = Apicurio::java(port);
+        java.arg("-Dapicurio.storage.kind=kafkasql").arg(format!("-Dapicurio.kafkasql.bootstrap.servers={broker}"));
         let mut service = Service::spawn(java, &["-jar", jar.to_str().expect("a plain path")], folder, name);
         let address = format!("127.0.0.1:{port}");
         service.wait_for("the registry is ready", |_| {

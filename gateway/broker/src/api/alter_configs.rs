@@ -172,6 +172,7 @@ async fn alter_topic(
     let given = settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
     let settings = settings::check(given, topics.ledgers.system().rules()).map_err(invalid)?;
     topics.check_conditions(&settings)?;
+    topics.check_schemas(Some(&topic.topic), &settings)?;
     let has_files = topic.topic.has_files();
     if settings.iter().any(|(name, _)| name == contract::CONTENT) && contract::has_files(&settings) != has_files {
         return Err(invalid(format!("{} is decided when a topic is created", contract::CONTENT)));

@@ -92,7 +92,9 @@ pub async fn begin(broker: &Arc<Broker>, context: Context, request: Request) -> 
         _ => {}
     }
     if let Request::Produce(request) = request {
-        return Begun::Produce(produce::begin(session, &broker.topics, &broker.exchange, &broker.txns, request).await);
+        return Begun::Produce(
+            produce::begin(session, &broker.topics, (&broker.exchange, &broker.schemas), &broker.txns, request).await,
+        );
     }
     let broker = broker.clone();
     Begun::Other(Box::new(move |stop| Box::pin(async move { handle(&broker, &session, request, &stop).await })))

@@ -35,6 +35,7 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     let (check_every, policy) = (settings.retention_check_interval, settings.load_policy);
     tasks.restarting("configuring", node(), configuring::follow);
     tasks.restarting("ordering", ledgers.clone(), waybill_node::policy::ordering::follow);
+    tasks.restarting("schema-topics", ledgers.clone(), waybill_node::policy::schema_topics::follow);
     tasks.restarting("forwarding", ledgers.clone(), waybill_node::registry::forwarding::follow);
     tasks.restarting("access-keys", broker.access_keys.clone(), |keys| keys.follow());
     tasks.restarting("proposals", broker.proposals.clone(), waybill_node::joining::follow);

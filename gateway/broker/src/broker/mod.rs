@@ -15,6 +15,7 @@ use crate::observe::events::Events;
 use crate::observe::lag::Lag;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
+use crate::schemas::Schemas;
 use crate::security::Users;
 use crate::security::access_keys::AccessKeys;
 use crate::settings::Settings;
@@ -111,6 +112,8 @@ pub struct Broker {
     pub exchange: Arc<Exchange>,
     /// Topics of files.
     pub files: Arc<Files>,
+    /// Schemas that travel with records.
+    pub schemas: Arc<Schemas>,
     /// Consumer groups.
     pub groups: Arc<Coordinator>,
     /// Transactions.
@@ -251,6 +254,7 @@ impl Broker {
         let quotas = Arc::new(Quotas::new(ledgers.clone()));
         let broker = Broker {
             files: Files::new(exchange.clone(), topics.clone(), quotas.clone()),
+            schemas: Schemas::new(exchange.clone(), settings.schema_registry.clone()),
             exchange,
             txns: TxnCoordinator::new(ledgers.clone(), groups.clone(), commits.clone(), timeout_ms_max, tasks.clone()),
             gate: Arc::new(Gate::new(naming.clone(), settings.permissions.clone(), detection.clone())),

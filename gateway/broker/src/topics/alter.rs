@@ -5,7 +5,7 @@ use crate::access::Authorised;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{Orderer, Ordering, Topic, Visibility, conditions, has_files};
+use waybill_ledger::contract::{Orderer, Ordering, SCHEMAS, Topic, Visibility, conditions, has_files, registry_in};
 use waybill_node::names::NamedTopic;
 use waybill_node::policy::placement::{self, Placer, check_ordering, orderer_of};
 use waybill_node::policy::{PARTITIONS_MAX, ordering, settings};
@@ -211,6 +211,25 @@ impl Topics {
         let module =
             bound.and_then(|it| Module::load(it.runtime, self.ledgers.system().modules().get(&it.module)?).ok());
         module.as_ref().map_or(Ok(()), super::install::check_for_files)
+    }
+
+    /// Checks the registry that settings name, for a topic that exists or a new one.
+    pub fn check_schemas(&self, topic: Option<&Topic>, settings: &[(String, String)]) -> Result<(), Failure> {
+        let Some((_, value)) = settings.iter().find(|(name, value)| name == SCHEMAS && !value.is_empty()) else {
+            return Ok(());
+        };
+        let (system, own) = (self.ledgers.system(), &self.ledgers.org);
+        let before = topic.and_then(|topic| system.schema_topic(topic)).map(|(_, registry)| registry);
+        let reason = match (registry_in(settings), before) {
+            (Some(registry), Some(before)) if registry == before => return Ok(()),
+            (_, Some(before)) => {
+                format!("cannot be: this topic's records have the ids of {before}. Create another topic")
+            }
+            _ if has_files(settings) || topic.is_some_and(Topic::has_files) => "is not for a topic of files".into(),
+            (Some(registry), None) if system.roster().part(&registry).is_some() => return Ok(()),
+            _ => format!("names no organisation of the network: for your own registry, set {SCHEMAS}={own}"),
+        };
+        Err(Failure::new(Refusal::InvalidConfig, format!("{SCHEMAS}={value} {reason}")))
     }
 
     pub(crate) fn check_rules_know_conditions(&self) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use super::Topics;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{DEFAULT_ORDERING, Ordering, Topic, has_files};
+use waybill_ledger::contract::{DEFAULT_ORDERING, Ordering, Topic, described_by, has_files};
 use waybill_ledger::organisation::NameTarget;
 use waybill_node::names::events_topic;
 use waybill_node::policy::placement::{Placer, check_ordering, orderer_of};
@@ -29,6 +29,7 @@ impl Topics {
     fn plan_with(&self, new: &NewTopic, reaches_system: bool) -> Result<(CreateTopic, Option<Vec<OrgId>>), Failure> {
         self.check_new_name(&new.name)?;
         self.check_conditions(&new.settings)?;
+        self.check_schemas(None, &new.settings)?;
         let chosen = new.assigned.as_ref().map(|assigned| i32::try_from(assigned.len()).unwrap_or(i32::MAX));
         let partitions = match new.partitions {
             -1 if has_files(&new.settings) => chosen.unwrap_or(1),
@@ -127,6 +128,9 @@ impl Topics {
         }
         if name == events_topic::NAME {
             return Err(events_topic::read_only(Refusal::InvalidTopic));
+        }
+        if described_by(name).is_some() {
+            return Err(Failure::new(Refusal::InvalidTopic, format!("{name} is reserved for a topic's schemas")));
         }
         if INTERNAL.contains(&name) {
             let reason = format!(

@@ -58,7 +58,9 @@ pub struct Reach {
 /// The holds that our organisation has placed and those placed on it, newest first.
 pub fn list(ledgers: &Ledgers) -> Vec<Held> {
     let mut listed = Vec::new();
-    for topic in ledgers.system().topics() {
+    // A schema topic only repeats the holds of the topic that it describes.
+    for topic in ledgers.system().topics().filter(|topic| waybill_ledger::contract::described_by(&topic.name).is_none())
+    {
         let ours = topic.holds().filter(|(partner, _)| topic.owner == ledgers.org || **partner == ledgers.org);
         listed.extend(ours.map(|(partner, hold)| Held {
             topic: topic.clone(),

@@ -15,7 +15,7 @@ mod naming;
 pub use naming::Naming;
 
 use std::sync::Arc;
-use waybill_ledger::contract::{SystemState, Topic};
+use waybill_ledger::contract::{SystemState, Topic, described_by};
 use waybill_ledger::organisation::{AwaitedTopic, NameTarget, Organisation, PartnerTopic};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::PartnerOperation;
@@ -172,7 +172,8 @@ impl<'a> Names<'a> {
     }
 
     fn resolve(&self, name: &str) -> Result<(Arc<Topic>, By), UnresolvedName> {
-        if let Some(own) = self.system.topic_of(self.org, name) {
+        // Clients get schemas only through the topic that these describe, whose ACLs then apply.
+        if let Some(own) = self.system.topic_of(self.org, name).filter(|own| described_by(&own.name).is_none()) {
             return Ok((own.clone(), By::Owner));
         }
         if name == events_topic::NAME && self.system.rules().know_events() {
@@ -200,6 +201,7 @@ impl<'a> Names<'a> {
     /// Whether a partner's topic is visible to our clients.
     fn is_shared(&self, topic: &Topic) -> bool {
         topic.id != events_topic::ID
+            && described_by(&topic.name).is_none()
             && [PartnerOperation::Read, PartnerOperation::Write]
                 .into_iter()
                 .any(|operation| topic.allows(self.org, operation, self.now_ms))

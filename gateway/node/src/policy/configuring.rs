@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::Topic;
+use waybill_ledger::contract::{Topic, described_by};
 use waybill_types::transaction::Config;
 use waybill_types::{LedgerId, OrgId, Outcome, TopicId, Transaction};
 
@@ -29,6 +29,7 @@ const TURN: Duration = Duration::from_secs(3);
 fn warn_of_shared_state(node: &Node, warned: &mut BTreeSet<(TopicId, OrgId)>) {
     let system = node.global().system();
     let shared = system.topics().filter(|topic| topic.owner == *node.org() && !topic.policy.readers.is_empty());
+    let shared = shared.filter(|topic| described_by(&topic.name).is_none());
     for topic in shared.filter(|topic| is_own_state(&topic.name, &topic.policy.settings)) {
         let name = &topic.name;
         for reader in topic.policy.readers.iter().filter(|reader| warned.insert((topic.id, (*reader).clone()))) {

@@ -1,10 +1,11 @@
 //! What a topic may be: its name, its [`settings`], its [`ordering`] and the [`placement`] of its replicas. [`configuring`] carries its policy from
-//! the system ledger to its partitions, and [`reachability`] says who cannot share it.
+//! the system ledger to its partitions, and [`reachability`] says who cannot share it. [`schema_topics`] gives it a place for its schemas.
 
 pub mod configuring;
 pub mod ordering;
 pub mod placement;
 pub mod reachability;
+pub mod schema_topics;
 pub mod settings;
 
 use ring::rand::{SecureRandom, SystemRandom};

@@ -16,6 +16,7 @@
 //! - [`recompressed`] and [`renumbered`], for the few batches that are not stored as they came;
 //! - [`Canonical::as_single`], for files;
 //! - [`read_for_receipt`], for receipts with content;
+//! - [`schema_ids()`], for topics whose schemas travel;
 //! - [`without`], for compaction;
 //! - [`inspect`] and [`edited`], for contracts.
 
@@ -27,6 +28,7 @@ mod header;
 mod recode;
 mod records;
 mod rules;
+mod schema_ids;
 mod search;
 mod shown;
 mod single;
@@ -46,6 +48,7 @@ pub use header::{Codec, HEADER_BYTES, Header};
 pub use recode::{recompressed, renumbered};
 pub use records::{DECOMPRESSED_BYTES_MAX, HELD_BYTES_MAX, RecordsError};
 pub use rules::{Checked, FAULTS_NAMED_MAX, Fault, FaultKind, RecordRules};
+pub use schema_ids::{RecordPart, SchemaId, schema_ids};
 pub use search::{Found, first_at_or_after};
 pub use shown::read_for_receipt;
 pub use stamp::Stamped;

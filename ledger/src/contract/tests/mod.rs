@@ -11,6 +11,7 @@ mod modules;
 mod network;
 mod ordering;
 mod partner_holds;
+mod schemas;
 mod sealing;
 mod seats;
 mod system;

@@ -17,6 +17,7 @@ use crate::exchange::publish::Batch;
 use crate::exchange::starts::{Fate, Start};
 use crate::leaders::Traffic;
 use crate::observe::detector::Signal;
+use crate::schemas::Schemas;
 use crate::session::{ConnectionError, Context};
 use crate::topics::Topics;
 use crate::txns::TxnCoordinator;
@@ -64,7 +65,7 @@ type Answer = Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionErr
 pub async fn begin(
     session: Session,
     topics: &Topics,
-    exchange: &Exchange,
+    (exchange, schemas): (&Exchange, &Schemas),
     txns: &Arc<TxnCoordinator>,
     request: ProduceRequest,
 ) -> Answer {
@@ -95,8 +96,15 @@ pub async fn begin(
                 header.map_or(Start::Free, |header| exchange.starts.arrive(named_as, id, &header, arrived_at));
             let taken = match &known {
                 Ok(topic) => {
-                    let taking =
-                        take(&session, exchange, &mut txn, topic, request.acks, data, (&mut start, arrived_at));
+                    let taking = take(
+                        &session,
+                        (exchange, schemas),
+                        &mut txn,
+                        topic,
+                        request.acks,
+                        data,
+                        (&mut start, arrived_at),
+                    );
                     timeout_at(deadline.max(arrived_at + TAKE_TIMEOUT_MIN), taking).await.unwrap_or_else(|_| {
                         Err(Refused::because(Refusal::QuorumUnavailable, "the batch was not taken within the time-out"))
                     })
@@ -185,7 +193,7 @@ pub(super) async fn writable(
 
 async fn take(
     session: &Session,
-    exchange: &Exchange,
+    (exchange, schemas): (&Exchange, &Schemas),
     txn: &mut RequestTxn<'_>,
     topic: &Authorised<NamedTopic>,
     acks: i16,
@@ -236,6 +244,9 @@ async fn take(
             (canonical, Some(declared))
         }
     };
+    if let Some(admitted) = schemas.admit(topic, &canonical) {
+        admitted.await?;
+    }
     let mut room = exchange.room_for_batch(canonical.facts().size_bytes).await?;
     let canonical = admission.admit(canonical).await?;
     if canonical.facts().size_bytes > facts.size_bytes {

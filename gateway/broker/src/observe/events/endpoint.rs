@@ -136,7 +136,7 @@ impl Webhook {
 }
 
 /// Formats the error with its causes, since reqwest's own message says only that the request failed.
-fn reason(error: reqwest::Error) -> String {
+pub(crate) fn reason(error: reqwest::Error) -> String {
     let error = error.without_url();
     let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")

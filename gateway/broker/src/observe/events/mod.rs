@@ -22,6 +22,7 @@ mod source;
 pub mod topic;
 mod webhooks;
 
+pub(crate) use endpoint::reason;
 pub use endpoint::{Secrets, Webhook};
 pub use format::{EventId, Filter, GAP, to_json};
 pub use source::cut_limit_ms;

@@ -14,7 +14,9 @@ pub use value::{Kind, items};
 
 use std::time::Duration;
 use waybill_ledger::contract::system::setting_bytes_max;
-use waybill_ledger::contract::{CONTENT, DEFAULT_ORDERING, ORDERING, Ordering, TIMESTAMP_AFTER_MAX_MS, has_files};
+use waybill_ledger::contract::{
+    CONTENT, DEFAULT_ORDERING, ORDERING, Ordering, SCHEMAS, TIMESTAMP_AFTER_MAX_MS, has_files,
+};
 use waybill_protocol::batch::{Codec, Compression, RecordRules};
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
 use waybill_types::Rules;
@@ -31,6 +33,10 @@ const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
 pub const MIN_INSYNC: &str = "min.insync.replicas";
 /// Repeats a `min.insync.replicas` that was set while it had an effect. Clients neither see nor set it.
 const MIN_INSYNC_MEANT: &str = "waybill.min.insync.replicas";
+/// The setting for the subjects that a topic's keys may name schemas of.
+pub const KEY_SUBJECTS: &str = "waybill.schemas.key.subjects";
+/// The same for its values.
+pub const VALUE_SUBJECTS: &str = "waybill.schemas.value.subjects";
 const PULL: &str = "waybill.pull";
 const HOLD_ON_ALERT: &str = "waybill.hold.on.alert";
 
@@ -76,6 +82,13 @@ pub fn stored(
     let default = given(before, DEFAULT_ORDERING).or(is_removed.then_some(Ordering::Network.name()));
     settings.extend(meant.into_iter().chain(default.map(|value| (DEFAULT_ORDERING.to_owned(), value.to_owned()))));
     settings
+}
+
+/// Those of a topic's settings that its schema topic has too.
+pub(super) fn inherited(settings: &[(String, String)]) -> Vec<(String, String)> {
+    let names =
+        [ORDERING, DEFAULT_ORDERING, MIN_INSYNC, MIN_INSYNC_MEANT, PULL, "waybill.sealing", "waybill.visibility"];
+    settings.iter().filter(|(name, _)| names.contains(&name.as_str())).cloned().collect()
 }
 
 /// The value of a setting for a topic that does not set it. For `waybill.ordering` it is the one that the topic was created with.
@@ -136,6 +149,9 @@ pub fn check<'a>(
             return Err(format!("{name}={value} {NEEDS_THIRD_RULES}"));
         }
         if name == CONTENT && value == "files" && !rules.know_files() {
+            return Err(format!("{name}={value} {NEEDS_THIRD_RULES}"));
+        }
+        if name == SCHEMAS && !value.is_empty() && !rules.know_schemas() {
             return Err(format!("{name}={value} {NEEDS_THIRD_RULES}"));
         }
         checked.retain(|(other, _)| other != name);

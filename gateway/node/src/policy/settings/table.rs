@@ -1,7 +1,7 @@
 //! Every topic setting: its type, its default here, the values that it takes, and its effect.
 
 use super::value::{Kind, Value};
-use super::{HOLD_ON_ALERT, PULL};
+use super::{HOLD_ON_ALERT, KEY_SUBJECTS, PULL, VALUE_SUBJECTS};
 use waybill_ledger::contract::parse_binding;
 use waybill_types::conditions::Runtime;
 
@@ -47,7 +47,7 @@ const REPLICATION: &str = "Without effect: replicas agree on metadata by PBFT an
 const TIERED: &str = "Without effect: there is no tiered storage.";
 
 /// All settings, sorted by name.
-pub const TOPIC_SETTINGS: [TopicSetting; 44] = [
+pub const TOPIC_SETTINGS: [TopicSetting; 47] = [
     list(
         "cleanup.policy",
         "log.cleanup.policy",
@@ -211,6 +211,9 @@ pub const TOPIC_SETTINGS: [TopicSetting; 44] = [
     setting(HOLD_ON_ALERT, None, Kind::String, "none", Allowed::OneOf(&["none", "pulls", "writes", "both"]), "What an alert about a partner's unusual behaviour pauses, until an operator releases or revokes the partner.").obeyed(),
     setting(waybill_ledger::contract::ORDERING, None, Kind::String, "network", Allowed::OneOf(&["network", "owner", "auto"]), "Who orders the batches: several organisations, the owner's own nodes, or the owner until the topic is shared. A network with too few organisations leaves it to the owner.").obeyed(),
     setting(PULL, None, Kind::String, "eager", Allowed::OneOf(&["eager", "lazy"]), "Whether partners pull every batch ahead, or only what their consumers ask for.").obeyed(),
+    setting(waybill_ledger::contract::SCHEMAS, None, Kind::String, "", Allowed::Any, "The organisation whose schema registry serves the topic. The schemas that its records name are shared with the topic's readers.").obeyed(),
+    free_list(KEY_SUBJECTS, "The subjects whose schemas keys may name: by default the topic's name and -key. With none, keys are not looked at.").obeyed(),
+    free_list(VALUE_SUBJECTS, "The subjects whose schemas values may name: by default the topic's name and -value. With none, values are not looked at.").obeyed(),
     setting("waybill.sealing", None, Kind::String, "none", Allowed::OneOf(&["none", "key-on-pull", "key-on-receipt"]), "Whether new batches are encrypted for their receivers, and when these get a batch's key.").obeyed(),
     setting("waybill.upload.timeout.ms", None, Kind::Long, "86400000", Allowed::AtLeast(1000), "After how long without progress the upload of a file is abandoned.").obeyed(),
     setting(

@@ -1,0 +1,269 @@
+//! One schema topic at this node. Each batch is one record: its value is a [`Schema`], and its key is `key` or `value` if records name
+//! it in that part, or `reference`.
+//!
+//! The index is in memory only, and is built at the first use after a start.
+
+use super::schema::{SUBJECT_BYTES_MAX, Schema};
+use crate::exchange::publish::{Batch, acknowledge};
+use crate::exchange::{Exchange, deliver};
+use futures_util::future::join_all;
+use parking_lot::{Mutex, RwLock};
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
+use waybill_connector::Acks;
+use waybill_ledger::partition::Entry;
+use waybill_node::ledgers::Partition;
+use waybill_node::payloads::at_once;
+use waybill_node::policy::schema_topics::BATCH_BYTES_MAX;
+use waybill_node::policy::settings::min_insync;
+use waybill_protocol::batch::{Canonical, RecordPart, SchemaId};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::sealing::SEAL_BYTES;
+use waybill_types::{Offset, OrgId, TopicId};
+
+/// How many schemas a topic can have, with their references. Readers ignore further batches.
+pub(super) const SCHEMAS_MAX: usize = 10_000;
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+const HEIGHT_TIMEOUT: Duration = Duration::from_secs(1);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What the index knows of a schema.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// The part of the topic's records that names it. `None` for a reference.
+    pub part: Option<RecordPart>,
+    /// Its subject in the sender's registry.
+    pub subject: String,
+    /// Its version there.
+    pub version: i32,
+    /// Its id there.
+    pub id: u32,
+    /// Its GUID, if the registry has such.
+    pub guid: Option<Uuid>,
+    /// Of its type, text and references.
+    pub digest: [u8; 32],
+    offset: Offset,
+}
+
+impl Listed {
+    /// Whether a record that names this means it.
+    pub fn has(&self, id: SchemaId) -> bool {
+        self.ids().any(|own| own == id)
+    }
+
+    fn ids(&self) -> impl Iterator<Item = SchemaId> {
+        [SchemaId::Number(self.id)].into_iter().chain(self.guid.map(SchemaId::Guid))
+    }
+
+    fn of(part: Option<RecordPart>, schema: &Schema, offset: Offset) -> Self {
+        let (guid, digest) = (schema.guid.as_deref().and_then(|guid| guid.parse().ok()), schema.digest());
+        Listed { part, subject: schema.subject.clone(), version: schema.version, id: schema.id, guid, digest, offset }
+    }
+}
+
+#[derive(Default)]
+struct Index {
+    listed: BTreeMap<Offset, Arc<Listed>>,
+    named: HashSet<(RecordPart, SchemaId)>,
+    /// Where the ledger's entries were looked at up to.
+    end: Offset,
+    /// Those before `end` whose payloads are still to be read. One that is lost must not hide the later ones.
+    unread: BTreeMap<Offset, Arc<Entry>>,
+}
+
+pub(super) struct Log {
+    exchange: Arc<Exchange>,
+    id: TopicId,
+    pub registry: OrgId,
+    index: RwLock<Index>,
+    /// Held by whoever asks the registry for this topic. It has the earliest time for the next question.
+    pub turn: Arc<tokio::sync::Mutex<Instant>>,
+    /// When the registry last had no subject for the topic's keys.
+    pub plain_keys_at: Mutex<Option<Instant>>,
+}
+
+impl Log {
+    pub fn new(exchange: Arc<Exchange>, id: TopicId, registry: OrgId) -> Self {
+        let turn = Arc::new(Instant::now().into());
+        Log { exchange, id, registry, index: RwLock::default(), turn, plain_keys_at: Mutex::default() }
+    }
+
+    pub fn listed(&self) -> Vec<Arc<Listed>> {
+        self.index.read().listed.values().cloned().collect()
+    }
+
+    pub fn is_named(&self, named: (RecordPart, SchemaId)) -> bool {
+        self.index.read().named.contains(&named)
+    }
+
+    /// `None` until this node's replica has begun.
+    pub fn partition(&self) -> Option<Partition> {
+        let ledgers = &self.exchange.ledgers;
+        ledgers.partition(ledgers.system().topic(self.id)?, 0).ok()
+    }
+
+    /// Waits until our replica has what the others have. A record's partition may be ahead of this one here.
+    pub async fn await_replicas(&self) -> Result<(), Failure> {
+        let (node, replica) = (&self.exchange.ledgers.consensus, self.partition().ok_or_else(behind)?.replica);
+        let replicas = replica.membership();
+        let asked = replicas.members.iter().map(|it| it.node).filter(|it| *it != node.id() && node.responds(*it));
+        let answers = join_all(asked.map(|other| node.height_at(other, replica.ledger, HEIGHT_TIMEOUT))).await;
+        let mut heights: Vec<_> = answers.into_iter().flatten().collect();
+        heights.sort_unstable_by(|left, right| right.cmp(left));
+        // So many of them may lie.
+        let believed = heights.get((replicas.size() - 1) / 3).copied().unwrap_or(0);
+        let mut progress = replica.progress();
+        let reached = async {
+            while replica.reader.executed_height() < believed {
+                progress.changed().await.ok()?;
+            }
+            Some(())
+        };
+        timeout(READ_TIMEOUT, reached).await.ok().flatten().ok_or_else(behind)
+    }
+
+    /// Brings the index up to our replica. Fails if a payload cannot be had now, and lists the others.
+    pub async fn catch_up(&self) -> Result<(), Failure> {
+        let partition = self.partition().ok_or_else(behind)?;
+        let unread = self.note_entries(&partition)?;
+        let (mut rest, mut outcome, deadline) = (&unread[..], Ok(()), Instant::now() + READ_TIMEOUT);
+        while let Some(page) = rest.split_off(..at_once(rest)).filter(|page| !page.is_empty()) {
+            let batches = deliver::pieces(&self.exchange, &partition, page, deadline).await;
+            for (entry, batch) in page.iter().zip(batches.map_err(|refusal| self.undelivered(refusal))?) {
+                let offset = entry.base_offset;
+                let listed = match batch {
+                    Ok(batch) => parse(&batch).map(|(part, schema)| Listed::of(part, &schema, offset)),
+                    Err(Refusal::OffsetOutOfRange) => None,
+                    Err(refusal) => {
+                        outcome = Err(self.undelivered(refusal));
+                        continue;
+                    }
+                };
+                let mut index = self.index.write();
+                index.unread.remove(&offset);
+                if let Some(listed) = listed {
+                    index.named.extend(listed.ids().filter_map(|id| Some((listed.part?, id))));
+                    index.listed.insert(offset, Arc::new(listed));
+                }
+            }
+        }
+        outcome
+    }
+
+    /// Returns the entries whose payloads are still to be read.
+    fn note_entries(&self, partition: &Partition) -> Result<Vec<Arc<Entry>>, Refusal> {
+        let reader = &partition.replica.reader;
+        let (from, end) = (self.index.read().end, reader.high_watermark().min(SCHEMAS_MAX as Offset));
+        let count = usize::try_from(end - from).unwrap_or(0);
+        let entries = if count > 0 { reader.entries(from, count).map_err(deliver::internal)? } else { Vec::new() };
+        let counts =
+            |entry: &Entry| entry.sender == self.registry && entry.size_bytes_max() <= BATCH_BYTES_MAX + SEAL_BYTES;
+        let mut index = self.index.write();
+        for entry in entries {
+            if (index.end..end).contains(&entry.base_offset) {
+                index.end = entry.last_offset() + 1;
+                index.unread.extend(counts(&entry).then_some((entry.base_offset, entry)));
+            }
+        }
+        Ok(index.unread.values().cloned().collect())
+    }
+
+    pub async fn read(&self, listed: &Listed) -> Result<Schema, Failure> {
+        let partition = self.partition().ok_or_else(behind)?;
+        let entries = Vec::from_iter(partition.replica.reader.entry_at(listed.offset).map_err(deliver::internal)?);
+        let read = deliver::pieces(&self.exchange, &partition, &entries, Instant::now() + READ_TIMEOUT).await;
+        let found = match read.and_then(|mut batches| batches.pop().transpose()) {
+            Ok(batch) => batch.as_ref().and_then(parse),
+            Err(Refusal::OffsetOutOfRange) => None,
+            Err(refusal) => return Err(self.undelivered(refusal)),
+        };
+        match found {
+            Some((part, schema)) if Listed::of(part, &schema, listed.offset) == *listed => Ok(schema),
+            // Its sender or the owner has removed or rewritten it.
+            _ => {
+                *self.index.write() = Index::default();
+                Err(behind())
+            }
+        }
+    }
+
+    /// Returns when the schema is ordered and listed. Does nothing if it is there.
+    pub async fn append(&self, part: Option<RecordPart>, schema: &Schema) -> Result<(), Failure> {
+        let new = Listed::of(part, schema, 0);
+        let is_same = |it: &Arc<Listed>| Listed { part: part.and(it.part), offset: 0, ..(**it).clone() } == new;
+        if self.index.read().listed.values().any(is_same) {
+            return Ok(());
+        }
+        let (exchange, partition, since) = (&self.exchange, self.partition().ok_or_else(behind)?, Instant::now());
+        let key = part.map_or_else(|| "reference".into(), |part| part.to_string());
+        let json = serde_json::to_vec(schema).map_err(|_| Refusal::Internal)?;
+        let canonical = Canonical::single(exchange.ledgers.now_ms() as i64, Some(key.as_bytes()), &json);
+        let canonical = canonical.map_err(|_| Refusal::Internal)?;
+        let (size_bytes, reader) = (canonical.facts().size_bytes, &partition.replica.reader);
+        if reader.log_end_offset() >= SCHEMAS_MAX as Offset || size_bytes > BATCH_BYTES_MAX {
+            let reason = format!("a topic shares up to {SCHEMAS_MAX} schemas of up to {BATCH_BYTES_MAX} bytes each");
+            return Err(Failure::new(Refusal::InvalidRecord, reason));
+        }
+        exchange.check_writable(&partition, &*partition.config()?, since).await?;
+        let (acks, room) =
+            (Acks::All(min_insync(&partition.topic.policy.settings)), exchange.room_for_batch(size_bytes).await?);
+        let batch = Batch { canonical, acks, txn_number: None, declaration: None, piece: None, in_place: None };
+        let ordering = exchange.publisher(&partition)?.publish(batch, room)?.executed();
+        let executed = exchange.quorums.wait(&partition, (since, since + APPEND_TIMEOUT), ordering).await;
+        let (executed, _) = executed.map_err(|reason| Failure::new(Refusal::QuorumUnavailable, reason))??;
+        let (offset, mut progress) = (acknowledge(executed.outcome)?, partition.replica.progress());
+        // A separate connector can know the outcome before our replica does.
+        while reader.log_end_offset() <= offset {
+            timeout(READ_TIMEOUT, progress.changed()).await.ok().and_then(Result::ok).ok_or_else(behind)?;
+        }
+        metrics::counter!("waybill_schemas_shared_total").increment(1);
+        let caught_up = self.catch_up().await;
+        if self.index.read().listed.contains_key(&offset) { Ok(()) } else { caught_up.and(Err(behind())) }
+    }
+
+    fn undelivered(&self, refusal: Refusal) -> Failure {
+        let reason = match refusal {
+            Refusal::TopicDenied => "the topic is no longer shared".into(),
+            Refusal::PartnerHeld => "the topic's owner has placed a hold: see `waybill hold`".into(),
+            _ => format!("schemas of {} cannot be had now: see this node's log", self.registry),
+        };
+        Failure::new(refusal, reason)
+    }
+}
+
+fn behind() -> Failure {
+    Failure::new(Refusal::QuorumUnavailable, "this node has not caught up with the topic's schemas yet")
+}
+
+/// `None` for what no honest gateway writes.
+fn parse(batch: &Canonical) -> Option<(Option<RecordPart>, Schema)> {
+    let (key, json) = batch.as_single()?;
+    let part = match &key[..] {
+        b"key" => Some(RecordPart::Key),
+        b"value" => Some(RecordPart::Value),
+        b"reference" => None,
+        _ => return None,
+    };
+    let schema: Schema = serde_json::from_slice(&json).ok()?;
+    (schema.subject.len() <= SUBJECT_BYTES_MAX).then_some((part, schema))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_stays_readable_and_anything_else_is_skipped() {
+        let parsed =
+            |key: &str, json: &str| parse(&Canonical::single(0, Some(key.as_bytes()), json.as_bytes()).unwrap());
+        let json = r#"{"subject":"s","version":2,"id":7,"schemaType":"JSON","schema":"{}","references":[{"name":"n","subject":"r","version":1}]}"#;
+        let (part, schema) = parsed("value", json).unwrap();
+        assert_eq!((part, serde_json::to_string(&schema).unwrap()), (Some(RecordPart::Value), json.into()));
+        assert_eq!(parsed("reference", json).unwrap().0, None);
+        let long = json.replace(r#""s""#, &format!("\"{}\"", "s".repeat(SUBJECT_BYTES_MAX + 1)));
+        assert_eq!([parsed("other", json), parsed("key", "{}"), parsed("key", &long)], [None, None, None]);
+    }
+}

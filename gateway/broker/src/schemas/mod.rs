@@ -1,0 +1,133 @@
+//! Schemas that travel with records. The sender's gateway copies them from its company's registry to the topic's
+//! [schema topic](waybill_node::policy::schema_topics), and each reader's gateway finds them there.
+//!
+//! ```text
+//! Produce -> ids in the batch -> all shared? -- no --> the registry -> references, then the schema, ordered -> the batch goes on
+//! ```
+//!
+//! # Invariants
+//! - **A schema is ordered before a batch that names it is stored**, and its references before it.
+//! - **A schema is fetched only after the registry has listed it under one of the topic's subjects**, or as a reference of one that is.
+//! - **Only the batches of the organisation whose registry serves the topic count**, whoever else got one onto the ledger.
+//! - **Texts are not kept in memory.** Each is read through the fetch path, so a revocation or a hold takes effect at once.
+//!
+//! # Layout
+//! A module uses only those below it.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `sharing` | the check of a produced batch, and the copying |
+//! | `subjects` | which subjects a topic may disclose |
+//! | `log` | one schema topic at this node: its index, reading and appending |
+//! | `source` | the client of the company's registry |
+//! | `schema` | a schema, as it is stored |
+
+mod log;
+mod schema;
+mod sharing;
+mod source;
+mod subjects;
+
+pub use log::Listed;
+pub use schema::{Reference, Schema};
+pub use source::{Credentials, Source, SourceSettings};
+
+use crate::access::Authorised;
+use crate::exchange::Exchange;
+use dashmap::DashMap;
+use log::Log;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use waybill_ledger::contract::{Topic, registry_in};
+use waybill_ledger::organisation::PartnerTopic;
+use waybill_node::log_limiter::LogLimiter;
+use waybill_node::names::NamedTopic;
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_tasks::BoxFuture;
+use waybill_types::{OrgId, TopicId};
+
+/// The schemas of all topics at this node.
+pub struct Schemas {
+    exchange: Arc<Exchange>,
+    source: Option<Source>,
+    /// By the id of the schema topic, for those that were used since the start.
+    logs: DashMap<TopicId, Arc<Log>>,
+    refusals: LogLimiter<(TopicId, Refusal)>,
+}
+
+/// The schemas of one topic that a client may read.
+#[derive(Clone)]
+pub struct TopicSchemas {
+    /// The topic.
+    pub topic: Authorised<NamedTopic>,
+    /// The organisation whose registry they are from.
+    pub registry: OrgId,
+    /// `None` until this node knows the schema topic.
+    log: Option<Arc<Log>>,
+}
+
+impl Schemas {
+    /// Without a `source` the node shares no new schemas, and serves all others.
+    pub fn new(exchange: Arc<Exchange>, source: Option<Source>) -> Arc<Self> {
+        Arc::new(Schemas { exchange, source, logs: DashMap::new(), refusals: LogLimiter::default() })
+    }
+
+    /// The organisation whose registry serves a topic, or did while the topic asked for it.
+    pub fn registry_of(&self, topic: &Topic) -> Option<OrgId> {
+        let fixed = self.exchange.ledgers.system().schema_topic(topic).map(|(_, registry)| registry);
+        fixed.or_else(|| registry_in(&topic.policy.settings))
+    }
+
+    /// The organisations whose ids our clients may have met: also in topics that were read, and are no longer shared.
+    pub fn registries(&self) -> BTreeSet<OrgId> {
+        let ledgers = &self.exchange.ledgers;
+        let concerns_us = |topic: &Topic| {
+            let named = || PartnerTopic { owner: topic.owner.clone(), name: topic.name.clone() };
+            topic.parties().any(|party| *party == ledgers.org) || !ledgers.organisation().names_of(&named()).is_empty()
+        };
+        let system = ledgers.system();
+        let described = system.topics().filter_map(|topic| system.described_topic(topic));
+        described.filter(|topic| concerns_us(topic)).filter_map(|topic| self.registry_of(topic)).collect()
+    }
+
+    /// A topic's schemas, if it has ever asked for them. `topic` must be authorised for reading.
+    pub fn of(&self, topic: Authorised<NamedTopic>) -> Option<TopicSchemas> {
+        Some(TopicSchemas { registry: self.registry_of(&topic.topic)?, log: self.log(&topic.topic), topic })
+    }
+
+    fn log(&self, topic: &Topic) -> Option<Arc<Log>> {
+        let system = self.exchange.ledgers.system();
+        let (schemas, registry) = system.schema_topic(topic)?;
+        if let Some(log) = self.logs.get(&schemas.id) {
+            return Some(log.clone());
+        }
+        self.logs.retain(|id, _| system.topic(*id).is_some());
+        let new = || Arc::new(Log::new(self.exchange.clone(), schemas.id, registry));
+        Some(self.logs.entry(schemas.id).or_insert_with(new).clone())
+    }
+}
+
+impl TopicSchemas {
+    /// Those that this node has read so far, oldest first.
+    pub fn listed(&self) -> Vec<Arc<Listed>> {
+        self.log.as_ref().map(|log| log.listed()).unwrap_or_default()
+    }
+
+    /// Reads all that the schema topic's replicas have ordered. After a failure, [`Self::listed`] has those that could be read.
+    pub fn catch_up(&self) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(async {
+            let log = self.log.as_ref().ok_or_else(no_schema_topic)?;
+            let awaited = log.await_replicas().await;
+            log.catch_up().await.and(awaited)
+        })
+    }
+
+    /// Reads one of them.
+    pub fn read<'a>(&'a self, listed: &'a Listed) -> BoxFuture<'a, Result<Schema, Failure>> {
+        Box::pin(async { self.log.as_ref().ok_or_else(no_schema_topic)?.read(listed).await })
+    }
+}
+
+fn no_schema_topic() -> Failure {
+    Failure::new(Refusal::QuorumUnavailable, "the topic's owner has not set up its schemas yet")
+}

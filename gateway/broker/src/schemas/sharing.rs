@@ -1,0 +1,187 @@
+//! Lets a produced batch pass only when every schema that it names is shared, and shares those that are not.
+//!
+//! One question about a topic is open at the registry at a time, and one that fails is followed by a pause. That bounds what producers
+//! can make the node ask, without remembering a refusal that the next registration would outdate.
+
+use super::log::{Log, SCHEMAS_MAX};
+use super::schema::Schema;
+use super::source::{Source, unavailable};
+use super::{Schemas, no_schema_topic, subjects};
+use crate::access::Authorised;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout_at};
+use waybill_ledger::contract::registry_in;
+use waybill_node::names::NamedTopic;
+use waybill_node::payloads::with_records;
+use waybill_protocol::batch::{Canonical, RecordPart, SchemaId, schema_ids};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_tasks::BoxFuture;
+use waybill_types::OrgId;
+
+/// How long a batch waits for its schemas. Nothing else on its connection moves meanwhile. The copying goes on after that.
+const PATIENCE: Duration = Duration::from_secs(5);
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(200);
+/// How long it counts that the registry has no subject for a topic's keys.
+const PLAIN_KEYS_FOR: Duration = Duration::from_secs(10);
+/// The references of one schema, at any depth.
+const REFERENCES_MAX: usize = 1000;
+
+type Named = (RecordPart, SchemaId);
+
+impl Schemas {
+    /// Checks a batch for a topic that the client may write. `None` if the topic does not ask for schemas.
+    pub(crate) fn admit<'a>(
+        &'a self,
+        topic: &'a Authorised<NamedTopic>,
+        batch: &'a Canonical,
+    ) -> Option<BoxFuture<'a, Result<(), Failure>>> {
+        let registry = registry_in(&topic.topic.policy.settings)?;
+        Some(Box::pin(async move {
+            let Err(failure) = self.check(topic, &registry, batch).await else { return Ok(()) };
+            // Only a record's own fault is final.
+            let refusal = Some(failure.refusal).filter(|it| *it == Refusal::InvalidRecord);
+            let (refusal, reason) = (refusal.unwrap_or(Refusal::QuorumUnavailable), failure.into_parts().1);
+            let kind = if refusal == Refusal::InvalidRecord { "invalid" } else { "unavailable" };
+            metrics::counter!("waybill_schema_refusals_total", "reason" => kind).increment(1);
+            // librdkafka shows its users only the code.
+            if let Some(count) = self.refusals.due((topic.topic.id, refusal), Instant::now()) {
+                tracing::warn!(topic = %topic.name, reason, count, "batches are refused for their schemas");
+            }
+            Err(Failure::new(refusal, reason))
+        }))
+    }
+
+    async fn check(&self, topic: &NamedTopic, registry: &OrgId, batch: &Canonical) -> Result<(), Failure> {
+        let (ledgers, settings) = (&self.exchange.ledgers, &topic.topic.policy.settings);
+        let mut parts = vec![RecordPart::Key, RecordPart::Value];
+        parts.retain(|part| subjects::are_wanted(settings, *part));
+        // With more than a topic can have, one of those that are returned is unknown.
+        let named = with_records(batch, move |batch| schema_ids(batch, &parts, SCHEMAS_MAX + 1)).await?;
+        let mut named = named.map_err(|error| Failure::new(Refusal::InvalidRecord, error))?;
+        // Small numbers begin so, and no registry gives out this id.
+        named.remove(&(RecordPart::Key, SchemaId::Number(0)));
+        let Some((part, id)) = named.last().copied() else { return Ok(()) };
+        let deadline = Instant::now() + PATIENCE;
+        let begun = || self.log(&topic.topic).filter(|log| log.partition().is_some());
+        let log = match begun() {
+            Some(log) => log,
+            None => ledgers.wait_for(deadline, begun).await.map_err(|_| no_schema_topic())?,
+        };
+        if log.registry != ledgers.org || log.registry != *registry {
+            let reason = format!(
+                "a {part} names schema {id}, but the registry of {0} serves this topic, and only {0} may name schemas in it",
+                log.registry
+            );
+            return Err(Failure::new(Refusal::InvalidRecord, reason));
+        }
+        if named.iter().all(|named| log.is_named(*named) || has_plain_key(&log, *named, PLAIN_KEYS_FOR)) {
+            return Ok(());
+        }
+        // Another of our nodes may have shared them. What cannot be read is shared again.
+        let _ = log.catch_up().await;
+        // While the registry is down, keys stay what they were.
+        let mut plain_for = PLAIN_KEYS_FOR;
+        for named in named {
+            if log.is_named(named) || has_plain_key(&log, named, plain_for) {
+                continue;
+            }
+            match self.await_shared(topic, &log, named, deadline).await {
+                Err(failure)
+                    if failure.refusal != Refusal::InvalidRecord && has_plain_key(&log, named, Duration::MAX) =>
+                {
+                    plain_for = Duration::MAX;
+                }
+                shared => shared?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn await_shared(
+        &self,
+        topic: &NamedTopic,
+        log: &Arc<Log>,
+        named: Named,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let (ledgers, (part, id)) = (&self.exchange.ledgers, named);
+        let Some(source) = self.source.clone() else {
+            let reason =
+                format!("a {part} names the new schema {id}, but node {} has no schema.registry.url", ledgers.node);
+            return Err(Failure::new(Refusal::InvalidRecord, reason));
+        };
+        let allowed = (topic.topic.owner != ledgers.org).then_some(&*source.partner_subjects);
+        let subjects = subjects::of(&topic.name, &topic.topic.policy.settings, part, allowed);
+        // Batches with known schemas may be behind this one on its connection.
+        let (deadline, why) = match source.is_down() {
+            true => (Instant::now(), "it did not answer the last request"),
+            false => (deadline, "that takes longer than a batch may wait"),
+        };
+        let mut turn = timeout_at(deadline, log.turn.clone().lock_owned()).await.map_err(|_| unavailable(why))?;
+        let log = log.clone();
+        let job = self.exchange.tasks.job("schema", async move {
+            if log.is_named(named) || has_plain_key(&log, named, PLAIN_KEYS_FOR) {
+                return Ok(());
+            }
+            sleep_until(*turn).await;
+            let shared = share(&source, &log, named, &subjects).await;
+            if shared.is_err() {
+                *turn = Instant::now() + PAUSE_AFTER_FAILURE;
+            }
+            shared
+        });
+        timeout_at(deadline, job).await.map_err(|_| unavailable(why))?.map_err(|_| Refusal::Internal)?
+    }
+}
+
+/// Whether this is a key that only happens to begin with a zero, by what the registry said within this time.
+fn has_plain_key(log: &Log, (part, id): Named, within: Duration) -> bool {
+    part == RecordPart::Key
+        && matches!(id, SchemaId::Number(_))
+        && log.plain_keys_at.lock().is_some_and(|at| at.elapsed() < within)
+}
+
+async fn share(source: &Source, log: &Log, (part, id): Named, subjects: &[String]) -> Result<(), Failure> {
+    if part == RecordPart::Key && matches!(id, SchemaId::Number(_)) {
+        let mut are_plain = true;
+        for subject in subjects {
+            are_plain = are_plain && source.versions(subject).await?.is_empty();
+        }
+        *log.plain_keys_at.lock() = are_plain.then(Instant::now);
+        if are_plain {
+            return Ok(());
+        }
+    }
+    let Some(schema) = source.named(id, subjects).await? else {
+        let (subjects, setting) = (subjects.join(", "), subjects::setting(part));
+        let reason = format!(
+            "a {part} names schema {id}, which the registry does not have under {subjects:.500}: register it there, or see {setting}"
+        );
+        return Err(Failure::new(Refusal::InvalidRecord, reason));
+    };
+    share_references(source, log, &schema).await?;
+    log.append(Some(part), &schema).await
+}
+
+/// Each is appended as it arrives, so that only one is in memory.
+async fn share_references(source: &Source, log: &Log, schema: &Schema) -> Result<(), Failure> {
+    let (mut seen, mut due) = (BTreeSet::new(), Vec::new());
+    let mut note = |schema: &Schema, due: &mut Vec<_>| {
+        let references = schema.references().iter().map(|it| (it.subject.clone(), it.version));
+        due.extend(references.filter(|reference| seen.insert(reference.clone())));
+        let reason = || format!("a schema has more than {REFERENCES_MAX} references");
+        if seen.len() <= REFERENCES_MAX { Ok(()) } else { Err(Failure::new(Refusal::InvalidRecord, reason())) }
+    };
+    note(schema, &mut due)?;
+    while let Some((subject, version)) = due.pop() {
+        let Some(found) = source.version(&subject, version).await? else {
+            let reason = format!("schema {} needs version {version} of {subject}, which the registry lacks", schema.id);
+            return Err(Failure::new(Refusal::InvalidRecord, reason));
+        };
+        note(&found, &mut due)?;
+        log.append(None, &found).await?;
+    }
+    Ok(())
+}
