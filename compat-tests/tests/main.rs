@@ -10,4 +10,5 @@ mod files;
 mod invitations;
 mod logins;
 mod matrix;
+mod schemas;
 mod suites;

@@ -6,6 +6,7 @@
 //! | [`web`] | the web page, read-only on the HTTP port and with a sign-in on `web.listener` |
 //! | [`orders`] | the operator's orders that these two and `remote` take |
 //! | [`remote`] | what commands ask as a user, after a login on a Kafka listener |
+//! | [`endpoint`] | the connections of the listeners for S3 and for schemas |
 //! | [`status`] | who is connected, and what waits for whom |
 //! | [`telemetry`] | the metrics of the process |
 //! | `content` | the receipt of a file, for `remote` and `web` |
@@ -14,6 +15,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 mod content;
+pub mod endpoint;
 pub mod http;
 pub mod orders;
 pub mod remote;

@@ -13,10 +13,10 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_broker::access::{Login, Session};
+use waybill_broker::access::Session;
 use waybill_broker::audit::{Change, Door};
-use waybill_broker::broker::Broker;
-use waybill_broker::security::{Mechanism, Principal, host_of};
+use waybill_broker::broker::{Broker, Proof};
+use waybill_broker::security::Principal;
 use waybill_broker::session::Context;
 use waybill_broker::topics::install;
 use waybill_ledger::organisation::AclOperation;
@@ -87,9 +87,7 @@ pub(super) async fn decide(mut call: Call) -> Reply {
     if !call.session.is_operator() {
         return Err(Refused::bad_request("the login says who decides: leave out --user"));
     }
-    let signed_in = broker.users.sign_in(host_of(address.ip()), user, &wanted.password).await;
-    let login = if signed_in.is_some() { Login::Done(user) } else { Login::WrongPassword(user) };
-    broker.gate.note_login(Door::Http, address.ip(), Mechanism::Plain.name(), login);
+    let signed_in = broker.log_in(Door::Http, address.ip(), Proof::Password(user, &wanted.password)).await;
     let user = signed_in.ok_or_else(|| Refused::conflict(format!("there is no user {user:?} with this password")))?;
     let context = Context::outside(Principal::User(user), address, "");
     let session = Session::new(broker.gate.clone(), context, Door::Http, format!("POST {}", Deciding::PATH));

@@ -63,7 +63,9 @@ impl Session {
     }
 
     fn may_under_last_name(&self, operation: AclOperation, topic: &Topic) -> bool {
-        let names = self.names();
+        let (names, system) = (self.names(), self.gate.ledgers.system());
+        // No ACL names a schema topic.
+        let topic = system.described_topic(topic).map_or(topic, |described| described);
         let (last, qualified) = (names.last_name_of(topic), format!("{}.{}", topic.owner, topic.name));
         match names.find(&last) {
             Ok(named) => self.acls.may_use(operation, &named),

@@ -29,6 +29,8 @@ pub enum Door {
     Web,
     /// `s3.listener`.
     S3,
+    /// `schema.listener`.
+    Registry,
 }
 
 /// What kind of line it is.

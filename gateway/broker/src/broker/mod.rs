@@ -1,6 +1,9 @@
 //! One node's Kafka broker: its consensus, its connector, and the services that requests use.
 
 mod background;
+mod login;
+
+pub use login::Proof;
 
 use crate::access::Gate;
 use crate::audit::Audit;
@@ -16,6 +19,7 @@ use crate::observe::events::Events;
 use crate::observe::lag::Lag;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
+use crate::schemas::Schemas;
 use crate::security::access_keys::AccessKeys;
 use crate::security::{Logins, Users};
 use crate::settings::Settings;
@@ -115,6 +119,8 @@ pub struct Broker {
     pub exchange: Arc<Exchange>,
     /// Topics of files.
     pub files: Arc<Files>,
+    /// Schemas that travel with records.
+    pub schemas: Arc<Schemas>,
     /// Consumer groups.
     pub groups: Arc<Coordinator>,
     /// Transactions.
@@ -262,6 +268,7 @@ impl Broker {
         let gate = Arc::new(Gate::new(naming.clone(), settings.permissions.clone(), detection.clone(), audit.clone()));
         let broker = Broker {
             files: Files::new(exchange.clone(), topics.clone(), quotas.clone()),
+            schemas: Schemas::new(exchange.clone(), settings.schema_registry.clone()),
             exchange,
             txns: TxnCoordinator::new(ledgers.clone(), groups.clone(), commits.clone(), timeout_ms_max, tasks.clone()),
             audit,

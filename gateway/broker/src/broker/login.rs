@@ -1,0 +1,49 @@
+//! Logins that come with an HTTP request.
+
+use super::Broker;
+use crate::access::Login;
+use crate::audit::Door;
+use crate::security::oidc::Checked;
+use crate::security::{Authenticated, FAILURE_DELAY, Mechanism, host_of};
+use std::net::IpAddr;
+use waybill_tasks::BoxFuture;
+
+/// What a client shows. It has no `Debug`, so that it cannot get into a log.
+#[derive(Clone, Copy)]
+pub enum Proof<'a> {
+    /// A user's name and password.
+    Password(&'a str, &'a str),
+    /// A token of the provider.
+    Token(&'a str),
+}
+
+impl Broker {
+    /// Checks a proof as a Kafka listener would, and tells the audit log. A refusal comes late, which slows guessing.
+    pub fn log_in<'a>(&'a self, door: Door, address: IpAddr, proof: Proof<'a>) -> BoxFuture<'a, Option<Authenticated>> {
+        let (users, logins, gate) = (&self.users, &self.logins, &self.gate);
+        Box::pin(async move {
+            let offered = &logins.settings.mechanisms;
+            let provider = logins.provider.as_ref().filter(|_| offered.contains(&Mechanism::OAuthBearer));
+            let (mechanism, claimed, outcome) = match (proof, provider) {
+                (Proof::Password(user, password), _) => {
+                    let found = match offered.iter().any(|it| it.uses_password()) {
+                        true => users.sign_in(host_of(address), user, password).await,
+                        false => None,
+                    };
+                    (Mechanism::Plain, Some(user.to_owned()), found.ok_or_else(String::new))
+                }
+                (Proof::Token(token), Some(provider)) => {
+                    let Checked { claimed, outcome } = provider.check(token).await;
+                    (Mechanism::OAuthBearer, claimed, outcome.map_err(|error| error.to_string()))
+                }
+                (Proof::Token(_), None) => (Mechanism::OAuthBearer, None, Err("this node takes no tokens".into())),
+            };
+            let login = Login::of(mechanism, claimed.as_deref(), outcome.as_ref().map_err(String::as_str));
+            gate.note_login(door, address, mechanism.name(), login);
+            if outcome.is_err() {
+                tokio::time::sleep(FAILURE_DELAY).await;
+            }
+            outcome.ok()
+        })
+    }
+}
