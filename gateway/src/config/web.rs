@@ -7,7 +7,7 @@ use std::path::Path;
 use waybill_admin::web::ProviderClient;
 use waybill_broker::security::LoginSettings;
 use waybill_broker::security::oidc::http;
-use waybill_ledger::text_file;
+use waybill_ledger::key_file;
 use waybill_node::listener::Address;
 
 const CLIENT_ID: &str = "web.oidc.client.id";
@@ -54,7 +54,7 @@ fn client(values: &mut Values, dir: &Path) -> Option<Option<ProviderClient>> {
     let optional = |text: &str| Ok((!text.is_empty()).then(|| text.to_owned()));
     let id = values.read(CLIENT_ID, "", optional);
     let secret = values.read("web.oidc.client.secret.file", "", |text| {
-        let read = (!text.is_empty()).then(|| text_file::read(&dir.join(text))).transpose();
+        let read = (!text.is_empty()).then(|| key_file::read_text(&dir.join(text))).transpose();
         match read.map_err(|error| error.to_string())?.as_deref().map(str::trim) {
             Some(secret) if secret.lines().count() != 1 => Err("the file must have one line, with the secret".into()),
             secret => Ok(secret.map(str::to_owned)),
