@@ -47,12 +47,6 @@ type security struct {
 
 	Certificate   string `json:"certificate"`
 	TokenEndpoint string `json:"token_endpoint"`
-
-	Certificate   string `json:"certificate"`
-	TokenEndpoint string `json:"token_endpoint"`
-
-	Certificate   string `json:"certificate"`
-	TokenEndpoint string `json:"token_endpoint"`
 }
 
 func main() {
@@ -112,15 +106,7 @@ func (s security) tls() (*tls.Config, error) {
 		return nil, fmt.Errorf("%s holds no certificate", s.CA)
 	}
 	if s.Certificate == "" {
-		if s.Certificate == "" {
-		if s.Certificate == "" {
 		return &tls.Config{RootCAs: roots}, nil
-	}
-	own, err := tls.LoadX509KeyPair(s.Certificate, s.Certificate)
-	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}}, err
-	}
-	own, err := tls.LoadX509KeyPair(s.Certificate, s.Certificate)
-	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}}, err
 	}
 	own, err := tls.LoadX509KeyPair(s.Certificate, s.Certificate)
 	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}}, err

@@ -9,7 +9,7 @@
 //! A new node waits for the others without a time limit, so nodes may start in any order. One that has its ledgers
 //! serves reads alone.
 
-use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig};
+use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig, reload_trust};
 use crate::credentials::certificates::Certificates;
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
@@ -201,7 +201,7 @@ impl Renewal {
     pub fn start(&self) {
         self.certificates.reload();
         if let Some(file) = &self.config_file {
-            crate::credentials::clients::reload(file, &self.broker.logins);
+            reload_trust(file, &self.broker.logins);
         }
         self.broker.logins.refresh_keys();
         let broker = self.broker.clone();

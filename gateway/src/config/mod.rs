@@ -21,6 +21,7 @@ mod ports;
 mod process;
 #[cfg(test)]
 mod reference;
+mod reload;
 mod s3;
 mod values;
 mod variables;
@@ -31,6 +32,7 @@ pub use example::{Described, Example};
 pub use moving::with_settings;
 pub use ports::Ports;
 pub use process::{Prepared, ProcessConfig};
+pub use reload::reload_trust;
 pub use s3::S3Config;
 pub use values::{Mistake, Mistakes};
 pub use web::WebConfig;

@@ -9,7 +9,6 @@
 //! Private keys never leave their machine: a node sends its [`Request`] to the root, and gets a certificate back.
 
 pub mod certificates;
-pub mod clients;
 mod organisation;
 
 pub use organisation::{Request, Root};

@@ -1,12 +1,12 @@
 //! Reads again which clients' certificates a running node accepts.
 
-use crate::config::NodeConfig;
+use super::NodeConfig;
 use std::path::Path;
 use std::sync::Arc;
 use waybill_broker::security::Logins;
 
 /// A mistake elsewhere in the configuration must not hold up a revocation, so the files are then read under the old settings.
-pub fn reload(config_file: &Path, logins: &Logins) {
+pub fn reload_trust(config_file: &Path, logins: &Logins) {
     let loaded = match NodeConfig::load(config_file) {
         Ok(config) => config.trust().map_err(|mistakes| mistakes.to_string()),
         Err(mistakes) => {
