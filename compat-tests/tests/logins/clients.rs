@@ -10,7 +10,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::company::{Company, SECRET, subject};
 
-/// Each writes with a certificate, and reads on with a new token on the same connection.
+/// Each writes with a certificate, and reads on with a new token when its first session ends.
 #[test]
 #[ignore = "needs Python, Node.js, Go, a JDK and Maven"]
 fn clients_log_in_with_a_certificate_and_with_one_token_after_another() {
@@ -45,13 +45,14 @@ fn clients_log_in_with_a_certificate_and_with_one_token_after_another() {
                 },
             })
         };
-        let before = (company.count("reauthentications"), provider.requests("/token"));
+        // aiokafka lacks KIP-368, so it is cut off and connects anew.
+        let renewals = if name == "aiokafka" { "expired_sessions" } else { "reauthentications" };
+        let before = (company.count(renewals), provider.requests("/token"));
         thread::scope(|scope| {
             let reader = scope.spawn(|| client.task(&reading("brief")));
-            eventually(&format!("{name} logs in again on its connection, with a new token"), LIMIT, || {
+            eventually(&format!("{name} logs in again with a new token"), LIMIT, || {
                 assert!(!reader.is_finished());
-                (company.count("reauthentications") > before.0 && provider.requests("/token") > before.1 + 1)
-                    .then_some(())
+                (company.count(renewals) > before.0 && provider.requests("/token") > before.1 + 1).then_some(())
             });
             produce_texts(&plain, name, &["second"]);
         });

@@ -110,7 +110,7 @@ enum State {
         raw: bool,
     },
     /// A bearer token was refused, and whatever comes next fails (RFC 7628, section 3.2.3). Some clients just leave.
-    AwaitingAcknowledgement {
+    Refused {
         error: AuthenticationError,
         raw: bool,
     },
@@ -137,21 +137,21 @@ impl Dialogue {
     /// From when on the client may do nothing but log in again. That is now, once a bearer token was refused.
     pub fn session_end(&self) -> Option<Instant> {
         match self.state {
-            State::AwaitingAcknowledgement { .. } => Some(Instant::now()),
+            State::Refused { .. } => Some(Instant::now()),
             _ => self.before.as_ref()?.until,
         }
     }
 
     /// Whether the next bytes are a length-prefixed token without a request header, as after a version 0 handshake.
     pub fn expects_raw_token(&self) -> bool {
-        matches!(self.state, State::AwaitingToken { raw: true, .. } | State::AwaitingAcknowledgement { raw: true, .. })
+        matches!(self.state, State::AwaitingToken { raw: true, .. } | State::Refused { raw: true, .. })
     }
 
     /// Handles the client's choice of mechanism. Kafka's clients re-authenticate only by SaslAuthenticate.
     pub fn handle_handshake(&mut self, version: i16, mechanism: &str) -> Result<(), AuthenticationError> {
         let raw = version == 0;
         match self.state {
-            State::AwaitingAcknowledgement { error, .. } => return Err(error),
+            State::Refused { error, .. } => return Err(error),
             State::AwaitingHandshake if !raw || self.before.is_none() => self.claimed = None,
             _ => return Err(self.fail(None, AuthenticationError::OutOfTurn)),
         }
@@ -170,12 +170,12 @@ impl Dialogue {
     pub async fn handle_token(&mut self, token: &[u8]) -> Result<Step, AuthenticationError> {
         let (mechanism, exchange, raw) = match std::mem::replace(&mut self.state, State::AwaitingHandshake) {
             State::AwaitingToken { mechanism, exchange, raw } => (mechanism, exchange, raw),
-            State::AwaitingAcknowledgement { error, .. } => return Err(error),
+            State::Refused { error, .. } => return Err(error),
             State::AwaitingHandshake => return Err(self.fail(None, AuthenticationError::OutOfTurn)),
         };
         match self.advance(mechanism, exchange, raw, token).await.map_err(|error| self.fail(Some(mechanism), error)) {
             Err(error @ AuthenticationError::Token(_)) => {
-                self.state = State::AwaitingAcknowledgement { error, raw };
+                self.state = State::Refused { error, raw };
                 Ok(Step { reply: bearer::REFUSAL.into(), authenticated: None })
             }
             stepped => stepped,
