@@ -23,6 +23,7 @@ mod ports;
 mod process;
 #[cfg(test)]
 mod reference;
+mod reload;
 mod s3;
 mod schemas;
 mod values;
@@ -35,6 +36,7 @@ pub use keys::{KEY_COMMAND, KeyFiles, names_key_file};
 pub use moving::{setting_in, with_settings};
 pub use ports::Ports;
 pub use process::{Prepared, ProcessConfig};
+pub use reload::reload_trust;
 pub use s3::S3Config;
 pub use schemas::SchemasConfig;
 pub use values::{Mistake, Mistakes};

@@ -10,7 +10,6 @@
 //! files may be [encrypted](key_file).
 
 pub mod certificates;
-pub mod clients;
 mod organisation;
 
 pub use organisation::{Request, Root};
