@@ -5,6 +5,7 @@
 
 mod alone;
 mod apicurio;
+mod beside_kafka;
 mod cluster;
 mod comparison;
 mod configs;
@@ -91,6 +92,7 @@ mod full_run {
     stories! {
         "slow: takes minutes; needs a JDK and Maven, for Debezium also PostgreSQL, for Apicurio Java 21",
         mirror_maker_follows_kafka_through_two_networks: mirror::follows_kafka_through_two_networks,
+        topics_reach_the_partners_kafka_exactly_once_across_kills: beside_kafka::topics_arrive_exactly_once_across_kills,
         flink_copies_exactly_once_across_a_failure: flink::copies_exactly_once_across_a_failure,
         debezium_streams_a_table_to_a_partner: debezium::streams_a_table_to_a_partner,
         streams_and_connect_run_while_all_others_have_been_off_for_a_day: alone::streams_and_connect_run,

@@ -13,7 +13,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 use super::service::{Service, start_kafka};
 use super::{Tools, numbers, produce_numbers};
 
-const MIRROR_MAKER: &str = "org.apache.kafka.connect.mirror.MirrorMaker";
+pub const MIRROR_MAKER: &str = "org.apache.kafka.connect.mirror.MirrorMaker";
 
 /// It copies a topic from acme to globex, where it is an ordinary user: with the ACLs for users, which it copies by itself,
 /// but without what acme lets its partners do. Who may read globex's copy is for globex to say.

@@ -55,6 +55,16 @@ impl Service {
         process::wait_for_end(&mut self.child, LIMIT).expect("an end after the signal");
     }
 
+    /// SIGSTOP.
+    pub fn hold(&self) {
+        process::hold(&self.child);
+    }
+
+    /// SIGCONT.
+    pub fn release(&self) {
+        process::release(&self.child);
+    }
+
     /// What it has written so far.
     pub fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()

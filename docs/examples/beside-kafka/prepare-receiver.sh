@@ -1,0 +1,18 @@
+#!/bin/sh
+# Prepares the receiver's gateway for receive.properties. Run it once on the node's machine, with Kafka's bin/ in PATH, after the
+# sender has shared the topics:
+#   TOPICS=orders,prices MIRROR_PASSWORD=... ./prepare-receiver.sh acme
+set -eu
+partner=$1
+# A listener at which you are a super user, as after `waybill join`.
+admin=${GATEWAY_ADMIN:-127.0.0.1:9092}
+
+printf 'SCRAM-SHA-512=password=%s\n' "$MIRROR_PASSWORD" |
+    kafka-configs.sh --bootstrap-server "$admin" --alter --user mirror --add-config-file /dev/stdin
+
+for topic in $(echo "$TOPICS" | tr , ' '); do
+    # The name means this partner's topic, whoever else shares one of that name.
+    waybill access name "$partner.$topic" "$topic"
+    kafka-acls.sh --bootstrap-server "$admin" --add --allow-principal User:mirror --topic "$topic" \
+        --operation Read --operation DescribeConfigs
+done
