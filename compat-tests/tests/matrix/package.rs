@@ -36,6 +36,9 @@ const ENCRYPT: &str = r#"
     waybill keys encrypt /etc/waybill --command 'systemd-creds decrypt /etc/credstore.encrypted/waybill'
     cp /usr/share/doc/waybill/examples/key-credential.conf /etc/systemd/system/waybill-node.service.d
     waybill config check /etc/waybill/node.toml
+    # The node's user does not choose what root runs.
+    install -o waybill /etc/waybill/node.toml /etc/waybill/theirs.toml
+    waybill config check /etc/waybill/theirs.toml 2>&1 | grep 'key.command is not run'
     systemctl daemon-reload
     systemctl restart waybill-node
     systemctl reload waybill-node

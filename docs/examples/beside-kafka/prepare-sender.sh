@@ -1,8 +1,8 @@
 #!/bin/sh
 # Prepares the sender's gateway for send.properties. Run it once on the node's machine, with Kafka's bin/ in PATH:
-#   TOPICS=orders,prices MIRROR_PASSWORD=... ./prepare-sender.sh globex
+#   TOPICS=orders,prices WITH_SCHEMAS=orders MIRROR_PASSWORD=... ./prepare-sender.sh acme globex
 set -eu
-partner=$1
+own=$1 partner=$2
 # A listener at which you are a super user, as after `waybill init`.
 admin=${GATEWAY_ADMIN:-127.0.0.1:9092}
 
@@ -18,6 +18,10 @@ allow --resource-pattern-type prefixed --topic mm2- --topic kafka.checkpoints.in
 for topic in $(echo "$TOPICS" | tr , ' '); do
     # MirrorMaker adds the other partitions.
     kafka-topics.sh --bootstrap-server "$admin" --create --if-not-exists --topic "$topic" --partitions 1
+    case ",${WITH_SCHEMAS:-}," in *",$topic,"*)
+        kafka-configs.sh --bootstrap-server "$admin" --alter --topic "$topic" --add-config "waybill.schemas=$own"
+        ;;
+    esac
     allow --topic "$topic"
     waybill access grant "$partner" "$topic"
 done

@@ -11,7 +11,7 @@ pub const KEY_COMMAND: &str = "key.command";
 
 /// Whether a setting names a file that is read through [`key_file`], and so may be encrypted.
 pub fn names_key_file(setting: &str) -> bool {
-    setting == "ssl.keystore.location" || setting.starts_with("webhooks.") && setting.ends_with(".secret.file")
+    setting.ends_with("ssl.keystore.location") || setting.starts_with("webhooks.") && setting.ends_with(".secret.file")
 }
 
 /// Gives the process its command, so it comes before any setting whose file may be encrypted.

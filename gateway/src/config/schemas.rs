@@ -6,7 +6,7 @@ use reqwest::Identity;
 use std::path::Path;
 use waybill_broker::observe::events::Webhook;
 use waybill_broker::schemas::{Credentials, Source, SourceSettings};
-use waybill_ledger::text_file;
+use waybill_ledger::key_file;
 use waybill_node::listener::Address;
 use waybill_schemas::Settings;
 
@@ -97,7 +97,7 @@ fn registry(values: &mut Values, dir: &Path) -> Option<Option<Source>> {
 }
 
 fn identity(file: &Path) -> Result<Identity, String> {
-    let pem = text_file::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
+    let pem = key_file::read_text(file).map_err(|error| format!("{}: {error}", file.display()))?;
     Identity::from_pem(pem.as_bytes())
         .map_err(|_| format!("{} must have a key and its certificates in PEM form", file.display()))
 }

@@ -9,15 +9,16 @@ use std::{env, fs, thread};
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::Producer;
-use serde_json::Value;
+use serde_json::{Value, json};
 use waybill_compat_tests::companies::{Machine, at_home};
 use waybill_compat_tests::librdkafka::{
     self, Read, Record, config, create_topic, keyed, produce, produce_texts, read_all, topic_setting, topics,
     try_read_all,
 };
 use waybill_compat_tests::network::Network;
+use waybill_compat_tests::schemas::{Apicurio, Confluent};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{binary, command, transactions};
+use waybill_compat_tests::{binary, command, transactions, wire};
 
 use super::mirror::MIRROR_MAKER;
 use super::service::{Service, start_kafka};
@@ -40,9 +41,13 @@ struct Site<'a> {
 }
 
 pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network<'_>) {
+    let (registry, schema_listener) = (Apicurio::spawn(), format!("localhost:{}", free_port()));
     let (mut acme, mut globex) = both(|| Site::new(tools), || Site::new(tools));
-    acme.start_node(&format!("init acme {}", acme.machine.flags(true)));
-    globex.start_node(&format!("join {} {}", acme.machine.invite("globex"), globex.machine.flags(false)));
+    let init = format!("init acme {}", acme.machine.flags(true));
+    acme.start_node(&init, &format!("schema.registry.url = '{}'", registry.url()));
+    let join = format!("join {} {}", acme.machine.invite("globex"), globex.machine.flags(false));
+    globex.start_node(&join, &format!("schema.listener = '{schema_listener}'"));
+    let versions = [false, true].map(|has_note| order(&registry, has_note));
 
     create_topic(&acme.kafka, "orders", 3, &[("retention.ms", "86400000")]).expect("a new topic");
     create_topic(&acme.kafka, "prices", 1, &[("cleanup.policy", "compact")]).expect("a new topic");
@@ -50,7 +55,7 @@ pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network<'_>) {
     for unchosen in ["salaries", "orders-internal", "heartbeats"] {
         produce_texts(&acme.kafka, unchosen, &["not for globex"]);
     }
-    acme.script("prepare-sender.sh globex");
+    acme.script("prepare-sender.sh acme globex");
     let (mut sender, mut receiver) = (acme.mirror("send"), {
         globex.script("prepare-receiver.sh acme");
         globex.mirror("receive")
@@ -59,7 +64,8 @@ pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network<'_>) {
     let (stop, acme_kafka) = (AtomicBool::new(false), acme.kafka.clone());
     let sent = thread::scope(|scope| {
         let stopping = StopOnDrop(&stop);
-        let application = scope.spawn(|| send_orders(&acme_kafka, &stop));
+        let application =
+            scope.spawn(|| send_orders(&acme_kafka, versions.each_ref().map(|(bytes, _)| &bytes[..]), &stop));
         expect_progress(&globex.kafka);
         for mirror in [&sender, &receiver] {
             assert!(!mirror.log().contains("ERROR"), "{}", mirror.log());
@@ -109,6 +115,19 @@ pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network<'_>) {
     assert!(at_gateway.len() > sent && read(&globex.kafka, "orders", &[UNCOMMITTED]).len() > sent);
     assert!(at_gateway.iter().all(|read| at_source.iter().any(|source| source.record == read.record)));
 
+    // Globex's consumers read both versions with Confluent's deserialiser, and without acme's registry.
+    drop(registry);
+    wire::set_password(&globex.machine.kafka(), "anna", Some("wonderland"));
+    wire::set_read_acl(&globex.machine.kafka(), "User:anna", "orders", true);
+    let as_anna = json!({
+        "url": format!("https://{schema_listener}"),
+        "ssl.ca.location": globex.machine.path("ca.pem"),
+        "basic.auth.user.info": "anna:wonderland",
+    });
+    let copied = read(&globex.kafka, "orders", &[]);
+    let ends = [&copied[0], &copied[sent - 1]].map(|read| ("orders", "avro", read.record.value.clone().unwrap()));
+    assert_eq!(Confluent::Python.deserialise(&as_anna, &ends), versions.map(|(_, value)| Ok(value)));
+
     expect_only_chosen_topics(&acme, &globex);
     let is_twice = |one: &&Read| at_gateway.iter().filter(|other| other.record == one.record).count() > 1;
     let sent_twice = &at_gateway.iter().rfind(is_twice).expect("an aborted copy").record;
@@ -149,7 +168,7 @@ impl<'a> Site<'a> {
     }
 
     /// With the settings of the page, and nothing allowed that the scripts do not allow.
-    fn start_node(&mut self, making: &str) {
+    fn start_node(&mut self, making: &str, schemas: &str) {
         let machine = &mut self.machine;
         machine.says(making);
         let made = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
@@ -158,7 +177,7 @@ impl<'a> Site<'a> {
         let (file, plain) = (machine.path("node/node.toml"), format!("PLAINTEXT://{}", machine.kafka()));
         let text = fs::read_to_string(&file).unwrap().replace(&plain, &format!("{plain},SASL_SSL://{}", self.gateway));
         let more = "ssl.keystore.location = 'keystore.pem'\nallow.everyone.if.no.acl.found = false\n";
-        fs::write(file, text + more).unwrap();
+        fs::write(file, text + more + schemas).unwrap();
         machine.start();
     }
 
@@ -167,7 +186,7 @@ impl<'a> Site<'a> {
         command.env("KAFKA", &self.kafka).env("GATEWAY", &self.gateway).env("GATEWAY_ADMIN", self.machine.kafka());
         command.env("GATEWAY_CA", self.machine.path("ca.pem")).env("MIRROR_PASSWORD", PASSWORD);
         command.env("PATH", format!("{}:{}", self.machine.path("bin").display(), env::var("PATH").unwrap()));
-        command.env("TOPICS", "orders,prices").env_remove("LD_LIBRARY_PATH");
+        command.env("TOPICS", "orders,prices").env("WITH_SCHEMAS", "orders").env_remove("LD_LIBRARY_PATH");
     }
 
     #[track_caller]
@@ -207,26 +226,45 @@ impl<'a> Site<'a> {
     }
 }
 
-/// Acme's application, which knows nothing of Waybill. It aborts every fifth transaction. Returns how many records it has committed.
-fn send_orders(kafka: &str, stop: &AtomicBool) -> usize {
+/// Registers the next version of acme's schema, which refers to another. Returns an order in it, serialised and not.
+fn order(registry: &Apicurio, has_note: bool) -> (Vec<u8>, Value) {
+    let record = |name: &str, fields: Value| json!({"type": "record", "name": name, "fields": fields}).to_string();
+    registry.register("address", "AVRO", &record("Address", json!([{"name": "city", "type": "string"}])), &[]);
+    let (mut fields, mut value) = (vec![json!({"name": "to", "type": "Address"})], json!({"to": {"city": "Basel"}}));
+    if has_note {
+        fields.push(json!({"name": "note", "type": "string", "default": ""}));
+        value["note"] = "fragile".into();
+    }
+    registry.register("orders-value", "AVRO", &record("Order", fields.into()), &[("Address", "address", 1)]);
+    (Confluent::serialise(&json!({"url": registry.url()}), &[("orders", "avro", value.clone())]).remove(0), value)
+}
+
+/// Acme's application, which knows nothing of Waybill. It aborts every fifth transaction, and ends with an order in the second
+/// version. Returns how many records it has committed.
+fn send_orders(kafka: &str, versions: [&[u8]; 2], stop: &AtomicBool) -> usize {
     let (producer, mut committed) = (transactions::producer(kafka, "shop"), 0);
-    for round in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+    for round in 0.. {
+        let is_last = stop.load(Ordering::Relaxed);
         producer.begin_transaction().expect("no open transaction");
         for number in round * 6..(round + 1) * 6 {
             let record = Record {
                 partition: PARTITIONS[number % 3],
                 headers: vec![("round".into(), Some(round.to_string().into()))],
                 timestamp_ms: SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap(),
-                ..keyed(&format!("order-{number}"), Some("one book"))
+                key: Some(format!("order-{number}").into()),
+                value: Some(versions[usize::from(is_last)].into()),
             };
             librdkafka::send(&producer, "orders", number, &record);
         }
         producer.flush(LIMIT).expect("all records delivered");
-        if round % 5 == 4 {
+        if round % 5 == 4 && !is_last {
             transactions::abort(&producer);
         } else {
             transactions::commit(&producer);
             committed += 6;
+        }
+        if is_last {
+            break;
         }
         // Its pace.
         thread::sleep(Duration::from_millis(100));
