@@ -60,7 +60,10 @@ pub fn command_for(path: &Path) -> Option<Arc<KeyCommand>> {
 
 /// Reads a file, and decrypts it if it is encrypted. The first time, that runs the command.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
-    open(stored(path)?, command_for(path).as_deref())
+    open(stored(path)?, command_for(path).as_deref()).map_err(|error| match is_of_root(path) && OF_ROOT.is_none() {
+        true => io::Error::other(format!("{error}. A root with a secret of its own needs {ROOT_VARIABLE}")),
+        false => error,
+    })
 }
 
 /// The same for a key in text form, however an editor saved it.

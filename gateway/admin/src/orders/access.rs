@@ -368,8 +368,11 @@ async fn give_name(ledgers: &Ledgers, topic: PartnerTopic, name: String) -> Resu
     {
         return Err(AccessError::NameReserved(name));
     }
-    if let Some(NameTarget::Partner(topic)) = ledgers.organisation().meaning(&name) {
-        return Err(AccessError::NameBound { name, topic });
+    // Repeating it is no error: a consumer may have bound the name to the same topic already.
+    if let Some(NameTarget::Partner(bound)) = ledgers.organisation().meaning(&name)
+        && bound != topic
+    {
+        return Err(AccessError::NameBound { name, topic: bound });
     }
     if let Some(own) = system.colliding_topic(&org, &name) {
         return Err(AccessError::NameCollides { topic: own.name.clone(), org });
