@@ -9,7 +9,7 @@ use ring::hmac;
 use serde_json::{Value, json};
 use waybill_compat_tests::librdkafka::create_topic;
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{http, wire};
+use waybill_compat_tests::{audit_log, http, schemas, wire};
 
 use super::company::{Company, Provider, SECRET};
 use super::peer::Peer;
@@ -22,6 +22,7 @@ fn tokens_let_in_whom_they_name_for_as_long_as_they_last() {
     company.configure("sasl.oauthbearer.clock.skew.seconds = 0");
     company
         .configure("super.users = 'User:ANONYMOUS;User:root;User:oidc:brief'\nallow.everyone.if.no.acl.found = false");
+    let registry = schemas::configure(&company.organisations, "acme", "schema.tls.enable = false");
     let provider = company.start_provider("first");
     let mut nodes = company.organisations.start();
 
@@ -29,6 +30,13 @@ fn tokens_let_in_whom_they_name_for_as_long_as_they_last() {
         assert_eq!(principal(&company, &provider.token(client)), Some(format!("User:oidc:{client}")));
     }
     forged_tokens_are_refused(&company, &provider);
+    for (client, status, outcome) in [("billing", 200, "done"), ("payroll", 401, "failed")] {
+        let header = format!("Authorization: Bearer {}", provider.token(client));
+        assert_eq!(http::get_with(&registry, "/subjects", &header).unwrap().0, status);
+        let line =
+            json!({"event": "login", "via": "registry", "user": format!("User:oidc:{client}"), "outcome": outcome});
+        audit_log::expect(&company.organisations.data("acme"), &line);
+    }
     thread::scope(|scope| {
         scope.spawn(|| sessions_end_with_their_token(&company, &provider));
         commands_log_in(&company, &provider);
@@ -52,6 +60,13 @@ fn tokens_let_in_whom_they_name_for_as_long_as_they_last() {
     thread::scope(|scope| (0..20).for_each(|_| _ = scope.spawn(|| assert_eq!(principal(&company, &old), None))));
     assert!(provider.requests("/jwks") as u64 <= 1 + began.elapsed().as_secs() / 5, "one fetch in five seconds");
     assert!(!company.log().contains(&old[old.len() - 20..]), "no token is logged");
+    let lines =
+        audit_log::lines(&company.organisations.data("acme"), &json!({"via": "kafka", "action": "OAUTHBEARER"}));
+    let lines = Value::from(lines).to_string();
+    assert!(
+        lines.contains("for another audience") && lines.contains("User:oidc:EdDSA") && !lines.contains("eyJ"),
+        "{lines}"
+    );
 
     // With the keys in a file, the node asks nobody.
     company.write("keys.json", &keys(&provider).to_string());
@@ -152,6 +167,8 @@ fn a_token_gives_no_lasting_login(company: &Company, provider: &Provider) {
     wire::set_password(&company.listener("PLAINTEXT"), "oidc:billing", Some("unused"));
     let refused = company.command("SASL_SSL", FROM_FILE, "s3 key create").stderr;
     assert!(refused.contains("would outlast your token"), "{refused}");
+    let refused = company.command("SASL_SSL", FROM_FILE, "status").stderr;
+    assert!(refused.contains("User:oidc:billing from 127.0.0.1 may not Describe the cluster"), "{refused}");
     Peer::plain(&company.listener("PLAINTEXT")).let_alter_the_cluster("User:oidc:billing");
     company.command("SASL_SSL", FROM_FILE, "s3 key create").expect_success("a key");
     let mut peer = Peer::plain(&company.listener("SASL_PLAINTEXT"));
