@@ -17,16 +17,21 @@ const CLIENTS: [Confluent; 2] = [Confluent::Python, Confluent::JavaScript];
 /// Acme's topics, with their formats.
 const TOPICS: [(&str, &str); 3] = [("orders", "avro"), ("invoices", "json"), ("parcels", "protobuf")];
 
-/// The next version of acme's Avro and JSON schemas. Its order refers to an address, and that to a country.
+/// The next version of acme's Avro and JSON schemas. Each refers to an address, and that to something else.
 fn register_at_acme(registry: &Apicurio, has_note: bool) -> u32 {
     avro(registry, "country", "Country", json!([{"name": "code", "type": "string"}]), &[]);
     let address = json!([{"name": "city", "type": "string"}, {"name": "in", "type": "Country"}]);
     avro(registry, "address", "Address", address, &[("Country", "country", 1)]);
     let mut fields = vec![json!({"name": "to", "type": "Address"})];
     fields.extend(has_note.then(|| json!({"name": "note", "type": "string", "default": ""})));
-    let id = avro(registry, "orders-value", "Order", fields.into(), &[("Address", "address", 1)]);
-    let address = json!({"type": "object", "properties": {"city": {"type": "string"}}, "required": ["city"]});
-    registry.register("address.json", "JSON", &address.to_string(), &[]);
+    // JavaScript's library parses Avro's references in the order in which it meets them.
+    let references = [("Country", "country", 1), ("Address", "address", 1)];
+    let id = avro(registry, "orders-value", "Order", fields.into(), &references);
+    // Without `$schema`, Apicurio takes it for Avro.
+    let city = json!({"$schema": "http://json-schema.org/draft-07/schema#", "type": "string"});
+    registry.register("city.json", "JSON", &city.to_string(), &[]);
+    let address = json!({"type": "object", "properties": {"city": {"$ref": "city.json"}}, "required": ["city"]});
+    registry.register("address.json", "JSON", &address.to_string(), &[("city.json", "city.json", 1)]);
     let mut invoice =
         json!({"type": "object", "properties": {"to": {"$ref": "address.json"}}, "additionalProperties": false});
     if has_note {

@@ -43,6 +43,7 @@ fn a_topics_readers_get_its_schemas_and_no_others() {
     story.only_one_registry_serves_a_topic(order);
     story.a_later_reader_gets_them_and_a_revoked_one_no_more();
     story.a_topic_that_is_created_again_has_none();
+    story.a_hold_pauses_them();
     story.acls_apply(order);
     for api in at_acme {
         assert_eq!(http::get(&api, &format!("/schemas/ids/{order}?subject=orders-value")).expect("an answer").0, 200);
@@ -208,16 +209,30 @@ impl Story<'_> {
 
     fn a_topic_that_is_created_again_has_none(&self) {
         let id = self.register("brief-value", "Brief");
-        create_topic(&self.acme, "brief", 1, &[ASKS, ("file.delete.delay.ms", "0")]).expect("a new topic");
+        create_topic(&self.acme, "brief", 1, &[ASKS]).expect("a new topic");
         send(&self.acme, "brief", framed(id, b""));
         self.await_schema(id, "brief-value", "Brief");
         delete_topic(&self.acme, "brief").expect("a deletion");
         create_topic(&self.acme, "brief", 1, &[ASKS]).expect("a new topic");
         let path = format!("/schemas/ids/{id}?subject=brief-value");
         eventually("the new topic has no schema", LIMIT, || (self.get(&path) == Err(40403)).then_some(()));
-        eventually("globex has destroyed it", LIMIT, || {
-            (!contains(&self.organisations.data("globex"), "\\\"Brief")).then_some(())
-        });
+        let has_deleted = |node: &&str| contains(&self.organisations.log(node), "schema topic deleted");
+        eventually("the old schema topic is deleted", LIMIT, || ACME_NODES.into_iter().find(has_deleted));
+    }
+
+    fn a_hold_pauses_them(&self) {
+        let id = self.register("archive-value", "Page");
+        create_topic(&self.acme, "archive", 1, &[ASKS, ("waybill.pull", "lazy")]).expect("a new topic");
+        send(&self.acme, "archive", framed(id, b""));
+        self.await_schema(id, "archive-value", "Page");
+        let node = self.organisations.http("acme");
+        let hold = |verb| ["hold", verb, "globex", "--topic", "archive", "--reason", "a test", "--node", &node];
+        self.organisations.waybill(&hold("place"));
+        let path = format!("/schemas/ids/{id}?subject=archive-value");
+        eventually("globex knows", LIMIT, || (self.get(&path) == Err(503)).then_some(()));
+        assert!(!self.organisations.waybill(&["hold", "--node", &node]).text().contains("__waybill"));
+        self.organisations.waybill(&hold("release"));
+        self.await_schema(id, "archive-value", "Page");
     }
 
     fn acls_apply(&self, order: u32) {

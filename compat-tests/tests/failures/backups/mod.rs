@@ -4,6 +4,7 @@
 mod destination;
 mod founding;
 mod members;
+mod schemas;
 mod two_companies;
 
 use std::fs;

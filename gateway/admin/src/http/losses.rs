@@ -50,7 +50,9 @@ pub(super) async fn order(
 ) -> Result<String, String> {
     let found = broker.naming.names().find(&name).ok().filter(|found| found.has_ledgers());
     let reconciler = reconciler(&broker)?;
-    let topic = found.ok_or_else(|| format!("there is no topic {name}"))?.topic.id;
+    // Clients' names leave schema topics out, but their batches can be lost too.
+    let topic = found.map(|found| found.topic.id).or_else(|| broker.naming.schema_topic_named(&name));
+    let topic = topic.ok_or_else(|| format!("there is no topic {name}"))?;
     let batches = reconciler.give_up(&broker.ledgers, topic, without_partners).await?;
     let mut said = match batches {
         0 => format!("nothing is given up: no batch that this organisation has sent to {name} is known to be lost"),

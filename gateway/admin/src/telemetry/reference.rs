@@ -63,6 +63,7 @@ mod tests {
             "gateway/folders",
             "gateway/node",
             "gateway/s3",
+            "gateway/schemas",
             "consensus",
             "ledger",
             "connector",

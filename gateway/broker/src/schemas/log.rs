@@ -70,6 +70,8 @@ struct Index {
     named: HashSet<(RecordPart, SchemaId)>,
     /// Where the ledger's entries were looked at up to.
     end: Offset,
+    /// How many those were. Offsets do not tell, since a takeover skips billions.
+    seen: usize,
     /// Those before `end` whose payloads are still to be read. One that is lost must not hide the later ones.
     unread: BTreeMap<Offset, Arc<Entry>>,
 }
@@ -156,15 +158,22 @@ impl Log {
     /// Returns the entries whose payloads are still to be read.
     fn note_entries(&self, partition: &Partition) -> Result<Vec<Arc<Entry>>, Refusal> {
         let reader = &partition.replica.reader;
-        let (from, end) = (self.index.read().end, reader.high_watermark().min(SCHEMAS_MAX as Offset));
-        let count = usize::try_from(end - from).unwrap_or(0);
-        let entries = if count > 0 { reader.entries(from, count).map_err(deliver::internal)? } else { Vec::new() };
-        let counts =
-            |entry: &Entry| entry.sender == self.registry && entry.size_bytes_max() <= BATCH_BYTES_MAX + SEAL_BYTES;
+        let (from, room) = {
+            let index = self.index.read();
+            (index.end, SCHEMAS_MAX - index.seen)
+        };
+        let is_behind = room > 0 && from < reader.high_watermark();
+        let entries = if is_behind { reader.entries(from, room).map_err(deliver::internal)? } else { Vec::new() };
+        let counts = |entry: &Entry| {
+            entry.sender == self.registry
+                && entry.send.record_count == 1
+                && entry.size_bytes_max() <= BATCH_BYTES_MAX + SEAL_BYTES
+        };
         let mut index = self.index.write();
         for entry in entries {
-            if (index.end..end).contains(&entry.base_offset) {
-                index.end = entry.last_offset() + 1;
+            // Another request may have noted it meanwhile.
+            if entry.base_offset >= index.end && from <= index.end && index.seen < SCHEMAS_MAX {
+                (index.end, index.seen) = (entry.last_offset() + 1, index.seen + 1);
                 index.unread.extend(counts(&entry).then_some((entry.base_offset, entry)));
             }
         }
@@ -203,7 +212,7 @@ impl Log {
         let canonical = Canonical::single(exchange.ledgers.now_ms() as i64, Some(key.as_bytes()), &json);
         let canonical = canonical.map_err(|_| Refusal::Internal)?;
         let (size_bytes, reader) = (canonical.facts().size_bytes, &partition.replica.reader);
-        if reader.log_end_offset() >= SCHEMAS_MAX as Offset || size_bytes > BATCH_BYTES_MAX {
+        if self.index.read().seen >= SCHEMAS_MAX || size_bytes > BATCH_BYTES_MAX {
             let reason = format!("a topic shares up to {SCHEMAS_MAX} schemas of up to {BATCH_BYTES_MAX} bytes each");
             return Err(Failure::new(Refusal::InvalidRecord, reason));
         }

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use waybill_ledger::contract::described_by;
 use waybill_ledger::organisation::{Answer, BindName, Command, NameChange, NameTarget, PartnerTopic};
 use waybill_protocol::error::Refusal;
 use waybill_types::TopicId;
@@ -44,6 +45,13 @@ impl Naming {
         }
         let known = self.ledgers.consensus.global().topic_by_id(id);
         known.map_or_else(|| id.to_string(), |known| self.names().last_name_of(&known.topic))
+    }
+
+    /// The schema topic of this name, with or without its owner before it. It is for operators: no client may reach one.
+    pub fn schema_topic_named(&self, name: &str) -> Option<TopicId> {
+        let system = self.ledgers.system();
+        let described = system.topic(described_by(name.rsplit('.').next()?)?)?;
+        Some(system.schema_topic(described)?.0.id)
     }
 
     /// Binds the names of partners' topics that clients read. A name that cannot be bound now still resolves, but a

@@ -84,13 +84,21 @@ async fn take(ledgers: &Ledgers, topic: &Arc<Topic>, step: Step) -> Result<(), F
         Step::Create(registry) => plan(ledgers, topic, &registry)?,
         Step::Change(change) => change,
     };
+    let (described, done) = match &change {
+        SystemChange::CreateTopic(_) => (Some(topic.id), "created"),
+        SystemChange::DeleteTopic(_) => (described_by(&topic.name), "deleted"),
+        _ => (described_by(&topic.name), "changed"),
+    };
     match registry::order(ledgers, change, Instant::now() + TIMEOUT).await? {
         // Another of our nodes was first, or the next look plans it again.
         Outcome::Rejected(Rejection::TopicExists | Rejection::UnknownTopic | Rejection::StaleVersion) => Ok(()),
         Outcome::Rejected(rejection) => {
             Err(Failure::new(Refusal::InvalidRequest, format!("the ledger has refused it: {rejection:?}")))
         }
-        _ => Ok(()),
+        _ => {
+            tracing::info!(topic = described.map(schema_topic_name), "schema topic {done}");
+            Ok(())
+        }
     }
 }
 

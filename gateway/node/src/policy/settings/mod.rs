@@ -437,6 +437,7 @@ mod tests {
         assert_eq!(limits(MAX_MESSAGE_BYTES, "67108864"), ["", ""]);
         assert_eq!(limits(TIMESTAMP_AFTER, "3600001"), ["3600000", ""]);
         assert_eq!(limits("compression.type", "lz4"), ["producer", ""]);
+        assert!(super::check([(SCHEMAS, Some("acme"))], Rules::SECOND).unwrap_err().ends_with(NEEDS_THIRD_RULES));
         let long = "0:1,".repeat(2_000);
         let takes = |rules| super::check([("leader.replication.throttled.replicas", Some(&*long))], rules).is_ok();
         assert_eq!([Rules::SECOND, Rules::NEWEST].map(takes), [false, true]);
