@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::time::{Duration, UNIX_EPOCH};
+use waybill_compat_tests::audit_log;
 
 use rustls::version::{TLS12, TLS13};
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -40,6 +41,10 @@ fn certificates_name_users_until_they_are_withdrawn() {
     assert_eq!(principal(Some("admin")).unwrap(), "allowed");
     assert_eq!(principal(Some("stranger")), None);
     commands_log_in(&company);
+    for (user, outcome) in [("User:CN=Alice,O=Acme\\, Inc.", "done"), ("User:CN=rcgen self signed cert", "failed")] {
+        let line = serde_json::json!({"event": "login", "action": "SSL", "user": user, "outcome": outcome});
+        eventually("the login's line", LIMIT, || audit_log::lines(&company.organisations.data("acme"), &line).pop());
+    }
 
     let mut brief = subject("Carol", 5);
     brief.not_after = rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(5);
