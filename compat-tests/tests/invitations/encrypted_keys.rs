@@ -171,9 +171,12 @@ fn expect_nowhere(folder: &Path, secrets: &[Vec<u8>]) {
             waiting.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
             continue;
         }
+        // Segments are allocated ahead, and mostly empty.
+        let bytes = fs::read(&path).unwrap();
+        let used: Vec<_> = bytes.chunks(4096).filter(|block| **block != [0; 4096]).collect();
         // The standard library searches text far faster than a debug build compares windows. Binary keys are cut at the same
         // bytes in both, apart from their ends.
-        let content = String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
+        let content = String::from_utf8_lossy(&used.concat()).into_owned();
         let is_there =
             |secret: &Vec<u8>| content.contains(String::from_utf8_lossy(secret).trim_matches(['\u{fffd}', '\n']));
         assert!(!secrets.iter().any(is_there), "{} has a key in the clear", path.display());

@@ -31,6 +31,8 @@ const CONFIGURE: &str = "
 /// The keys' secret as a credential of systemd, with the commands of the manual. The machine has no TPM and no disk, so
 /// systemd-creds chooses no key by itself.
 const ENCRYPT: &str = r#"
+    # As on a real machine. systemd mounts credentials in another namespace, from which they must propagate.
+    mount --make-shared /run
     mkdir -p /etc/credstore.encrypted /etc/systemd/system/waybill-node.service.d
     head -c 32 /dev/urandom | base64 | systemd-creds encrypt --with-key=host - /etc/credstore.encrypted/waybill
     waybill keys encrypt /etc/waybill --command 'systemd-creds decrypt /etc/credstore.encrypted/waybill'
