@@ -164,9 +164,11 @@ fn the_first_mistakes_with_a_running_network_are_explained() {
     logs(&["the client does not log in: set its security.protocol to SASL_PLAINTEXT"]);
     Wire::connect(kafka).send_raw(&[0x16, 3, 1, 2, 0]);
     logs(&["the client uses TLS: set its security.protocol to PLAINTEXT"]);
-    for (mechanism, user, logged) in [("SCRAM-SHA-256", "alice", r#""alice""#), ("PLAIN", "a\nb", r#""a\nb""#)] {
+    // A name that no user has may be a password.
+    for (mechanism, user, logged) in [("SCRAM-SHA-256", "alice", r#" user="alice""#), ("PLAIN", "not-the-password", "")]
+    {
         assert!(!Login { mechanism, user, password: "not-the-password" }.is_accepted(&secured.sasl_plaintext));
-        logs(&["invalid credentials", mechanism, &format!("user={logged}")]);
+        logs(&["invalid credentials", mechanism, logged]);
     }
     assert!(!network.log().contains("not-the-password"));
 

@@ -67,6 +67,10 @@ impl Story {
         self.says("olga", words);
         let line = self.line(json!({"resource": resource, "action": action, "via": "command", "outcome": "done"}));
         assert_eq!(line["user"], "User:olga");
+        if !["backup", "submit"].contains(&action) {
+            let attempt = &self.line(json!({"event": "denied", "user": "User:bob"}))["details"]["attempt"];
+            assert_eq!([&attempt["action"], &attempt["name"]], [&line["action"], &line["name"]]);
+        }
         line
     }
 
@@ -119,6 +123,19 @@ impl Story {
         assert!(self.says("olga", "network take-over").contains("Nothing to take over"));
         self.refuses("olga", &format!("status --node {}", self.acme.http()), "a login goes to a Kafka listener");
         self.line(json!({"event": "denied", "user": "User:eve", "request": "GET /v1/audit/orders", "action": "Describe", "name": "orders"}));
+    }
+
+    fn a_log_that_fails_is_a_warning(&self) {
+        let [log, aside] = ["audit.log", "aside"].map(|name| self.acme.path("node/data/audit").join(name));
+        fs::rename(&log, &aside).and_then(|()| fs::create_dir(&log)).expect("files of ours");
+        self.says("olga", "delivery wait --topic orders");
+        assert!(self.acme.says("status").contains("the audit log cannot be written"));
+        fs::remove_dir(&log).and_then(|()| fs::rename(&aside, &log)).expect("files of ours");
+        self.says("olga", "delivery wait --topic orders");
+        assert!(!self.acme.says("status").contains("audit log"));
+        let mut check = self.acme.command("config check node/node.toml");
+        check.env("WAYBILL_LISTENERS", "PLAINTEXT://:9092").env("WAYBILL_ADVERTISED_LISTENERS", "PLAINTEXT://a:1");
+        assert!(command::run(&mut check, b"", LIMIT).stderr.contains("may do everything without a login"));
     }
 
     /// The ledgers also know a topic by its owner's name, and after it is deleted.
@@ -181,6 +198,7 @@ fn every_command_works_with_a_login_and_within_its_permissions() {
     story.orders("network sync genesis.json", "may not change the network", ("network", "submit"));
     let metrics = http::get(&story.acme.http(), "/metrics").expect("metrics").1;
     assert!(metrics.contains("waybill_audit_lines_lost_total 0"));
+    story.a_log_that_fails_is_a_warning();
     story.acme.kill();
     story.acme.start();
     let all = Value::from(audit_log::lines(&story.acme.path("node/data"), &json!({}))).to_string();

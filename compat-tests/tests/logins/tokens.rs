@@ -174,4 +174,5 @@ fn a_token_gives_no_lasting_login(company: &Company, provider: &Provider) {
     let mut peer = Peer::plain(&company.listener("SASL_PLAINTEXT"));
     peer.present(&token).unwrap();
     assert!(peer.delete_password("oidc:brief").contains("only super users"));
+    assert!(peer.delete_password("oidc:billing").contains("this name is the provider's"));
 }

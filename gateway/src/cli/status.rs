@@ -1,6 +1,6 @@
 //! `waybill status`: who is connected, what waits for whom, and what to do about it.
 
-use super::client::{Preferred, get_json};
+use super::client::{Preferred, Target, get_json};
 use super::output::word;
 use super::{NodeArguments, Reason, runtime, say};
 use serde_json::json;
@@ -35,9 +35,7 @@ pub(super) fn run(Arguments { json, node }: &Arguments) -> Result<(), Reason> {
             all["running"] = true.into();
             say(format_args!("{all:#}"))
         }
-        (Ok(status), false) => {
-            say(format_args!("{}", Report::of(&status, &address.to_string(), &flags(node)).0.trim_end()))
-        }
+        (Ok(status), false) => say(format_args!("{}", Report::of(&status, &address, &flags(node)).0.trim_end())),
         (Err(reason), true) => {
             say(format_args!("{:#}", json!({ "running": false, "reason": reason }))).and(Err(reason))
         }
@@ -79,7 +77,7 @@ fn flags(node: &NodeArguments) -> String {
 struct Report(String);
 
 impl Report {
-    fn of(status: &Status, address: &str, flags: &str) -> Self {
+    fn of(status: &Status, address: &Target, flags: &str) -> Self {
         let Status { organisation: we, node, network, organisations, .. } = status;
         let place = match status.role.as_deref() {
             Some("core") => "in the core",
@@ -88,9 +86,10 @@ impl Report {
             None => "no longer part",
         };
         let (ready, clients) = (if status.ready { "ready" } else { "NOT READY" }, status.listeners.join(", "));
+        let page = if let Target::Port(port) = address { format!(" Web page: http://{port}/") } else { String::new() };
         let mut report = Report(format!(
             "{we}, node {node}: {ready}. It is {place} of the network {network}, which has {organisations} organisation(s).\n\
-             Kafka clients: {}. Web page: http://{address}/\n",
+             Kafka clients: {}.{page}\n",
             if clients.is_empty() { "none" } else { &clients }
         ));
         report.section("Links", links(&status.links, flags));

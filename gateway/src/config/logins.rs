@@ -2,6 +2,7 @@
 
 use super::values::{Mistakes, Values, list, number};
 use super::{ClientListener, NodeConfig, WEEK_MS};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use waybill_broker::security::certificates::{self, ClientAuth, Trust};
@@ -128,6 +129,22 @@ impl NodeConfig {
         }
         if lacks(SecurityProtocol::SaslSsl) {
             warnings.extend(process.without_effect(&[ON_SASL_SSL], "no listener is SASL_SSL"));
+        }
+        let is_open = |it: &&ClientListener| {
+            let is_loopback =
+                it.bind.host == "localhost" || it.bind.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+            !is_loopback
+                && !it.protocol.uses_sasl()
+                && !(it.protocol.uses_tls() && certificates.on_ssl == ClientAuth::Required)
+        };
+        if self.permissions.super_users.iter().any(|user| user == "User:ANONYMOUS")
+            && let Some(ClientListener { protocol, bind, .. }) = self.listeners.iter().find(is_open)
+        {
+            let what = format!(
+                "super.users has User:ANONYMOUS, so whoever reaches {protocol}://{bind} may do everything without a login: name real \
+                 users instead"
+            );
+            warnings.push(process.wrong("super.users", what).to_string());
         }
         if (certificates.on_ssl, certificates.on_sasl_ssl) == (ClientAuth::None, ClientAuth::None) {
             warnings.extend(process.without_effect(&[TRUSTSTORE, REVOCATIONS, RULES], "ssl.client.auth is none"));

@@ -6,6 +6,7 @@ use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use std::io::{self, ErrorKind, Read};
 use std::ops::RangeInclusive;
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 use std::{env, thread};
@@ -20,6 +21,8 @@ const SECRET_CHARACTERS: RangeInclusive<usize> = 32..=4096;
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// How much of its standard error is quoted.
 const QUOTED_CHARACTERS_MAX: usize = 400;
+/// The shortest tokens of the usual secret stores.
+const TOKEN_CHARACTERS_MIN: usize = 20;
 const POLL: Duration = Duration::from_millis(5);
 /// A failure answers for the files that are read right after it, so that each does not wait for a command that hangs.
 const FAILURE_STANDS: Duration = Duration::from_secs(2);
@@ -133,7 +136,13 @@ impl KeyCommand {
         match ended.map_err(|error| failed(format!("cannot be read: {error}")))? {
             _ if output.len() > OUTPUT_BYTES_MAX => Secret::printed(&output).map_err(failed),
             Some(status) if status.success() => Secret::printed(&output).map_err(failed),
-            Some(status) => Err(failed(format!("has failed ({status}){said}"))),
+            Some(status) => {
+                let is_misplaced =
+                    |word: &String| word.starts_with('~') || Path::new(word).is_relative() && Path::new(word).exists();
+                let remedy =
+                    if arguments.iter().any(is_misplaced) { ". It runs in /, so give it absolute paths" } else { "" };
+                Err(failed(format!("has failed ({status}){said}{remedy}")))
+            }
             None => Err(failed(format!("has not ended within {} ms (key.timeout.ms){said}", self.timeout.as_millis()))),
         }
     }
@@ -142,8 +151,10 @@ impl KeyCommand {
 impl Secret {
     /// The strict form keeps an error message, or the `null` of a missing field, from becoming the secret.
     pub fn printed(output: &[u8]) -> Result<Self, String> {
+        // It may print a file that an editor has saved.
+        let text = crate::text_file::decode(output).unwrap_or_default();
         let (line, is_digit) =
-            (output.trim_ascii(), |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=-_".contains(byte));
+            (text.as_bytes().trim_ascii(), |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=-_".contains(byte));
         if SECRET_CHARACTERS.contains(&line.len()) && line.iter().all(is_digit) {
             return Ok(Secret(line.to_vec()));
         }
@@ -197,7 +208,9 @@ fn quote(errors: &[u8], output: &[u8]) -> String {
     let could_be_secret = |word: &str| {
         let mut runs = word.split(|it: char| !it.is_ascii_alphanumeric() && !"+/=-_".contains(it));
         // Paths and the names of errors are long too, but rarely have digits.
-        runs.any(|run| run.len() >= *SECRET_CHARACTERS.start() && run.contains(|it: char| it.is_ascii_digit()))
+        let length_min =
+            |run: &str| if run.starts_with('/') { *SECRET_CHARACTERS.start() } else { TOKEN_CHARACTERS_MIN };
+        runs.any(|run| run.len() >= length_min(run) && run.contains(|it: char| it.is_ascii_digit()))
             || output.split_whitespace().any(|printed| printed.len() >= 16 && word.contains(printed))
     };
     let words = errors.split(|it: char| it.is_whitespace() || it.is_control()).filter(|word| !word.is_empty());
@@ -223,6 +236,8 @@ mod tests {
             ("sh -c 'echo vault is sealed >&2; exit 2'", "`sh` has failed (exit status: 2): vault is sealed"),
             (&format!("sh -xc 'echo {SECRET}; false'"), "echo [hidden]"),
             (&format!("sh -c 'echo {SECRET} >&2; false'"), ": [hidden]"),
+            ("sh -c 'echo token=hvs.abcDEF123456789012345678 >&2; false'", ": [hidden]"),
+            ("cat Cargo.toml", "It runs in /, so give it absolute paths"),
             ("true", "has printed 0 bytes that are no secret"),
             ("echo null", "has printed 5 bytes"),
             ("echo No value was found at secret/data/waybill", "no secret"),

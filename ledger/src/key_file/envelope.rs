@@ -53,7 +53,10 @@ pub(super) fn open(stored: &[u8], secret: &Secret) -> Result<Vec<u8>, &'static s
     let ((key, check), mut content) = (derive(secret, salt).ok_or(DAMAGED)?, content.to_vec());
     match key.open_in_place(Nonce::assume_unique_for_key([0; 12]), Aad::empty(), &mut content) {
         Ok(plain) if check == *found => Ok(plain.to_vec()),
-        Err(_) if check != *found => Err("it is encrypted under another secret than the key command prints"),
+        Err(_) if check != *found => Err(
+            "it is encrypted under another secret than the key command has printed: set WAYBILL_KEY_COMMAND to the one that opens it. \
+             A running node keeps its first secret, so restart it after a change",
+        ),
         _ => Err(DAMAGED),
     }
 }

@@ -133,7 +133,7 @@ fn users_see_and_change_what_kafka_lets_them(door: &Door, kafka: &str) {
     }
     wire::set_read_acl(kafka, "User:bob", "menus", true);
     door.post("/ui/batches/release", &bob, &format!("topic=menus&partition=0&offset=0&token={token}"));
-    assert!(door.get("/", &bob).contains("User:bob needs the permission Alter on menus"));
+    assert!(door.get("/", &bob).contains("User:bob from 127.0.0.1 may not Alter topic 'menus'"));
 
     wire::allow_describing_the_cluster(kafka, "User:carol");
     for path in ["/ui/access", "/ui/alerts", "/ui/network"] {

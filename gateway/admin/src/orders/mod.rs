@@ -32,7 +32,7 @@ pub(crate) type Told = BoxFuture<'static, Result<String, String>>;
 pub(crate) trait Order {
     /// Asks the gate.
     fn authorise(&self, broker: &Broker, session: &Session) -> Result<(), Failure>;
-    /// What the audit log says of it.
+    /// What the audit log says of it. It is not authorised or checked yet.
     fn change(&self, broker: &Broker) -> Change;
     /// Only [`obey`] calls this.
     fn carry_out(self, broker: Arc<Broker>, session: Session) -> Told;
@@ -52,7 +52,8 @@ pub(crate) fn obey(
     session: &Session,
     order: impl Order,
 ) -> BoxFuture<'static, Result<String, OrderError>> {
-    let begun = order.authorise(broker, session).map(|()| session.begin(order.change(broker)));
+    let change = order.change(broker);
+    let begun = order.authorise(broker, &session.attempting(&change)).map(|()| session.begin(change));
     let under_way = begun.map(|begun| (begun, order.carry_out(broker.clone(), session.clone())));
     Box::pin(async move {
         let (begun, work) = under_way.map_err(|failure| OrderError::Denied(failure.explain()))?;

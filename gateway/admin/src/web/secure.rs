@@ -75,7 +75,7 @@ async fn admit(State(door): Door, request: Request, next: Next) -> Response {
         return response::unknown_host("Use a name from the node's certificate, or add this one to web.hosts.");
     };
     if request.method() == Method::POST && !host.is_origin_of(request.headers()) {
-        return response::text(StatusCode::FORBIDDEN, "Changes are accepted only from this page's own origin.");
+        return door.forbid(&request.into_parts().0, "Changes are accepted only from this page's own origin.");
     }
     next.run(request).await
 }
@@ -135,8 +135,16 @@ impl SecureDoor {
     /// The session whose token the form has, or the response that refuses it.
     fn author(&self, head: &Parts, form: &Fields) -> Result<Arc<SignedIn>, Box<Response>> {
         let session = self.session(head).ok_or_else(|| to_sign_in(form.next()))?;
-        let refusal = || response::text(StatusCode::FORBIDDEN, "The form lacks this session's token. Reload the page.");
+        let refusal = || self.forbid(head, "The form lacks this session's token. Reload the page.");
         if session.has_token(form.text("token")) { Ok(session) } else { Err(refusal().into()) }
+    }
+
+    /// Refuses what another site may have made a user's browser send.
+    fn forbid(&self, head: &Parts, reason: &str) -> Response {
+        if let Some((session, connection)) = self.session(head).zip(head.extensions.get::<Connection>()) {
+            Viewer::user(&self.site.broker, &session, connection.address, head).note_refusal("page", "", reason);
+        }
+        response::text(StatusCode::FORBIDDEN, reason)
     }
 
     pub fn session(&self, head: &Parts) -> Option<Arc<SignedIn>> {

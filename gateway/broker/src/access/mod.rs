@@ -390,9 +390,11 @@ impl Session {
             _ => (Refusal::ClusterDenied, "the cluster".to_owned()),
         };
         let (principal, host) = (&self.context.principal, self.context.address.ip().to_canonical());
+        let is_unnamed = self.trail.door == Door::Command && *principal == Principal::Anonymous;
+        let remedy = if is_unnamed { ": log in with --command-config" } else { "" };
         Failure::new(
             refusal,
-            format!("{principal} from {host} may not {operation:?} {what}, by the organisation's ACLs"),
+            format!("{principal} from {host} may not {operation:?} {what}, by the organisation's ACLs{remedy}"),
         )
     }
 

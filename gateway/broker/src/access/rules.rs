@@ -195,8 +195,10 @@ impl Session {
 
     /// Changes rules. Only super users change those for partners.
     pub async fn alter_rules(&self, removed: Vec<Rule>, added: Vec<Rule>, deadline: Instant) -> Result<(), Failure> {
-        if removed.iter().chain(&added).any(|rule| matches!(rule, Rule::Partner(_))) {
-            self.partner_rules()?;
+        for (rules, action) in [(&removed, "delete"), (&added, "create")] {
+            if let Some(rule) = rules.iter().find(|rule| matches!(rule, Rule::Partner(_))) {
+                self.attempting(&rule.change(action)).partner_rules()?;
+            }
         }
         let changes =
             removed.iter().map(|rule| rule.change("delete")).chain(added.iter().map(|it| it.change("create")));

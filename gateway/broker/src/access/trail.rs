@@ -2,11 +2,12 @@
 
 use super::{Gate, Session};
 use crate::audit::{Begun, Change, Door, Entry, Event, Level, Noted, Outcome, Who};
-use crate::security::{Authenticated, Mechanism, OnLogin};
+use crate::security::{Authenticated, Mechanism, OnLogin, Users};
+use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
-use waybill_ledger::organisation::{AclOperation, ResourceKind, ScramMechanism};
+use waybill_ledger::organisation::{AclOperation, ResourceKind};
 
 /// How a login has ended.
 #[derive(Clone, Copy, Debug)]
@@ -41,11 +42,13 @@ pub(super) struct Trail {
     pub door: Door,
     request: Cow<'static, str>,
     noted: Arc<Noted>,
+    /// The details of its denials.
+    attempt: Option<Arc<Map<String, Value>>>,
 }
 
 impl Trail {
     pub fn new(door: Door, request: Cow<'static, str>) -> Self {
-        Trail { door, request, noted: Arc::default() }
+        Trail { door, request, noted: Arc::default(), attempt: None }
     }
 }
 
@@ -64,14 +67,12 @@ impl Gate {
 
     /// Notes a login at any door.
     pub fn note_login(&self, door: Door, address: IpAddr, mechanism: &str, login: Login<'_>) {
-        let exists =
-            |user| ScramMechanism::ALL.iter().any(|it| self.ledgers.organisation().credential(user, *it).is_some());
+        let exists = |user| Users::has(self.ledgers.organisation(), user);
         let (user, outcome, reason) = match login {
             Login::Done(user) => (Some(user), Outcome::Done, ""),
             Login::WrongPassword(user) if exists(user) => {
                 (Some(user), Outcome::Failed, "the password is wrong, or does not count here")
             }
-            // People type their passwords where the name belongs.
             Login::WrongPassword(_) => (None, Outcome::Failed, "no such user"),
             Login::Refused { user, reason } => (user, Outcome::Failed, reason),
         };
@@ -86,6 +87,13 @@ impl Session {
     /// work is cut off.
     pub fn begin(&self, change: Change) -> Begun {
         Begun::new(self.gate.audit.clone(), self.who(), change)
+    }
+
+    /// The same session, whose denials say which change was tried.
+    pub fn attempting(&self, change: &Change) -> Session {
+        let mut session = self.clone();
+        session.trail.attempt = Some(Arc::new(change.to_attempt()));
+        session
     }
 
     /// Notes a refusal for which no ACL is the reason.
@@ -123,7 +131,7 @@ impl Session {
     }
 
     fn note(&self, entry: &Entry<'_>) {
-        self.gate.audit.fold(entry, Some(&self.trail.noted));
+        self.gate.audit.fold(&Entry { details: self.trail.attempt.as_deref(), ..*entry }, Some(&self.trail.noted));
     }
 
     fn who(&self) -> Who {

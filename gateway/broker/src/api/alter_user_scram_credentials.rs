@@ -38,6 +38,8 @@ pub async fn handle(
     let permitted = session.cluster(AclOperation::Alter);
     // A super user with a token or a certificate never gets a first password, so setting that would be a way to become one.
     let is_first_free = !logins.has_users_without_passwords();
+    let prefix = logins.provider.as_ref().map(|provider| &*provider.settings.prefix).filter(|it| !it.is_empty());
+    let is_providers = |user: &str| prefix.is_some_and(|prefix| user.starts_with(prefix));
     let mut wanted: BTreeMap<String, Wanted> = BTreeMap::new();
     let deletions = request.deletions.into_iter().map(|wanted| (wanted.name.to_string(), deletion(&wanted)));
     let upsertions = request.upsertions.into_iter().map(|wanted| (wanted.name.to_string(), upsertion(wanted)));
@@ -54,6 +56,12 @@ pub async fn handle(
             Ok(_) if session.may_alter_user(&user, is_first_free).is_err() => {
                 outcomes
                     .insert(user, Err((Refusal::ClusterDenied, "only super users change how a super user logs in")));
+            }
+            Ok(_)
+                if is_providers(&user) && session.super_user("give a password to a user of the provider").is_err() =>
+            {
+                let reason = "this name is the provider's, so only super users give it a password";
+                outcomes.insert(user, Err((Refusal::ClusterDenied, reason)));
             }
             Ok(changes) => accepted.push(changes),
             Err(refused) => drop(outcomes.insert(user, Err(refused))),

@@ -3,7 +3,7 @@
 use super::Audit;
 use super::line::{Entry, Event, Line, Outcome, Who};
 use crate::security::access_keys::KeyError;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use std::sync::Arc;
 use waybill_protocol::error::{Failure, Refusal};
 
@@ -36,6 +36,13 @@ impl Change {
 
     fn add(&mut self, key: &'static str, value: Value) {
         self.details.extend((!value.is_null()).then(|| (key.to_owned(), value)));
+    }
+
+    /// As the details of a denial.
+    pub(crate) fn to_attempt(&self) -> Map<String, Value> {
+        let Change { resource, action, name, details, .. } = self;
+        let attempt = json!({"resource": resource, "action": action, "name": name, "details": details});
+        Map::from_iter([("attempt".to_owned(), attempt)])
     }
 
     /// Adds the settings that the resource has afterwards.

@@ -34,6 +34,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_consensus::wall_ms;
@@ -123,6 +124,8 @@ pub struct Audit {
     hasher: RandomState,
     folds: Mutex<Folds>,
     output: Option<Mutex<Output>>,
+    /// Whether the last line was lost.
+    pub(crate) fails: Arc<AtomicBool>,
 }
 
 struct Output {
@@ -149,7 +152,15 @@ impl Audit {
         // Prometheus sees no increase in a counter that first appears with a 1.
         metrics::counter!(LOST_LINES).increment(0);
         let output = sink.map(|sink| Mutex::new(Output { sink, lost: 0, complaints: LogLimiter::default() }));
-        let audit = Audit { settings, organisation, node, hasher: RandomState::new(), folds: Mutex::default(), output };
+        let audit = Audit {
+            settings,
+            organisation,
+            node,
+            hasher: RandomState::new(),
+            folds: Mutex::default(),
+            fails: Arc::default(),
+            output,
+        };
         audit.write(&Line::of_log("start"));
         Ok(Arc::new(audit))
     }
@@ -207,6 +218,7 @@ impl Audit {
             Sink::File(file) => file.append(&text, stamp.time_ms),
             Sink::Journal(journal) => journal.send(&text),
         };
+        self.fails.store(written.is_err(), Ordering::Relaxed);
         let Err(error) = written else { return output.lost = 0 };
         output.lost += 1;
         metrics::counter!(LOST_LINES).increment(1);

@@ -252,7 +252,8 @@ impl Broker {
             consensus.balance_load();
         }
         let batch_bytes = settings.batches_in_flight_bytes;
-        let health = Monitor::new(ledgers.clone(), reconciler.clone(), arrears.clone(), startup);
+        let mut health = Monitor::new(ledgers.clone(), reconciler.clone(), arrears.clone(), startup);
+        health.audit_log_fails = audit.fails.clone();
         let files = settings.own_files.clone();
         let quorums = health.quorums.clone();
         let exchange =

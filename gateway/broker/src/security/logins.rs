@@ -112,7 +112,9 @@ impl Logins {
             }
             Err(reason) => {
                 metrics::counter!("waybill_kafka_authentication_failures_total").increment(1);
-                let user = attempt.claimed.map(|name| &name[..name.floor_char_boundary(USER_NAME_BYTES_MAX)]);
+                let is_typed = attempt.mechanism.is_none_or(Mechanism::uses_password);
+                let user = attempt.claimed.filter(|name| !is_typed || Users::has(&self.users.organisation, name));
+                let user = user.map(|name| &name[..name.floor_char_boundary(USER_NAME_BYTES_MAX)]);
                 let listener = format!("{}://{}", listener.protocol, listener.address);
                 // As a string field, the user's name is quoted and escaped: it cannot forge a line.
                 tracing::warn!(%client, %listener, user, mechanism, is_repeated, reason, "not authenticated");

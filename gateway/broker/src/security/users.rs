@@ -29,7 +29,7 @@ use waybill_tasks::spawn_blocking;
 /// Looks users up on the organisation's ledger, and checks passwords.
 #[derive(Debug)]
 pub struct Users {
-    organisation: Arc<Organisation>,
+    pub(super) organisation: Arc<Organisation>,
     /// This node's secret for deriving decoys. It is never revealed.
     secret: hmac::Key,
     /// Limits concurrent hashing. Further logins wait, which counts against their time limit.
@@ -60,6 +60,11 @@ impl Users {
             turns_of_users: Turns::default(),
             remembered: Remembered::new(),
         }
+    }
+
+    /// Whether a user has a password. A name that has none stays out of logs: people type their passwords where it belongs.
+    pub(crate) fn has(organisation: &Organisation, user: &str) -> bool {
+        ScramMechanism::ALL.iter().any(|mechanism| organisation.credential(user, *mechanism).is_some())
     }
 
     pub(super) fn lookup(&self, user: &str, mechanism: ScramMechanism) -> Lookup {

@@ -31,6 +31,7 @@ use crate::reconcile::{Reconciler, Status};
 use catch_up::Stage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -51,6 +52,8 @@ const LOG_AGAIN_AFTER: Duration = Duration::from_secs(600);
 pub struct Monitor {
     /// The partitions that cannot order anything now.
     pub quorums: Arc<Quorums>,
+    /// Set by the audit log.
+    pub audit_log_fails: Arc<AtomicBool>,
     ledgers: Ledgers,
     reconciler: Option<Arc<Reconciler>>,
     arrears: Arrears,
@@ -65,7 +68,16 @@ impl Monitor {
         let halted = Selection::new(&ledgers.consensus, |_, replica| replica.progress().borrow().halted);
         let (stage, lagging) = (startup.0, Default::default());
         let quorums = Arc::new(Quorums::new(ledgers.consensus.clone()));
-        Monitor { quorums, ledgers, reconciler, arrears, stage, lagging, halted: Arc::new(halted.into()) }
+        Monitor {
+            quorums,
+            audit_log_fails: Arc::default(),
+            ledgers,
+            reconciler,
+            arrears,
+            stage,
+            lagging,
+            halted: Arc::new(halted.into()),
+        }
     }
 
     /// Everything that is wrong now. Reads only memory.
@@ -108,6 +120,7 @@ impl Monitor {
             (shortfall.awaited + shortfall.at_partners > 0).then(|| Problem::payloads_missing(shortfall)),
             (shortfall.lost > 0).then(|| Problem::payloads_lost(shortfall.lost)),
             (!withheld.is_empty()).then(|| Problem::restored(&withheld)),
+            self.audit_log_fails.load(Ordering::Relaxed).then(Problem::audit_log_failing),
         ];
         Health { faults: faults.into_iter().flatten().collect(), warnings: warnings.into_iter().flatten().collect() }
     }

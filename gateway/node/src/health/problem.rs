@@ -68,6 +68,8 @@ pub enum Kind {
     PayloadsLost,
     /// It was restored from a backup, and serves partners nothing of some partitions yet.
     Restored,
+    /// The last line of its audit log could not be written.
+    AuditLogFailing,
 }
 
 impl Health {
@@ -98,6 +100,13 @@ impl Problem {
 
     pub(super) fn left() -> Self {
         Self::new(Kind::Left, "this node has left the network and gets no new records: stop it")
+    }
+
+    pub(super) fn audit_log_failing() -> Self {
+        Self::new(
+            Kind::AuditLogFailing,
+            "the audit log cannot be written, so its lines are lost: the node's log says why",
+        )
     }
 
     pub(super) fn refused() -> Self {

@@ -42,8 +42,11 @@ impl TokenSource {
         let mut fields = vec![("grant_type", "client_credentials")];
         fields.extend(scope.as_deref().map(|scope| ("scope", scope)));
         let answer = http.post(url, Some((id, secret)), &fields).await;
-        let answer =
-            answer.map_err(|reason| format!("sasl.oauthbearer.token.endpoint.url gives no token: {reason}"))?;
+        let answer = answer.map_err(|reason| {
+            let remedy =
+                if reason.contains("UnknownIssuer") { ". Name its authority in https.ca.location" } else { "" };
+            format!("sasl.oauthbearer.token.endpoint.url gives no token: {reason}{remedy}")
+        })?;
         let token = answer["access_token"].as_str().ok_or("the provider's answer has no access_token")?;
         let reuse = Duration::from_secs((answer["expires_in"].as_u64().unwrap_or(0) / 2).min(REUSE_MAX_S));
         Ok(last.insert((token.to_owned(), Instant::now() + reuse)).0.clone())

@@ -70,9 +70,12 @@ pub(super) fn connector(
     let builder = builder.map_err(|error| error.to_string())?.dangerous();
     let builder = builder.with_custom_certificate_verifier(Arc::new(verifier));
     let config = match own {
-        Some((chain, key)) => builder
-            .with_client_auth_cert(chain, key)
-            .map_err(|error| format!("the client's certificate cannot be used with its key: {error}"))?,
+        Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| match error.to_string() {
+            error if error.contains("UnsupportedCertVersion") => {
+                "the client's certificate is of X.509 version 1: have it issued with extendedKeyUsage=clientAuth".into()
+            }
+            error => format!("the client's certificate cannot be used with its key: {error}"),
+        })?,
         None => builder.with_no_client_auth(),
     };
     Ok(Arc::new(config).into())

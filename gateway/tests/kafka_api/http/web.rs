@@ -84,6 +84,9 @@ fn a_user_signs_in_acts_and_signs_out() {
 
     assert_eq!(page.ask("GET /ui/sign-out", &cookie, "").status, 404);
     assert_eq!(page.ask("POST /ui/sign-out", &cookie, "").status, 403);
+    assert!(
+        !audit::lines(&json!({"event": "denied", "user": "User:alice", "request": "POST /ui/sign-out"})).is_empty()
+    );
     let left = page.ask("POST /ui/sign-out", &cookie, &format!("token={token}"));
     assert!(left.header("set-cookie").is_some_and(|cookie| cookie.contains("=; Max-Age=0;")), "{left:?}");
     assert_eq!(page.ask("GET /", &cookie, "").status, 303);
