@@ -67,8 +67,8 @@ pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network<'_>) {
         let application =
             scope.spawn(|| send_orders(&acme_kafka, versions.each_ref().map(|(bytes, _)| &bytes[..]), &stop));
         expect_progress(&globex.kafka);
-        // As for a further topic.
-        both(|| acme.script("prepare-sender.sh acme globex"), || globex.script("prepare-receiver.sh acme"));
+        // As for a further topic: the names are bound already.
+        globex.script("prepare-receiver.sh acme");
         for mirror in [&sender, &receiver] {
             assert!(!mirror.log().contains("ERROR"), "{}", mirror.log());
         }
