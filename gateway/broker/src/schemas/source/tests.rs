@@ -13,8 +13,9 @@ async fn serving(answers: Vec<(&'static str, u16, Value)>) -> (String, Arc<Mutex
     let noted = asked.clone();
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let login = request.headers().get("authorization").map_or("", |it| it.to_str().unwrap());
-        noted.lock().push(format!("{} {login}", request.uri()));
-        let found = answers.iter().find(|(path, ..)| request.uri().to_string() == *path);
+        let uri = request.uri().to_string();
+        noted.lock().push(format!("{uri} {login}"));
+        let found = answers.iter().find(|(path, ..)| uri == *path);
         let (status, body) = found.map_or((404, json!({"error_code": 40401})), |it| (it.1, it.2.clone()));
         std::future::ready(hyper::Response::builder().status(status).body(body.to_string()))
     });
