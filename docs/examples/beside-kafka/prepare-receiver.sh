@@ -3,7 +3,8 @@
 # sender has shared the topics:
 #   TOPICS=orders,prices MIRROR_PASSWORD=... ./prepare-receiver.sh acme
 set -eu
-partner=$1
+partner=${1:?name the sending organisation}
+: "${TOPICS:?name the topics, as in orders,prices}" "${MIRROR_PASSWORD:?choose a password for the user mirror}"
 # A listener at which you are a super user, as after `waybill join`.
 admin=${GATEWAY_ADMIN:-127.0.0.1:9092}
 

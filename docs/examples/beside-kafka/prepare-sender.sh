@@ -2,7 +2,8 @@
 # Prepares the sender's gateway for send.properties. Run it once on the node's machine, with Kafka's bin/ in PATH:
 #   TOPICS=orders,prices WITH_SCHEMAS=orders MIRROR_PASSWORD=... ./prepare-sender.sh acme globex
 set -eu
-own=$1 partner=$2
+own=${1:?name your organisation, and then the partner} partner=${2:?name the partner too}
+: "${TOPICS:?name the topics, as in orders,prices}" "${MIRROR_PASSWORD:?choose a password for the user mirror}"
 # A listener at which you are a super user, as after `waybill init`.
 admin=${GATEWAY_ADMIN:-127.0.0.1:9092}
 

@@ -2,6 +2,7 @@
 # Exports the receipt of a record that you know from either Kafka, with its content. Run it on your node's machine, with kcat:
 #   ./receipt.sh TOPIC PARTITION TIMESTAMP_MS KEY FILE
 set -eu
+: "${5:?give TOPIC PARTITION TIMESTAMP_MS KEY FILE}"
 topic=$1 partition=$2 timestamp=$3 key=$4 file=$5
 admin=${GATEWAY_ADMIN:-127.0.0.1:9092}
 

@@ -45,7 +45,9 @@ pub async fn answer(call: &Call, asked: &Asked, body: &[u8]) -> Result<String, E
 
 async fn by_id(call: &Call, asked: &Asked, id: SchemaId, of: OfId) -> Result<String, Error> {
     let scope = call.scope_of_id(id, asked.parameter("subject")).await?;
-    let missing = Code::NoSchema.because(format!("Schema {id} not found"));
+    let missing = Code::NoSchema.because(format!(
+        "Schema {id} not found: no record that you may read has named it under this subject and context"
+    ));
     let found = scope.known(|listed| listed.has(id), missing).await?;
     let one = the_one(&found, &id.to_string())?;
     let versions = found.iter().map(|found| (subject_of(call, found), found.listed.version));

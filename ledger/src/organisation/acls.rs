@@ -163,6 +163,8 @@ pub enum Verdict {
     Allowed,
     /// A rule denies it, or the resource has rules and none of them allows it.
     Denied,
+    /// None allows it, but its only rules are those for `*`, which say nothing about this name.
+    OnlyWildcard,
     /// No rule applies to this resource.
     NoRule,
 }
@@ -283,6 +285,9 @@ impl Acls {
         }
         match (known, allowed) {
             (_, true) => Verdict::Allowed,
+            (true, false) if self.about(resource, name).count() == self.about(resource, "").count() => {
+                Verdict::OnlyWildcard
+            }
             (true, false) => Verdict::Denied,
             (false, false) => Verdict::NoRule,
         }
@@ -317,7 +322,7 @@ mod tests {
     use super::*;
     use AclOperation::*;
     use PatternKind::{Literal, Prefixed};
-    use Verdict::{Allowed, Denied, NoRule};
+    use Verdict::{Allowed, Denied, NoRule, OnlyWildcard};
 
     fn rule(pattern: PatternKind, name: &str, principal: &str, operation: AclOperation, allow: bool) -> Acl {
         let (name, principal, host) = (name.into(), principal.into(), ACL_WILDCARD.into());
@@ -356,6 +361,7 @@ mod tests {
             ("User:alice", Write, "lab-secret", Allowed),
             ("User:admin", Delete, "anything", Allowed),
             ("User:alice", Read, "hosts", Denied),
+            ("User:alice", Read, "anything", OnlyWildcard),
         ] {
             assert_eq!(decide(&acls, user, operation, topic), verdict, "{user} {operation:?} {topic}");
         }

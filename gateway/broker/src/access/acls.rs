@@ -52,12 +52,8 @@ impl Acls {
         names: impl Iterator<Item = &'a str>,
     ) -> bool {
         let organisation = self.gate.ledgers.organisation();
-        let mut allowed = self.gate.permissions.allow_without_acl;
-        self.is_super_user()
-            || names.map(|name| organisation.decide(&self.actor(), operation, resource, name)).all(|verdict| {
-                allowed |= verdict == Verdict::Allowed;
-                verdict != Verdict::Denied
-            }) && allowed
+        let verdicts = names.map(|name| organisation.decide(&self.actor(), operation, resource, name));
+        self.is_super_user() || allow(verdicts, self.gate.permissions.allow_without_acl)
     }
 
     /// Like `may`, for a topic under all its names.
@@ -69,5 +65,38 @@ impl Acls {
         let denied = || organisation.decide(&self.actor(), operation, ResourceKind::Topic, plain) == Verdict::Denied;
         self.may_as(operation, ResourceKind::Topic, topic.acl_names())
             && (topic.known_as == *plain || self.is_super_user() || !denied())
+    }
+}
+
+/// Combines the verdicts for the names of one resource.
+fn allow(verdicts: impl Iterator<Item = Verdict>, mut by_default: bool) -> bool {
+    let mut is_allowed = false;
+    for verdict in verdicts {
+        match verdict {
+            Verdict::Denied => return false,
+            Verdict::Allowed => is_allowed = true,
+            Verdict::OnlyWildcard => by_default = false,
+            Verdict::NoRule => {}
+        }
+    }
+    is_allowed || by_default
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::{Allowed, Denied, NoRule, OnlyWildcard};
+
+    #[test]
+    fn another_users_rule_for_all_topics_takes_no_access_away_and_gives_none() {
+        for (verdicts, by_default, expected) in [
+            ([Allowed, OnlyWildcard], false, true),
+            ([OnlyWildcard, OnlyWildcard], true, false),
+            ([Allowed, Denied], true, false),
+            ([NoRule, Allowed], false, true),
+            ([NoRule, NoRule], true, true),
+            ([NoRule, NoRule], false, false),
+        ] {
+            assert_eq!(super::allow(verdicts.into_iter(), by_default), expected, "{verdicts:?}");
+        }
     }
 }

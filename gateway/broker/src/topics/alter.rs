@@ -228,6 +228,10 @@ impl Topics {
 
     /// Checks the registry that settings name, for a topic that exists or a new one.
     pub fn check_schemas(&self, topic: Option<&Topic>, settings: &[(String, String)]) -> Result<(), Failure> {
+        let has_pattern = |(name, list): &&(String, String)| name.starts_with(SCHEMAS) && list.contains('*');
+        if let Some((name, _)) = settings.iter().find(has_pattern) {
+            return Err(Failure::new(Refusal::InvalidConfig, format!("{name} takes whole names, and no patterns")));
+        }
         let Some((_, value)) = settings.iter().find(|(name, value)| name == SCHEMAS && !value.is_empty()) else {
             return Ok(());
         };
@@ -236,7 +240,9 @@ impl Topics {
         let reason = match (registry_in(settings), before) {
             (Some(registry), Some(before)) if registry == before => return Ok(()),
             (_, Some(before)) => {
-                format!("cannot be: this topic's records have the ids of {before}. Create another topic")
+                format!(
+                    "cannot be: the registry of {before} has served this topic, and records may have its ids. Create another topic"
+                )
             }
             _ if has_files(settings) || topic.is_some_and(Topic::has_files) => "is not for a topic of files".into(),
             (Some(registry), None) if system.roster().part(&registry).is_some() => return Ok(()),
