@@ -221,7 +221,7 @@ mod tests {
             invitations: (0..100).map(invited).collect(),
             ..Status::default()
         };
-        let Report(text) = Report::of(&status, "127.0.0.1:9096", "");
+        let Report(text) = Report::of(&status, &Target::Port("127.0.0.1:9096".into()), "");
         assert!(text.lines().count() < 22 && !text.contains("Problems"), "{text}");
         for expected in [
             "notary  node 3       core    NOT CONNECTED: the port is closed",
