@@ -133,9 +133,9 @@ impl NodeConfig {
         let is_open = |it: &&ClientListener| {
             let is_loopback =
                 it.bind.host == "localhost" || it.bind.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-            !is_loopback
-                && !it.protocol.uses_sasl()
-                && !(it.protocol.uses_tls() && certificates.on_ssl == ClientAuth::Required)
+            let needs_login =
+                it.protocol.uses_sasl() || it.protocol.uses_tls() && certificates.on_ssl == ClientAuth::Required;
+            !is_loopback && !needs_login
         };
         if self.permissions.super_users.iter().any(|user| user == "User:ANONYMOUS")
             && let Some(ClientListener { protocol, bind, .. }) = self.listeners.iter().find(is_open)
