@@ -85,6 +85,15 @@ impl Drop for Apicurio {
     }
 }
 
+/// Installs Apicurio and Confluent's libraries ahead of their first use.
+pub fn install() {
+    for (name, toolchain) in
+        [("apicurio", Toolchain::Java), ("schemas-python", Toolchain::Python), ("schemas-js", Toolchain::Node)]
+    {
+        Installed::new(name, name, toolchain, None).unwrap_or_else(|error| panic!("{name}: {error}"));
+    }
+}
+
 /// Apicurio needs Java 21 or later, which may be installed beside an older default.
 fn java_21() -> PathBuf {
     let is_new = |home: &PathBuf| {

@@ -3,7 +3,7 @@
 //! As tests of their own these can run early, beside other work: `.ci/run` does that.
 
 use waybill_compat_tests::client::CLIENTS;
-use waybill_compat_tests::{release, s3};
+use waybill_compat_tests::{release, s3, schemas};
 
 use crate::{logins, matrix, suites};
 
@@ -13,6 +13,7 @@ fn every_client_is_installed() {
     CLIENTS.iter().for_each(|client| _ = client.installed());
     matrix::installed_tools();
     logins::company::installed_provider();
+    schemas::install();
 }
 
 #[test]
