@@ -1,6 +1,7 @@
 //! The load: producers and consumers of librdkafka, and the times they saw.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, TryRecvError};
 use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,6 +18,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use crate::report::{Rate, Window};
 use crate::scenarios::Production;
+use crate::timing::Timing;
 
 /// How long each of some records took.
 pub type Times = Vec<Duration>;
@@ -32,15 +34,6 @@ pub struct Target<'a> {
     pub topic: &'a str,
     /// How many partitions it has.
     pub partitions: i32,
-}
-
-/// How long a load lasts.
-#[derive(Clone, Copy)]
-pub struct Timing {
-    /// The beginning, which is not counted.
-    pub warm_up: Duration,
-    /// What is measured after it.
-    pub length: Duration,
 }
 
 /// Counts acknowledged records, and keeps the first failure. A panic in a report would abort the process and leave the brokers
@@ -77,8 +70,32 @@ impl ProducerContext for Acknowledged {
 /// Produces as fast as acknowledgements come, and counts those between the end of the warm-up and the end. The partitions get a
 /// full batch each in turn, so that batches are as large with many as with one.
 pub fn produce_bulk(target: Target, production: &Production, timing: Timing) -> Rate {
+    produce_counting(target, production, timing, |acknowledged| acknowledged)
+}
+
+/// The same while a consumer at `broker` follows partition 0. Only what it has read counts, so a producer cannot run ahead.
+pub fn produce_and_read(target: Target, broker: &str, production: &Production, timing: Timing) -> Rate {
+    let (read, (producing, ended)) = (&AtomicU64::new(0), mpsc::channel::<()>());
+    let consumer = eager_reader(broker, target.topic);
+    while next_record(&consumer, true).is_some() {}
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            while ended.try_recv() == Err(TryRecvError::Empty) {
+                if let Some(Ok(_)) = consumer.poll(Duration::from_millis(100)) {
+                    read.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+        });
+        // Dropped also by a panic, which ends the consumer.
+        let _producing = producing;
+        produce_counting(target, production, timing, |_| read.load(Ordering::Relaxed))
+    })
+}
+
+/// `done` is told how many records are acknowledged, and says how many count.
+fn produce_counting(target: Target, production: &Production, timing: Timing, done: impl Fn(u64) -> u64) -> Rate {
     let mut config = config(target.broker, &[("message.timeout.ms", &LIMIT.as_millis().to_string())]);
-    config.extend(production.settings().map(|(key, value)| (key.to_owned(), value)));
+    config.extend(production.settings().into_iter().map(|(key, value)| (key.to_owned(), value)));
     // Enough for every request in flight; more would only wait longer at the end.
     config.set("acks", "all").set("queue.buffering.max.messages", "100000").set("queue.buffering.max.kbytes", "65536");
     let producer: BaseProducer<Acknowledged> =
@@ -96,16 +113,16 @@ pub fn produce_bulk(target: Target, production: &Production, timing: Timing) -> 
         send_batch();
     }
     let mut send_for = |time| {
-        let started = Instant::now();
+        let (before, started, window) = (done(acknowledged()), Instant::now(), Window::open(target.pids));
         while started.elapsed() < time {
             send_batch();
         }
         take_reports(&producer);
-        acknowledged()
+        let records = done(acknowledged()) - before;
+        window.close(records, records * value.len() as u64)
     };
-    let (before, window) = (send_for(timing.warm_up), Window::open(target.pids));
-    let records = send_for(timing.length) - before;
-    let rate = window.close(records, records * value.len() as u64);
+    timing.warm_until_level(&mut send_for);
+    let rate = send_for(timing.length);
     producer.purge(PurgeConfig::default().queue());
     producer.flush(LIMIT).expect("the rest delivered");
     rate
@@ -170,8 +187,7 @@ pub fn consume(Target { broker, pids, topic, .. }: Target) -> Rate {
     // Asked beforehand: a fetch that finds the end waits for more first.
     let asking: BaseConsumer = config(broker, &[]).create().expect("a consumer's configuration");
     let (_, end) = eventually("the end of the partition", LIMIT, || asking.fetch_watermarks(topic, 0, LIMIT).ok());
-    // By default the client stops fetching for a second whenever its own queue is full.
-    let consumer = reader_with(broker, topic, &[0], &[("fetch.queue.backoff.ms", "1")]);
+    let consumer = eager_reader(broker, topic);
     let (mut records, mut bytes, mut window) = (0, 0, None);
     let mut last = Instant::now();
     loop {
@@ -192,6 +208,24 @@ pub fn consume(Target { broker, pids, topic, .. }: Target) -> Rate {
         }
     }
     window.expect("the first record opened it").close(records, bytes)
+}
+
+/// The same with one new consumer after the other, until their times add up to the length.
+pub fn consume_repeatedly(target: Target, timing: Timing) -> Rate {
+    let read_for = |time: Duration| {
+        let mut rate = consume(target);
+        while rate.seconds() < time.as_secs_f64() {
+            rate += consume(target);
+        }
+        rate
+    };
+    timing.warm_until_level(read_for);
+    read_for(timing.length)
+}
+
+/// A consumer of partition 0. By default the client would stop fetching for a second whenever its own queue is full.
+fn eager_reader(broker: &str, topic: &str) -> BaseConsumer {
+    reader_with(broker, topic, &[0], &[("fetch.queue.backoff.ms", "1")])
 }
 
 /// Remembers how long each acknowledgement took.
@@ -304,7 +338,7 @@ pub fn one_by_one(from: Target, (to, topic): (&str, &str), timing: Timing) -> (V
 /// Reads up to so many records that are not empty from partition 0, for at most `limit` after the first. Returns how many came, and
 /// the time since the first.
 pub fn read_for(broker: &str, topic: &str, records: usize, limit: Duration) -> (usize, Duration) {
-    let consumer = reader_with(broker, topic, &[0], &[("fetch.queue.backoff.ms", "1")]);
+    let consumer = eager_reader(broker, topic);
     let (mut read, mut first) = (0, None::<Instant>);
     while read < records && first.is_none_or(|first| first.elapsed() < limit) {
         if next_record(&consumer, false) != Some(0) {

@@ -36,6 +36,7 @@ mod scenarios;
 mod sizing;
 mod soak;
 mod starts;
+mod timing;
 mod traffic;
 
 use std::path::Path;
@@ -43,10 +44,11 @@ use std::path::Path;
 use waybill_compat_tests::librdkafka::create_topic;
 use waybill_compat_tests::network::{Data, Network};
 
-use load::{Target, Timing, consume, latency, produce_bulk};
+use load::{Target, consume, latency, produce_bulk};
 use options::{Options, USAGE};
 use report::Report;
 use scenarios::{CONSUMED, PRODUCTIONS, Production};
+use timing::Timing;
 
 fn main() {
     let options = Options::parse(std::env::args().skip(1)).unwrap_or_else(|reason| {
@@ -85,7 +87,6 @@ fn main() {
     if let Some(other) = &options.against {
         let results = against::compare(other, &options).unwrap_or_else(|reason| fail(&reason));
         println!("{results}");
-        write(options.json.as_deref(), || results.to_json());
         write(options.plot.as_deref(), || against::plot::svg(&results));
         return;
     }

@@ -11,8 +11,9 @@ use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{create_topic, read_all};
 use waybill_compat_tests::process::{processor_time, resident_bytes, socket_count, written_bytes};
 
-use crate::load::{Pace, Target, Timing, produce_paced};
+use crate::load::{Pace, Target, produce_paced};
 use crate::options::Options;
+use crate::timing::Timing;
 use crate::traffic::{Connections, Links};
 
 /// The size with which larger networks are compared.

@@ -7,13 +7,15 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::against::Other;
-use crate::load::Timing;
+use crate::against::setup::Setup;
 use crate::members;
 use crate::starts::History;
+use crate::timing::Timing;
 
 /// What is printed after a mistake.
 pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
-             [--against kafka|PATH [--rounds N] [--plot FILE] [--three-nodes]] [--starts GB:BATCHES,...] [--soak GB]
+             [--against kafka|PATH [--rounds N] [--plot FILE] [--setups owner-1,owner-3,network]]
+             [--starts GB:BATCHES,...] [--soak GB]
              [--balance [--pause-ms N]] [--sizing] [--distance MS [--loss PERCENT] [--backlog-mb N] [--minutes N]]
              [--organisations N] [--files [--rounds N | --distance MS]]";
 
@@ -24,8 +26,8 @@ const WARM_UP_MAX: Duration = Duration::from_secs(3);
 pub struct Options {
     /// What Waybill is compared with.
     pub against: Option<Other>,
-    /// Whether the sender has three nodes.
-    pub three_nodes: bool,
+    /// The setups that are compared; all if it is empty.
+    pub setups: Vec<Setup>,
     /// Fewer and shorter measurements.
     pub short: bool,
     /// Words of the names that are wanted; all are if it is empty.
@@ -67,7 +69,9 @@ impl Options {
                 "--against" => options.against = Some(parsed(&flag, &value()?)?),
                 "--balance" => options.balance = true,
                 "--pause-ms" => options.pause = Some(Duration::from_millis(parsed(&flag, &value()?)?)),
-                "--three-nodes" => options.three_nodes = true,
+                "--setups" => {
+                    options.setups = value()?.split(',').map(|name| parsed(&flag, name)).collect::<Result<_, _>>()?
+                }
                 "--short" => options.short = true,
                 "--seconds" => {
                     let length = Duration::try_from_secs_f64(parsed(&flag, &value()?)?).ok();
@@ -107,8 +111,8 @@ impl Options {
         if options.against.is_none() && (options.plot.is_some() || options.rounds.is_some() && !options.files) {
             return Err("--plot needs --against, and --rounds needs --against or --files".into());
         }
-        if options.three_nodes && !matches!(options.against, Some(Other::Build(_))) {
-            return Err("--three-nodes needs --against with another build".into());
+        if options.against.is_none() && !options.setups.is_empty() {
+            return Err("--setups needs --against".into());
         }
         if !options.balance && options.pause.is_some() {
             return Err("--pause-ms needs --balance".into());
@@ -129,11 +133,16 @@ impl Options {
     pub fn timing(&self) -> Timing {
         let seconds = match self.against {
             _ if self.short => 1,
-            Some(_) => 5,
+            Some(_) => 20,
             None => 10,
         };
         let length = self.length.unwrap_or(Duration::from_secs(seconds));
         Timing { warm_up: WARM_UP_MAX.min(length / 3), length }
+    }
+
+    /// Whether measurements are so short that their warm-up is shortened too.
+    pub fn cuts_warm_up(&self) -> bool {
+        self.timing().warm_up < WARM_UP_MAX
     }
 
     /// For how long idle nodes are watched. Linux counts their processor time in hundredths of a second.

@@ -4,21 +4,35 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use waybill_compat_tests::process::{processor_time, resident_bytes};
+use waybill_compat_tests::process::{processor_time, resident_bytes, thread_time};
 
 /// A measurement under way.
 pub struct Window {
     pids: Vec<u32>,
+    load_pid: u32,
     started: Instant,
     network: Duration,
     load: Duration,
+    compiling: Duration,
 }
 
 impl Window {
     /// Begins to count time, and the processor time of the network's processes and of this one.
     pub fn open(pids: &[u32]) -> Self {
-        let (network, load) = (processor_time_of(pids), processor_time(std::process::id()));
-        Self { pids: pids.to_vec(), started: Instant::now(), network, load }
+        Self::open_with(pids, std::process::id())
+    }
+
+    /// The same where another process makes the load.
+    pub fn open_with(pids: &[u32], load_pid: u32) -> Self {
+        let (network, load) = (processor_time_of(pids), processor_time(load_pid));
+        Self {
+            pids: pids.to_vec(),
+            load_pid,
+            started: Instant::now(),
+            network,
+            load,
+            compiling: compiling_time(pids, load_pid),
+        }
     }
 
     /// Ends the measurement of so many records, with so many bytes in their values.
@@ -28,9 +42,16 @@ impl Window {
             bytes,
             seconds: self.started.elapsed().as_secs_f64(),
             network_cpu_seconds: (processor_time_of(&self.pids) - self.network).as_secs_f64(),
-            load_cpu_seconds: (processor_time(std::process::id()) - self.load).as_secs_f64(),
+            load_cpu_seconds: (processor_time(self.load_pid) - self.load).as_secs_f64(),
+            // Java ends compilers that are idle.
+            compiling_seconds: compiling_time(&self.pids, self.load_pid).saturating_sub(self.compiling).as_secs_f64(),
         }
     }
+}
+
+fn compiling_time(pids: &[u32], load_pid: u32) -> Duration {
+    // HotSpot's `C1 CompilerThread0` and its like, of which Linux keeps 15 characters.
+    pids.iter().chain([&load_pid]).map(|pid| thread_time(*pid, " CompilerThre")).sum()
 }
 
 /// How much in how long, and at what cost.
@@ -40,9 +61,36 @@ pub struct Rate {
     seconds: f64,
     network_cpu_seconds: f64,
     load_cpu_seconds: f64,
+    compiling_seconds: f64,
+}
+
+impl std::ops::AddAssign for Rate {
+    fn add_assign(&mut self, later: Rate) {
+        self.records += later.records;
+        self.bytes += later.bytes;
+        self.seconds += later.seconds;
+        self.network_cpu_seconds += later.network_cpu_seconds;
+        self.load_cpu_seconds += later.load_cpu_seconds;
+        self.compiling_seconds += later.compiling_seconds;
+    }
 }
 
 impl Rate {
+    /// How long it was measured.
+    pub fn seconds(&self) -> f64 {
+        self.seconds
+    }
+
+    /// The processor time of the network and of the load, in seconds for each gigabyte.
+    pub fn cpu_seconds_per_gb(&self) -> [f64; 2] {
+        [self.network_cpu_seconds, self.load_cpu_seconds].map(|seconds| seconds / self.gigabytes())
+    }
+
+    /// How many processors Java's compilers have kept busy, in brokers and load.
+    pub fn compiling_share(&self) -> f64 {
+        self.compiling_seconds / self.seconds
+    }
+
     fn gigabytes(&self) -> f64 {
         self.bytes as f64 / 1e9
     }
@@ -161,8 +209,7 @@ impl fmt::Display for Report {
         )?;
         for RateRow { name, rate, resident_mb } in &self.rates {
             let (mb, records) = (rate.mb_per_second(), rate.records_per_second());
-            let network = rate.network_cpu_seconds / rate.gigabytes();
-            let load = rate.load_cpu_seconds / rate.gigabytes();
+            let [network, load] = rate.cpu_seconds_per_gb();
             writeln!(f, "{name:<40} {mb:>8.0} {records:>11.0} {network:>16.1} {load:>13.1} {resident_mb:>8.0}")?;
         }
         writeln!(f, "\n{:<40} {:>8} {:>8} {:>8} {:>8}", "", "p50 ms", "p99 ms", "p99.9 ms", "max ms")?;

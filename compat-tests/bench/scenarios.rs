@@ -10,12 +10,15 @@ pub struct Production {
     pub batch_bytes: u32,
     /// How long a batch may wait to become full. Long enough for that at any speed measured so far.
     pub linger_ms: u32,
-    /// Whether the producer is idempotent: a sequence number on each batch, at most five requests in flight.
+    /// Whether the producer is idempotent. librdkafka then has one request in flight for a partition: its limit of five counts
+    /// records.
     pub idempotent: bool,
+    /// The most requests in flight, unless that is the client's default.
+    pub in_flight: Option<u32>,
 }
 
 /// Records of 1 KiB, 100 B and 10 KiB in batches of 1 MB, 64 KiB and 16 KiB, the last being the Java client's default.
-pub const PRODUCTIONS: [Production; 11] = [
+pub const PRODUCTIONS: [Production; 12] = [
     production("produce-1KiB-1MB", 1_024, 1_000_000, 50),
     production("produce-1KiB-64KiB", 1_024, 65_536, 10),
     production("produce-1KiB-16KiB", 1_024, 16_384, 5),
@@ -27,6 +30,7 @@ pub const PRODUCTIONS: [Production; 11] = [
     production("produce-10KiB-16KiB", 10_240, 16_384, 5),
     idempotent(production("produce-1KiB-1MB-idempotent", 1_024, 1_000_000, 50)),
     idempotent(production("produce-1KiB-16KiB-idempotent", 1_024, 16_384, 5)),
+    Production { in_flight: Some(5), ..production("produce-1KiB-16KiB-five-requests", 1_024, 16_384, 5) },
 ];
 
 /// The topic that is consumed, at the sender and at its partner.
@@ -46,17 +50,19 @@ impl Production {
     }
 
     /// What librdkafka is told.
-    pub fn settings(&self) -> [(&'static str, String); 3] {
-        [
+    pub fn settings(&self) -> Vec<(&'static str, String)> {
+        let mut settings = vec![
             ("batch.size", self.batch_bytes.to_string()),
             ("linger.ms", self.linger_ms.to_string()),
             ("enable.idempotence", self.idempotent.to_string()),
-        ]
+        ];
+        settings.extend(self.in_flight.map(|requests| ("max.in.flight", requests.to_string())));
+        settings
     }
 }
 
 const fn production(name: &'static str, record_bytes: usize, batch_bytes: u32, linger_ms: u32) -> Production {
-    Production { name, record_bytes, batch_bytes, linger_ms, idempotent: false }
+    Production { name, record_bytes, batch_bytes, linger_ms, idempotent: false, in_flight: None }
 }
 
 const fn idempotent(production: Production) -> Production {

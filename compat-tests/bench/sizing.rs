@@ -12,7 +12,8 @@ use waybill_compat_tests::network::{Data, Network, ORGANISATIONS};
 use waybill_compat_tests::process::resident_bytes;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use crate::load::{Pace, Target, Timing, consume, fill, produce_paced};
+use crate::load::{Pace, Target, consume, fill, produce_paced};
+use crate::timing::Timing;
 use crate::traffic::Connections;
 
 /// Of the first three organisations.

@@ -143,7 +143,17 @@ fn memory_bytes(pid: u32, field: &str) -> u64 {
 
 /// Processor time that a process has used, user and system.
 pub fn processor_time(pid: u32) -> Duration {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("a running process");
+    time_in(&fs::read_to_string(format!("/proc/{pid}/stat")).expect("a running process"))
+}
+
+/// The same for its running threads that have this in their names.
+pub fn thread_time(pid: u32, name: &str) -> Duration {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("a running process");
+    let stats = threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("stat")).ok());
+    stats.filter(|stat| stat.contains(name)).map(|stat| time_in(&stat)).sum()
+}
+
+fn time_in(stat: &str) -> Duration {
     // The second field is the program's name in parentheses and may hold spaces; the 14th and 15th are times.
     let after_name = stat.rsplit_once(')').expect("proc(5)").1;
     let ticks: u64 =

@@ -16,7 +16,8 @@ use waybill_compat_tests::librdkafka::create_topic;
 use waybill_compat_tests::network::{Data, Network};
 
 use super::results::Figure;
-use crate::load::{Pace, Target, Timing, produce_paced};
+use crate::load::{Pace, Target, produce_paced};
+use crate::timing::Timing;
 
 const WITNESS: &str = "notary";
 /// Evidence and checkpoints are gathered for about a second before they are written.

@@ -4,14 +4,15 @@ use std::fs;
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 use std::thread;
-use std::time::Duration;
 
 use tempfile::NamedTempFile;
 use waybill_compat_tests::client::{Installed, Toolchain};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{internet, process};
 
-use crate::load::{Target, Timing};
+use crate::load::Target;
+use crate::report::{Rate, Window};
+use crate::timing::Timing;
 
 /// `KAFKA_JVM_PERFORMANCE_OPTS` of `kafka-run-class.sh`.
 pub const PERFORMANCE: [&str; 7] = [
@@ -83,11 +84,11 @@ impl Drop for Jvm {
     }
 }
 
-/// MB/s of `kafka-producer-perf-test.sh` with records of 1 KiB and no setting of the producer, by its own periodic reports.
-pub fn producer_performance(target: Target, timing: Timing) -> f64 {
+/// The rate of `kafka-producer-perf-test.sh` with records of 1 KiB and no setting of the producer, by its own periodic reports.
+pub fn producer_performance(target: Target, timing: Timing) -> Rate {
     const RECORD_BYTES: u32 = 1_024;
     /// Each turn has a new JVM, which needs a longer warm-up than librdkafka.
-    const WARM_UP_FACTOR: u32 = 6;
+    const WARM_UP_FACTOR: u32 = 3;
     let mut command = command(&PERFORMANCE);
     command.args(["-Xmx512M", "-Duser.language=en", "-Duser.country=US", "org.apache.kafka.tools.ProducerPerformance"]);
     command.args(["--bootstrap-server", target.broker, "--topic", target.topic, "--throughput", "-1"]);
@@ -100,26 +101,24 @@ pub fn producer_performance(target: Target, timing: Timing) -> f64 {
         "200",
     ]);
     let mut producer = Jvm::spawn(&mut command);
-    let mut reports_after = |time, known: usize| {
+    let mut counted = records_at_next_report(&mut producer);
+    // From report to report: a producer that stalls reports nothing meanwhile.
+    let mut run_for = |time| {
+        let (before, window) = (counted, Window::open_with(target.pids, producer.pid()));
         thread::sleep(time);
-        eventually("a report of ProducerPerformance", LIMIT, || {
-            producer.expect_running();
-            let reports: Vec<_> = producer.output().lines().filter_map(records_and_seconds).skip(known).collect();
-            (!reports.is_empty()).then_some(reports)
-        })
+        counted = records_at_next_report(&mut producer);
+        window.close(counted - before, (counted - before) * u64::from(RECORD_BYTES))
     };
-    reports_after(Duration::ZERO, 0);
-    let skipped = reports_after(timing.warm_up * WARM_UP_FACTOR, 0).len();
-    // Up to the first report after the end: a producer that stalls reports nothing meanwhile.
-    let known = reports_after(timing.length, 0).len();
-    reports_after(Duration::ZERO, known);
-    let (records, seconds): (Vec<_>, Vec<_>) = reports_after(Duration::ZERO, skipped).into_iter().unzip();
-    records.iter().sum::<f64>() * f64::from(RECORD_BYTES) / 1e6 / seconds.iter().sum::<f64>()
+    Timing { warm_up: timing.warm_up * WARM_UP_FACTOR, ..timing }.warm_until_level(&mut run_for);
+    run_for(timing.length)
 }
 
-/// Reads `4000 records sent, 20000.0 records/sec (...`.
-fn records_and_seconds(line: &str) -> Option<(f64, f64)> {
-    let (records, rest) = line.split_once(" records sent, ")?;
-    let (records, rate): (f64, f64) = (records.parse().ok()?, rest.split_once(" records/sec")?.0.parse().ok()?);
-    (rate > 0.0).then(|| (records, records / rate))
+/// Waits for another line like `4000 records sent, ...`, and adds up all of them.
+fn records_at_next_report(producer: &mut Jvm) -> u64 {
+    let mut records = || {
+        producer.expect_running();
+        producer.output().lines().filter_map(|line| line.split_once(" records sent, ")?.0.parse::<u64>().ok()).sum()
+    };
+    let known: u64 = records();
+    eventually("a report of ProducerPerformance", LIMIT, || Some(records()).filter(|now| *now > known))
 }

@@ -72,7 +72,7 @@ impl System for Kafka {
         &self.bootstrap
     }
 
-    fn needs_warm_up(&self) -> bool {
+    fn compiles_while_running(&self) -> bool {
         true
     }
 }

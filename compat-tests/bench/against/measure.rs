@@ -1,4 +1,4 @@
-//! One turn of one system at one workload.
+//! The turns of one system at one workload.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -11,36 +11,43 @@ use waybill_compat_tests::wait::LIMIT;
 
 use super::results::Figure;
 use super::system::System;
-use super::workloads::{SMALL_BATCHES, Work, Workload};
+use super::workloads::{DEEP_QUEUE, Work};
 use super::{disk, java};
-use crate::load::{Pace, Target, Timing, consume, fill, produce_bulk, produce_paced};
-use crate::report::{megabytes, percentile_ms, processor_time_of};
+use crate::load::{Pace, Target, consume_repeatedly, fill, produce_and_read, produce_bulk, produce_paced};
+use crate::report::{Rate, megabytes, percentile_ms, processor_time_of};
 use crate::scenarios::Production;
+use crate::timing::Timing;
 
-/// A consumer reads so many records of 1 KiB for each second of a measurement.
-const CONSUMED_PER_SECOND: f64 = 200_000.0;
+/// The records of a backlog: a gigabyte, which is far more than a node keeps in its own memory.
+const BACKLOG_RECORDS: usize = 1_000_000;
+/// Both systems remove a deleted topic's files after about a second.
+const REMOVED_AFTER: Duration = Duration::from_millis(1_200);
 
-/// A turn, and the topics that it has made. Whatever fails in it panics.
+/// A turn. Whatever fails in it panics.
 pub struct Turn<'a> {
     system: &'a dyn System,
-    workload: &'a Workload,
+    work: Work,
     timing: Timing,
     pids: Vec<u32>,
-    topics: Vec<String>,
+    topics: &'a mut Vec<String>,
 }
 
 impl<'a> Turn<'a> {
-    /// A turn of a running system.
-    pub fn new(system: &'a dyn System, workload: &'a Workload, timing: Timing) -> Self {
-        Self { system, workload, timing, pids: system.pids(), topics: Vec::new() }
+    /// A turn of a running system, with the topics that its turn before has left.
+    pub fn new(system: &'a dyn System, work: Work, timing: Timing, topics: &'a mut Vec<String>) -> Self {
+        Self { system, work, timing, pids: system.pids(), topics }
     }
 
     /// Does the work. There is no figure if it does not apply to this system.
     pub fn measure(&mut self) -> Vec<Figure> {
         let (system, timing) = (self.system, self.timing);
-        match self.workload.work {
-            Work::Java => vec![Figure::speed("MB/s", java::producer_performance(self.topic(1), timing))],
-            Work::Produce(production) => vec![self.produce(production, 1)],
+        match self.work {
+            Work::Java => throughput(&java::producer_performance(self.topic(1), timing)),
+            Work::Produce(production) => throughput(&produce_bulk(self.topic(1), production, timing)),
+            Work::Exchange(production) => {
+                let reader = system.partner().unwrap_or(system.sender());
+                throughput(&produce_and_read(self.topic(1), reader, production, timing))
+            }
             Work::Latency(per_second) => {
                 let pace = Pace { per_second, unbatched: false };
                 let (mut times, _) = produce_paced(self.topic(1), pace, timing, Instant::now());
@@ -48,24 +55,22 @@ impl<'a> Turn<'a> {
                     .map(|(unit, share)| Figure::cost(unit, percentile_ms(&mut times, share)))
                     .into()
             }
-            Work::Consume => self.consume(),
+            Work::Consume(production) => self.consume(production),
             Work::Cpu(per_second) => {
                 let pace = Pace { per_second, unbatched: true };
                 let (_, rate) = produce_paced(self.topic(1), pace, timing, Instant::now());
                 vec![Figure::cost("CPU ms/batch", rate.cpu_ms_per_record())]
-            }
-            Work::Memory => {
-                self.produce(Production::named(SMALL_BATCHES), 1);
-                vec![Figure::cost("MB resident", megabytes(self.pids.iter().copied().map(resident_bytes).sum()))]
             }
             Work::Disk(per_second) => {
                 system.binary().map_or_else(Vec::new, |binary| disk::per_batch(binary, per_second, timing.length))
             }
             Work::Partitions(count) => {
                 let before = system.view_changes();
-                let mut figures = vec![self.produce(Production::named(SMALL_BATCHES), count)];
+                let mut figures = throughput(&produce_bulk(self.topic(count), Production::named(DEEP_QUEUE), timing));
+                let resident = system.replica_pids().into_iter().map(resident_bytes).sum();
+                figures.push(Figure::cost("MB resident", megabytes(resident)));
                 let changes = system.view_changes().zip(before).map(|(after, before)| after - before);
-                figures.extend(changes.map(|changes| Figure::cost("view changes", changes)));
+                figures.extend(changes.map(|changes| Figure::detail("view changes", changes)));
                 figures
             }
             Work::CreateTopics(count) => vec![Figure::cost("s", self.create(count, 1).as_secs_f64())],
@@ -73,26 +78,30 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// Ends the turn.
-    pub fn delete_topics(self) {
-        if !self.topics.is_empty() {
+    /// Deletes the topics. A backlog stays until the last turn.
+    pub fn end(self, is_last: bool) {
+        if !self.topics.is_empty() && (is_last || !matches!(self.work, Work::Consume(_))) {
             let topics: Vec<_> = self.topics.iter().map(String::as_str).collect();
             expect_all("DeleteTopics", &delete_topics(self.system.sender(), &topics));
+            self.topics.clear();
+            thread::sleep(REMOVED_AFTER);
         }
     }
 
-    fn produce(&mut self, production: &Production, partitions: i32) -> Figure {
-        let timing = self.timing;
-        Figure::speed("MB/s", produce_bulk(self.topic(partitions), production, timing).mb_per_second())
-    }
-
-    fn consume(&mut self) -> Vec<Figure> {
-        let (system, records) = (self.system, (self.timing.length.as_secs_f64() * CONSUMED_PER_SECOND).ceil());
-        let target = self.topic(1);
-        fill(target.broker, target.topic, records as usize, 1_024, &[("batch.size", "1000000"), ("linger.ms", "50")]);
-        system.settle(LIMIT);
-        let places = [("MB/s at sender", system.sender()), ("MB/s at partner", system.partner())];
-        places.map(|(unit, broker)| Figure::speed(unit, consume(Target { broker, ..target }).mb_per_second())).into()
+    fn consume(&mut self, production: &Production) -> Vec<Figure> {
+        if self.topics.is_empty() {
+            let (target, settings) = (self.topic(1), production.settings());
+            let settings: Vec<_> = settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
+            fill(target.broker, target.topic, BACKLOG_RECORDS, production.record_bytes, &settings);
+            self.system.settle(LIMIT);
+        }
+        let (pids, topic) = (&self.pids, &self.topics[0]);
+        let read = |broker| consume_repeatedly(Target { broker, pids, topic, partitions: 1 }, self.timing);
+        let at_sender = read(self.system.sender());
+        let mut figures = throughput(&at_sender);
+        figures
+            .insert(1, Figure::speed("MB/s at partner", self.system.partner().map_or(at_sender, read).mb_per_second()));
+        figures
     }
 
     fn idle(&mut self, thousands: usize) -> Figure {
@@ -119,7 +128,7 @@ impl<'a> Turn<'a> {
     fn create(&mut self, count: usize, partitions: i32) -> Duration {
         static NUMBER: AtomicUsize = AtomicUsize::new(0);
         // `default.readers` leaves out names that begin with an underscore.
-        let prefix = if self.workload.prefetched { "shared" } else { "_private" };
+        let prefix = if self.work.is_shared() { "shared" } else { "_private" };
         let first = self.topics.len();
         self.topics.extend((0..count).map(|_| format!("{prefix}-{}", NUMBER.fetch_add(1, Ordering::Relaxed))));
         let topics: Vec<_> = self.topics[first..].iter().map(String::as_str).collect();
@@ -128,6 +137,16 @@ impl<'a> Turn<'a> {
         expect_all("CreateTopics", &results);
         took
     }
+}
+
+fn throughput(rate: &Rate) -> Vec<Figure> {
+    let ([brokers, clients], speed) = (rate.cpu_seconds_per_gb(), rate.mb_per_second());
+    assert!(speed > 0.0, "no record has come through");
+    vec![
+        Figure::speed("MB/s", speed),
+        Figure::detail("brokers' CPU s/GB", brokers),
+        Figure::detail("clients' CPU s/GB", clients),
+    ]
 }
 
 fn expect_all(request: &str, results: &[TopicResult]) {

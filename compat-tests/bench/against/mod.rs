@@ -1,12 +1,11 @@
 //! Waybill beside Apache Kafka, or beside another build of itself: ratios of one run.
 //!
-//! All systems run throughout, and take turns at each of the [`workloads`] (A B A B), `--rounds` times (3) for `--seconds` (5). A
-//! turn has topics of its own, and ends when they are deleted and the system is quiet. Each round gives one ratio. A system that
-//! fails is shown as failed in that workload, and starts anew without its data.
+//! Each [`setup`] has a system beside it. They take turns at each of the [`workloads`] (A B A B), `--rounds` times (3) for
+//! `--seconds` (20), each time after warming up until the throughput is level. A turn ends when its topics are deleted and the
+//! system is quiet. Each round gives one ratio. A workload in which a system fails has a note instead of rows.
 //!
-//! `--short` has two rounds of one second, no single Kafka broker and, unless `--only` chooses, fewer workloads. It also gives
-//! Java's compiler less time, so figures to publish come from the long form. `--plot FILE` draws the ratios.
-//! With `--three-nodes`, the sender has three nodes in both builds.
+//! `--json FILE` is written after each workload, and what it already has is not measured again. `--plot FILE` draws the ratios.
+//! `--short` has two rounds of one second, and gives Java's compiler too little time: it only shows that everything runs.
 
 mod disk;
 pub mod java;
@@ -14,33 +13,35 @@ pub mod kafka;
 mod measure;
 pub mod plot;
 mod results;
+pub mod setup;
 mod system;
-mod three_nodes;
 mod waybill;
 mod workloads;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use waybill_compat_tests::binary;
-use waybill_compat_tests::network::Data;
 use waybill_compat_tests::process::is_running;
 
-use crate::load::Timing;
 use crate::options::Options;
+use crate::timing::Timing;
 use kafka::Kafka;
 use measure::Turn;
-use results::Results;
+use results::{Conditions, Figure, Results};
+use setup::Setup;
 use system::System;
-use three_nodes::ThreeNodes;
-use waybill::Waybill;
+use waybill::{Installation, Waybill};
 use workloads::{Work, Workload};
+
+/// A new JVM warms up so many times as long as a turn does, at least.
+const FIRST_WARM_UP_FACTOR: u32 = 15;
 
 /// What Waybill is compared with.
 pub enum Other {
-    /// Apache Kafka with three brokers, and with one.
+    /// Apache Kafka.
     Kafka,
     /// This build of `waybill`.
     Build(PathBuf),
@@ -58,104 +59,141 @@ impl FromStr for Other {
     }
 }
 
+impl Other {
+    fn build(&self) -> Option<&Path> {
+        match self {
+            Other::Kafka => None,
+            Other::Build(binary) => Some(binary),
+        }
+    }
+
+    /// The names of the two systems that are compared in a setup.
+    fn pair(&self, setup: Setup) -> [String; 2] {
+        let other = match self {
+            Other::Kafka => Kafka::new(setup.brokers()).name(),
+            Other::Build(_) => format!("other-{}", setup.name()),
+        };
+        [setup.name().into(), other]
+    }
+}
+
 /// Runs the comparison. Every process has ended when it returns.
 pub fn compare(other: &Other, options: &Options) -> Result<Results, String> {
-    let workloads = workloads::chosen(options)?;
-    if matches!(other, Other::Kafka) || workloads.iter().any(|workload| matches!(workload.work, Work::Java)) {
+    let (mut workloads, file) = (workloads::chosen(options)?, options.json.as_deref());
+    let conditions = Conditions {
+        build: fingerprint(binary::waybill())?,
+        other_build: other.build().map(fingerprint).transpose()?,
+        rounds: options.rounds(),
+        seconds: options.timing().length.as_secs_f64(),
+    };
+    let results = Results::resume(file, conditions)?;
+    results.save(file)?;
+    workloads.iter_mut().for_each(|Workload { name, setups, .. }| setups.retain(|setup| !results.has(*setup, name)));
+    workloads.retain(|workload| !workload.setups.is_empty());
+    if workloads.iter().any(|workload| matches!(workload.work, Work::Java) || other.build().is_none()) {
         java::install()?;
     }
-    let (data, other_data, networks);
-    data = Data::run_by(binary::waybill());
-    let mut systems: Vec<Box<dyn System>> = vec![Box::new(Waybill::new("waybill", &data))];
-    match other {
-        Other::Build(other) if options.three_nodes => {
-            networks = [("waybill", binary::waybill()), ("other", other)]
-                .map(|(name, binary)| (name, binary, ThreeNodes::found(binary)));
-            systems = networks
-                .iter()
-                .map(|(name, binary, network)| Box::new(ThreeNodes::new(name, binary, network)) as _)
-                .collect();
-        }
-        Other::Build(binary) => {
-            other_data = Data::run_by(binary);
-            systems.push(Box::new(Waybill::new("other", &other_data)));
-        }
-        Other::Kafka => {
-            systems.push(Box::new(Kafka::new(3)));
-            if !options.short {
-                systems.push(Box::new(Kafka::new(1)));
-            }
-        }
+    let mut installations = Vec::new();
+    for setup in Setup::ALL.into_iter().filter(|setup| workloads.iter().any(|it| it.setups.contains(setup))) {
+        let builds = other.pair(setup).into_iter().zip([binary::waybill()].into_iter().chain(other.build()));
+        installations.extend(builds.map(|(name, binary)| Installation::new(name, setup, binary)));
     }
-    let results = Results::new(systems.iter().map(|system| system.name()).collect(), options);
-    let mut run = Run { options, results, started: Instant::now() };
-    systems.iter_mut().for_each(|system| run.start(system.as_mut()));
-    workloads.iter().for_each(|workload| run.alternate(&mut systems, workload));
+    // Each starts with its first turn.
+    let mut systems: Vec<Box<dyn System>> = installations.iter().map(|it| Box::new(Waybill::new(it)) as _).collect();
+    systems.extend([1, 3].map(|brokers| Box::new(Kafka::new(brokers)) as _));
+    let mut run = Run { options, other, results, started: Instant::now() };
+    for workload in &workloads {
+        run.alternate(&mut systems, workload);
+        run.results.save(file)?;
+    }
     Ok(run.results)
+}
+
+fn fingerprint(binary: &Path) -> Result<String, String> {
+    let bytes = std::fs::read(binary).map_err(|error| format!("cannot read {}: {error}", binary.display()))?;
+    Ok(ring::digest::digest(&ring::digest::SHA256, &bytes).as_ref()[..6]
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect())
 }
 
 struct Run<'a> {
     options: &'a Options,
+    other: &'a Other,
     results: Results,
     started: Instant,
 }
 
+/// One system's turns at one workload.
+struct Series<'a> {
+    system: &'a mut dyn System,
+    topics: Vec<String>,
+    /// None after a failure.
+    figures: Option<Vec<Figure>>,
+}
+
 impl Run<'_> {
     fn alternate(&mut self, systems: &mut [Box<dyn System + '_>], workload: &Workload) {
-        for _ in 0..self.options.rounds() {
-            for system in systems.iter_mut() {
-                if !self.results.has_failed(&workload.name, &system.name()) {
-                    self.take_turn(system.as_mut(), workload);
-                }
+        let pairs: Vec<_> = workload.setups.iter().map(|setup| self.other.pair(*setup)).collect();
+        let mut all: Vec<_> = systems
+            .iter_mut()
+            .filter(|system| pairs.as_flattened().contains(&system.name()))
+            .map(|system| Series { system: system.as_mut(), topics: Vec::new(), figures: Some(Vec::new()) })
+            .collect();
+        // Those that are compared take their turns next to each other.
+        all.sort_by_key(|series| pairs.as_flattened().iter().position(|name| *name == series.system.name()));
+        for rounds_left in (0..self.options.rounds()).rev() {
+            all.iter_mut().for_each(|series| self.take_turn(series, workload, rounds_left == 0));
+        }
+        let figures = |name: String| all.iter().find(|series| series.system.name() == name)?.figures.as_ref();
+        for (setup, pair) in workload.setups.iter().zip(pairs) {
+            if let [Some(ours), Some(theirs)] = pair.map(figures) {
+                self.results.add(*setup, workload.name, ours, theirs);
             }
         }
     }
 
-    fn take_turn(&mut self, system: &mut dyn System, workload: &Workload) {
-        let (name, mut is_measured) = (system.name(), false);
+    fn take_turn(&mut self, Series { system, topics, figures }: &mut Series, workload: &Workload, is_last: bool) {
+        let (name, Some(mut earlier)) = (system.name(), figures.take()) else { return };
         let outcome = caught(|| {
             if system.pids().is_empty() {
-                self.start(system);
+                self.start(*system);
             }
-            let mut turn = Turn::new(system, workload, self.options.timing());
-            let figures = turn.measure();
+            let mut turn = Turn::new(*system, workload.work, self.options.timing(), topics);
+            let measured = turn.measure();
             // Both systems go on without one broker, but that is another measurement.
             assert!(system.pids().into_iter().all(is_running), "a broker has ended");
-            for figure in figures {
-                self.tell(&format!("{name}: {} {}: {:.2}", workload.name, figure.unit, figure.value));
-                self.results.add(&workload.name, &name, figure);
-            }
-            is_measured = true;
-            turn.delete_topics();
+            let told: Vec<_> = measured.iter().map(|figure| format!("{:.2} {}", figure.value, figure.unit)).collect();
+            self.tell(&format!("{name}: {}: {}", workload.name, told.join(", ")));
+            earlier.extend(measured);
+            *figures = Some(earlier);
+            turn.end(is_last);
             if !system.settle(self.patience()) {
                 self.results.note(format!("{name} was still busy {:?} after {}", self.patience(), workload.name));
             }
         });
         if let Err(reason) = outcome {
             system.stop();
-            if is_measured {
-                self.results.note(format!("{name} could not clean up after {}: {reason}", workload.name));
-            } else {
-                self.results.fail(&workload.name, &name, &reason);
-            }
+            topics.clear();
+            let what = if figures.is_some() { "could not clean up after" } else { "failed in" };
+            self.results.note(format!("{name} {what} {}: {reason}", workload.name));
         }
     }
 
     fn start(&mut self, system: &mut dyn System) {
         self.tell(&format!("{} starts", system.name()));
         system.start();
-        if system.needs_warm_up() {
+        if system.compiles_while_running() {
             self.tell(&format!("{} warms up", system.name()));
-            if self.options.short {
+            if self.options.cuts_warm_up() {
                 self.results
-                    .note("Java is still compiling Kafka after the short warm-up: that favours Waybill.".into());
+                    .note("Java is still compiling Kafka after so short a warm-up: that favours Waybill.".into());
             }
-            for (workload, seconds) in workloads::warm_up() {
-                let length = Duration::from_secs(if self.options.short { seconds } else { 4 * seconds });
-                let mut turn = Turn::new(system, &workload, Timing { warm_up: Duration::ZERO, length });
-                turn.measure();
-                turn.delete_topics();
-            }
+            let (warm_up, mut topics) = (self.options.timing().warm_up * FIRST_WARM_UP_FACTOR, Vec::new());
+            let timing = Timing { warm_up, length: Duration::from_secs(1) };
+            let mut turn = Turn::new(system, workloads::warm_up(), timing, &mut topics);
+            turn.measure();
+            turn.end(true);
         }
         system.settle(self.patience());
     }

@@ -1,4 +1,4 @@
-//! The ratios as a picture: a panel for each other system, a dot for each median, and a line from the least to the greatest.
+//! The ratios as a picture: a panel for each setup, a dot for each median, and a line from the least to the greatest.
 
 use std::error::Error;
 
@@ -6,18 +6,19 @@ use plotters::coord::Shift;
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
-use super::results::Results;
+use super::results::{Kind, Results, Row, Spread, rounded};
 
 const WIDTH: u32 = 960;
-const LABELS_WIDTH: u32 = 370;
-const ROW_HEIGHT: u32 = 22;
+const LABELS_WIDTH: u32 = 270;
+const FIGURES_WIDTH: u32 = 210;
+const ROW_HEIGHT: u32 = 20;
 /// For a panel's caption, axis and margins.
-const FRAME_HEIGHT: u32 = 110;
+const FRAME_HEIGHT: u32 = 90;
 const FONT: (&str, u32) = ("sans-serif", 16);
 const BETTER: RGBColor = RGBColor(0, 114, 178);
 const WORSE: RGBColor = RGBColor(213, 94, 0);
 /// The axis reaches so many doublings to each side of 1. What lies beyond is drawn at its end.
-const DOUBLINGS: f64 = 4.5;
+const DOUBLINGS: f64 = 3.5;
 
 /// The picture as SVG.
 pub fn svg(results: &Results) -> String {
@@ -27,46 +28,65 @@ pub fn svg(results: &Results) -> String {
 }
 
 fn draw(results: &Results, svg: &mut String) -> Result<(), Box<dyn Error>> {
-    let others = results.others();
-    let height = (FRAME_HEIGHT + ROW_HEIGHT * results.rows().len() as u32) * others.len() as u32;
-    let picture = SVGBackend::with_string(svg, (WIDTH, height)).into_drawing_area();
+    let is_drawn = |row: &&Row| row.kind != Kind::Detail && row.ratio().is_some();
+    let panels: Vec<(_, Vec<_>)> =
+        results.sections().map(|(heading, rows)| (heading, rows.iter().filter(is_drawn).collect())).collect();
+    let height = |rows: &[&Row]| FRAME_HEIGHT + ROW_HEIGHT * rows.len() as u32;
+    let size = (WIDTH, panels.iter().map(|(_, rows)| height(rows)).sum());
+    let picture = SVGBackend::with_string(svg, size).into_drawing_area();
     picture.fill(&WHITE)?;
-    for (area, other) in picture.split_evenly((others.len(), 1)).iter().zip(others) {
-        panel(area, results, other)?;
+    let mut rest = picture.clone();
+    for (heading, rows) in &panels {
+        let (area, below) = rest.split_vertically(height(rows));
+        panel(&area, heading, rows, results.other())?;
+        rest = below;
     }
     Ok(picture.present()?)
 }
 
-fn panel(area: &DrawingArea<SVGBackend, Shift>, results: &Results, other: &str) -> Result<(), Box<dyn Error>> {
-    let top = results.rows().len() as f64;
+/// Waybill is better to the right, for speeds and costs alike.
+fn panel(
+    area: &DrawingArea<SVGBackend, Shift>,
+    heading: &str,
+    rows: &[&Row],
+    other: &str,
+) -> Result<(), Box<dyn Error>> {
+    let top = rows.len().max(1) as f64;
+    area.draw_text(heading, &("sans-serif", 19, FontStyle::Bold).into_font().into(), (12, 14))?;
     let mut chart = ChartBuilder::on(area)
-        .caption(format!("Waybill over {other}: blue where Waybill is better, orange where it is not"), FONT)
-        .margin(20)
+        .margin_top(FRAME_HEIGHT / 2)
         .margin_left(LABELS_WIDTH)
-        .margin_right(60)
-        .x_label_area_size(30)
+        .margin_right(FIGURES_WIDTH)
+        .x_label_area_size(FRAME_HEIGHT / 2)
         .build_cartesian_2d(-DOUBLINGS..DOUBLINGS, 0.0..top)?;
-    let tick = |x: &f64| if *x < 0.0 { format!("1/{}", (-x).exp2()) } else { x.exp2().to_string() };
+    let tick = |x: &f64| match x.round() as i32 {
+        0 => "equal".into(),
+        doublings => format!("{}× {}", 1 << doublings.abs(), if doublings < 0 { "worse" } else { "better" }),
+    };
     chart.configure_mesh().disable_y_mesh().max_light_lines(0).label_style(FONT).x_label_formatter(&tick).draw()?;
     let plane = chart.plotting_area();
     plane.draw(&PathElement::new([(0.0, 0.0), (0.0, top)], BLACK))?;
-    for (number, row) in results.rows().iter().enumerate() {
+    let label = |at, text: String, (right, down)| {
+        let style = TextStyle::from(FONT).pos(Pos::new(HPos::Right, VPos::Center));
+        plane.draw(&(EmptyElement::at(at) + Text::new(text, (right, down), style)))
+    };
+    let columns = |y, down, texts: [String; 3]| {
+        (1..).zip(texts).try_for_each(|(column, text)| label((DOUBLINGS, y), text, (column * 65, down)))
+    };
+    columns(top, -10, ["Waybill", other, "ratio"].map(String::from))?;
+    for (number, row) in rows.iter().enumerate() {
         let y = top - number as f64 - 0.5;
-        let label = |x, text: String, shift, side| {
-            let style = TextStyle::from(FONT).pos(Pos::new(side, VPos::Center));
-            plane.draw(&(EmptyElement::at((x, y)) + Text::new(text, (shift, 0), style)))
-        };
-        label(-DOUBLINGS, format!("{}, {}", row.workload, row.unit), -10, HPos::Right)?;
-        let Some(ratio) = results.ratio(row, other) else {
-            label(DOUBLINGS, "no ratio".into(), 8, HPos::Left)?;
+        let [Some(ours), Some(theirs), Some(ratio)] = [Spread::of(&row.ours), Spread::of(&row.theirs), row.ratio()]
+        else {
             continue;
         };
-        let at = |ratio: f64| (ratio.log2().clamp(-DOUBLINGS, DOUBLINGS), y);
-        let is_better = if row.higher_is_better { ratio.median > 1.0 } else { ratio.median < 1.0 };
-        let colour = if is_better { BETTER } else { WORSE };
+        label((-DOUBLINGS, y), format!("{}, {}", row.workload, row.unit), (-10, 0))?;
+        let sign = if row.kind == Kind::Speed { 1.0 } else { -1.0 };
+        let at = |ratio: f64| ((sign * ratio.log2()).clamp(-DOUBLINGS, DOUBLINGS), y);
+        let colour = if at(ratio.median).0 >= 0.0 { BETTER } else { WORSE };
         plane.draw(&PathElement::new([at(ratio.min), at(ratio.max)], colour.stroke_width(2)))?;
         plane.draw(&Circle::new(at(ratio.median), 4, colour.filled()))?;
-        label(DOUBLINGS, format!("{:.2}", ratio.median), 8, HPos::Left)?;
+        columns(y, 0, [ours, theirs, ratio].map(|spread| rounded(spread.median)))?;
     }
     Ok(())
 }

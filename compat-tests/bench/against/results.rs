@@ -1,12 +1,14 @@
-//! The figures of all turns and their ratios: a table for people, JSON for programs.
+//! The figures of all turns and their ratios: tables for people, and a file that a later run adds to.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::{fmt, fs};
 
-use serde::Serialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 
-use crate::options::Options;
+use super::setup::Setup;
+use super::workloads;
 
 /// One number of one turn.
 pub struct Figure {
@@ -14,23 +16,40 @@ pub struct Figure {
     pub unit: &'static str,
     /// The number.
     pub value: f64,
-    higher_is_better: bool,
+    kind: Kind,
+}
+
+/// How to read a figure.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// More is better.
+    Speed,
+    /// Less is better.
+    Cost,
+    /// It explains the others, and is not drawn.
+    Detail,
 }
 
 impl Figure {
-    /// One of which more is better.
+    /// See [`Kind::Speed`].
     pub fn speed(unit: &'static str, value: f64) -> Self {
-        Self { unit, value, higher_is_better: true }
+        Self { unit, value, kind: Kind::Speed }
     }
 
-    /// One of which less is better.
+    /// See [`Kind::Cost`].
     pub fn cost(unit: &'static str, value: f64) -> Self {
-        Self { unit, value, higher_is_better: false }
+        Self { unit, value, kind: Kind::Cost }
+    }
+
+    /// See [`Kind::Detail`].
+    pub fn detail(unit: &'static str, value: f64) -> Self {
+        Self { unit, value, kind: Kind::Detail }
     }
 }
 
 /// How numbers vary over the rounds.
-#[derive(Clone, Copy, Serialize)]
+#[derive(Clone, Copy)]
 pub struct Spread {
     /// The least.
     pub min: f64,
@@ -41,66 +60,125 @@ pub struct Spread {
 }
 
 impl Spread {
-    fn of(mut values: Vec<f64>) -> Option<Self> {
+    /// None without any value.
+    pub fn of(values: &[f64]) -> Option<Self> {
+        let mut values = values.to_vec();
         values.sort_by(f64::total_cmp);
         let (min, max) = (*values.first()?, *values.last()?);
         Some(Self { min, median: values[(values.len() - 1) / 2].midpoint(values[values.len() / 2]), max })
     }
 }
 
-/// One figure of one workload, in all systems and rounds.
-#[derive(Default)]
+impl fmt::Display for Spread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({} to {})", rounded(self.median), rounded(self.min), rounded(self.max))
+    }
+}
+
+/// With no more digits than a measurement has.
+pub fn rounded(value: f64) -> String {
+    let decimals = usize::from(value < 2.0) + usize::from(value < 20.0);
+    format!("{value:.decimals$}")
+}
+
+/// One figure of one workload in one setup.
+#[derive(Serialize, Deserialize)]
 pub struct Row {
+    /// How Waybill ran.
+    pub setup: Setup,
     /// The workload's name.
     pub workload: String,
-    /// The figure's unit; empty if the workload has failed everywhere.
-    pub unit: &'static str,
-    /// Whether a ratio above 1 is in Waybill's favour.
-    pub higher_is_better: bool,
-    values: BTreeMap<String, Vec<f64>>,
+    /// The figure's unit.
+    pub unit: String,
+    /// How to read it.
+    pub kind: Kind,
+    /// Waybill's, round by round.
+    pub ours: Vec<f64>,
+    /// The other system's in the same rounds, if it has this figure.
+    pub theirs: Vec<f64>,
+}
+
+impl Row {
+    /// Waybill's figure over the other's, round by round. A round in which the other's is zero has no ratio.
+    pub fn ratio(&self) -> Option<Spread> {
+        let ratios = self.ours.iter().zip(&self.theirs).map(|(ours, theirs)| ours / theirs);
+        Spread::of(&ratios.filter(|ratio| ratio.is_finite()).collect::<Vec<_>>())
+    }
+}
+
+/// What all rows of one file have in common.
+#[derive(PartialEq, Serialize, Deserialize)]
+pub struct Conditions {
+    /// The beginning of the binary's SHA-256.
+    pub build: String,
+    /// That of the other build. None against Kafka.
+    pub other_build: Option<String>,
+    /// How often each system does each workload.
+    pub rounds: usize,
+    /// How long each turn is measured.
+    pub seconds: f64,
+}
+
+impl fmt::Display for Conditions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Conditions { build, other_build, rounds, seconds } = self;
+        write!(
+            f,
+            "build {build} against {}, {rounds} round(s) of {seconds} s",
+            other_build.as_deref().unwrap_or("Kafka")
+        )
+    }
 }
 
 /// Everything that was measured.
-#[derive(Default)]
+#[derive(Serialize, Deserialize)]
 pub struct Results {
-    /// Waybill is the first.
-    systems: Vec<String>,
-    rounds: usize,
-    seconds: f64,
+    conditions: Conditions,
     rows: Vec<Row>,
-    /// Workload and system.
-    failures: BTreeSet<(String, String)>,
     notes: BTreeSet<String>,
 }
 
 impl Results {
-    /// Nothing yet about these systems. The first is compared with each of the others.
-    pub fn new(systems: Vec<String>, options: &Options) -> Self {
-        Self { systems, rounds: options.rounds(), seconds: options.timing().length.as_secs_f64(), ..Self::default() }
-    }
-
-    /// Keeps a figure of a system's next round.
-    pub fn add(&mut self, workload: &str, system: &str, Figure { unit, value, higher_is_better }: Figure) {
-        self.rows.retain(|row| row.workload != workload || !row.unit.is_empty());
-        let at = self.rows.iter().position(|row| row.workload == workload && row.unit == unit).unwrap_or_else(|| {
-            self.rows.push(Row { workload: workload.into(), unit, higher_is_better, values: BTreeMap::new() });
-            self.rows.len() - 1
-        });
-        self.rows[at].values.entry(system.into()).or_default().push(value);
-    }
-
-    /// Marks a workload as failed in a system, whatever its earlier rounds gave.
-    pub fn fail(&mut self, workload: &str, system: &str, reason: &str) {
-        if !self.rows.iter().any(|row| row.workload == workload) {
-            self.rows.push(Row { workload: workload.into(), ..Row::default() });
+    /// Continues with the rows in a file, if it exists.
+    pub fn resume(file: Option<&Path>, conditions: Conditions) -> Result<Self, String> {
+        let (file, read) = match file.map(|file| (file.display(), fs::read(file))) {
+            Some((file, Ok(bytes))) if !bytes.is_empty() => (file, serde_json::from_slice::<Results>(&bytes)),
+            Some((file, Err(error))) if error.kind() != ErrorKind::NotFound => {
+                return Err(format!("cannot read {file}: {error}"));
+            }
+            _ => return Ok(Self { conditions, rows: Vec::new(), notes: BTreeSet::new() }),
+        };
+        match read {
+            Ok(results) if results.conditions == conditions => Ok(results),
+            Ok(Results { conditions: earlier, .. }) => {
+                Err(format!("{file} has {earlier}, but this run has {conditions}: name another file"))
+            }
+            Err(error) => Err(format!("{file} has no results of `--against` ({error}): name another file")),
         }
-        self.failures.insert((workload.into(), system.into()));
-        self.note(format!("{system} failed in {workload}: {reason}"));
     }
 
-    /// Whether a workload has failed in a system.
-    pub fn has_failed(&self, workload: &str, system: &str) -> bool {
-        self.failures.contains(&(workload.into(), system.into()))
+    /// Replaces the file in one step, so that an interrupted run loses no earlier row.
+    pub fn save(&self, file: Option<&Path>) -> Result<(), String> {
+        let Some(file) = file else { return Ok(()) };
+        let (json, next) = (serde_json::to_string_pretty(self).expect("plain data"), file.with_added_extension("next"));
+        let saved = fs::write(&next, json + "\n").and_then(|()| fs::rename(&next, file));
+        saved.map_err(|error| format!("cannot write {}: {error}", file.display()))
+    }
+
+    /// Whether a workload has been measured in a setup.
+    pub fn has(&self, setup: Setup, workload: &str) -> bool {
+        self.rows.iter().any(|row| row.setup == setup && row.workload == workload)
+    }
+
+    /// Keeps both systems' figures of all rounds.
+    pub fn add(&mut self, setup: Setup, workload: &str, ours: &[Figure], theirs: &[Figure]) {
+        for &Figure { unit, kind, .. } in &ours[..ours.len() / self.conditions.rounds] {
+            let [ours, theirs] =
+                [ours, theirs].map(|all| all.iter().filter(|it| it.unit == unit).map(|it| it.value).collect());
+            self.rows.push(Row { setup, workload: workload.into(), unit: unit.into(), kind, ours, theirs });
+        }
+        let order = workloads::all();
+        self.rows.sort_by_key(|row| (row.setup, order.iter().position(|known| known.name == row.workload)));
     }
 
     /// Keeps something that a reader of the figures should know.
@@ -108,80 +186,36 @@ impl Results {
         self.notes.insert(note);
     }
 
-    /// The rows, in the order of their measurement.
-    pub fn rows(&self) -> &[Row] {
-        &self.rows
+    /// The rows of each setup, with their heading.
+    pub fn sections(&self) -> impl Iterator<Item = (String, &[Row])> {
+        self.rows.chunk_by(|left, right| left.setup == right.setup).map(|rows| {
+            let other = match (&self.conditions.other_build, rows[0].setup.brokers()) {
+                (Some(_), _) => "the other build",
+                (None, 1) => "one Kafka broker",
+                (None, _) => "three Kafka brokers",
+            };
+            (format!("{}, against {other}", rows[0].setup.title()), rows)
+        })
     }
 
-    /// The systems that Waybill is compared with.
-    pub fn others(&self) -> &[String] {
-        &self.systems[1..]
-    }
-
-    /// Waybill's figure over the other's, round by round. A round in which the other's is zero has no ratio.
-    pub fn ratio(&self, row: &Row, other: &str) -> Option<Spread> {
-        let pairs = self.values(row, &self.systems[0])?.iter().zip(self.values(row, other)?);
-        Spread::of(pairs.map(|(ours, theirs)| ours / theirs).filter(|ratio| ratio.is_finite()).collect())
-    }
-
-    /// The table's content, and the figures of each round.
-    pub fn to_json(&self) -> String {
-        let row = |row: &Row| {
-            let medians: BTreeMap<_, _> = self.systems.iter().map(|name| (name, self.median(row, name))).collect();
-            let ratios: BTreeMap<_, _> = self.others().iter().map(|name| (name, self.ratio(row, name))).collect();
-            let failed: Vec<_> = self.systems.iter().filter(|name| self.has_failed(&row.workload, name)).collect();
-            json!({
-                "workload": row.workload, "unit": row.unit, "higher_is_better": row.higher_is_better,
-                "values": row.values, "medians": medians, "ratios": ratios, "failed": failed,
-            })
-        };
-        let results = json!({
-            "systems": self.systems, "rounds": self.rounds, "seconds": self.seconds,
-            "rows": self.rows.iter().map(row).collect::<Vec<_>>(), "notes": self.notes,
-        });
-        format!("{results:#}\n")
-    }
-
-    fn values<'row>(&self, row: &'row Row, system: &str) -> Option<&'row [f64]> {
-        row.values.get(system).filter(|_| !self.has_failed(&row.workload, system)).map(Vec::as_slice)
-    }
-
-    fn median(&self, row: &Row, system: &str) -> Option<f64> {
-        Some(Spread::of(self.values(row, system)?.to_vec())?.median)
-    }
-
-    fn cell(&self, row: &Row, system: &str) -> String {
-        match self.median(row, system) {
-            Some(median) if median < 100.0 => format!("{median:.2}"),
-            Some(median) => format!("{median:.0}"),
-            None if self.has_failed(&row.workload, system) => "failed".into(),
-            None => "-".into(),
-        }
+    /// What the other system is called in a column's heading.
+    pub fn other(&self) -> &'static str {
+        if self.conditions.other_build.is_some() { "other" } else { "Kafka" }
     }
 }
 
 impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ours = &self.systems[0];
-        write!(f, "{:<39} {:<15} {ours:>8}", "", "")?;
-        for other in self.others() {
-            write!(f, " | {other:>8} {:>6} {:>6} {:>6}", "min", "ratio", "max")?;
-        }
-        for row in &self.rows {
-            write!(f, "\n{:<39} {:<15} {:>8}", row.workload, row.unit, self.cell(row, ours))?;
-            for other in self.others() {
-                let ratio = self
-                    .ratio(row, other)
-                    .map(|Spread { min, median, max }| format!("{min:>6.2} {median:>6.2} {max:>6.2}"));
-                write!(f, " | {:>8} {:20}", self.cell(row, other), ratio.unwrap_or_default())?;
+        for (heading, rows) in self.sections() {
+            writeln!(f, "{heading}\n{:44} {:22} {:22} ratio", "", "Waybill", self.other())?;
+            for row in rows {
+                let [ours, theirs, ratio] = [Spread::of(&row.ours), Spread::of(&row.theirs), row.ratio()]
+                    .map(|spread| spread.map_or("-".into(), |spread| spread.to_string()));
+                writeln!(f, "{:25} {:18} {ours:22} {theirs:22} {ratio}", row.workload, row.unit)?;
             }
+            writeln!(f)?;
         }
-        writeln!(
-            f,
-            "\n\nMedians of {} round(s) of {} s. A ratio is {ours} over the other system.",
-            self.rounds, self.seconds
-        )?;
-        write!(f, "private: no partner may read the topic. prefetched: a partner pulls each batch as it is produced.")?;
+        write!(f, "Medians, with the least and the greatest round: {}.", self.conditions)?;
         self.notes.iter().try_for_each(|note| write!(f, "\n{note}"))
     }
 }

@@ -15,7 +15,7 @@ pub trait System {
     /// Its name in the results.
     fn name(&self) -> String;
 
-    /// Starts it without any data, and waits until it is ready.
+    /// Starts it, and waits until it is ready.
     fn start(&mut self);
 
     /// Kills its processes.
@@ -27,13 +27,18 @@ pub trait System {
     /// Where producers connect.
     fn sender(&self) -> &str;
 
-    /// Where another organisation's consumers connect.
-    fn partner(&self) -> &str {
-        self.sender()
+    /// Those of its processes that hold a replica.
+    fn replica_pids(&self) -> Vec<u32> {
+        self.pids()
+    }
+
+    /// Where another organisation's consumers connect, if there is one.
+    fn partner(&self) -> Option<&str> {
+        None
     }
 
     /// Whether its code is compiled while it runs.
-    fn needs_warm_up(&self) -> bool {
+    fn compiles_while_running(&self) -> bool {
         false
     }
 
@@ -49,6 +54,8 @@ pub trait System {
 
     /// Waits until it is quiet. False if it is not at the limit.
     fn settle(&self, limit: Duration) -> bool {
+        // What one system has left to the kernel must not be written during another's turn.
+        rustix::fs::sync();
         let (pids, started) = (self.pids(), Instant::now());
         while started.elapsed() < limit {
             let before = processor_time_of(&pids);

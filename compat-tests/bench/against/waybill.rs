@@ -1,36 +1,60 @@
-//! Waybill as a system to compare: the four organisations of `waybill dev`, a process each.
+//! Waybill as a system to compare: one process for each node, with the default settings.
 
 use std::path::Path;
 
 use waybill_compat_tests::http::metric;
-use waybill_compat_tests::network::{Data, Network, ORGANISATIONS};
+use waybill_compat_tests::organisations::{Organisations, Process};
 
+use super::setup::Setup;
 use super::system::System;
 
-/// A network in which acme sends and globex is its partner.
-pub struct Waybill<'data> {
-    name: &'static str,
-    data: &'data Data,
-    nodes: Vec<Network<'data>>,
+/// The keys, settings and data of one build's nodes.
+pub struct Installation<'a> {
+    name: String,
+    setup: Setup,
+    binary: &'a Path,
+    organisations: Organisations,
 }
 
-impl<'data> Waybill<'data> {
+impl<'a> Installation<'a> {
+    /// Creates a network.
+    pub fn new(name: String, setup: Setup, binary: &'a Path) -> Self {
+        let organisations = Organisations::with_nodes_made_by(&setup.nodes(), binary);
+        for (node, _) in setup.nodes() {
+            organisations.configure(node, "super.users = 'User:ANONYMOUS'");
+            // Release 0.2 does not know the key.
+            if setup != Setup::Network {
+                organisations.configure(node, "default.ordering = 'owner'");
+            }
+        }
+        Self { name, setup, binary, organisations }
+    }
+}
+
+/// The nodes of an installation. They keep their data when they start anew, since their keys must not vote without that.
+pub struct Waybill<'a> {
+    installation: &'a Installation<'a>,
+    addresses: [String; 2],
+    nodes: Vec<Process<'a>>,
+}
+
+impl<'a> Waybill<'a> {
     /// One that is not started yet.
-    pub fn new(name: &'static str, data: &'data Data) -> Self {
-        Self { name, data, nodes: Vec::new() }
+    pub fn new(installation: &'a Installation<'a>) -> Self {
+        let addresses = ["acme", "globex"].map(|name| installation.organisations.brokers(name));
+        Self { installation, addresses, nodes: Vec::new() }
     }
 }
 
 impl System for Waybill<'_> {
     fn name(&self) -> String {
-        self.name.into()
+        self.installation.name.clone()
     }
 
     fn start(&mut self) {
-        if self.data.path().exists() {
-            std::fs::remove_dir_all(self.data.path()).expect("a directory of ours");
-        }
-        self.nodes = self.data.start_apart();
+        let Installation { setup, binary, organisations, .. } = self.installation;
+        self.nodes = setup.nodes().iter().map(|(node, _)| organisations.spawn_release(node, binary)).collect();
+        self.nodes.iter().for_each(Process::wait_until_open);
     }
 
     fn stop(&mut self) {
@@ -38,24 +62,29 @@ impl System for Waybill<'_> {
     }
 
     fn pids(&self) -> Vec<u32> {
-        self.nodes.iter().map(Network::pid).collect()
+        self.nodes.iter().map(Process::pid).collect()
     }
 
     fn sender(&self) -> &str {
-        self.nodes[0].kafka("acme")
+        &self.addresses[0]
     }
 
-    fn partner(&self) -> &str {
-        self.nodes[1].kafka("globex")
+    fn replica_pids(&self) -> Vec<u32> {
+        self.nodes.iter().take(self.installation.setup.replicas()).map(Process::pid).collect()
+    }
+
+    fn partner(&self) -> Option<&str> {
+        Some(&self.addresses[1])
     }
 
     fn view_changes(&self) -> Option<f64> {
-        let addresses = self.nodes.iter().zip(ORGANISATIONS).map(|(node, name)| node.http(name));
+        let Installation { setup, organisations, .. } = self.installation;
+        let addresses = setup.nodes().into_iter().map(|(node, _)| organisations.http(node));
         // The counter appears with the first view change.
-        Some(addresses.map(|address| metric(address, "waybill_pbft_view_changes_total").unwrap_or(0.0)).sum())
+        Some(addresses.map(|address| metric(&address, "waybill_pbft_view_changes_total").unwrap_or(0.0)).sum())
     }
 
     fn binary(&self) -> Option<&Path> {
-        Some(self.data.binary())
+        Some(self.installation.binary)
     }
 }

@@ -1,8 +1,6 @@
-//! What the systems are compared in. Every producer asks for `acks=all`.
-//!
-//! In `waybill dev` the partner may read a new topic, and then its connector pulls each batch at once, with or without a consumer.
-//! Workloads named `-prefetched` have such topics; those of `-private` ones are shared with nobody. For Kafka both are the same.
+//! What the systems are compared in. Every producer asks for `acks=all`, and records have 1 KiB unless a name says otherwise.
 
+use super::setup::Setup;
 use crate::options::Options;
 use crate::scenarios::Production;
 
@@ -13,118 +11,97 @@ pub enum Work {
     Java,
     /// Throughput of librdkafka to one partition.
     Produce(&'static Production),
+    /// The same as far as a consumer has read it: at the partner, or at Kafka.
+    Exchange(&'static Production),
     /// Time to the acknowledgement, at so many records a second.
     Latency(u32),
     /// Throughput of a consumer at the sender, and of one at the partner after its connector has pulled the topic.
-    Consume,
+    Consume(&'static Production),
+    /// Throughput of a deep queue of 16 KiB batches to so many partitions. Also the view changes from the topic's creation on, and
+    /// the replicas' resident memory, which includes what earlier workloads have left.
+    Partitions(i32),
     /// Processor time of all brokers for a batch of one record, at so many a second. What they take when idle is included.
     Cpu(u32),
-    /// Resident memory of all brokers after small batches at full speed, and after the workloads before this one.
-    Memory,
     /// Bytes on a witness's disk for a batch of one record, at so many a second: see [`super::disk`].
     Disk(u32),
-    /// Throughput of 16 KiB batches to so many partitions, and the view changes from the topic's creation on.
-    Partitions(i32),
     /// Time to the answer of one CreateTopics for so many topics.
     CreateTopics(usize),
     /// Processor time of all brokers with so many thousand partitions that have never had a record.
     Idle(usize),
 }
 
+impl Work {
+    /// Whether the partner may read its topics. Its connector then pulls each batch, with or without a consumer.
+    pub fn is_shared(self) -> bool {
+        matches!(self, Work::Exchange(_) | Work::Consume(_))
+    }
+}
+
 /// A work with its name.
 pub struct Workload {
     /// Its name in the results and for `--only`.
-    pub name: String,
+    pub name: &'static str,
     /// What is done.
     pub work: Work,
-    /// Whether the partner may read its topics.
-    pub prefetched: bool,
+    /// Where it is measured.
+    pub setups: Vec<Setup>,
 }
 
-/// The production with the batches of Java's default.
-pub const SMALL_BATCHES: &str = "produce-1KiB-16KiB";
-const LARGE_BATCHES: &str = "produce-1KiB-1MB";
+/// The production with the batches of Java's default, and as many requests in flight as a broker takes.
+pub const DEEP_QUEUE: &str = "produce-1KiB-16KiB";
+const FIVE_REQUESTS: &str = "produce-1KiB-16KiB-five-requests";
 
-/// The workloads of the short form.
-const SHORT: [&str; 13] = [
-    "java-defaults-private",
-    "produce-1KiB-16KiB-private",
-    "produce-1KiB-16KiB-prefetched",
-    "produce-1KiB-1MB-private",
-    "produce-100B-1MB-private",
-    "produce-1KiB-1MB-idempotent-private",
-    "latency-100/s-private",
-    "latency-1000/s-private",
-    "cpu-200/s-private",
-    "cpu-2000/s-private",
-    "consume-prefetched",
-    "memory-prefetched",
-    "disk-2000/s-prefetched",
-];
-
-/// Those that the options ask for.
+/// Those that the options ask for. `--only` also reaches the workloads and setups that are left out by default.
 pub fn chosen(options: &Options) -> Result<Vec<Workload>, String> {
-    let is_short = options.short && options.only.is_empty();
-    let is_wanted = |name: &str| if is_short { SHORT.contains(&name) } else { options.wants(name) };
     let mut workloads = all();
-    let names: Vec<_> = workloads.iter().map(|workload| workload.name.as_str()).collect();
+    let names: Vec<_> = workloads.iter().map(|workload| workload.name).collect();
     if let Some(word) = options.only.iter().find(|word| !names.iter().any(|name| name.contains(*word))) {
         return Err(format!("no workload has `{word}` in its name:\n  {}", names.join("\n  ")));
     }
-    workloads.retain(|workload| is_wanted(&workload.name));
+    for Workload { name, work, setups } in &mut workloads {
+        if !options.only.is_empty() {
+            *setups = if matches!(work, Work::Disk(_)) { vec![Setup::Network] } else { Setup::ALL.into() };
+        }
+        setups.retain(|setup| options.wants(name) && (options.setups.is_empty() || options.setups.contains(setup)));
+    }
     Ok(workloads)
 }
 
-/// What a JVM does before it is measured, with the seconds of the short form. Most are for many requests: calls make code hot.
-pub fn warm_up() -> [(Workload, u64); 4] {
-    let works = [
-        (Work::Consume, 1),
-        (produce("produce-1KiB-16KiB-idempotent"), 6),
-        (produce(SMALL_BATCHES), 12),
-        (Work::Latency(2_000), 6),
+/// What a JVM does before anything is measured. It takes many requests to make its code hot.
+pub fn warm_up() -> Work {
+    Work::Exchange(Production::named(FIVE_REQUESTS))
+}
+
+/// In the order of the results. Those that may leave a system larger or busier come last.
+pub fn all() -> Vec<Workload> {
+    let [five, deep, large, tiny, idempotent] =
+        [FIVE_REQUESTS, DEEP_QUEUE, "produce-1KiB-1MB", "produce-100B-1MB", "produce-1KiB-1MB-idempotent"]
+            .map(Production::named);
+    let (each, replicated, network) = (&Setup::ALL[..], &Setup::ALL[1..], &[Setup::Network][..]);
+    let table = [
+        ("16KiB-five-requests", Work::Produce(five), each),
+        ("java-defaults", Work::Java, each),
+        ("latency-100/s", Work::Latency(100), replicated),
+        ("latency-1000/s", Work::Latency(1_000), replicated),
+        ("1MB-plain", Work::Produce(large), each),
+        ("1MB-idempotent", Work::Produce(idempotent), each),
+        ("1MB-100B-records", Work::Produce(tiny), network),
+        ("1MB-read-plain", Work::Exchange(large), network),
+        ("1MB-read-idempotent", Work::Exchange(idempotent), network),
+        ("1MB-read-100B-records", Work::Exchange(tiny), network),
+        ("16KiB-read-five-requests", Work::Exchange(five), &[]),
+        ("backlog-1MB", Work::Consume(large), each),
+        ("backlog-16KiB", Work::Consume(deep), each),
+        ("16KiB-deep-queue", Work::Partitions(1), each),
+        ("cpu-200/s", Work::Cpu(200), &[]),
+        ("cpu-2000/s", Work::Cpu(2_000), &[]),
+        ("disk-200/s", Work::Disk(200), &[]),
+        ("disk-2000/s", Work::Disk(2_000), &[]),
+        ("10-partitions", Work::Partitions(10), &[]),
+        ("100-partitions", Work::Partitions(100), &[]),
+        ("1000-partitions", Work::Partitions(1_000), each),
+        ("create-400-topics", Work::CreateTopics(400), &[]),
+        ("idle-10000", Work::Idle(10), &[]),
     ];
-    works.map(|(work, seconds)| (private(work), seconds))
-}
-
-/// Those that may leave a system larger or busier come last.
-fn all() -> Vec<Workload> {
-    let mut both = vec![Work::Java];
-    both.extend([SMALL_BATCHES, LARGE_BATCHES, "produce-100B-1MB", "produce-1KiB-1MB-idempotent"].map(produce));
-    both.extend([Work::Latency(100), Work::Latency(1_000), Work::Cpu(200), Work::Cpu(2_000)]);
-    let mut all: Vec<_> = both.into_iter().flat_map(either).collect();
-    all.extend([Work::Consume, Work::Memory, Work::Disk(200), Work::Disk(2_000)].map(prefetched));
-    all.extend([1, 10, 100, 1_000].map(Work::Partitions).into_iter().flat_map(either));
-    all.extend([Work::CreateTopics(400), Work::Idle(10)].map(private));
-    all
-}
-
-fn produce(name: &str) -> Work {
-    Work::Produce(Production::named(name))
-}
-
-fn either(work: Work) -> [Workload; 2] {
-    [private(work), prefetched(work)]
-}
-
-fn private(work: Work) -> Workload {
-    Workload { name: format!("{}-private", name(work)), work, prefetched: false }
-}
-
-fn prefetched(work: Work) -> Workload {
-    Workload { name: format!("{}-prefetched", name(work)), work, prefetched: true }
-}
-
-fn name(work: Work) -> String {
-    match work {
-        Work::Java => "java-defaults".into(),
-        Work::Produce(production) => production.name.into(),
-        Work::Latency(per_second) => format!("latency-{per_second}/s"),
-        Work::Consume => "consume".into(),
-        Work::Cpu(per_second) => format!("cpu-{per_second}/s"),
-        Work::Memory => "memory".into(),
-        Work::Disk(per_second) => format!("disk-{per_second}/s"),
-        Work::Partitions(count) => format!("partitions-{count}"),
-        Work::CreateTopics(count) => format!("create-topics-{count}"),
-        Work::Idle(thousands) => format!("idle-{thousands}000"),
-    }
+    table.map(|(name, work, setups)| Workload { name, work, setups: setups.into() }).into()
 }

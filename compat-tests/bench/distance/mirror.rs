@@ -14,7 +14,8 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 use super::{RECORD_BYTES, fill_backlog};
 use crate::against::java::{self, Jvm};
 use crate::against::kafka;
-use crate::load::{Target, Times, Timing, latency, one_by_one, read_for};
+use crate::load::{Target, Times, latency, one_by_one, read_for};
+use crate::timing::Timing;
 
 /// Two brokers, which are killed when it is dropped.
 pub struct Mirror {

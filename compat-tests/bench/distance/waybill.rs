@@ -12,8 +12,9 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::{RECORD_BYTES, fill_backlog};
 use crate::against::java;
-use crate::load::{Target, Times, Timing, latency, one_by_one, produce_bulk, read_for};
+use crate::load::{Target, Times, latency, one_by_one, produce_bulk, read_for};
 use crate::scenarios::Production;
+use crate::timing::Timing;
 
 /// Who orders the topics.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,7 +61,7 @@ impl<'a> Waybill<'a> {
 
     /// MB/s of Java's producer with its defaults.
     pub fn java(&self, topic: &str, partitions: i32, timing: Timing) -> f64 {
-        java::producer_performance(self.topic(topic, partitions), timing)
+        java::producer_performance(self.topic(topic, partitions), timing).mb_per_second()
     }
 
     /// MB/s from the start of globex's process until its consumer has all that was sent while it was off.
