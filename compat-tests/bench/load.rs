@@ -20,6 +20,9 @@ use crate::report::{Rate, Window};
 use crate::scenarios::Production;
 use crate::timing::Timing;
 
+/// A producer that ran further ahead of its consumer would only take the processors from it.
+const LEAD_BYTES_MAX: u64 = 64 << 20;
+
 /// How long each of some records took.
 pub type Times = Vec<Duration>;
 
@@ -73,7 +76,8 @@ pub fn produce_bulk(target: Target, production: &Production, timing: Timing) -> 
     produce_counting(target, production, timing, |acknowledged| acknowledged)
 }
 
-/// The same while a consumer at `broker` follows partition 0. Only what it has read counts, so a producer cannot run ahead.
+/// The same while a consumer at `broker` follows partition 0. Only what it has read counts, and the producer waits
+/// when it is [`LEAD_BYTES_MAX`] ahead.
 pub fn produce_and_read(target: Target, broker: &str, production: &Production, timing: Timing) -> Rate {
     let (read, (producing, ended)) = (&AtomicU64::new(0), mpsc::channel::<()>());
     let consumer = eager_reader(broker, target.topic);
@@ -104,6 +108,9 @@ fn produce_counting(target: Target, production: &Production, timing: Timing, don
     let acknowledged = || producer.context().count();
     let mut partition = 0;
     let mut send_batch = || {
+        if acknowledged().saturating_sub(done(acknowledged())) * value.len() as u64 > LEAD_BYTES_MAX {
+            return thread::sleep(Duration::from_millis(1));
+        }
         (0..production.records_per_batch()).for_each(|_| send(&producer, target.topic, partition, &value));
         partition = (partition + 1) % target.partitions;
         producer.poll(Duration::ZERO);
@@ -223,9 +230,9 @@ pub fn consume_repeatedly(target: Target, timing: Timing) -> Rate {
     read_for(timing.length)
 }
 
-/// A consumer of partition 0. By default the client would stop fetching for a second whenever its own queue is full.
+/// A consumer of partition 0, with the default size of a fetch. By default the client would stop fetching for a second whenever its own queue is full.
 fn eager_reader(broker: &str, topic: &str) -> BaseConsumer {
-    reader_with(broker, topic, &[0], &[("fetch.queue.backoff.ms", "1")])
+    reader_with(broker, topic, &[0], &[("fetch.queue.backoff.ms", "1"), ("fetch.message.max.bytes", "1048576")])
 }
 
 /// Remembers how long each acknowledgement took.

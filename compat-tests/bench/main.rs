@@ -22,7 +22,8 @@
 //!
 //! `--organisations 100` measures what members and the core pay in a network of that size: see [`members`].
 //!
-//! `--against kafka` compares with Apache Kafka instead, and `--against PATH` with another build of `waybill`: see [`against`].
+//! `--against kafka` compares with Apache Kafka instead, `--against floor` with the least that Waybill must do, and `--against PATH`
+//! with another build of `waybill`: see [`against`].
 
 mod against;
 mod balance;
@@ -51,6 +52,9 @@ use scenarios::{CONSUMED, PRODUCTIONS, Production};
 use timing::Timing;
 
 fn main() {
+    if let Ok(setup) = std::env::var(against::floor::VARIABLE) {
+        return against::floor::serve(setup.parse().unwrap_or_else(|reason: String| fail(&reason)));
+    }
     let options = Options::parse(std::env::args().skip(1)).unwrap_or_else(|reason| {
         eprintln!("{reason}\n{USAGE}");
         std::process::exit(2);

@@ -14,7 +14,7 @@ use crate::timing::Timing;
 
 /// What is printed after a mistake.
 pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
-             [--against kafka|PATH [--rounds N] [--plot FILE] [--setups owner-1,owner-3,network]]
+             [--against kafka|floor|PATH [--rounds N] [--plot FILE] [--setups owner-1,owner-3,network]]
              [--starts GB:BATCHES,...] [--soak GB]
              [--balance [--pause-ms N]] [--sizing] [--distance MS [--loss PERCENT] [--backlog-mb N] [--minutes N]]
              [--organisations N] [--files [--rounds N | --distance MS]]";

@@ -1,4 +1,4 @@
-//! Waybill beside Apache Kafka, or beside another build of itself: ratios of one run.
+//! Waybill beside Apache Kafka, its own [`floor`] or another build of itself: ratios of one run.
 //!
 //! Each [`setup`] has a system beside it. They take turns at each of the [`workloads`] (A B A B), `--rounds` times (3) for
 //! `--seconds` (20), each time after warming up until the throughput is level. A turn ends when its topics are deleted and the
@@ -8,6 +8,7 @@
 //! `--short` has two rounds of one second, and gives Java's compiler too little time: it only shows that everything runs.
 
 mod disk;
+pub mod floor;
 pub mod java;
 pub mod kafka;
 mod measure;
@@ -28,9 +29,10 @@ use waybill_compat_tests::process::is_running;
 
 use crate::options::Options;
 use crate::timing::Timing;
+use floor::Floor;
 use kafka::Kafka;
 use measure::Turn;
-use results::{Conditions, Figure, Results};
+use results::{Against, Conditions, Figure, Results};
 use setup::Setup;
 use system::System;
 use waybill::{Installation, Waybill};
@@ -43,6 +45,8 @@ const FIRST_WARM_UP_FACTOR: u32 = 15;
 pub enum Other {
     /// Apache Kafka.
     Kafka,
+    /// See [`floor`].
+    Floor,
     /// This build of `waybill`.
     Build(PathBuf),
 }
@@ -51,18 +55,19 @@ impl FromStr for Other {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if text == "kafka" {
-            return Ok(Other::Kafka);
+        match (text, std::fs::canonicalize(text)) {
+            ("kafka", _) => Ok(Other::Kafka),
+            ("floor", _) => Ok(Other::Floor),
+            (_, Ok(path)) if path.is_file() => Ok(Other::Build(path)),
+            _ => Err(format!("{text} is not `kafka`, `floor` or a file")),
         }
-        let file = std::fs::canonicalize(text).ok().filter(|path| path.is_file());
-        file.map(Other::Build).ok_or_else(|| format!("{text} is neither `kafka` nor a file"))
     }
 }
 
 impl Other {
     fn build(&self) -> Option<&Path> {
         match self {
-            Other::Kafka => None,
+            Other::Kafka | Other::Floor => None,
             Other::Build(binary) => Some(binary),
         }
     }
@@ -71,6 +76,7 @@ impl Other {
     fn pair(&self, setup: Setup) -> [String; 2] {
         let other = match self {
             Other::Kafka => Kafka::new(setup.brokers()).name(),
+            Other::Floor => Floor::new(setup).name(),
             Other::Build(_) => format!("other-{}", setup.name()),
         };
         [setup.name().into(), other]
@@ -82,7 +88,11 @@ pub fn compare(other: &Other, options: &Options) -> Result<Results, String> {
     let (mut workloads, file) = (workloads::chosen(options)?, options.json.as_deref());
     let conditions = Conditions {
         build: fingerprint(binary::waybill())?,
-        other_build: other.build().map(fingerprint).transpose()?,
+        against: match other {
+            Other::Kafka => Against::Kafka,
+            Other::Floor => Against::Floor,
+            Other::Build(binary) => Against::Build(fingerprint(binary)?),
+        },
         rounds: options.rounds(),
         seconds: options.timing().length.as_secs_f64(),
     };
@@ -90,7 +100,7 @@ pub fn compare(other: &Other, options: &Options) -> Result<Results, String> {
     results.save(file)?;
     workloads.iter_mut().for_each(|Workload { name, setups, .. }| setups.retain(|setup| !results.has(*setup, name)));
     workloads.retain(|workload| !workload.setups.is_empty());
-    if workloads.iter().any(|workload| matches!(workload.work, Work::Java) || other.build().is_none()) {
+    if workloads.iter().any(|workload| matches!(workload.work, Work::Java) || matches!(other, Other::Kafka)) {
         java::install()?;
     }
     let mut installations = Vec::new();
@@ -101,6 +111,7 @@ pub fn compare(other: &Other, options: &Options) -> Result<Results, String> {
     // Each starts with its first turn.
     let mut systems: Vec<Box<dyn System>> = installations.iter().map(|it| Box::new(Waybill::new(it)) as _).collect();
     systems.extend([1, 3].map(|brokers| Box::new(Kafka::new(brokers)) as _));
+    systems.extend(Setup::ALL.map(|setup| Box::new(Floor::new(setup)) as _));
     let mut run = Run { options, other, results, started: Instant::now() };
     for workload in &workloads {
         run.alternate(&mut systems, workload);

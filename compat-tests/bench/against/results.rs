@@ -111,22 +111,33 @@ impl Row {
 pub struct Conditions {
     /// The beginning of the binary's SHA-256.
     pub build: String,
-    /// That of the other build. None against Kafka.
-    pub other_build: Option<String>,
+    /// The other system.
+    pub against: Against,
     /// How often each system does each workload.
     pub rounds: usize,
     /// How long each turn is measured.
     pub seconds: f64,
 }
 
+/// An [`Other`](super::Other) as it is saved.
+#[derive(PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Against {
+    Kafka,
+    Floor,
+    /// The beginning of its SHA-256.
+    Build(String),
+}
+
 impl fmt::Display for Conditions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Conditions { build, other_build, rounds, seconds } = self;
-        write!(
-            f,
-            "build {build} against {}, {rounds} round(s) of {seconds} s",
-            other_build.as_deref().unwrap_or("Kafka")
-        )
+        let Conditions { build, against, rounds, seconds } = self;
+        let other = match against {
+            Against::Kafka => "Kafka",
+            Against::Floor => "the floor",
+            Against::Build(build) => build,
+        };
+        write!(f, "build {build} against {other}, {rounds} round(s) of {seconds} s")
     }
 }
 
@@ -189,10 +200,11 @@ impl Results {
     /// The rows of each setup, with their heading.
     pub fn sections(&self) -> impl Iterator<Item = (String, &[Row])> {
         self.rows.chunk_by(|left, right| left.setup == right.setup).map(|rows| {
-            let other = match (&self.conditions.other_build, rows[0].setup.brokers()) {
-                (Some(_), _) => "the other build",
-                (None, 1) => "one Kafka broker",
-                (None, _) => "three Kafka brokers",
+            let other = match (&self.conditions.against, rows[0].setup.brokers()) {
+                (Against::Floor, _) => "its floor",
+                (Against::Build(_), _) => "the other build",
+                (Against::Kafka, 1) => "one Kafka broker",
+                (Against::Kafka, _) => "three Kafka brokers",
             };
             (format!("{}, against {other}", rows[0].setup.title()), rows)
         })
@@ -200,7 +212,11 @@ impl Results {
 
     /// What the other system is called in a column's heading.
     pub fn other(&self) -> &'static str {
-        if self.conditions.other_build.is_some() { "other" } else { "Kafka" }
+        match self.conditions.against {
+            Against::Kafka => "Kafka",
+            Against::Floor => "floor",
+            Against::Build(_) => "other",
+        }
     }
 }
 
