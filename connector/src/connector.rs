@@ -267,6 +267,13 @@ impl Connector {
         Box::pin(self.delivery.obtain(grants.iter().map(|grant| self.delivery.consignment(grant)).collect()))
     }
 
+    /// Compares the payloads that are on our own disk with their commitments, which reads of it do not. Hands out and pulls nothing.
+    pub fn examine(&self, batches: &[Arc<Entry>]) -> BoxFuture<'_, ()> {
+        Box::pin(
+            self.delivery.examine(batches.iter().map(|entry| self.delivery.addressed((&**entry).into())).collect()),
+        )
+    }
+
     /// The current payloads of batches of ours, verified and with their keys, for a backup. `None` for one that is not whole here.
     /// They must fit into memory together.
     pub fn export<'a>(&'a self, batches: &'a [Arc<Entry>]) -> BoxFuture<'a, Result<Vec<Option<Exported>>, StoreError>> {

@@ -19,10 +19,11 @@ pub use obtain::Lack;
 pub(crate) use unseal::Seal;
 
 use crate::evidence::{Event, Evidence};
-use crate::inbox::Lookup;
+use crate::inbox::{self, Lookup};
 use crate::model::{Consignment, DeliverError, Fate, NetworkContext, NodeLedgers, PullError, Verified, read_groups};
 use crate::options::Options;
 use crate::pull::{Pulled, Puller};
+use crate::shelf::{Expected, Shelf};
 use crate::storage::Storage;
 use crate::store::StoreError;
 use flights::{FlightGuard, Flights, Waiting};
@@ -94,7 +95,11 @@ impl Delivery {
 
     /// The ledger's description of a batch, with the connector to ask for it. Each of our nodes answers for all our own batches.
     pub fn consignment(&self, grant: &Grant) -> Consignment {
-        let batch = Consignment::from(grant);
+        self.addressed(Consignment::from(grant))
+    }
+
+    /// Fills in the connectors of a batch.
+    pub fn addressed(&self, batch: Consignment) -> Consignment {
         let holder = self.puller.context.directory.holder(batch.connector, &batch.sender);
         Consignment { holder, connector: if batch.sender == self.org { self.node } else { holder }, ..batch }
     }
@@ -194,8 +199,11 @@ impl Delivery {
         deadline: Instant,
     ) -> Vec<Result<Verified, DeliverError>> {
         let (own, others): (Vec<_>, Vec<_>) = batches.iter().partition(|batch| self.is_ours(batch));
-        let cached: Vec<_> =
-            others.iter().map(|batch| self.storage.inbox.cached(&batch.sender, batch.commitment)).collect();
+        let mut cached = Vec::with_capacity(others.len());
+        for batch in &others {
+            let reading = self.storage.inbox.in_memory(&batch.sender, batch.commitment);
+            cached.push(timeout_at(deadline, reading).await.ok().flatten());
+        }
         let missing = others.iter().zip(&cached).filter(|(_, cached)| cached.is_none());
         let missing: Vec<Consignment> = missing.map(|(batch, _)| (*batch).clone()).collect();
         // Start all fetches before awaiting the first.
@@ -241,9 +249,22 @@ impl Delivery {
 
     /// Starts to read those of the batches that are in our own stores.
     pub fn read_ahead(&self, batches: Vec<Consignment>) {
-        let (own, others): (Vec<_>, Vec<_>) = batches.into_iter().partition(|batch| self.is_ours(batch));
-        self.storage.outbox.read_ahead(&own, &self.tasks);
-        self.storage.inbox.read_ahead(&others, &self.tasks);
+        self.by_shelf(&batches).into_iter().for_each(|(shelf, expected)| shelf.read_ahead(expected, &self.tasks));
+    }
+
+    /// See [`Shelf::examine`].
+    pub async fn examine(&self, batches: Vec<Consignment>) {
+        for (shelf, expected) in self.by_shelf(&batches) {
+            shelf.examine(expected).await;
+        }
+    }
+
+    /// Outbox and inbox, each with the current payloads that belong there.
+    fn by_shelf(&self, batches: &[Consignment]) -> [(&Shelf, Vec<Expected>); 2] {
+        let own =
+            batches.iter().filter(|batch| self.is_ours(batch)).map(|batch| Expected::under(batch.commitment, batch));
+        let others = batches.iter().filter(|batch| !self.is_ours(batch)).map(inbox::expected);
+        [(&self.storage.outbox.shelf, own.collect()), (&self.storage.inbox.shelf, others.collect())]
     }
 
     /// Whether the payload belongs in this node's outbox.

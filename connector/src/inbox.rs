@@ -10,7 +10,6 @@ use crate::store::{Label, Store, StoreError};
 use std::sync::Arc;
 use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::Findings;
-use waybill_tasks::Tasks;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Commitment, NodeId, OrgId};
 
@@ -59,9 +58,9 @@ impl Inbox {
         self.read_all(vec![lookup]).await.pop().unwrap_or(Ok(None))
     }
 
-    /// The payload, if it is in memory.
-    pub(crate) fn cached(&self, sender: &OrgId, commitment: Commitment) -> Option<Verified> {
-        self.shelf.cached(&key(sender, commitment))
+    /// See [`Shelf::in_memory`].
+    pub(crate) async fn in_memory(&self, sender: &OrgId, commitment: Commitment) -> Option<Verified> {
+        self.shelf.in_memory(&key(sender, commitment)).await
     }
 
     /// Several batches at once, in the order asked for.
@@ -81,12 +80,11 @@ impl Inbox {
         }
         payloads
     }
+}
 
-    /// See [`Shelf::read_ahead`].
-    pub(crate) fn read_ahead(&self, batches: &[Consignment], tasks: &Tasks) {
-        let expected = |batch: &Consignment| Expected::under(key(&batch.sender, batch.commitment), batch);
-        self.shelf.read_ahead(batches.iter().map(expected).collect(), tasks);
-    }
+/// The copy of a batch's current payload.
+pub(crate) fn expected(batch: &Consignment) -> Expected {
+    Expected::under(key(&batch.sender, batch.commitment), batch)
 }
 
 /// The keys under which a copy may be stored. `is_old` if release 0.1 may have stored it.

@@ -1,18 +1,20 @@
 //! Takes in our own clients' batches: stores each here while it is copied to the organisation's other nodes.
 //!
-//! Every reachable node is sent a copy, but only as many are waited for as the producer needs. A node that misses one pulls it later.
+//! Every reachable node is sent a copy, but only as many are waited for as the producer needs. The quickest get theirs at once,
+//! and the others a little later, in fewer requests. A node that misses one pulls it later.
 
 use crate::deliver::Delivery;
 use crate::in_place::Recipe;
 use crate::model::{Acks, KeepError, Verified};
 use crate::proposals::{Proposal, Proposals};
-use crate::pull::courier::Courier;
+use crate::pull::courier::{Courier, Urgency};
 use crate::sealing::cipher::DataKey;
 use crate::wire::{Parcel, Route};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::iter::{repeat, repeat_n};
 use std::pin::pin;
 use std::sync::Arc;
 use waybill_types::{LedgerId, NodeId};
@@ -45,7 +47,10 @@ impl Intake {
         let label = proposal.label(*node);
         let parcel = Parcel { payload: payload.clone(), key, label, acks: Acks::One };
         let couriers = self.couriers(&others);
-        let mut copies: FuturesUnordered<_> = couriers.iter().map(|courier| courier.carry(parcel.clone())).collect();
+        // With `acks=1` too, one other node gets it at once.
+        let urgencies = repeat_n(Urgency::Awaited, needed.max(2) - 1).chain(repeat(Urgency::Spare));
+        let mut copies: FuturesUnordered<_> =
+            couriers.iter().zip(urgencies).map(|(courier, urgency)| courier.carry(parcel.clone(), urgency)).collect();
         let (mut here, mut is_here, mut missing) =
             (pin!(storage.keep_proposed(payload, None, key, label)), false, needed - 1);
         while !is_here || missing > 0 {
@@ -92,11 +97,14 @@ impl Intake {
         ledgers.copy_takers().into_iter().all(|taker| ledgers.is_reachable(taker))
     }
 
-    /// The queues to these nodes. Those to all others end.
+    /// The queues to these nodes, the quickest first. Those to all others end.
     fn couriers(&self, nodes: &[NodeId]) -> Vec<Arc<Courier>> {
         let mut couriers = self.couriers.lock();
         couriers.retain(|node, _| nodes.contains(node));
         let start = |node| Arc::new(Courier::start(self.delivery.puller.clone(), node, || Route::Copies));
-        nodes.iter().map(|node| couriers.entry(*node).or_insert_with(|| start(*node)).clone()).collect()
+        let mut chosen: Vec<_> =
+            nodes.iter().map(|node| couriers.entry(*node).or_insert_with(|| start(*node)).clone()).collect();
+        chosen.sort_by_cached_key(|courier| courier.latency());
+        chosen
     }
 }

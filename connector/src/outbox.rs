@@ -2,17 +2,16 @@
 
 pub use crate::model::OutboxError;
 
-use crate::model::{Consignment, KeepError, Payload, Verified};
+use crate::model::{KeepError, Payload, Verified};
 use crate::proposals::Proposal;
 use crate::sealing::cipher::{self, DataKey};
-use crate::shelf::{Expected, Shelf};
+use crate::shelf::Shelf;
 use crate::store::{Label, Store, StoreError};
 use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::Arc;
 use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::Findings;
-use waybill_tasks::Tasks;
 use waybill_types::{Commitment, NodeId, Salt};
 
 /// Proof that a batch is durable in the outbox. The metadata of a `Send` is built from it, and only a connector
@@ -116,17 +115,6 @@ impl Outbox {
         let payloads = self.shelf.read(commitments.clone()).await;
         commitments.into_iter().zip(payloads).map(|(commitment, payload)| found(commitment, payload)).collect()
     }
-
-    /// See [`Shelf::read_ahead`].
-    pub(crate) fn read_ahead(&self, batches: &[Consignment], tasks: &Tasks) {
-        let expected = |batch: &Consignment| Expected::under(batch.commitment, batch);
-        self.shelf.read_ahead(batches.iter().map(expected).collect(), tasks);
-    }
-
-    /// The salt of a batch of our own, to check a receiver's claim.
-    pub(crate) async fn salt(&self, commitment: Commitment) -> Result<Salt, OutboxError> {
-        found(commitment, self.shelf.salt(commitment).await)
-    }
 }
 
 fn found<T>(commitment: Commitment, read: Result<Option<T>, StoreError>) -> Result<T, OutboxError> {
@@ -170,7 +158,7 @@ mod tests {
         for stored in [first, second] {
             let read = read(&outbox, stored.commitment()).await.unwrap();
             assert_eq!(read.to_bytes(), "headbatch");
-            let salt = outbox.salt(stored.commitment()).await.unwrap();
+            let salt = outbox.shelf.salts(&[stored.commitment()]).await.unwrap().unwrap()[0];
             assert_eq!(Commitment::new(&[b"headbatch"], &salt), stored.commitment());
         }
     }
@@ -186,9 +174,9 @@ mod tests {
         assert_eq!(read(&outbox, commitment).await.unwrap_err(), OutboxError::Missing { commitment });
     }
 
-    /// A store that corrupts data without its own checksums noticing.
+    /// A store that corrupts data without its own checksums noticing, and may vouch for it.
     #[derive(Debug, Default)]
-    struct Lying(MemoryStore);
+    struct Lying(MemoryStore, bool);
 
     impl Store for Lying {
         fn keep(&self, mut record: Record) -> Pending<'_, Result<(), StoreError>> {
@@ -215,12 +203,30 @@ mod tests {
         fn remove(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Removed, StoreError>> {
             self.0.remove(commitments)
         }
+        fn vouches(&self) -> bool {
+            self.1
+        }
         fn used_bytes(&self) -> u64 {
             self.0.used_bytes()
         }
         fn close(&self) -> Pending<'_, ()> {
             self.0.close()
         }
+    }
+
+    #[tokio::test]
+    async fn a_store_that_vouches_is_believed_until_one_payload_fails_its_examination() {
+        let outbox = Outbox::new(NodeId(1), Arc::new(Lying(MemoryStore::default(), true)), 0, 1000);
+        let store = async |batch| keep(&outbox, parts(&[batch])).await.unwrap().commitment();
+        let (whole, spoilt, other) = (store("whole").await, store("spoil me").await, store("spoil it").await);
+        let examine = |key| outbox.shelf.examine(vec![crate::shelf::Expected { key, commitment: key, size_bytes: 8 }]);
+        examine(whole).await;
+        assert_eq!(read(&outbox, spoilt).await.unwrap().to_bytes(), "Spoil me");
+        examine(spoilt).await;
+        for commitment in [spoilt, other] {
+            assert_eq!(read(&outbox, commitment).await.unwrap_err(), OutboxError::Corrupt { commitment });
+        }
+        assert_eq!(read(&outbox, whole).await.unwrap().to_bytes(), "whole");
     }
 
     #[tokio::test]

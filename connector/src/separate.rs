@@ -16,7 +16,7 @@ use crate::model::{
 };
 use crate::options::Options;
 use crate::outbox::{Outbox, Stored};
-use crate::pull::courier::Courier;
+use crate::pull::courier::{Courier, Urgency};
 use crate::pull::handover::NotOrdered;
 use crate::pull::reach::AskToDialBack;
 use crate::sealing::Keyring;
@@ -117,7 +117,7 @@ impl SeparateConnector {
             };
             let (payload, key, stored) = storage.outbox.commit(parts, is_sealed).await?;
             let label = Label { ledger, origin: Origin::Proposed { node: self.connector, after: 0, from: 0 } };
-            self.courier.carry(Parcel { payload: payload.clone(), key, label, acks }).await?;
+            self.courier.carry(Parcel { payload: payload.clone(), key, label, acks }, Urgency::Awaited).await?;
             // Cache it for consumers at the end of the log.
             storage.inbox.keep(&storage.org, &payload, None).await?;
             Ok(stored)

@@ -1,4 +1,6 @@
 //! The part that outbox and inbox share: a store behind a cache, with every read verified.
+//!
+//! The node's own disk is read at the price of a checksum. The scrub [examines](Shelf::examine) it by the commitments.
 
 mod ahead;
 mod cache;
@@ -14,6 +16,7 @@ use cache::PayloadCache;
 use futures_util::future::join_all;
 use metrics::{Counter, Gauge, counter, gauge};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use waybill_ledger::findings::{Check, Finding, Findings, Subject};
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::{Commitment, NodeId, Salt};
@@ -26,6 +29,8 @@ const AHEAD_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct Shelf {
     name: &'static str,
     store: Arc<dyn Store>,
+    /// Whether the store [vouches](Store::vouches) for its payloads, and has not been found wrong.
+    is_trusted: AtomicBool,
     cache: PayloadCache,
     ahead: ReadAhead,
     /// Where damage is reported, and as whose.
@@ -48,6 +53,7 @@ impl Shelf {
         stored_bytes.set(store.used_bytes() as f64);
         Shelf {
             name,
+            is_trusted: store.vouches().into(),
             store,
             cache: PayloadCache::new(cache_bytes_limit),
             ahead: ReadAhead::new(cache_bytes_limit.min(AHEAD_BYTES_MAX)),
@@ -107,7 +113,7 @@ impl Shelf {
     }
 
     /// The payload, if it is in memory.
-    pub fn cached(&self, commitment: &Commitment) -> Option<Verified> {
+    fn cached(&self, commitment: &Commitment) -> Option<Verified> {
         self.cache.read(commitment).inspect(|_| self.cache_hits.increment(1))
     }
 
@@ -133,14 +139,41 @@ impl Shelf {
     }
 
     /// A payload that is cached or read ahead. Waits for a read that is under way.
-    async fn in_memory(&self, key: &Commitment) -> Option<Verified> {
+    pub async fn in_memory(&self, key: &Commitment) -> Option<Verified> {
         if let Some(reading) = self.ahead.take(key)
             && let Ok(payload) = reading.await
         {
-            self.cache.keep(*key, payload.clone());
+            self.remember(*key, &payload);
             return Some(payload);
         }
         self.cached(key)
+    }
+
+    fn is_trusted(&self) -> bool {
+        self.is_trusted.load(Ordering::Relaxed)
+    }
+
+    /// Caches what was read, unless reading it again is cheap. A consumer that is behind would push out the newest payloads.
+    fn remember(&self, key: Commitment, payload: &Verified) {
+        if !self.is_trusted() {
+            self.cache.keep(key, payload.clone());
+        }
+    }
+
+    /// Hashes payloads that reads take on trust. If one has passed its checksum and is not what it should be, it is reported, and
+    /// every later read is hashed.
+    pub async fn examine(&self, expected: Vec<Expected>) {
+        for group in read_groups(expected, |payload| payload.size_bytes).into_iter().take_while(|_| self.is_trusted()) {
+            let (keys, commitments): (Vec<_>, Vec<_>) = group.iter().map(|it| (it.key, it.commitment)).unzip();
+            let readings = commitments.iter().copied().zip(self.store.read(keys.clone()).await);
+            let passed = readings
+                .filter(|(_, read)| matches!(read, Ok(Some(kept)) if self.rebuilder.is_none() || !Recipe::is_in(kept)));
+            if verify_all(passed.collect()).await.iter().any(|(_, read)| matches!(read, Err(StoreError::Corrupt(_)))) {
+                self.is_trusted.store(false, Ordering::Relaxed);
+                keys.iter().for_each(|key| drop(self.ahead.take(key)));
+                self.read_from_store(keys, commitments).await;
+            }
+        }
     }
 
     /// Starts to read and verify payloads, as far as there is room. Failures are left for the actual read to report.
@@ -148,11 +181,11 @@ impl Shelf {
         expected.retain(|payload| !self.cache.has(&payload.key));
         for group in read_groups(self.ahead.reserve(expected), |(payload, _)| payload.size_bytes) {
             self.store_reads.increment(group.len() as u64);
-            let (store, rebuilder) = (self.store.clone(), self.rebuilder.clone());
+            let (store, rebuilder, is_trusted) = (self.store.clone(), self.rebuilder.clone(), self.is_trusted());
             tasks.job("read-ahead", async move {
                 let readings = store.read(group.iter().map(|(payload, _)| payload.key).collect()).await;
                 let readings = group.iter().map(|(payload, _)| payload.commitment).zip(readings).collect();
-                let verified = rebuild_or_verify(rebuilder.as_deref(), readings);
+                let verified = rebuild_or_verify(rebuilder.as_deref(), is_trusted, readings);
                 for ((_, verified), (_, waiting)) in verified.await.into_iter().zip(group) {
                     if let Ok(Some(payload)) = verified {
                         // It may have been removed, or given way to others.
@@ -173,11 +206,15 @@ impl Shelf {
         }
         self.store_reads.increment(commitments.len() as u64);
         let readings = self.store.read(keys.clone()).await;
-        let verified =
-            rebuild_or_verify(self.rebuilder.as_deref(), commitments.into_iter().zip(readings).collect()).await;
+        let verified = rebuild_or_verify(
+            self.rebuilder.as_deref(),
+            self.is_trusted(),
+            commitments.into_iter().zip(readings).collect(),
+        )
+        .await;
         for (key, (commitment, verified)) in keys.into_iter().zip(&verified) {
             match verified {
-                Ok(Some(payload)) => self.cache.keep(key, payload.clone()),
+                Ok(Some(payload)) => self.remember(key, payload),
                 Err(StoreError::Corrupt(what)) => {
                     self.corrupt.increment(1);
                     let store = self.name;
@@ -193,12 +230,13 @@ impl Shelf {
         verified.into_iter().map(|(_, verified)| verified).collect()
     }
 
-    /// The salt alone, not verified.
-    pub async fn salt(&self, commitment: Commitment) -> Result<Option<Salt>, StoreError> {
-        match self.cache.read(&commitment) {
-            Some(payload) => Ok(Some(payload.salt())),
-            None => self.store.salt(commitment).await,
-        }
+    /// The salts alone, not verified. `None` if a payload is missing.
+    pub async fn salts(&self, commitments: &[Commitment]) -> Result<Option<Vec<Salt>>, StoreError> {
+        let cached: Vec<_> = commitments.iter().map(|key| self.cache.read(key).map(|payload| payload.salt())).collect();
+        let missing: Vec<_> =
+            commitments.iter().zip(&cached).filter(|(_, salt)| salt.is_none()).map(|(key, _)| *key).collect();
+        let mut stored = if missing.is_empty() { Vec::new() } else { self.store.salts(missing).await? }.into_iter();
+        Ok(cached.into_iter().map(|salt| salt.or_else(|| stored.next()?)).collect())
     }
 
     pub fn store(&self) -> &dyn Store {
@@ -208,7 +246,11 @@ impl Shelf {
 
 type Read = (Commitment, Result<Option<Verified>, StoreError>);
 
-async fn rebuild_or_verify(rebuilder: Option<&Rebuilder>, mut readings: Vec<(Commitment, Reading)>) -> Vec<Read> {
+async fn rebuild_or_verify(
+    rebuilder: Option<&Rebuilder>,
+    is_trusted: bool,
+    mut readings: Vec<(Commitment, Reading)>,
+) -> Vec<Read> {
     let (mut places, mut rebuilding) = (Vec::new(), Vec::new());
     for (place, (commitment, reading)) in readings.iter_mut().enumerate() {
         if let (Some(rebuilder), Ok(kept)) = (rebuilder, reading)
@@ -218,7 +260,7 @@ async fn rebuild_or_verify(rebuilder: Option<&Rebuilder>, mut readings: Vec<(Com
             rebuilding.push(rebuilder.rebuild(*commitment, recipe));
         }
     }
-    let mut verified = verify_all(readings).await;
+    let mut verified = if is_trusted { readings.into_iter().map(trust).collect() } else { verify_all(readings).await };
     for (place, rebuilt) in places.into_iter().zip(join_all(rebuilding).await) {
         verified[place].1 = rebuilt;
     }
@@ -239,6 +281,10 @@ async fn verify_all(readings: Vec<(Commitment, Reading)>) -> Vec<Read> {
     let stopped = || Err(StoreError::Unavailable("the connector is shutting down".into()));
     let task = spawn_blocking("payload-store", move || all(readings)).await;
     task.unwrap_or_else(|_| asked.into_iter().map(|commitment| (commitment, stopped())).collect())
+}
+
+fn trust((commitment, reading): (Commitment, Reading)) -> Read {
+    (commitment, reading.map(|kept| kept.map(|kept| Verified::vouched(kept.batch, kept.salt, commitment))))
 }
 
 fn verify((commitment, reading): (Commitment, Reading)) -> Read {

@@ -1,10 +1,11 @@
 //! Payload storage. One trait hides the backend from outbox and inbox.
 //!
-//! A store keeps bytes durably and returns whatever is on the medium now. It does not vouch for them: the reader
+//! A store keeps bytes durably and returns whatever is on the medium now. Unless it [vouches](Store::vouches) for them, the reader
 //! verifies the commitment ([`Outbox`](crate::outbox::Outbox), [`Inbox`](crate::inbox::Inbox)). One test suite runs
 //! against every implementation.
 
 use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use std::ops::Add;
 use waybill_types::{Commitment, Salt};
 
@@ -126,6 +127,17 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
 
     /// Reads only the salt, unverified. For evidence that covers many payloads.
     fn salt(&self, commitment: Commitment) -> Pending<'_, Result<Option<Salt>, StoreError>>;
+
+    /// Several of them, in the same order.
+    fn salts(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Vec<Option<Salt>>, StoreError>> {
+        Box::pin(stream::iter(commitments).then(|commitment| self.salt(commitment)).try_collect())
+    }
+
+    /// Whether only this node writes to the medium, and each read checks a checksum over key, batch and salt that was made when they
+    /// were verified. Whoever could forge that could also change the commitments in the node's archive.
+    fn vouches(&self) -> bool {
+        false
+    }
 
     /// Whether these payloads are there, in the same order. Reads no payload.
     fn find(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Vec<Presence>, StoreError>>;

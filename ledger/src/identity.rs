@@ -98,7 +98,9 @@ impl Key {
     fn sign(&self, preimage: &[u8]) -> Signature {
         let mut bytes = [0; 64];
         bytes.copy_from_slice(self.pair.sign(preimage).as_ref());
-        Signature(bytes)
+        let signature = Signature(bytes);
+        crate::signatures::note_own(&self.public, preimage, &signature);
+        signature
     }
 }
 

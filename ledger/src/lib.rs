@@ -41,6 +41,7 @@
 //! | [`key_file`] | files with private keys, plain or encrypted |
 //! | [`derived`] | handling of damaged databases that can be rebuilt |
 //! | [`identity`] | a node's keys; identifying a peer by its certificate |
+//! | [`signatures`] | the signatures that this process knows to be valid |
 //! | [`placement`] | which nodes order a ledger |
 //! | `vital` | threads whose panic aborts the process |
 //! | [`archive`] | the rows of all ledgers of a node |
@@ -102,6 +103,7 @@ pub mod proposal;
 pub mod receipt;
 pub mod roster;
 pub mod scrutiny;
+pub mod signatures;
 pub mod table;
 pub mod text_file;
 pub mod tiles;

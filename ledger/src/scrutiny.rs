@@ -8,6 +8,7 @@ use crate::epochs::{Terms, admitted, decided, taken_over};
 use crate::findings::{Check, Finding, Findings, Subject};
 use crate::keyring::Keyring;
 use crate::partition::{Proved, Tip, VerifiedBlock, VerifiedCut, VerifyError, verify_range_by};
+use crate::signatures;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -241,7 +242,9 @@ fn check_signatures(
     // Unlike the decoding for execution, this compares each envelope's root with its transactions.
     let body = Body::from_bytes(&block.body).map_err(|_| Forgery::Altered(height))?;
     for envelope in &body.envelopes {
-        if !keyring.keys_of(envelope.header.origin).any(|member| envelope.verifies(&member.key)) {
+        let has_signed =
+            |member: &Member| signatures::verify(&member.key, &envelope.header.preimage(), &envelope.signature);
+        if !keyring.keys_of(envelope.header.origin).any(has_signed) {
             return Err(Forgery::NotSigned(envelope.header.origin, height));
         }
     }

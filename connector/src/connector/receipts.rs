@@ -2,7 +2,7 @@
 
 use crate::deliver::Delivery;
 use crate::evidence::receive_digest;
-use crate::model::{OutboxError, read_groups};
+use crate::model::read_groups;
 use crate::request::SignedPullRequest;
 use crate::store::{Store, StoreError};
 use std::sync::Arc;
@@ -51,12 +51,10 @@ impl Receipts {
 
     /// Whether a `Receive` from `receiver` proves that it was served these batches. They must all be our own, in offset
     /// order.
-    async fn proves(&self, receiver: &OrgId, batches: &[Grant], salts: &Digest) -> Result<bool, OutboxError> {
-        let mut known = Vec::with_capacity(batches.len());
-        for grant in batches {
-            known.push(self.delivery.storage.outbox.salt(grant.entry().send.commitment).await?);
-        }
-        Ok(receive_digest(receiver, &known) == *salts)
+    async fn proves(&self, receiver: &OrgId, batches: &[Grant], salts: &Digest) -> Result<bool, StoreError> {
+        let commitments: Vec<_> = batches.iter().map(|grant| grant.entry().send.commitment).collect();
+        let known = self.delivery.storage.outbox.shelf.salts(&commitments).await?;
+        Ok(known.is_some_and(|known| receive_digest(receiver, &known) == *salts))
     }
 
     pub async fn close(&self) {

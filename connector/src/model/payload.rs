@@ -1,7 +1,7 @@
 //! Unverified and verified payloads.
 //!
 //! [`Payload`] carries the commitment computed from its bytes as they arrived. [`Payload::verify`] compares that with
-//! the ledger's, and is the only way to get a [`Verified`].
+//! the ledger's, and is the only way to get a [`Verified`] from bytes that this node has not stored itself.
 
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
@@ -77,6 +77,11 @@ pub struct Verified {
 }
 
 impl Verified {
+    /// A payload that was verified before it was stored, from a store that [vouches](crate::store::Store::vouches) for it.
+    pub(crate) fn vouched(batch: Bytes, salt: Salt, commitment: Commitment) -> Self {
+        Verified { parts: Arc::new([batch]), salt, commitment, plaintext: None }
+    }
+
     /// The decrypted batch, if it is sealed. All other methods are then about the ciphertext.
     pub fn plaintext(&self) -> Option<&Bytes> {
         self.plaintext.as_deref().map(|(plaintext, _)| plaintext)

@@ -192,6 +192,12 @@ impl Config {
         self.f() == 0 && self.quorum() < self.n()
     }
 
+    /// Whether proposals and prepares are signed. Those signatures only keep a liar from misquoting others in a view change. Replicas
+    /// of one organisation that are too few to outvote a liar have to believe each other anyway, and their links authenticate them.
+    pub fn signs_votes(&self) -> bool {
+        self.f() > 0 || !self.membership.is_of_one_organisation() || !self.rules.trust_own_replicas()
+    }
+
     /// The quorum size.
     pub fn quorum(&self) -> usize {
         quorum(self.n())

@@ -69,6 +69,7 @@
 //! - The quorum is `ceil((n + f + 1) / 2)`, which is 2f + 1 for n = 3f + 1.
 //! - Three replicas have f = 0 and a quorum of two, so one may be down and none may lie. One wish alone ends no view, one vote
 //!   starts the others' timers, and each asks its peers before it votes (`recall`).
+//! - Up to three replicas of one organisation do not sign proposals and prepares ([`Config::signs_votes`]).
 //! - Checkpoints are made at every K-th sequence *and* whenever a body asks for one, so that an idle ledger is soon
 //!   certified.
 //! - Sequence 1 has one possible body, agreed outside of the protocol.

@@ -17,6 +17,8 @@ pub(crate) struct Keys<S> {
     signatures: S,
     scope: (NetworkId, ClusterId, Epoch),
     members: Vec<PublicKey>,
+    /// See [`Config::signs_votes`].
+    signs_votes: bool,
     verified: Verified,
 }
 
@@ -26,12 +28,20 @@ impl<S: Signatures> Keys<S> {
             signatures,
             scope: (config.network, config.cluster, config.membership.epoch),
             members: config.membership.members.iter().map(|member| member.key).collect(),
+            signs_votes: config.signs_votes(),
             verified: Verified::new(config.limits.verified_signatures),
         }
     }
 
     pub(crate) fn sign(&self, kind: Kind, view: View, sequence: Sequence, digest: &Digest) -> Signature {
+        if self.is_unsigned(kind) {
+            return Signature([0; 64]);
+        }
         self.signatures.sign(&preimage(kind, self.scope, view, sequence, digest))
+    }
+
+    fn is_unsigned(&self, kind: Kind) -> bool {
+        !self.signs_votes && matches!(kind, Kind::PrePrepare | Kind::Prepare)
     }
 
     pub(crate) fn sign_text(&self, text: &str) -> Signature {
@@ -45,6 +55,9 @@ impl<S: Signatures> Keys<S> {
         (kind, view, sequence, digest): (Kind, View, Sequence, &Digest),
         signature: &Signature,
     ) -> bool {
+        if self.is_unsigned(kind) {
+            return usize::from(index) < self.members.len();
+        }
         let bytes = preimage(kind, self.scope, view, sequence, digest);
         self.verifies_bytes(index, &bytes, signature)
     }

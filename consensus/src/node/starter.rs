@@ -23,6 +23,8 @@ use waybill_types::{Body, ClusterId, Codec, Height, LedgerId, Membership, NodeId
 pub const CHECKPOINT_INTERVAL: u64 = 128;
 /// How many proposals can be in flight. Fewer proposals are larger, and each costs every replica signatures and syncs.
 const WINDOW: u64 = 8;
+/// What each core remembers by itself. The [cache of the process](waybill_ledger::signatures) is behind it.
+const VERIFIED_SIGNATURES: usize = 32;
 /// Short, because clients wait for each change of the system ledger, which only becomes visible once it is certified.
 const SYSTEM_CHECKPOINT_IDLE_MS: u64 = 5;
 
@@ -65,7 +67,11 @@ impl Starter {
             rules: first_body.config.as_ref().map_or(Rules::FIRST, |config| config.rules),
             first_body: first_body.to_bytes(),
             checkpoint_interval: CHECKPOINT_INTERVAL,
-            limits: pbft::Limits { window: WINDOW, ..pbft::Limits::default() },
+            limits: pbft::Limits {
+                window: WINDOW,
+                verified_signatures: VERIFIED_SIGNATURES,
+                ..pbft::Limits::default()
+            },
             timing: match ledger {
                 LedgerId::SYSTEM => pbft::Timing { checkpoint_idle_ms: SYSTEM_CHECKPOINT_IDLE_MS, ..self.timing },
                 _ => self.timing,

@@ -156,7 +156,9 @@ impl Fetching {
     ) -> bool {
         let height = certificate.checkpoint.height;
         // A certificate of a later epoch cannot be verified until our ledger knows that epoch's replicas.
-        if height <= self.announced.max(executed) || certificate.verify(members).is_err() {
+        if height <= self.announced.max(executed)
+            || certificate.verify_by(members, waybill_ledger::signatures::verify).is_err()
+        {
             return false;
         }
         (self.announced, self.announced_by) = (height, Some(by));

@@ -123,7 +123,15 @@ impl Task {
                 }
                 () = &mut stopped => break,
             }
+            self.voting.set_crowded(channels.turns.is_crowded());
             self.turn();
+            // The journal writes small records at once, and votes are waiting for that.
+            if !self.has_halted()
+                && let Ok(wake) = channels.wake.try_recv()
+            {
+                self.on_wakes(wake, &mut channels.wake);
+                self.turn();
+            }
         }
         let halted = self.has_halted();
         if !halted {

@@ -56,6 +56,6 @@ impl pbft::Signatures for Signer {
         self.identity.sign_as(&self.known_as, preimage)
     }
     fn verify(&self, key: &PublicKey, preimage: &[u8], signature: &Signature) -> bool {
-        key.verifies(preimage, signature)
+        waybill_ledger::signatures::verify(key, preimage, signature)
     }
 }

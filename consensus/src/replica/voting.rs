@@ -136,6 +136,8 @@ impl Voting {
     pub(super) fn fit_timeout(&mut self, now_ms: u64) {
         if let Some(core) = &mut self.core {
             core.fit_timeout(&self.patience.lock(), now_ms);
+            // A silent leader also gets less time for its checkpoint.
+            self.inputs.push_back(Input::Tick);
         }
     }
 
@@ -154,6 +156,13 @@ impl Voting {
         if let Some(core) = &mut self.core {
             core.set_lazy_checkpoints(lazy);
             core.set_prompt_checkpoints(prompt);
+        }
+    }
+
+    /// See [`Replica::set_crowded`].
+    pub(super) fn set_crowded(&mut self, crowded: bool) {
+        if let Some(core) = &mut self.core {
+            core.set_crowded(crowded);
         }
     }
 

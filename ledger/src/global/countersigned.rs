@@ -48,7 +48,9 @@ impl GlobalLedger {
                         checkpoint.network,
                     )
             };
-            if self.header(ledger, height)?.is_some_and(is_ours) && certificate.verify(orderers).is_ok() {
+            if self.header(ledger, height)?.is_some_and(is_ours)
+                && certificate.verify_by(orderers, crate::signatures::verify).is_ok()
+            {
                 countersignatures.retain(|each| each.verifies(checkpoint, orderers, &self.scrutiny.keyring()));
                 if !countersignatures.is_empty() {
                     return Ok(Some(Countersigned { certificate, countersignatures }));

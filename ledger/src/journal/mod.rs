@@ -156,8 +156,7 @@ pub struct Options {
     pub first_segment: u64,
     /// Appends are refused while more than this many bytes are queued.
     pub queue_bytes_limit: u64,
-    /// How many full segments stay in the page cache. Older ones are read from disk. Without a limit, the journal would
-    /// fill all free memory, and each write would wait for fresh pages instead of reusing some.
+    /// How many full segments stay in the page cache, at most. A log that is rarely read should not push out other files.
     pub cached_segments: u64,
     /// How many files of removed segments to keep for reuse. Use zero if removal must destroy the data: a spare keeps
     /// its bytes until it is overwritten.
@@ -340,7 +339,12 @@ impl Journal {
     /// Reads the payload of the record at `position` and verifies its checksum. A record is readable once its callback
     /// has run.
     pub fn read(&self, position: Position) -> Result<Bytes, ReadError> {
-        read::read(&self.segments, position)
+        read::read(&self.segments, position, read::USUAL_BYTES)
+    }
+
+    /// The same in one system call, if the payload has at most `length` bytes.
+    pub fn read_sized(&self, position: Position, length: u32) -> Result<Bytes, ReadError> {
+        read::read(&self.segments, position, length)
     }
 
     /// Reads up to `length` bytes of a payload, starting at `from`. Returns fewer if the payload ends first. Only the

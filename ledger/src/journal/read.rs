@@ -3,65 +3,53 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rustix::fs::{Mode, OFlags};
+use rustix::buffer::spare_capacity;
+use rustix::io::{pread, retry_on_intr};
 
 use super::Visitor;
 use super::error::ReadError;
-use super::format::{BLOCK_BYTES, FIRST_RECORD, Kind, Position, RECORD_HEADER_BYTES, RecordHeader, StreamId};
+use super::format::{FIRST_RECORD, Kind, Position, RECORD_HEADER_BYTES, RecordHeader, StreamId};
 use super::scan::{SegmentReader, Visited};
 use super::segments::{Segment, SegmentError, Segments};
 
-/// The size of the first read. It covers the header, and all of most records other than stored payloads.
-const FIRST_READ_BYTES: usize = 4096;
+/// Covers most records other than stored payloads.
+pub(super) const USUAL_BYTES: u32 = 1024;
 
-/// From this size on, a payload that has left the page cache is read past it. Smaller ones gain more from the kernel's read-ahead.
-const DIRECT_BYTES_MIN: usize = 256 << 10;
-
-/// The whole payload, its checksum verified.
-pub(super) fn read(segments: &Segments, position: Position) -> Result<Bytes, ReadError> {
-    let segment = open(segments, position)?;
-    let mut first = [0; FIRST_READ_BYTES];
-    let first = &mut first;
-    let have = read_up_to(&segment.file, first, u64::from(position.offset)).map_err(io_error(&segment))?;
-    let header = record_header(&segment, position, &first[..have])?;
-    let length = header.length as usize;
-    let begun = &first[RECORD_HEADER_BYTES as usize..have];
-    let payload = if length <= begun.len() {
-        Bytes::copy_from_slice(&begun[..length])
-    } else if length >= DIRECT_BYTES_MIN
-        && segments.is_cold(position.segment)
-        && let Ok(payload) = read_directly(&segment.path, header.payload_at(), length)
-    {
-        payload
-    } else {
-        let mut payload = vec![0; length];
-        payload[..begun.len()].copy_from_slice(begun);
-        let rest_at = header.payload_at() + begun.len() as u64;
-        segment.file.read_exact_at(&mut payload[begun.len()..], rest_at).map_err(io_error(&segment))?;
-        Bytes::from(payload)
+/// The whole payload, its checksum verified. One that is longer than `expected_bytes` takes a second read.
+pub(super) fn read(segments: &Segments, position: Position, expected_bytes: u32) -> Result<Bytes, ReadError> {
+    const HEADER: usize = RECORD_HEADER_BYTES as usize;
+    let (segment, mut record) = (open(segments, position)?, Vec::new());
+    let fill = |record: &mut Vec<u8>, length: u32| {
+        extend_to(&segment.file, u64::from(position.offset), record, HEADER + length as usize)
+            .map_err(io_error(&segment))
     };
+    fill(&mut record, expected_bytes)?;
+    let header = record_header(&segment, position, &record)?;
+    fill(&mut record, header.length)?;
+    let payload = Bytes::from(record).split_off(HEADER);
+    if payload.len() < header.length as usize {
+        return Err(io_error(&segment)(io::ErrorKind::UnexpectedEof.into()));
+    }
     if crc32c::crc32c(&payload) != header.payload_crc {
         return Err(corrupt(&segment, position, "the payload fails its checksum"));
     }
     Ok(payload)
 }
 
-/// Reads with `O_DIRECT`, which saves a copy, and keeps a reader of old data from filling memory with pages that are used once.
-/// Not every file system supports it.
-fn read_directly(path: &Path, offset: u64, length: usize) -> io::Result<Bytes> {
-    // File offset, length and memory must all be aligned.
-    const BLOCK: usize = BLOCK_BYTES as usize;
-    let file = File::from(rustix::fs::open(path, OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty())?);
-    let skipped = (offset % BLOCK_BYTES) as usize;
-    let blocks_bytes = (skipped + length).next_multiple_of(BLOCK);
-    let mut buffer = vec![0; blocks_bytes + BLOCK];
-    let start = buffer.as_ptr().addr().wrapping_neg() % BLOCK;
-    file.read_exact_at(&mut buffer[start..][..blocks_bytes], offset - skipped as u64)?;
-    Ok(Bytes::from(buffer).slice(start + skipped..start + skipped + length))
+/// Brings a buffer that has the file's bytes from `offset` on to this length, or to the file's end. Its memory is not cleared first.
+fn extend_to(file: &File, offset: u64, buffer: &mut Vec<u8>, length: usize) -> io::Result<()> {
+    buffer.reserve_exact(length.saturating_sub(buffer.len()));
+    while buffer.len() < length {
+        let at = offset + buffer.len() as u64;
+        if retry_on_intr(|| pread(file, spare_capacity(buffer), at))? == 0 {
+            break;
+        }
+    }
+    buffer.truncate(length);
+    Ok(())
 }
 
 /// Up to `length` bytes of the payload, from its byte `from` on.

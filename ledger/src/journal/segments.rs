@@ -39,8 +39,6 @@ pub(super) enum SegmentError {
 pub(super) struct Segments {
     dir: PathBuf,
     spares_max: usize,
-    /// How many full segments stay in the page cache.
-    cached: u64,
     set: Mutex<Set>,
     /// Held while removing segments, because concurrent removals could leave gaps.
     removal: Mutex<()>,
@@ -67,7 +65,7 @@ impl Segments {
     /// Creates the set from a directory listing. Deletes surplus spares, and any half-created segment left
     /// by a crash.
     pub fn new(dir: &Path, listing: directory::Listing, options: &Options) -> io::Result<Self> {
-        let (spares_max, cached) = (options.spare_segments, options.cached_segments);
+        let spares_max = options.spare_segments;
         let mut spares = listing.spares;
         for excess in spares.drain(spares_max.min(spares.len())..) {
             fs::remove_file(excess)?;
@@ -78,7 +76,7 @@ impl Segments {
         }
         let known = listing.segments.into_iter().map(|number| (number, Weak::new())).collect();
         let set = Mutex::new(Set { known, spares, ..Set::default() });
-        Ok(Self { dir: dir.to_owned(), spares_max, cached, set, removal: Mutex::new(()) })
+        Ok(Self { dir: dir.to_owned(), spares_max, set, removal: Mutex::new(()) })
     }
 
     pub fn dir(&self) -> &Path {
@@ -120,11 +118,6 @@ impl Segments {
         let segment = Arc::new(Segment { number, nonce, path, file });
         self.set.lock().keep_open(&segment);
         Ok(segment)
-    }
-
-    /// Whether a segment is too old to be kept in the page cache.
-    pub fn is_cold(&self, number: u64) -> bool {
-        number.saturating_add(self.cached) < *self.numbers_range().end()
     }
 
     /// Advises the kernel to drop a synced segment from the page cache, so that the memory is reused for later segments

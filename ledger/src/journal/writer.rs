@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
@@ -27,6 +28,13 @@ const GROUP_BYTES_MAX: u64 = 16 << 20;
 
 /// A sealed segment is truncated if its unused part exceeds this fraction of [`Options::segment_bytes`].
 const UNUSED_FRACTION: u64 = 8;
+
+/// A sync that reaches a new block also has to record that the block is in use, which doubles its time. So small writes are followed
+/// by this many zeros now and then, and the next ones find their blocks written.
+const ZEROS_AHEAD: u64 = 64 << 10;
+
+/// Above this much in a sync, writing each block twice would cost more than it saves.
+const SMALL_SYNC_BYTES: u64 = 8 << 10;
 
 /// Where writing resumes, as found by recovery.
 #[derive(Debug)]
@@ -51,6 +59,10 @@ pub(super) struct Writer {
     capacity: u64,
     /// Everything before this offset is synced.
     synced: u64,
+    /// The blocks before this offset have been written, if only with zeros.
+    touched: u64,
+    /// The size of recent syncs, as a moving average.
+    sync_bytes: u64,
     /// The unwritten part of the current group. It ends at `end`.
     group: Group,
     group_at: u64,
@@ -83,6 +95,8 @@ impl Writer {
             end,
             capacity,
             synced: end,
+            touched: end,
+            sync_bytes: 4 * SMALL_SYNC_BYTES,
             group: Group::default(),
             group_at: end,
             sync_seconds: metrics::histogram!("waybill_journal_sync_seconds", label.iter()),
@@ -232,6 +246,7 @@ impl Writer {
         self.capacity = capacity;
         self.end = FIRST_RECORD;
         self.synced = FIRST_RECORD;
+        self.touched = FIRST_RECORD;
         self.group_at = FIRST_RECORD;
     }
 
@@ -256,11 +271,21 @@ impl Writer {
         let block_end = self.end.next_multiple_of(BLOCK_BYTES).min(self.capacity);
         self.group.push_copy(&[0; BLOCK_BYTES as usize][..block_end.saturating_sub(self.end) as usize]);
         let written = self.probe(Step::Write).and_then(|()| self.group.write_to(&self.segment.file, self.group_at));
-        if let Err(error) = written {
+        if let Err(error) = written.and_then(|()| self.write_ahead(block_end)) {
             self.fail("write", &self.segment.path, &error);
         }
         self.bytes_total.increment(self.end - self.group_at);
         self.group_at = self.end;
+    }
+
+    /// See [`ZEROS_AHEAD`]. Block by block, or the page cache would hold them as one large page, and go over all of it in each sync.
+    fn write_ahead(&mut self, from: u64) -> io::Result<()> {
+        if from <= self.touched || self.sync_bytes > SMALL_SYNC_BYTES {
+            return Ok(());
+        }
+        self.touched = (from + ZEROS_AHEAD).min(self.capacity / BLOCK_BYTES * BLOCK_BYTES);
+        let mut blocks = (from..self.touched).step_by(BLOCK_BYTES as usize);
+        blocks.try_for_each(|at| self.segment.file.write_all_at(&[0; BLOCK_BYTES as usize], at))
     }
 
     fn sync(&mut self) {
@@ -272,6 +297,7 @@ impl Writer {
             self.fail("sync", &self.segment.path, &error);
         }
         self.sync_seconds.record(started.elapsed());
+        self.sync_bytes = (7 * self.sync_bytes + self.end - self.synced) / 8;
         self.synced = self.end;
     }
 

@@ -42,6 +42,7 @@ mod overlay;
 mod reader;
 mod rewritten;
 mod rows;
+mod runs;
 mod shortened;
 #[cfg(test)]
 mod tests;
@@ -154,8 +155,18 @@ impl Partition {
         let (overlay, shown) = (RwLock::new(overlay), RwLock::new(terms.clone()));
         let rewritten = AtomicU64::new(if Claims::exist(&archive, ledger)? { tip.tree.size() } else { 0 });
         let saved = Mutex::default();
-        let shared =
-            Arc::new(Shared { archive, network, ledger, cluster, membership, terms: shown, overlay, rewritten, saved });
+        let shared = Arc::new(Shared {
+            archive,
+            network,
+            ledger,
+            cluster,
+            membership,
+            terms: shown,
+            overlay,
+            rewritten,
+            saved,
+            runs: Default::default(),
+        });
         let reader = Reader { shared: shared.clone() };
         check_tree(&reader, &tip)?;
         shared.overlay.write().latest_certificate = shared.stored_certificate().map_err(open_error)?;

@@ -5,6 +5,7 @@ use super::deliveries;
 use super::overlay::Overlay;
 use super::rewritten::Saved;
 use super::rows::{BlockRow, TimedEntry, row_entries, tile_hashes};
+use super::runs::{RecentRuns, Run};
 use crate::archive::Archive;
 use crate::archive::ReadError;
 use crate::contract::{Cluster, Demands, Erasure, Erasures, Involved, Submitters};
@@ -49,6 +50,7 @@ pub(super) struct Shared {
     /// Every rewrite is in a leaf below this index. 0 if there are no rewrites.
     pub rewritten: AtomicU64,
     pub saved: Mutex<Saved>,
+    pub runs: RecentRuns,
 }
 
 /// The ledger's current state.
@@ -340,32 +342,53 @@ impl Reader {
             }
         }
         let row = self.stored_run(offset)?;
-        Ok(row.into_iter().flatten().find(|timed| timed.entry.last_offset() >= offset))
+        Ok(row.and_then(|run| run.iter().find(|timed| timed.entry.last_offset() >= offset).cloned()))
     }
 
     /// The archived run of batches that starts at `offset`, or else the last run before it.
-    fn stored_run(&self, offset: Offset) -> Result<Option<Vec<TimedEntry>>, ReadError> {
+    fn stored_run(&self, offset: Offset) -> Result<Option<Run>, ReadError> {
+        if let Some(run) = self.recent_run(offset) {
+            return Ok(Some(run));
+        }
         let first = Key::Entries(self.shared.ledger, 0).encode();
         let last = Key::Entries(self.shared.ledger, offset).encode();
         let row = self.shared.archive.range(first..=last).next_back().transpose()?;
-        row.map(|(key, row)| self.parse_run(&key, &row)).transpose()
+        row.map(|(key, row)| Ok(self.shared.runs.keep(self.parse_run(&key, &row)?))).transpose()
     }
 
+    /// Rows before the log start may have been cut since they were read.
+    fn recent_run(&self, offset: Offset) -> Option<Run> {
+        self.shared.runs.with(offset).filter(|_| offset >= self.log_start_offset())
+    }
+
+    /// Adds up to `wanted` archived batches from an offset on: at least one, if there is any.
     fn stored_entries(&self, from: Offset, wanted: usize, entries: &mut Vec<Arc<Entry>>) -> Result<(), ReadError> {
-        let first = self.stored_run(from)?.unwrap_or_default();
-        let start = first.first().map_or(from, |timed| timed.entry.base_offset);
-        let start = Key::Entries(self.shared.ledger, start).encode();
-        let end = Key::Entries(self.shared.ledger, Offset::MAX).encode();
+        /// A search of the archive costs more than decoding a run, so one that is read in order is read ahead.
+        const RUNS_AHEAD: usize = 4;
         let full = entries.len() + wanted;
-        for row in self.shared.archive.range(start..=end) {
-            let (key, row) = row?;
-            let run = self.parse_run(&key, &row)?.into_iter().map(|timed| timed.entry);
-            entries.extend(run.filter(|entry| entry.last_offset() >= from));
-            if entries.len() >= full {
-                break;
-            }
+        let mut add = |run: &Run| {
+            let later = run.iter().map(|timed| &timed.entry).filter(|entry| entry.last_offset() >= from);
+            entries.extend(later.take(full - entries.len()).cloned());
+            entries.len() == full
+        };
+        if let Some(run) = self.recent_run(from) {
+            add(&run);
+            return Ok(());
         }
-        entries.truncate(full);
+        let (mut next, mut is_full, mut ahead) = (from, false, 0);
+        if self.recent_run(from - 1).is_some_and(|run| run.last().is_some_and(|last| last.entry.last_offset() < from)) {
+            ahead = RUNS_AHEAD;
+        } else if let Some(run) = self.stored_run(from)? {
+            (next, is_full) = (run.last().map_or(from, |timed| timed.entry.base_offset + 1), add(&run));
+        }
+        let [start, end] = [next, Offset::MAX].map(|offset| Key::Entries(self.shared.ledger, offset).encode());
+        let mut rows = self.shared.archive.range(start..=end);
+        while (!is_full || ahead > 0)
+            && let Some(row) = rows.next()
+        {
+            let (key, row) = row?;
+            (is_full, ahead) = (add(&self.shared.runs.keep(self.parse_run(&key, &row)?)), ahead.saturating_sub(1));
+        }
         Ok(())
     }
 

@@ -123,7 +123,7 @@ fn check_certificate<'c>(
     if last.height != checkpoint.height || last.hash() != checkpoint.head {
         return Err(VerifyError::NotCertified(last.height));
     }
-    certificate.verify(membership)?;
+    certificate.verify_by(membership, crate::signatures::verify)?;
     Ok(checkpoint)
 }
 

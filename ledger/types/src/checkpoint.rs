@@ -116,6 +116,15 @@ impl Certificate {
     /// membership's organisations. The two conditions differ only in networks that explicitly allow shared trust, where
     /// one organisation may run several replicas.
     pub fn verify(&self, membership: &Membership) -> Result<(), CertificateError> {
+        self.verify_by(membership, crate::PublicKey::verifies)
+    }
+
+    /// The same with another function that verifies a signature, such as one with a cache.
+    pub fn verify_by(
+        &self,
+        membership: &Membership,
+        verifies: fn(&crate::PublicKey, &[u8], &Signature) -> bool,
+    ) -> Result<(), CertificateError> {
         if self.checkpoint.epoch != membership.epoch {
             return Err(CertificateError::WrongEpoch);
         }
@@ -128,7 +137,7 @@ impl Certificate {
         for (index, signature) in &self.signatures {
             let member = membership.members.get(usize::from(*index)).filter(|_| previous < Some(*index));
             let member = member.ok_or(CertificateError::UnknownSigner(*index))?;
-            if !member.key.verifies(text.as_bytes(), signature) {
+            if !verifies(&member.key, text.as_bytes(), signature) {
                 return Err(CertificateError::BadSignature(*index));
             }
             organisations.insert(&member.org);

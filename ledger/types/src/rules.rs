@@ -180,6 +180,16 @@ impl Rules {
         self >= Rules::THIRD
     }
 
+    /// Up to three replicas of one organisation do not sign their proposals and prepares.
+    pub fn trust_own_replicas(self) -> bool {
+        self >= Rules::THIRD
+    }
+
+    /// A primary with many busy partitions may delay a block's checkpoint by several seconds.
+    pub fn let_checkpoints_wait_longer(self) -> bool {
+        self >= Rules::THIRD
+    }
+
     /// A key counts only if its organisation's root has certified it, and receipts carry the changes that show this.
     pub fn keys_need_roots(self) -> bool {
         self >= Rules::THIRD

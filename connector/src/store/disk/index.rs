@@ -7,6 +7,7 @@
 //! An index that does not match its journal is rebuilt in place. Entries that no record confirms are reported as
 //! [lost](Lost).
 
+use super::staged::Staged;
 use crate::store::{Census, Label, Labelled, Presence};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -137,7 +138,7 @@ impl Usage {
 
 #[derive(Debug)]
 pub(in crate::store) struct Index {
-    table: Table,
+    pub(super) rows: Staged,
     state: Mutex<State>,
     memory_limit: u64,
     /// Wakes writers that wait for room in memory.
@@ -194,14 +195,14 @@ impl Index {
         }
         let state = Mutex::new(State { segments, condemned, ..State::default() });
         let (flushed, filled, incomplete) = (Notify::new(), Notify::new(), AtomicBool::new(false));
-        let index = Index { table, state, memory_limit, flushed, filled, incomplete };
+        let index = Index { rows: Staged::new(table), state, memory_limit, flushed, filled, incomplete };
         index.state.lock().last = index.mark()?;
         Ok(index)
     }
 
     /// How far the index on disk is complete.
     pub fn mark(&self) -> Result<Option<Mark>, TableError> {
-        let row = self.table.get(MARK)?;
+        let row = self.rows.table().get(MARK)?;
         Ok(row.and_then(|row| {
             let (position, stream) = row.split_at_checked(Position::BYTES)?;
             let position = Position::from_bytes(position.try_into().ok()?);
@@ -220,7 +221,7 @@ impl Index {
             (key.to_bytes().to_vec(), Some(place.to_bytes())),
             (remains_key(key, place.position.segment), Some(labelled.map(Labelled::to_bytes).unwrap_or_default())),
         ];
-        self.table.write(rows.into_iter().chain(labelled.map(|labelled| (labelled_key(labelled), Some(Vec::new())))));
+        self.rows.add(rows.into_iter().chain(labelled.map(|labelled| (labelled_key(labelled), Some(Vec::new())))));
     }
 
     /// Applies a removal record. Also called in journal order.
@@ -238,29 +239,29 @@ impl Index {
             let rows = [(key.to_bytes().to_vec(), None), (remains_key(*key, place.position.segment), Some(Vec::new()))];
             rows.into_iter().chain(labelled.map(|labelled| (labelled_key(labelled), None)))
         });
-        self.table.write(rows);
+        self.rows.table().write(rows);
     }
 
     /// The segments that have a payload's bytes. Its current place may be missing, if an earlier release stored it.
     pub fn remains(&self, key: Key) -> Result<Vec<u64>, TableError> {
-        let rows = self.table.range(remains_key(key, 0)..=remains_key(key, u64::MAX));
+        let rows = self.rows.table().range(remains_key(key, 0)..=remains_key(key, u64::MAX));
         rows.map(|row| Ok(trailing_number(&row?.0).unwrap_or(0))).collect()
     }
 
     /// A segment is gone, and with it its copies of these payloads.
     pub fn forget_remains(&self, segment: u64, keys: impl Iterator<Item = Key>) {
-        self.table.write(keys.map(|key| (remains_key(key, segment), None)));
+        self.rows.table().write(keys.map(|key| (remains_key(key, segment), None)));
     }
 
     /// Where a payload is. Reads from the disk when it is not recent.
     pub fn place(&self, key: Key) -> Result<Option<Place>, TableError> {
-        Ok(self.table.get(&key.to_bytes())?.and_then(|place| Place::from_bytes(&place)))
+        Ok(self.rows.table().get(&key.to_bytes())?.and_then(|place| Place::from_bytes(&place)))
     }
 
     /// A payload's place and label.
     pub fn find(&self, key: Key) -> Result<Option<Indexed>, TableError> {
         let Some(place) = self.place(key)? else { return Ok(None) };
-        let row = self.table.get(&remains_key(key, place.position.segment))?;
+        let row = self.rows.table().get(&remains_key(key, place.position.segment))?;
         Ok(Some(Indexed { key, place, labelled: row.and_then(|row| Labelled::from_bytes(&row)) }))
     }
 
@@ -279,7 +280,7 @@ impl Index {
         let start = labelled_key(after);
         let end = [&start[..LABELLED.len() + Label::LEDGER_BYTES], &[u8::MAX]].concat();
         let mut listed = Vec::new();
-        for row in self.table.range((Bound::Excluded(start), Bound::Excluded(end))) {
+        for row in self.rows.table().range((Bound::Excluded(start), Bound::Excluded(end))) {
             if listed.len() >= limit {
                 break;
             }
@@ -295,7 +296,7 @@ impl Index {
     /// See [`Store::census`](crate::store::Store::census).
     pub fn census(&self, from: &[u8]) -> Result<Census, TableError> {
         let mut census = Census::default();
-        for (count, row) in self.table.range(from.to_vec()..).enumerate() {
+        for (count, row) in self.rows.table().range(from.to_vec()..).enumerate() {
             let (key, _) = row?;
             if count == CENSUS_ROWS {
                 census.next = Some(Bytes::copy_from_slice(&key));
@@ -310,7 +311,7 @@ impl Index {
 
     /// Returns true if a [flush](Self::flush) is due and no one has claimed it. The caller must then flush.
     pub fn claim_flush(&self) -> bool {
-        if self.table.memory_bytes() < self.memory_limit / 2 {
+        if self.rows.memory_bytes() < self.memory_limit / 2 {
             return false;
         }
         !std::mem::replace(&mut self.state.lock().flush_claimed, true)
@@ -318,7 +319,7 @@ impl Index {
 
     /// Whether there is room in memory for another position.
     pub fn has_room(&self) -> bool {
-        self.table.memory_bytes() < self.memory_limit
+        self.rows.memory_bytes() < self.memory_limit
     }
 
     /// Resolves at the next flush after this call.
@@ -341,9 +342,9 @@ impl Index {
             let rows: Vec<Change> = usage.chain(mark).collect();
             state.flush_claimed = false;
             // Seal under the state lock, so that later entries cannot end up before the mark.
-            self.table.seal(rows);
+            self.rows.table().seal(rows);
         }
-        let flushed = self.table.flush();
+        let flushed = self.rows.table().flush();
         if flushed.is_err() {
             self.incomplete.store(true, Ordering::Release);
         }
@@ -368,7 +369,7 @@ impl Index {
         if segments.is_empty() {
             return Ok(());
         }
-        self.table.write(segments.iter().map(|number| (condemned_key(*number), Some(Vec::new()))));
+        self.rows.table().write(segments.iter().map(|number| (condemned_key(*number), Some(Vec::new()))));
         self.state.lock().condemned.extend(segments);
         self.flush()
     }
@@ -380,7 +381,7 @@ impl Index {
 
     /// Clears the condemned mark of segments of which nothing is left.
     pub fn clear_condemned(&self, segments: &BTreeSet<u64>) {
-        self.table.write(segments.iter().map(|number| (condemned_key(*number), None)));
+        self.rows.table().write(segments.iter().map(|number| (condemned_key(*number), None)));
         self.state.lock().condemned.retain(|number| !segments.contains(number));
     }
 
@@ -424,12 +425,12 @@ impl Index {
 
     /// Whether the index has ever been compared with the objects.
     pub fn is_compared(&self) -> Result<bool, TableError> {
-        Ok(self.table.get(COMPARED)?.is_some())
+        Ok(self.rows.table().get(COMPARED)?.is_some())
     }
 
     /// Notes that it has been compared.
     pub fn set_compared(&self) -> Result<(), TableError> {
-        self.table.write([(COMPARED.to_vec(), Some(Vec::new()))]);
+        self.rows.table().write([(COMPARED.to_vec(), Some(Vec::new()))]);
         self.flush()
     }
 
@@ -467,19 +468,19 @@ impl Index {
         let rows = segments.into_keys().map(|number| (segment_key(number), None));
         let rows: Vec<Change> = rows.chain([(REBUILDING.to_vec(), Some(Vec::new())), (MARK.to_vec(), None)]).collect();
         state.last = None;
-        self.table.seal(rows);
-        self.table.flush()
+        self.rows.table().seal(rows);
+        self.rows.table().flush()
     }
 
     /// Whether a rebuild was started and not finished.
     pub fn is_rebuilding(&self) -> Result<bool, TableError> {
-        Ok(self.table.get(REBUILDING)?.is_some())
+        Ok(self.rows.table().get(REBUILDING)?.is_some())
     }
 
     /// Drops and returns the entries that the journal does not have. All journal records must be indexed by now.
     pub fn finish_rebuild(&self, is_there: impl Fn(Key, Position) -> bool) -> Result<Lost, TableError> {
         let mut lost = Lost::default();
-        for row in self.table.scan(&[]) {
+        for row in self.rows.table().scan(&[]) {
             let (key, place) = row?;
             let (Some(key), Some(Place { position, .. })) = (Key::from_bytes(&key), Place::from_bytes(&place)) else {
                 continue;
@@ -487,7 +488,7 @@ impl Index {
             if is_there(key, position) {
                 continue;
             }
-            self.table.write([(key.to_bytes().to_vec(), None)]);
+            self.rows.table().write([(key.to_bytes().to_vec(), None)]);
             lost.count += 1;
             if lost.named.len() < LOST_NAMED_MAX {
                 lost.named.push(key);
@@ -495,7 +496,7 @@ impl Index {
             let (first, last) = lost.between.unwrap_or((position, position));
             lost.between = Some((first.min(position), last.max(position)));
         }
-        self.table.write([(REBUILDING.to_vec(), None)]);
+        self.rows.table().write([(REBUILDING.to_vec(), None)]);
         self.flush()?;
         Ok(lost)
     }

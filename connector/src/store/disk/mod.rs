@@ -22,6 +22,7 @@ mod index;
 mod open;
 mod reclaim;
 mod room;
+mod staged;
 
 use super::{
     Census, Kept, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError, closed, unavailable,
@@ -196,12 +197,16 @@ impl DiskStore {
         }
     }
 
-    /// Flushes the index on a blocking thread once enough of it is in memory.
+    /// Sorts new rows into the index on a blocking thread, and flushes it once enough of it is in memory.
     fn flush_index(&self) {
-        if self.medium.index.claim_flush() {
+        let flushes = self.medium.index.claim_flush();
+        if flushes || self.medium.index.rows.claim() {
             let (medium, flush) = (self.medium.clone(), self.flushes.begin());
             spawn_blocking("payload-store", move || {
-                medium.flush_index();
+                medium.index.rows.table();
+                if flushes {
+                    medium.flush_index();
+                }
                 drop((medium, flush));
             });
         }
@@ -211,14 +216,14 @@ impl DiskStore {
     async fn at<T: Send + 'static>(
         &self,
         commitments: Vec<Commitment>,
-        work: impl Fn(&Journal, Position, &Commitment) -> Result<Option<T>, StoreError> + Send + 'static,
+        work: impl Fn(&Journal, Place, &Commitment) -> Result<Option<T>, StoreError> + Send + 'static,
     ) -> Vec<Result<Located<T>, StoreError>> {
         let (medium, count) = (self.medium.clone(), commitments.len());
         let read = move |commitment: &Commitment| {
             let mut tried = None;
             // It may have been copied to another segment meanwhile.
             while let Some(place) = medium.place(Key::from(commitment))?.filter(|place| tried != Some(*place)) {
-                if let Some(found) = work(&medium.journal, place.position, commitment)? {
+                if let Some(found) = work(&medium.journal, place, commitment)? {
                     return Ok(Located::Here(found));
                 }
                 if let Some(object_bytes) = medium.index.object(place.position.segment) {
@@ -234,7 +239,9 @@ impl DiskStore {
 
     /// The payloads that are on the disk, and where the others are.
     pub(super) async fn locate(&self, commitments: Vec<Commitment>) -> Vec<Result<Located<Kept>, StoreError>> {
-        let read = |journal: &Journal, position, commitment: &Commitment| match journal.read(position) {
+        let read = |journal: &Journal, place: Place, commitment: &Commitment| match journal
+            .read_sized(place.position, place.length)
+        {
             Ok(record) => split(record, commitment).map(Some),
             Err(error) => gone_or(error),
         };
@@ -243,17 +250,7 @@ impl DiskStore {
 
     /// The payload's salt if it is on the disk, or where it is.
     pub(super) async fn locate_salt(&self, commitment: Commitment) -> Result<Located<Salt>, StoreError> {
-        let read = |journal: &Journal, position, commitment: &Commitment| {
-            let trailer = journal.payload_bytes(position).and_then(|length| {
-                let from = u64::from(length).saturating_sub(TRAILER_BYTES as u64);
-                journal.read_range(position, from, TRAILER_BYTES)
-            });
-            match trailer {
-                Ok(trailer) => split(trailer, commitment).map(|kept| Some(kept.salt)),
-                Err(error) => gone_or(error),
-            }
-        };
-        self.at(vec![commitment], read).await.pop().unwrap_or(Ok(Located::Nowhere))
+        self.at(vec![commitment], read_salt).await.pop().unwrap_or(Ok(Located::Nowhere))
     }
 
     /// Runs `work` on a blocking thread.
@@ -308,6 +305,16 @@ impl Store for DiskStore {
 
     fn salt(&self, commitment: Commitment) -> Pending<'_, Result<Option<Salt>, StoreError>> {
         Box::pin(async move { self.locate_salt(commitment).await.map(Located::here) })
+    }
+
+    fn salts(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Vec<Option<Salt>>, StoreError>> {
+        Box::pin(
+            async move { self.at(commitments, read_salt).await.into_iter().map(|salt| Ok(salt?.here())).collect() },
+        )
+    }
+
+    fn vouches(&self) -> bool {
+        true
     }
 
     fn find(&self, commitments: Vec<Commitment>) -> Pending<'_, Result<Vec<Presence>, StoreError>> {
@@ -397,6 +404,14 @@ pub(super) fn split(mut record: Bytes, expected: &Commitment) -> Result<Kept, St
         return Err(StoreError::Corrupt("the record belongs to another payload".into()));
     }
     Ok(Kept { batch: record, salt: Salt(salt) })
+}
+
+fn read_salt(journal: &Journal, place: Place, commitment: &Commitment) -> Result<Option<Salt>, StoreError> {
+    let from = u64::from(place.length).saturating_sub(TRAILER_BYTES as u64);
+    match journal.read_range(place.position, from, TRAILER_BYTES) {
+        Ok(trailer) => split(trailer, commitment).map(|kept| Some(kept.salt)),
+        Err(error) => gone_or(error),
+    }
 }
 
 /// A missing segment means that the payload is absent. Any other failure is an error.

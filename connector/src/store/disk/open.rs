@@ -125,6 +125,8 @@ impl Opening<'_> {
             queue_bytes_limit: 2 * self.options.queue_bytes_limit as u64 + (64 << 20),
             // A spare segment would keep the bytes of removed payloads.
             spare_segments: 0,
+            // As with Kafka, the kernel decides how much of a backlog is read from memory.
+            cached_segments: u64::MAX,
             ..journal::Options::new(self.name)
         };
         let journal = Journal::open(self.dir, journal_options, &mut |mut record: Visited<'_>| {

@@ -88,6 +88,8 @@ async fn what_is_kept_is_read_back(store: &dyn Store) {
         store.keep(record.clone()).await.unwrap();
         assert!(is_kept(store, &record).await, "{size} bytes");
         assert_eq!(store.salt(record.commitment).await.unwrap(), Some(record.salt));
+        let absent = waybill_types::Commitment::new(&[b"never kept"], &record.salt);
+        assert_eq!(store.salts(vec![absent, record.commitment]).await.unwrap(), [None, Some(record.salt)]);
     }
 }
 

@@ -49,6 +49,7 @@ async fn all_are_kept(store: &dyn Store, records: &[Record]) {
     for record in records {
         assert!(is_kept(store, record).await, "{:?}", record.salt);
         assert_eq!(store.salt(record.commitment).await, Ok(Some(record.salt)));
+        assert!(!store.vouches(), "reclaiming brings bytes from the bucket to the disk");
     }
 }
 

@@ -207,7 +207,9 @@ impl Plan {
     }
 
     fn member(&self, index: u8) -> Member {
-        let org = OrgId::new(&format!("org-{index}")).unwrap_or_else(|_| unreachable!("a DNS label"));
+        // Three replicas are one owner's in every other run, and then do not sign their votes.
+        let org = if self.n == 3 && self.seed.is_multiple_of(2) { 0 } else { index };
+        let org = OrgId::new(&format!("org-{org}")).unwrap_or_else(|_| unreachable!("a DNS label"));
         Member { node: NodeId(u32::from(index)), org, key: Keys::of(index, self.real_keys).public() }
     }
 }

@@ -159,3 +159,54 @@ fn lazy_checkpoints_come_within_a_second_unasked_and_only_under_newer_rules() {
         assert_eq!(sent(|message| matches!(message, Message::Status(_))), 0);
     }
 }
+
+/// Four replicas with lazy checkpoints, whose primary is crowded.
+fn crowded(rules: Rules) -> Cluster {
+    let mut cluster = Cluster::with(4, |config| (config.rules, config.checkpoint_interval) = (rules, 128));
+    cluster.pass(5_000);
+    for node in &mut cluster.nodes {
+        let replica = node.replica.as_mut().unwrap();
+        replica.set_lazy_checkpoints(true);
+        replica.set_crowded(replica.leads());
+        node.sent.clear();
+    }
+    cluster
+}
+
+#[test]
+fn a_crowded_primary_delays_checkpoints_by_four_seconds_and_no_backup_misses_them() {
+    for (rules, expected) in [(Rules::NEWEST, 4..=4), (Rules::SECOND, 12..=12)] {
+        let (mut cluster, mut heights) = (crowded(rules), Vec::new());
+        for second in 0..18 {
+            if second < 12 {
+                cluster.submit(0);
+            }
+            heights.push(cluster.heights()[0]);
+            cluster.pass(1_001);
+            assert!(second < 3 || cluster.replica(0).stable() >= heights[second - 3]);
+        }
+        let sent = || cluster.nodes.iter().flat_map(|node| &node.sent).map(|(_, message)| message);
+        let checkpoints = sent().filter(|message| matches!(message, Message::Checkpoint(_))).count() / 4;
+        assert!(expected.contains(&checkpoints), "{checkpoints}");
+        assert!(!sent().any(|message| matches!(message, Message::Status(_))));
+    }
+}
+
+#[test]
+fn a_primary_that_never_asks_for_a_lazy_checkpoint_loses_its_view_and_a_silent_one_sooner() {
+    for (timeout_ms, within_ms) in [(1_000, 7_600), (crate::patience::SILENT_MS, 1_800)] {
+        let mut cluster = crowded(Rules::NEWEST);
+        let primary = usize::from(cluster.replica(0).primary());
+        let backup = (primary + 1) % 4;
+        (0..2).for_each(|_| _ = cluster.submit(backup));
+        let height = cluster.heights()[backup];
+        assert!(cluster.replica(backup).stable() < height);
+        cluster.nodes[primary].replica = None;
+        for replica in cluster.nodes.iter_mut().filter_map(|node| node.replica.as_mut()) {
+            replica.set_view_timeout(timeout_ms);
+            replica.rearm();
+        }
+        cluster.pass(within_ms);
+        assert!(cluster.replica(backup).stable() >= height, "{timeout_ms}");
+    }
+}

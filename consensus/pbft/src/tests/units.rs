@@ -129,3 +129,29 @@ fn checkpoints_fall_at_every_kth_sequence_and_where_a_body_asks_for_one() {
     }
     assert_eq!((position.sequence, checkpoints), (5, [0, 2, 2, 4, 4].to_vec()));
 }
+
+#[test]
+fn only_up_to_three_replicas_of_one_organisation_leave_proposals_and_prepares_unsigned() {
+    use waybill_types::Rules;
+    let cases = [
+        (1, true, Rules::THIRD, false),
+        (3, true, Rules::THIRD, false),
+        (3, true, Rules::SECOND, true),
+        (3, false, Rules::THIRD, true),
+        (4, true, Rules::THIRD, true),
+    ];
+    for (n, is_one_owners, rules, signs) in cases {
+        let mut config = crate::Config { rules, ..Plan::from_seed(1, n).config(0) };
+        let owner = config.membership.members[0].org.clone();
+        config.membership.members.iter_mut().filter(|_| is_one_owners).for_each(|member| member.org = owner.clone());
+        let (mut keys, digest, none) = (Keys::new(Node::of(0, false), &config), Digest([7; 32]), Signature([0; 64]));
+        for (kind, is_signed) in
+            [(Kind::PrePrepare, signs), (Kind::Prepare, signs), (Kind::ViewChange, true), (Kind::NewView, true)]
+        {
+            assert_eq!(keys.sign(kind, 0, 1, &digest) != none, is_signed, "{n} {kind:?}");
+            assert_eq!(keys.verifies(0, (kind, 0, 1, &digest), &none), !is_signed, "{n} {kind:?}");
+            assert!(!keys.verifies(4, (kind, 0, 1, &digest), &none), "not a member");
+        }
+        assert!(!keys.verifies_bytes(0, b"a checkpoint", &none));
+    }
+}

@@ -139,7 +139,10 @@ impl Context {
         };
         let replicas = self.terms(checkpoint.ledger)?.of(checkpoint.epoch)?.membership.clone();
         let is_ours = (checkpoint.network, checkpoint.cluster) == (network, cluster);
-        (is_ours && checkpoint.ledger != LedgerId::SYSTEM && certificate.verify(&replicas).is_ok()).then_some(replicas)
+        (is_ours
+            && checkpoint.ledger != LedgerId::SYSTEM
+            && certificate.verify_by(&replicas, waybill_ledger::signatures::verify).is_ok())
+        .then_some(replicas)
     }
 
     /// The first answer that one of our copies of a ledger gives: the replica's, then the global ledger's. They can differ

@@ -36,7 +36,10 @@ impl Task {
                 for accused in self.voting.nodes(&[evidence.replica]) {
                     self.checks.on_equivocation(accused, &evidence);
                 }
-                self.accusations.bring(self.voting.epoch(), evidence);
+                // Votes without signatures prove nothing to others.
+                if self.voting.config().signs_votes() {
+                    self.accusations.bring(self.voting.epoch(), evidence);
+                }
             }
             Output::Event(event) => {
                 if let Event::PeerMisbehaved { peer, what } = event {

@@ -17,7 +17,7 @@ use waybill_node::delivery::claims::skip;
 use waybill_node::holds;
 use waybill_node::ledgers::Partition;
 use waybill_node::log_limiter::LogLimiter;
-use waybill_node::payloads::{at_once, canonical, with_records};
+use waybill_node::payloads::{Payloads, at_once, canonical, with_records};
 use waybill_protocol::batch::{Canonical, HEADER_BYTES, Stamped, empty, without};
 use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;
@@ -25,6 +25,8 @@ use waybill_types::{Commitment, Offset, OrgId};
 
 /// How many entries are looked up, and asked of the connector, at a time.
 const ENTRIES_AT_ONCE: usize = 256;
+/// How many responses are read ahead. With one, a quick consumer would ask for it before it is there.
+const RESPONSES_AHEAD: usize = 2;
 
 /// Kafka's `isolation.level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +77,8 @@ pub struct Wanted {
     pub isolation: Isolation,
     /// The total byte limit.
     pub bytes_max: usize,
+    /// About how many batches that is.
+    pub batch_count: usize,
     /// Whether they come first in the response, so that one batch with records may exceed the client's limits.
     pub first_whole: bool,
 }
@@ -88,7 +92,7 @@ pub async fn read(
     wanted: Wanted,
     deadline: Instant,
 ) -> Result<Vec<Stamped>, Refusal> {
-    let Wanted { offsets, isolation, bytes_max, first_whole } = wanted;
+    let Wanted { offsets, isolation, bytes_max, mut batch_count, first_whole } = wanted;
     let reader = &partition.replica.reader;
     let (mut batches, mut bytes, mut next): (Vec<Stamped>, usize, Offset) = (Vec::new(), 0, offsets.start);
     let is_compacted = partition.config()?.compacted;
@@ -110,7 +114,9 @@ pub async fn read(
         if bytes >= bytes_max.max(1) {
             return Ok(batches);
         }
-        let mut entries = reader.entries(next, ENTRIES_AT_ONCE).map_err(internal)?;
+        let mut entries = reader.entries(next, batch_count.clamp(1, ENTRIES_AT_ONCE)).map_err(internal)?;
+        // Batches without records may be skipped in any number.
+        batch_count = batch_count.max(2 * entries.len());
         let (terms, erasures) = (reader.terms(), reader.erasures());
         let mut asked_bytes = bytes;
         let fitting = entries.iter().take_while(|entry| {
@@ -118,9 +124,9 @@ pub async fn read(
             asked_bytes += served_bytes(entry, &erasures);
             entry.base_offset < offsets.end && (is_first || asked_bytes <= bytes_max)
         });
-        let later = entries.split_off(fitting.count().min(at_once(&entries)));
+        entries.truncate(fitting.count().min(at_once(&entries)));
         let left_out: BTreeSet<_> =
-            entries.iter().chain(&later).filter(|entry| is_left_out(entry)).map(|entry| entry.base_offset).collect();
+            entries.iter().filter(|entry| is_left_out(entry)).map(|entry| entry.base_offset).collect();
         let has_payload = |entry: &Entry| has_records(entry, &erasures) && !left_out.contains(&entry.base_offset);
         let mut asked = entries.iter().enumerate().filter(|(_, entry)| has_payload(entry));
         match asked.find_map(|(place, entry)| Some((place, may_fetch(exchange, partition, entry).err()?))) {
@@ -132,7 +138,9 @@ pub async fn read(
         next = last.last_offset() + 1;
         let kept: Vec<_> = entries.iter().filter(|entry| has_payload(entry)).cloned().collect();
         let mut payloads = payloads(exchange, partition, &kept, deadline).await?.into_iter();
-        read_ahead(exchange, partition, later.iter().filter(|entry| has_payload(entry)), bytes_max);
+        if !kept.is_empty() {
+            read_ahead(exchange, partition, next..offsets.end, RESPONSES_AHEAD * entries.len());
+        }
         for entry in &entries {
             let payload = has_payload(entry).then(|| payloads.next().unwrap_or(Err(Refusal::Internal)));
             let payload = match payload.transpose() {
@@ -180,21 +188,22 @@ pub fn await_batches(exchange: &Exchange, partition: &Partition, offset: Offset)
     sources.into_iter().filter_map(|source| connector.await_batches(partition.replica.ledger, source, linger)).collect()
 }
 
-/// Has the connector prepare the next response, of about `bytes_max`, while this one is sent.
-fn read_ahead<'a>(
-    exchange: &Exchange,
-    partition: &Partition,
-    entries: impl Iterator<Item = &'a Arc<Entry>>,
-    bytes_max: usize,
-) {
-    let (Some(connector), Ok(config)) = (&exchange.connector, partition.config()) else { return };
-    let mut bytes = 0;
-    let next = entries.take_while(|entry| {
-        let has_room = bytes < bytes_max;
-        bytes += entry.send.size_bytes as usize;
-        has_room
+/// Has the connector prepare the first `count` batches at these offsets. The response under way does not wait for that.
+fn read_ahead(exchange: &Exchange, partition: &Partition, offsets: Range<Offset>, count: usize) {
+    let Some(connector) = exchange.connector.clone().filter(|_| !offsets.is_empty()) else { return };
+    let (reader, org) = (partition.replica.reader.clone(), exchange.ledgers.org.clone());
+    exchange.tasks.job("read-ahead", async move {
+        // The fetch that needs them reports a failure.
+        let (mut entries, erasures) = (reader.entries(offsets.start, count).unwrap_or_default(), reader.erasures());
+        entries.retain(|entry| entry.base_offset < offsets.end && has_records(entry, &erasures));
+        prepare(&*connector, &reader, &org, &entries);
     });
-    connector.read_ahead(&mut next.map_while(|entry| authorise(&config, &exchange.ledgers.org, entry).ok()));
+}
+
+fn prepare(connector: &dyn Payloads, reader: &Reader, org: &OrgId, entries: &[Arc<Entry>]) {
+    if let Some(config) = reader.config() {
+        connector.read_ahead(&mut entries.iter().map_while(|entry| authorise(&config, org, entry).ok()));
+    }
 }
 
 /// Asks the topic's contract. A Fetch response has no room for a reason, so that goes to the log.
@@ -281,7 +290,9 @@ pub async fn pieces(
 
 /// Has the connector prepare pieces that are read next.
 pub fn prepare_pieces(exchange: &Exchange, partition: &Partition, entries: &[Arc<Entry>]) {
-    read_ahead(exchange, partition, entries.iter(), usize::MAX);
+    if let Some(connector) = &exchange.connector {
+        prepare(&**connector, &partition.replica.reader, &exchange.ledgers.org, entries);
+    }
 }
 
 async fn granted(

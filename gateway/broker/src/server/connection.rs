@@ -5,16 +5,14 @@
 
 use crate::session::{Caller, ConnectionError};
 use bytes::Bytes;
-use futures_util::stream::{FuturesOrdered, StreamExt};
 use metrics::Histogram;
 use std::collections::VecDeque;
 use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
-use waybill_tasks::Tasks;
+use waybill_tasks::{BoxFuture, Tasks};
 
 use crate::api::{self, Begun};
 use crate::broker::Broker;
@@ -45,7 +43,21 @@ const FREE_ELEMENTS_MAX: usize = 4096;
 /// … which is this much for each.
 const ELEMENT_BYTES: usize = 512;
 
-type InFlight = FuturesOrdered<Pin<Box<dyn Future<Output = Result<Option<Response>, ConnectionError>> + Send>>>;
+type Answer = Result<Option<Response>, ConnectionError>;
+
+/// The answers to Produce requests, in order. Their batches go on by themselves, so only the first is polled: the others then need
+/// neither a timer nor a wake-up.
+#[derive(Default)]
+struct InFlight(VecDeque<BoxFuture<'static, Answer>>);
+
+impl InFlight {
+    /// Cancel-safe.
+    async fn next(&mut self) -> Option<Answer> {
+        let answer = self.0.front_mut()?.await;
+        self.0.pop_front();
+        Some(answer)
+    }
+}
 
 struct Connection<R, W> {
     broker: Arc<Broker>,
@@ -92,7 +104,7 @@ impl Times {
 impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
     /// Returns the context of the request for a [`handover`], if that is what ends it.
     async fn serve(&mut self) -> Result<Option<Context>, ConnectionError> {
-        let mut in_flight = InFlight::new();
+        let mut in_flight = InFlight::default();
         let stop = self.stop.clone();
         let idle_max = self.broker.settings.connection_idle_max;
         loop {
@@ -100,7 +112,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
             let has_room = self.has_room();
             tokio::select! {
                 biased;
-                Some(response) = in_flight.next(), if !in_flight.is_empty() => {
+                Some(response) = in_flight.next() => {
                     self.answer(response?, &mut in_flight).await?;
                 }
                 () = stop.stopping() => {
@@ -208,7 +220,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<R, W> {
         }
         match api::begin(&self.broker, context, request).await {
             Begun::Produce(answer) => {
-                in_flight.push_back(answer);
+                in_flight.0.push_back(answer);
                 self.times.produce_since.push_back((since, self.broker.exchange.count_request()));
             }
             Begun::Other(answer) => {

@@ -15,7 +15,7 @@ use waybill_types::files::DropReason;
 use waybill_types::sealing::SealingKey;
 use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId, Rules, Transaction};
 
-/// By this age a batch has been copied to the other nodes of its sender.
+/// By this age the other nodes of a sender that runs release 0.2 have pulled a batch.
 const COPIED_AFTER_MS: u64 = 2_000;
 
 /// Writes the connector's evidence to the node's ledgers, and looks it up there.
@@ -66,6 +66,10 @@ impl NodeLedgers for EvidenceLedgers {
             return connectors.next();
         }
         let better = load.better_than(holder, connectors)?;
+        // The others are sent their copies when the batch arrives. The holder may not even have executed its block yet.
+        if system.rules().deliver_at_once() {
+            return Some(better);
+        }
         // A newer batch would come from the slow holder anyway, by a longer way.
         let sent_ms = self.0.replica(ledger)?.reader.entry_at(offset).ok()??.time_ms;
         (load.is_away(holder) || self.0.clock().now_ms() >= sent_ms + COPIED_AFTER_MS).then_some(better)

@@ -7,8 +7,8 @@ use waybill_protocol::batch::{Canonical, Codec};
 use waybill_protocol::error::Refusal;
 use waybill_tasks::spawn_blocking;
 
-/// An uncompressed batch up to this size takes microseconds, and is read inline.
-const AT_ONCE_BYTES_MAX: u32 = 64 * 1024;
+/// An uncompressed batch up to this size is read inline. That usually takes less than waking two threads.
+const AT_ONCE_BYTES_MAX: u32 = 1 << 20;
 /// Limits concurrent decompression to one batch per processor, with a minimum. Each may need 128 MiB for the
 /// codec's window.
 static LOOKING: LazyLock<Semaphore> = LazyLock::new(|| {

@@ -237,6 +237,7 @@ impl Work<'_> {
         let (mut entries, mut end) =
             page(reader, attempt, if is_ours { Offset::MAX } else { reader.high_watermark() })?;
         entries.retain(|entry| entry.sender == *sender && reader.is_live(entry) && !(is_ours && entry.is_in_place()));
+        entries.retain(|entry| !(is_ours && attempt.kind == Kind::Fresh && self.has_just_stored(entry)));
         let mut needs = if is_ours {
             self.sort_own(&entries, attempt).await
         } else {
@@ -265,6 +266,12 @@ impl Work<'_> {
             follows = state.is_some();
         }
         Ok(Outcome { end, open })
+    }
+
+    /// Whether this process synced the batch's payload before it was ordered, so that there is no need to look for it. Clocks may
+    /// differ, but the scrub after a start compares everything.
+    fn has_just_stored(self, entry: &Entry) -> bool {
+        entry.send.connector == self.node.id() && entry.former().is_empty() && entry.time_ms > self.all.started_ms
     }
 
     /// What each of our batches needs. A repeated attempt reads all: one that is here may be damaged.

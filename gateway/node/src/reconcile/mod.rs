@@ -94,6 +94,8 @@ pub struct Reconciler {
     /// Where we leave the cleaner the batches that only it can mend.
     outdated: Outdated,
     dir: PathBuf,
+    /// By the node's clock.
+    started_ms: u64,
     tasks: Tasks,
     partitions: Mutex<HashMap<LedgerId, Arc<Partition>>>,
     /// Signals when what has failed may succeed: a node is back, or the network has changed.
@@ -154,6 +156,7 @@ impl Reconciler {
         tasks: Tasks,
     ) -> Arc<Self> {
         Arc::new(Reconciler {
+            started_ms: node.clock().now_ms(),
             node,
             connector,
             keeps_erased,

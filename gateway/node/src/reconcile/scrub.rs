@@ -175,6 +175,12 @@ impl Work<'_> {
         pace.rest().await;
         self.destroy_stale(replica, &held).await?;
         pace.0 = Instant::now();
+        let mut here: Vec<_> =
+            held.iter().filter(|(_, holding)| reads && holding.has_current).map(|it| it.0.clone()).collect();
+        while !here.is_empty() {
+            self.connector.examine(&here.drain(..at_once(&here)).collect::<Vec<_>>()).await;
+            pace.rest().await;
+        }
         held.retain(|(entry, holding)| entry.sender == *org && reader.is_live(entry) && (reads || !holding.is_whole()));
         let mut left: Vec<_> = held.into_iter().map(|(entry, _)| entry).filter(|it| !it.is_in_place()).collect();
         while !left.is_empty() && Source::of(self.node, self.ledger).replica().is_some() {

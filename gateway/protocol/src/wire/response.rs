@@ -91,7 +91,7 @@ impl Response {
     /// Writes responses one after the other, without copying their pieces together.
     pub async fn write_all(responses: Vec<Response>, out: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         /// Linux accepts at most 1,024 slices per write, and more than this gains nothing.
-        const SLICES_MAX: usize = 64;
+        const SLICES_MAX: usize = 256;
         let parts: Vec<Bytes> = responses.into_iter().flat_map(|response| response.parts).collect();
         let (mut index, mut skip) = (0, 0);
         while index < parts.len() {

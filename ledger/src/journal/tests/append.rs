@@ -47,10 +47,24 @@ fn large_payloads_that_have_left_the_page_cache_are_read_and_verified_wherever_t
     let positions = append_group(&journal, payloads.clone());
     for (position, payload) in positions.iter().zip(&payloads) {
         assert!(journal.read(*position).unwrap() == payload, "{} bytes", payload.len());
+        for expected in [0, payload.len() as u32, 8 << 20] {
+            assert!(journal.read_sized(*position, expected).unwrap() == payload, "{expected} bytes expected");
+        }
     }
     let file = fs::File::options().write(true).open(directory::segment_path(dir.path(), positions[1].segment)).unwrap();
     file.write_all_at(b"damage", u64::from(positions[1].offset) + 100_000).unwrap();
     assert!(matches!(journal.read(positions[1]), Err(ReadError::Corrupt { .. })));
+}
+
+#[test]
+fn zeros_ahead_of_small_syncs_overwrite_no_record_and_stay_within_the_segment() {
+    const SEGMENT_BYTES: u64 = 200_000;
+    let dir = TempDir::new().unwrap();
+    let (journal, _) = open_with(dir.path(), Options { segment_bytes: SEGMENT_BYTES, ..options() }).unwrap();
+    let payloads = Vec::from_iter((1..=150).map(|index| payload(index, if index % 40 == 0 { 70_000 } else { 3_000 })));
+    payloads.iter().for_each(|payload| _ = append(&journal, payload.clone()));
+    assert!(segment_files(dir.path()).iter().all(|file| fs::metadata(file).unwrap().len() <= SEGMENT_BYTES));
+    assert!(contents(crashed_copy(dir.path()).path()).unwrap() == payloads);
 }
 
 #[test]

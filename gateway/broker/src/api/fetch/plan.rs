@@ -21,8 +21,8 @@ use waybill_types::access::PartnerOperation;
 
 /// The most that one response carries, whatever the client asks for.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// How many entries are looked up at a time.
-const ENTRIES_AT_ONCE: usize = 64;
+/// How many entries are looked up at a time. Clients fetch 1 MiB by default, and Java's batches have a little less than 16 KiB.
+const ENTRIES_AT_ONCE: usize = 80;
 
 /// The contents of one response.
 pub(super) struct Plan {
@@ -183,8 +183,8 @@ fn find(
         // Nothing more will come from this node.
         return Err(Refusal::StoreUnavailable);
     }
-    let mut wanted = Wanted { offsets: wanted.fetch_offset..end, isolation, bytes_max, first_whole };
-    wanted.bytes_max = fitting(&partition, wanted.clone())?;
+    let mut wanted = Wanted { offsets: wanted.fetch_offset..end, isolation, bytes_max, batch_count: 0, first_whole };
+    (wanted.bytes_max, wanted.batch_count) = fitting(&partition, wanted.clone())?;
     Ok(Found {
         ends: Ends { log_start_offset, last_stable_offset, high_watermark },
         batches: Some((partition, wanted)),
@@ -192,9 +192,12 @@ fn find(
     })
 }
 
-/// The bytes of the batches from an offset on that fit; the first one is always included if `first_whole` says so.
-fn fitting(partition: &Partition, Wanted { offsets, bytes_max, first_whole, .. }: Wanted) -> Result<usize, Refusal> {
-    let (mut bytes, mut next) = (0, offsets.start);
+/// The bytes and the number of the batches from an offset on that fit; the first one is always included if `first_whole` says so.
+fn fitting(
+    partition: &Partition,
+    Wanted { offsets, bytes_max, first_whole, .. }: Wanted,
+) -> Result<(usize, usize), Refusal> {
+    let (mut bytes, mut count, mut next) = (0, 0, offsets.start);
     let erasures = partition.replica.reader.erasures();
     while next < offsets.end {
         let entries = partition.replica.reader.entries(next, ENTRIES_AT_ONCE).map_err(|error| {
@@ -207,10 +210,10 @@ fn fitting(partition: &Partition, Wanted { offsets, bytes_max, first_whole, .. }
             let with_this = bytes + served_bytes(entry, &erasures);
             let is_included = bytes == 0 && first_whole;
             if with_this > bytes_max && !is_included {
-                return Ok(bytes);
+                return Ok((bytes, count));
             }
-            bytes = with_this;
+            (bytes, count) = (with_this, count + 1);
         }
     }
-    Ok(bytes)
+    Ok((bytes, count))
 }

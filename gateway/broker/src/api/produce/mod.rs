@@ -25,6 +25,7 @@ use answer::{Answers, Refused, Taken, Waiting, finish};
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::TopicProduceResponse;
 use kafka_protocol::messages::{ProduceRequest, TransactionalId};
+use kafka_protocol::protocol::StrBytes;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -116,10 +117,19 @@ pub async fn begin(
             }
             partitions.push((index, taken));
         }
-        answers.push((TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.topic_id), partitions));
+        answers.push((
+            TopicProduceResponse::default().with_name(detached(&topic.name).into()).with_topic_id(topic.topic_id),
+            partitions,
+        ));
     }
     let waiting = Waiting { quorums: exchange.quorums.clone(), taken_at: Instant::now(), deadline };
-    Box::pin(finish(session.context, request.acks, answers, waiting))
+    let context = Context { client_id: detached(&session.context.client_id), ..session.context };
+    Box::pin(finish(context, request.acks, answers, waiting))
+}
+
+/// A slice of the request would keep all its records in memory until they are ordered.
+fn detached(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
 }
 
 /// Refuses each batch of a request that was too large to read. Its records are left out.

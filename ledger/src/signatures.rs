@@ -1,0 +1,64 @@
+//! Verifies each signature once.
+//!
+//! A node meets the same signature several times: as a vote, in a certificate that it feeds to the global ledger, and again from
+//! Raft. Whether it is valid depends only on key, message and signature, so the whole process shares what it has found.
+
+use parking_lot::Mutex;
+use waybill_types::digest::Hasher;
+use waybill_types::{Digest, PublicKey, Signature};
+
+/// Takes 1 MiB. That holds the last seconds of a node that does nothing but verify.
+const PLACES: usize = 1 << 15;
+
+/// The names of valid signatures. Each has one place, and replaces what was there.
+static VALID: Mutex<[Digest; PLACES]> = Mutex::new([Digest::ZERO; PLACES]);
+
+/// Like [`PublicKey::verifies`].
+pub fn verify(key: &PublicKey, message: &[u8], signature: &Signature) -> bool {
+    let (place, name) = name(key, message, signature);
+    if VALID.lock()[place] == name {
+        return true;
+    }
+    let is_valid = key.verifies(message, signature);
+    if is_valid {
+        VALID.lock()[place] = name;
+    }
+    is_valid
+}
+
+/// Remembers a signature that this process has just made.
+pub(crate) fn note_own(key: &PublicKey, message: &[u8], signature: &Signature) {
+    let (place, name) = name(key, message, signature);
+    VALID.lock()[place] = name;
+}
+
+fn name(key: &PublicKey, message: &[u8], signature: &Signature) -> (usize, Digest) {
+    let mut hasher = Hasher::new(b"waybill-valid-signature-v1");
+    [&key.0[..], &signature.0, message].into_iter().for_each(|part| hasher.update(part));
+    let name = hasher.finish();
+    (usize::from(u16::from_le_bytes([name.0[0], name.0[1]])) % PLACES, name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ring::signature::{Ed25519KeyPair, KeyPair};
+
+    fn signed(seed: u8, message: &[u8]) -> (PublicKey, Signature) {
+        let pair = Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap();
+        let key = PublicKey(pair.public_key().as_ref().try_into().unwrap());
+        (key, Signature(pair.sign(message).as_ref().try_into().unwrap()))
+    }
+
+    #[test]
+    fn a_remembered_signature_is_valid_only_with_its_key_and_message() {
+        let ((key, signature), (other_key, other_signature)) = (signed(1, b"sent"), signed(2, b"sent"));
+        note_own(&other_key, b"sent", &other_signature);
+        for _ in 0..2 {
+            assert!(verify(&key, b"sent", &signature));
+            assert!(!verify(&key, b"received", &signature));
+            assert!(!verify(&other_key, b"sent", &signature));
+            assert!(!verify(&key, b"sent", &other_signature));
+        }
+    }
+}
