@@ -1,6 +1,6 @@
 //! How long a load warms up, and how long it is measured.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::report::Rate;
 
@@ -12,8 +12,8 @@ const LEVEL_STEPS: usize = 2;
 /// A step does not count while Java's compilers take this share of a processor. On few cores they hold throughput at a low level
 /// for minutes.
 const COMPILING_SHARE: f64 = 0.1;
-/// A warm-up ends after so many steps in any case.
-const STEPS_MAX: usize = 60;
+/// A load fails if it is not level by then: its figures would not be fair.
+const LEVEL_WITHIN: Duration = Duration::from_secs(900);
 
 /// How long a load lasts.
 #[derive(Clone, Copy)]
@@ -28,15 +28,13 @@ impl Timing {
     /// Runs a load in steps until its throughput is level. `step` runs it for a time.
     pub fn warm_until_level(self, mut step: impl FnMut(Duration) -> Rate) {
         let (length, mut best, mut level) = (self.warm_up / (LEVEL_STEPS as u32 + 1), 0.0, 0);
-        for _ in 0..STEPS_MAX {
-            if level == LEVEL_STEPS || length.is_zero() {
-                return;
-            }
+        let started = Instant::now();
+        while level < LEVEL_STEPS && !length.is_zero() {
+            assert!(started.elapsed() < LEVEL_WITHIN, "the throughput is not level after {LEVEL_WITHIN:?}");
             let rate = step(length);
             let is_warming = rate.mb_per_second() > best * RISE || rate.compiling_share() > COMPILING_SHARE;
             level = if is_warming { 0 } else { level + 1 };
             best = rate.mb_per_second().max(best);
         }
-        eprintln!("the throughput is not level after {STEPS_MAX} steps of {length:?}");
     }
 }

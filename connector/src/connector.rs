@@ -268,7 +268,7 @@ impl Connector {
     }
 
     /// Compares the payloads that are on our own disk with their commitments, which reads of it do not. Hands out and pulls nothing.
-    pub fn examine(&self, batches: &[Arc<Entry>]) -> BoxFuture<'_, ()> {
+    pub fn examine(&self, batches: &[Arc<Entry>]) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(
             self.delivery.examine(batches.iter().map(|entry| self.delivery.addressed((&**entry).into())).collect()),
         )

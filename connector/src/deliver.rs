@@ -25,6 +25,7 @@ use crate::options::Options;
 use crate::pull::{Pulled, Puller};
 use crate::shelf::{Expected, Shelf};
 use crate::storage::Storage;
+use crate::store::Disposal;
 use crate::store::StoreError;
 use flights::{FlightGuard, Flights, Waiting};
 use keys::KeyQueues;
@@ -201,7 +202,7 @@ impl Delivery {
         let (own, others): (Vec<_>, Vec<_>) = batches.iter().partition(|batch| self.is_ours(batch));
         let mut cached = Vec::with_capacity(others.len());
         for batch in &others {
-            let reading = self.storage.inbox.in_memory(&batch.sender, batch.commitment);
+            let reading = self.storage.inbox.at_hand(&batch.sender, batch.commitment);
             cached.push(timeout_at(deadline, reading).await.ok().flatten());
         }
         let missing = others.iter().zip(&cached).filter(|(_, cached)| cached.is_none());
@@ -252,11 +253,13 @@ impl Delivery {
         self.by_shelf(&batches).into_iter().for_each(|(shelf, expected)| shelf.read_ahead(expected, &self.tasks));
     }
 
-    /// See [`Shelf::examine`].
-    pub async fn examine(&self, batches: Vec<Consignment>) {
-        for (shelf, expected) in self.by_shelf(&batches) {
-            shelf.examine(expected).await;
-        }
+    /// See [`Shelf::examine`]. A damaged copy in the inbox is removed, or it would be believed again after a restart. One in the outbox
+    /// is replaced when it is next read.
+    pub async fn examine(&self, batches: Vec<Consignment>) -> Result<(), StoreError> {
+        let [(outbox, sent), (inbox, received)] = self.by_shelf(&batches);
+        outbox.examine(sent).await;
+        let damaged = inbox.examine(received).await;
+        if damaged.is_empty() { Ok(()) } else { inbox.remove(damaged, Disposal::Remove).await.map(drop) }
     }
 
     /// Outbox and inbox, each with the current payloads that belong there.

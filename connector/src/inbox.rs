@@ -58,9 +58,9 @@ impl Inbox {
         self.read_all(vec![lookup]).await.pop().unwrap_or(Ok(None))
     }
 
-    /// See [`Shelf::in_memory`].
-    pub(crate) async fn in_memory(&self, sender: &OrgId, commitment: Commitment) -> Option<Verified> {
-        self.shelf.in_memory(&key(sender, commitment)).await
+    /// See [`Shelf::at_hand`].
+    pub(crate) async fn at_hand(&self, sender: &OrgId, commitment: Commitment) -> Option<Verified> {
+        self.shelf.at_hand(&key(sender, commitment)).await
     }
 
     /// Several batches at once, in the order asked for.

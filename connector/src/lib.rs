@@ -5,7 +5,7 @@
 //! - **Durable first.** Only [`Connector::keep`] creates a [`Stored`], and it resolves once the batch is synced on enough nodes. So
 //!   there is no metadata without a payload.
 //! - **Nothing comes back.** After [`Connector::settle`], no write can add what the ledgers had deleted or erased by then.
-//! - **Nothing unverified.** [`Payload::verify`] is the only way into a store. Bytes that are read back are verified again: by their
+//! - **Nothing unverified.** Only what has matched its commitment goes into a store or a backup. Bytes that are read back are verified again: by their
 //!   commitment, or on our own disk by a checksum. A damaged payload causes an error, a log line and a metric, is never
 //!   served, and does not affect its neighbours.
 //! - **Trust only our own node.** Bytes are served only against a `Grant` from this connector's own node, whatever the

@@ -220,12 +220,14 @@ mod tests {
         let store = async |batch| keep(&outbox, parts(&[batch])).await.unwrap().commitment();
         let (whole, spoilt, other) = (store("whole").await, store("spoil me").await, store("spoil it").await);
         let examine = |key| outbox.shelf.examine(vec![crate::shelf::Expected { key, commitment: key, size_bytes: 8 }]);
-        examine(whole).await;
-        assert_eq!(read(&outbox, spoilt).await.unwrap().to_bytes(), "Spoil me");
-        examine(spoilt).await;
+        assert_eq!(examine(whole).await, []);
+        assert!(read(&outbox, whole).await.unwrap().is_intact().await);
+        assert!(!read(&outbox, spoilt).await.unwrap().is_intact().await);
+        assert_eq!(examine(spoilt).await, [spoilt]);
         for commitment in [spoilt, other] {
             assert_eq!(read(&outbox, commitment).await.unwrap_err(), OutboxError::Corrupt { commitment });
         }
+        assert_eq!(examine(other).await, [other]);
         assert_eq!(read(&outbox, whole).await.unwrap().to_bytes(), "whole");
     }
 

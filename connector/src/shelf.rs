@@ -139,7 +139,7 @@ impl Shelf {
     }
 
     /// A payload that is cached or read ahead. Waits for a read that is under way.
-    pub async fn in_memory(&self, key: &Commitment) -> Option<Verified> {
+    async fn in_memory(&self, key: &Commitment) -> Option<Verified> {
         if let Some(reading) = self.ahead.take(key)
             && let Ok(payload) = reading.await
         {
@@ -149,21 +149,27 @@ impl Shelf {
         self.cached(key)
     }
 
+    /// The same, but waits for no store that may be slow.
+    pub async fn at_hand(&self, key: &Commitment) -> Option<Verified> {
+        if self.store.vouches() { self.in_memory(key).await } else { self.cached(key) }
+    }
+
     fn is_trusted(&self) -> bool {
         self.is_trusted.load(Ordering::Relaxed)
     }
 
     /// Caches what was read, unless reading it again is cheap. A consumer that is behind would push out the newest payloads.
     fn remember(&self, key: Commitment, payload: &Verified) {
-        if !self.is_trusted() {
+        if payload.is_hashed() {
             self.cache.keep(key, payload.clone());
         }
     }
 
     /// Hashes payloads that reads take on trust. If one has passed its checksum and is not what it should be, it is reported, and
-    /// every later read is hashed.
-    pub async fn examine(&self, expected: Vec<Expected>) {
-        for group in read_groups(expected, |payload| payload.size_bytes).into_iter().take_while(|_| self.is_trusted()) {
+    /// every later read is hashed. Returns the keys of those that a second read finds damaged too.
+    pub async fn examine(&self, expected: Vec<Expected>) -> Vec<Commitment> {
+        let mut damaged = Vec::new();
+        for group in read_groups(expected, |payload| payload.size_bytes).into_iter().filter(|_| self.store.vouches()) {
             let (keys, commitments): (Vec<_>, Vec<_>) = group.iter().map(|it| (it.key, it.commitment)).unzip();
             let readings = commitments.iter().copied().zip(self.store.read(keys.clone()).await);
             let passed = readings
@@ -171,9 +177,12 @@ impl Shelf {
             if verify_all(passed.collect()).await.iter().any(|(_, read)| matches!(read, Err(StoreError::Corrupt(_)))) {
                 self.is_trusted.store(false, Ordering::Relaxed);
                 keys.iter().for_each(|key| drop(self.ahead.take(key)));
-                self.read_from_store(keys, commitments).await;
+                let again = self.read_from_store(keys.clone(), commitments).await.into_iter().zip(keys);
+                damaged
+                    .extend(again.filter(|(read, _)| matches!(read, Err(StoreError::Corrupt(_)))).map(|(_, key)| key));
             }
         }
+        damaged
     }
 
     /// Starts to read and verify payloads, as far as there is room. Failures are left for the actual read to report.

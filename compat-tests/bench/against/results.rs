@@ -231,6 +231,7 @@ impl fmt::Display for Results {
             }
             writeln!(f)?;
         }
+        writeln!(f, "Only the topics of `read` and `backlog` rows are shared with the partner.")?;
         write!(f, "Medians, with the least and the greatest round: {}.", self.conditions)?;
         self.notes.iter().try_for_each(|note| write!(f, "\n{note}"))
     }

@@ -89,7 +89,7 @@ pub fn all() -> Vec<Workload> {
         ("1MB-read-plain", Work::Exchange(large), network),
         ("1MB-read-idempotent", Work::Exchange(idempotent), network),
         ("1MB-read-100B-records", Work::Exchange(tiny), network),
-        ("16KiB-read-five-requests", Work::Exchange(five), &[]),
+        ("16KiB-read-five-requests", Work::Exchange(five), each),
         ("backlog-1MB", Work::Consume(large), each),
         ("backlog-16KiB", Work::Consume(deep), each),
         ("16KiB-deep-queue", Work::Partitions(1), each),

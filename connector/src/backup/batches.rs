@@ -47,7 +47,8 @@ pub(crate) async fn export(delivery: &Delivery, batches: &[Arc<Entry>]) -> Resul
         let key = sealing.and_then(|_| keys.next()).transpose()?.flatten();
         exported.push(match payload {
             Err(OutboxError::StoreUnavailable(error)) => return Err(error),
-            Ok(payload) if key.is_some() == sealing.is_some() => {
+            // The scrub cannot mend what has gone into a backup.
+            Ok(payload) if key.is_some() == sealing.is_some() && payload.is_intact().await => {
                 Some(Exported { first, last, commitment, salt: payload.salt(), payload: payload.to_bytes(), key })
             }
             _ => None,

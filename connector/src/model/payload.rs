@@ -45,7 +45,7 @@ impl Payload {
     pub(crate) fn hash_here(parts: Vec<Bytes>, salt: Salt) -> Self {
         let slices: Vec<&[u8]> = parts.iter().map(AsRef::as_ref).collect();
         let commitment = Commitment::new(&slices, &salt);
-        Payload(Verified { parts: parts.into(), salt, commitment, plaintext: None })
+        Payload(Verified { parts: parts.into(), salt, commitment, plaintext: None, is_hashed: true })
     }
 
     /// Checks the bytes against the ledger's commitment.
@@ -74,12 +74,23 @@ pub struct Verified {
     commitment: Commitment,
     /// Separate from `parts`, so that plaintext is never stored or served. It comes with its data key.
     plaintext: Option<Arc<(Bytes, [u8; 32])>>,
+    is_hashed: bool,
 }
 
 impl Verified {
     /// A payload that was verified before it was stored, from a store that [vouches](crate::store::Store::vouches) for it.
     pub(crate) fn vouched(batch: Bytes, salt: Salt, commitment: Commitment) -> Self {
-        Verified { parts: Arc::new([batch]), salt, commitment, plaintext: None }
+        Verified { parts: Arc::new([batch]), salt, commitment, plaintext: None, is_hashed: false }
+    }
+
+    /// False if it is only [vouched](Self::vouched) for.
+    pub(crate) fn is_hashed(&self) -> bool {
+        self.is_hashed
+    }
+
+    /// Whether it really matches its commitment.
+    pub(crate) async fn is_intact(&self) -> bool {
+        self.is_hashed || Payload::hash(self.parts.to_vec(), self.salt).await.makes(&self.commitment)
     }
 
     /// The decrypted batch, if it is sealed. All other methods are then about the ciphertext.
@@ -191,7 +202,7 @@ impl Incoming {
         let complete = self.missing_bytes() == 0;
         let commitment = self.committer.finish(&salt);
         let parts = Arc::new([self.bytes.freeze()]);
-        complete.then_some(Payload(Verified { parts, salt, commitment, plaintext: None }))
+        complete.then_some(Payload(Verified { parts, salt, commitment, plaintext: None, is_hashed: true }))
     }
 }
 

@@ -116,14 +116,14 @@ impl Certificate {
     /// membership's organisations. The two conditions differ only in networks that explicitly allow shared trust, where
     /// one organisation may run several replicas.
     pub fn verify(&self, membership: &Membership) -> Result<(), CertificateError> {
-        self.verify_by(membership, crate::PublicKey::verifies)
+        self.verify_by(membership, PublicKey::verifies)
     }
 
     /// The same with another function that verifies a signature, such as one with a cache.
     pub fn verify_by(
         &self,
         membership: &Membership,
-        verifies: fn(&crate::PublicKey, &[u8], &Signature) -> bool,
+        verifies: fn(&PublicKey, &[u8], &Signature) -> bool,
     ) -> Result<(), CertificateError> {
         if self.checkpoint.epoch != membership.epoch {
             return Err(CertificateError::WrongEpoch);

@@ -198,7 +198,7 @@ fn a_primary_that_never_asks_for_a_lazy_checkpoint_loses_its_view_and_a_silent_o
         let mut cluster = crowded(Rules::NEWEST);
         let primary = usize::from(cluster.replica(0).primary());
         let backup = (primary + 1) % 4;
-        (0..2).for_each(|_| _ = cluster.submit(backup));
+        (0..2).for_each(|_| cluster.submit(backup));
         let height = cluster.heights()[backup];
         assert!(cluster.replica(backup).stable() < height);
         cluster.nodes[primary].replica = None;

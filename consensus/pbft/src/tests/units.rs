@@ -134,11 +134,11 @@ fn checkpoints_fall_at_every_kth_sequence_and_where_a_body_asks_for_one() {
 fn only_up_to_three_replicas_of_one_organisation_leave_proposals_and_prepares_unsigned() {
     use waybill_types::Rules;
     let cases = [
-        (1, true, Rules::THIRD, false),
-        (3, true, Rules::THIRD, false),
+        (1, true, Rules::NEWEST, false),
+        (3, true, Rules::NEWEST, false),
         (3, true, Rules::SECOND, true),
-        (3, false, Rules::THIRD, true),
-        (4, true, Rules::THIRD, true),
+        (3, false, Rules::NEWEST, true),
+        (4, true, Rules::NEWEST, true),
     ];
     for (n, is_one_owners, rules, signs) in cases {
         let mut config = crate::Config { rules, ..Plan::from_seed(1, n).config(0) };

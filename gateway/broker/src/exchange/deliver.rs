@@ -139,7 +139,12 @@ pub async fn read(
         let kept: Vec<_> = entries.iter().filter(|entry| has_payload(entry)).cloned().collect();
         let mut payloads = payloads(exchange, partition, &kept, deadline).await?.into_iter();
         if !kept.is_empty() {
-            read_ahead(exchange, partition, next..offsets.end, RESPONSES_AHEAD * entries.len());
+            read_ahead(
+                exchange,
+                partition,
+                next..offsets.end,
+                [entries.len(), bytes_max].map(|one| RESPONSES_AHEAD * one),
+            );
         }
         for entry in &entries {
             let payload = has_payload(entry).then(|| payloads.next().unwrap_or(Err(Refusal::Internal)));
@@ -188,14 +193,21 @@ pub fn await_batches(exchange: &Exchange, partition: &Partition, offset: Offset)
     sources.into_iter().filter_map(|source| connector.await_batches(partition.replica.ledger, source, linger)).collect()
 }
 
-/// Has the connector prepare the first `count` batches at these offsets. The response under way does not wait for that.
-fn read_ahead(exchange: &Exchange, partition: &Partition, offsets: Range<Offset>, count: usize) {
+/// Has the connector prepare the first `count` batches at these offsets, up to about `bytes_max`. The response under way does not
+/// wait for that.
+fn read_ahead(exchange: &Exchange, partition: &Partition, offsets: Range<Offset>, [count, bytes_max]: [usize; 2]) {
     let Some(connector) = exchange.connector.clone().filter(|_| !offsets.is_empty()) else { return };
     let (reader, org) = (partition.replica.reader.clone(), exchange.ledgers.org.clone());
     exchange.tasks.job("read-ahead", async move {
         // The fetch that needs them reports a failure.
         let (mut entries, erasures) = (reader.entries(offsets.start, count).unwrap_or_default(), reader.erasures());
         entries.retain(|entry| entry.base_offset < offsets.end && has_records(entry, &erasures));
+        let mut bytes = 0;
+        entries.retain(|entry| {
+            let has_room = bytes < bytes_max;
+            bytes += entry.send.size_bytes as usize;
+            has_room
+        });
         prepare(&*connector, &reader, &org, &entries);
     });
 }

@@ -26,8 +26,8 @@ const SMALL_PIECE_BYTES: u64 = 1 << 20;
 /// What a batch takes in a piece besides its payload.
 const BATCH_BYTES: usize = 128;
 const ENTRIES_AT_ONCE: usize = 1024;
-/// How long a ledger may take to certify what it has executed.
-const CERTIFIED_WITHIN: Duration = Duration::from_secs(5);
+/// How long a ledger may take to certify what it has executed. A node with many busy partitions waits for four seconds.
+const CERTIFIED_WITHIN: Duration = Duration::from_secs(15);
 /// A younger batch that is not here may be on its way from another of our nodes.
 const ARRIVES_WITHIN_MS: u64 = 10_000;
 const FINGERPRINT: &[u8] = b"waybill-backup-batches-v1";
@@ -39,6 +39,8 @@ pub(super) struct Point {
     height: Height,
     tree_size: u64,
     offsets: Range<Offset>,
+    /// The log's end at that moment. It is beyond `offsets` if the certificate did not come.
+    log_end: Offset,
 }
 
 impl Point {
@@ -47,18 +49,23 @@ impl Point {
         let has_chain = is_system || reader.membership().members.iter().all(|member| member.org == *node.org());
         let (height, tree_size) = (reader.executed_height(), reader.tree_size());
         let offsets = reader.log_start_offset()..reader.log_end_offset();
+        let log_end = offsets.end;
         if !has_chain {
-            return Point { has_chain, height, tree_size, offsets };
+            return Point { has_chain, log_end, height, tree_size, offsets };
         }
         let mut progress = replica.progress();
         let _ = timeout(CERTIFIED_WITHIN, progress.wait_for(|it| it.stable >= height || it.halted)).await.map(drop);
         let height = reader.latest_certificate().map_or(0, |certificate| certificate.checkpoint.height);
         match reader.header(height) {
-            Ok(Some(header)) => {
-                Point { has_chain, height, tree_size: header.tree_size, offsets: offsets.start..header.next_offset }
-            }
+            Ok(Some(header)) => Point {
+                has_chain,
+                log_end,
+                height,
+                tree_size: header.tree_size,
+                offsets: offsets.start..header.next_offset,
+            },
             // It has no block yet, or none after its cut.
-            _ => Point { has_chain, height, tree_size, offsets: offsets.start..offsets.start },
+            _ => Point { has_chain, log_end, height, tree_size, offsets: offsets.start..offsets.start },
         }
     }
 }
@@ -113,6 +120,10 @@ impl Copier<'_> {
         {
             let what = "its batches were rewritten faster than they could be copied, and some do not match its ledger";
             return Ok(Shortfall { what: Some(what.into()), may_pass: true });
+        }
+        if point.offsets.end < point.log_end {
+            let what = format!("the records from offset {} on are not certified yet: see /readyz", point.offsets.end);
+            return Ok(Shortfall { what: Some(what), may_pass: false });
         }
         let lacking: u64 = self.kept().batches.iter().map(|batches| batches.lacking).sum();
         let why =

@@ -178,7 +178,7 @@ impl Work<'_> {
         let mut here: Vec<_> =
             held.iter().filter(|(_, holding)| reads && holding.has_current).map(|it| it.0.clone()).collect();
         while !here.is_empty() {
-            self.connector.examine(&here.drain(..at_once(&here)).collect::<Vec<_>>()).await;
+            self.connector.examine(&here.drain(..at_once(&here)).collect::<Vec<_>>()).await?;
             pace.rest().await;
         }
         held.retain(|(entry, holding)| entry.sender == *org && reader.is_live(entry) && (reads || !holding.is_whole()));
