@@ -1,5 +1,6 @@
 //! One of an organisation's three nodes becomes slow, recovers, and is killed. Work avoids it, and applications see no error.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,8 +34,12 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
         let members = [&[SLOW, 2, 3, 4][..]; 3];
         create_partitions_on(&brokers, topic, &members[..partitions], &[]).expect("a new topic");
     }
+    let last_named = RefCell::default();
     let all_name_now = |topic: &str, is_wanted: &dyn Fn(i32) -> bool| {
         let named = ACME_NODES.map(|name| partitions(&organisations.kafka(name), topic));
+        if last_named.replace(named.clone()) != named {
+            println!("leaders and replicas of {topic} at each gateway: {named:?}");
+        }
         let is_right = !named[0].is_empty() && named[0].iter().all(|(leader, _)| is_wanted(*leader));
         (is_right && named.iter().all(|other| *other == named[0])).then_some(())
     };

@@ -18,8 +18,10 @@ use waybill_types::{LedgerId, NodeId};
 
 /// A node is away after so many probes in a row without an answer.
 const MISSED_MAX: u32 = 3;
-/// The most partitions whose use is noted between two reports.
+/// The most partitions in a report.
 const USED_MAX: usize = 4096;
+/// A partition stays in so many reports after its last use. Others ask only for the newest, and miss most of a slow node's.
+const REPORTS_OF_A_USE: u8 = 10;
 /// Differences below this are not worth acting on.
 const MARGIN_MS: f64 = 25.0;
 
@@ -33,8 +35,8 @@ pub fn is_clearly_worse(latency_ms: f64, other_ms: f64) -> bool {
 pub struct Load {
     is_measuring: AtomicBool,
     state: Mutex<State>,
-    /// Has its own lock, because every request takes it.
-    used: Mutex<HashMap<LedgerId, Usage>>,
+    /// Each with the number of reports that will still name it. Has its own lock, because every request takes it.
+    used: Mutex<HashMap<LedgerId, (Usage, u8)>>,
 }
 
 #[derive(Debug, Default)]
@@ -67,7 +69,8 @@ impl Load {
         }
         let mut used = self.used.lock();
         if used.len() < USED_MAX || used.contains_key(&ledger) {
-            let usage = used.entry(ledger).or_insert(Usage { ledger, primary: None, batches: 0, latency_sum_us: 0 });
+            let (usage, reports_left) = used.entry(ledger).or_insert((Usage::of(ledger), 0));
+            *reports_left = REPORTS_OF_A_USE;
             usage.batches += u32::from(produced_at.is_some());
             usage.latency_sum_us += u64::from(produced_at.map_or(0, |at| microseconds(at.elapsed())));
         }
@@ -172,10 +175,15 @@ impl Load {
         }
     }
 
-    /// Makes our next report, with the use since the last one.
+    /// Makes our next report, with the batches since the last one.
     pub(crate) fn report(&self, me: NodeId, primary_of: impl Fn(LedgerId) -> Option<NodeId>) {
-        let used = std::mem::take(&mut *self.used.lock());
-        let used = used.into_values().map(|usage| Usage { primary: primary_of(usage.ledger), ..usage }).collect();
+        let mut used = Vec::new();
+        self.used.lock().retain(|ledger, (usage, reports_left)| {
+            used.push(std::mem::replace(usage, Usage::of(*ledger)));
+            *reports_left -= 1;
+            *reports_left > 0
+        });
+        used.iter_mut().for_each(|usage| usage.primary = primary_of(usage.ledger));
         let mut state = self.state.lock();
         let Some(waits) = state.waits() else { return };
         let number = state.reports.get(&me).map_or(0, |last| last.number.wrapping_add(1));

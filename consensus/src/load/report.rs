@@ -12,7 +12,7 @@ pub struct Report {
     pub waits: Waits,
     /// The round trip to each node that answers.
     pub round_trips_us: BTreeMap<NodeId, u32>,
-    /// The partitions that clients have used there since the previous report.
+    /// The partitions that clients have used there in the last seconds.
     pub used: Vec<Usage>,
 }
 codec_struct!(Report { number, waits, round_trips_us, used });
@@ -41,9 +41,15 @@ pub struct Usage {
     pub ledger: LedgerId,
     /// Its PBFT primary, if the node has a vote and so knows the view.
     pub primary: Option<NodeId>,
-    /// Batches that were produced.
+    /// Batches that were answered since the previous report.
     pub batches: u32,
     /// The sum of their times from arrival to answer.
     pub latency_sum_us: u64,
 }
 codec_struct!(Usage { ledger, primary, batches, latency_sum_us });
+
+impl Usage {
+    pub(super) fn of(ledger: LedgerId) -> Self {
+        Usage { ledger, primary: None, batches: 0, latency_sum_us: 0 }
+    }
+}

@@ -56,3 +56,14 @@ fn a_node_is_busier_only_than_peers_that_answer_and_wait_much_less() {
     load.on_no_answer(NodeId(4), ms(1500));
     assert_eq!([2, 3, 4, 9].map(|id| load.is_busier_than(NodeId(id))), [true, false, false, false]);
 }
+
+#[test]
+fn one_use_stays_in_several_reports_and_its_batch_counts_once() {
+    let load = measured(0, &[]);
+    load.note_use(LedgerId::SYSTEM, Some(Instant::now()));
+    let batches_in_next_report = || {
+        load.report(ME, |_| None);
+        load.reports()[&ME].used.first().map(|usage| usage.batches)
+    };
+    assert_eq!(Vec::from_iter(std::iter::from_fn(batches_in_next_report).take(20)), [1, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+}

@@ -220,6 +220,8 @@ async fn take(
     if acks != 0 {
         exchange.redirects.check(partition.replica.ledger, &context.listener, Traffic::Produce)?;
     }
+    // Already now: the slower this node is, the fewer batches it answers.
+    exchange.ledgers.consensus.load().note_use(partition.replica.ledger, None);
     if config.has_files {
         let reason =
             format!("'{}' is a topic of files: write to it with `waybill file send`, or through S3", topic.name);
