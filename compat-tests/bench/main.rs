@@ -23,7 +23,7 @@
 //! `--organisations 100` measures what members and the core pay in a network of that size: see [`members`].
 //!
 //! `--against kafka` compares with Apache Kafka instead, `--against floor` with the least that Waybill must do, and `--against PATH`
-//! with another build of `waybill`: see [`against`].
+//! with another build of `waybill`. Several may be named: see [`against`].
 
 mod against;
 mod balance;
@@ -88,8 +88,8 @@ fn main() {
         }
         return;
     }
-    if let Some(other) = &options.against {
-        let results = against::compare(other, &options).unwrap_or_else(|reason| fail(&reason));
+    if !options.against.is_empty() {
+        let results = against::compare(&options).unwrap_or_else(|reason| fail(&reason));
         println!("{results}");
         write(options.plot.as_deref(), || against::plot::svg(&results));
         return;

@@ -14,7 +14,7 @@ use crate::timing::Timing;
 
 /// What is printed after a mistake.
 pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
-             [--against kafka|floor|PATH [--rounds N] [--plot FILE] [--setups owner-1,owner-3,network]]
+             [--against kafka|floor|PATH [--against ...] [--rounds N] [--plot FILE] [--setups owner-1,owner-3,network]]
              [--starts GB:BATCHES,...] [--soak GB]
              [--balance [--pause-ms N]] [--sizing] [--distance MS [--loss PERCENT] [--backlog-mb N] [--minutes N]]
              [--organisations N] [--files [--rounds N | --distance MS]]";
@@ -24,8 +24,8 @@ const WARM_UP_MAX: Duration = Duration::from_secs(3);
 /// What the user has asked for.
 #[derive(Default)]
 pub struct Options {
-    /// What Waybill is compared with.
-    pub against: Option<Other>,
+    /// The systems that Waybill is compared with.
+    pub against: Vec<Other>,
     /// The setups that are compared; all if it is empty.
     pub setups: Vec<Setup>,
     /// Fewer and shorter measurements.
@@ -66,7 +66,7 @@ impl Options {
         while let Some(flag) = arguments.next() {
             let mut value = || arguments.next().ok_or_else(|| format!("{flag} needs a value"));
             match flag.as_str() {
-                "--against" => options.against = Some(parsed(&flag, &value()?)?),
+                "--against" => options.against.push(parsed(&flag, &value()?)?),
                 "--balance" => options.balance = true,
                 "--pause-ms" => options.pause = Some(Duration::from_millis(parsed(&flag, &value()?)?)),
                 "--setups" => {
@@ -108,10 +108,10 @@ impl Options {
                 _ => return Err(format!("unknown option {flag}")),
             }
         }
-        if options.against.is_none() && (options.plot.is_some() || options.rounds.is_some() && !options.files) {
+        if options.against.is_empty() && (options.plot.is_some() || options.rounds.is_some() && !options.files) {
             return Err("--plot needs --against, and --rounds needs --against or --files".into());
         }
-        if options.against.is_none() && !options.setups.is_empty() {
+        if options.against.is_empty() && !options.setups.is_empty() {
             return Err("--setups needs --against".into());
         }
         if !options.balance && options.pause.is_some() {
@@ -131,10 +131,10 @@ impl Options {
 
     /// How long each load lasts.
     pub fn timing(&self) -> Timing {
-        let seconds = match self.against {
+        let seconds = match self.against[..] {
             _ if self.short => 1,
-            Some(_) => 20,
-            None => 10,
+            [] => 10,
+            _ => 20,
         };
         let length = self.length.unwrap_or(Duration::from_secs(seconds));
         Timing { warm_up: WARM_UP_MAX.min(length / 3), length }

@@ -1,6 +1,6 @@
 //! Waybill beside Apache Kafka, its own [`floor`] or another build of itself: ratios of one run.
 //!
-//! Each [`setup`] has a system beside it. They take turns at each of the [`workloads`] (A B A B), `--rounds` times (3) for
+//! Each [`setup`] has a system beside it for each `--against`. They take turns at each of the [`workloads`] (A B A B), `--rounds` times (3) for
 //! `--seconds` (20), each time after warming up until the throughput is level. A turn ends when its topics are deleted and the
 //! system is quiet. Each round gives one ratio. A workload in which a system fails has a note instead of rows.
 //!
@@ -65,34 +65,36 @@ impl FromStr for Other {
 }
 
 impl Other {
-    fn build(&self) -> Option<&Path> {
+    /// Its system's name in a setup. `place` tells several builds apart.
+    fn name(&self, place: usize, setup: Setup) -> String {
         match self {
-            Other::Kafka | Other::Floor => None,
-            Other::Build(binary) => Some(binary),
+            Other::Kafka => Kafka::new(setup.brokers()).name(),
+            Other::Floor => Floor::new(setup).name(),
+            Other::Build(_) => format!("other-{}-{}", place + 1, setup.name()),
         }
     }
 
-    /// The names of the two systems that are compared in a setup.
-    fn pair(&self, setup: Setup) -> [String; 2] {
-        let other = match self {
-            Other::Kafka => Kafka::new(setup.brokers()).name(),
-            Other::Floor => Floor::new(setup).name(),
-            Other::Build(_) => format!("other-{}", setup.name()),
-        };
-        [setup.name().into(), other]
+    fn saved(&self) -> Result<Against, String> {
+        match self {
+            Other::Kafka => Ok(Against::Kafka),
+            Other::Floor => Ok(Against::Floor),
+            Other::Build(binary) => fingerprint(binary).map(Against::Build),
+        }
     }
 }
 
+/// The systems that are compared in a setup, Waybill first.
+fn names(others: &[Other], setup: Setup) -> Vec<String> {
+    let others = others.iter().enumerate().map(|(place, other)| other.name(place, setup));
+    [setup.name().into()].into_iter().chain(others).collect()
+}
+
 /// Runs the comparison. Every process has ended when it returns.
-pub fn compare(other: &Other, options: &Options) -> Result<Results, String> {
-    let (mut workloads, file) = (workloads::chosen(options)?, options.json.as_deref());
+pub fn compare(options: &Options) -> Result<Results, String> {
+    let (mut workloads, file, others) = (workloads::chosen(options)?, options.json.as_deref(), &options.against);
     let conditions = Conditions {
         build: fingerprint(binary::waybill())?,
-        against: match other {
-            Other::Kafka => Against::Kafka,
-            Other::Floor => Against::Floor,
-            Other::Build(binary) => Against::Build(fingerprint(binary)?),
-        },
+        against: others.iter().map(Other::saved).collect::<Result<_, _>>()?,
         rounds: options.rounds(),
         seconds: options.timing().length.as_secs_f64(),
     };
@@ -100,19 +102,24 @@ pub fn compare(other: &Other, options: &Options) -> Result<Results, String> {
     results.save(file)?;
     workloads.iter_mut().for_each(|Workload { name, setups, .. }| setups.retain(|setup| !results.has(*setup, name)));
     workloads.retain(|workload| !workload.setups.is_empty());
-    if workloads.iter().any(|workload| matches!(workload.work, Work::Java) || matches!(other, Other::Kafka)) {
+    let has_kafka = others.iter().any(|other| matches!(other, Other::Kafka));
+    if workloads.iter().any(|workload| has_kafka || matches!(workload.work, Work::Java)) {
         java::install()?;
     }
     let mut installations = Vec::new();
     for setup in Setup::ALL.into_iter().filter(|setup| workloads.iter().any(|it| it.setups.contains(setup))) {
-        let builds = other.pair(setup).into_iter().zip([binary::waybill()].into_iter().chain(other.build()));
-        installations.extend(builds.map(|(name, binary)| Installation::new(name, setup, binary)));
+        installations.push(Installation::new(setup.name().into(), setup, binary::waybill()));
+        for (place, other) in others.iter().enumerate() {
+            if let Other::Build(binary) = other {
+                installations.push(Installation::new(other.name(place, setup), setup, binary));
+            }
+        }
     }
     // Each starts with its first turn.
     let mut systems: Vec<Box<dyn System>> = installations.iter().map(|it| Box::new(Waybill::new(it)) as _).collect();
     systems.extend([1, 3].map(|brokers| Box::new(Kafka::new(brokers)) as _));
     systems.extend(Setup::ALL.map(|setup| Box::new(Floor::new(setup)) as _));
-    let mut run = Run { options, other, results, started: Instant::now() };
+    let mut run = Run { options, results, started: Instant::now() };
     for workload in &workloads {
         run.alternate(&mut systems, workload);
         run.results.save(file)?;
@@ -130,7 +137,6 @@ fn fingerprint(binary: &Path) -> Result<String, String> {
 
 struct Run<'a> {
     options: &'a Options,
-    other: &'a Other,
     results: Results,
     started: Instant,
 }
@@ -145,20 +151,21 @@ struct Series<'a> {
 
 impl Run<'_> {
     fn alternate(&mut self, systems: &mut [Box<dyn System + '_>], workload: &Workload) {
-        let pairs: Vec<_> = workload.setups.iter().map(|setup| self.other.pair(*setup)).collect();
+        let groups: Vec<_> = workload.setups.iter().map(|setup| names(&self.options.against, *setup)).collect();
+        let order = groups.concat();
         let mut all: Vec<_> = systems
             .iter_mut()
-            .filter(|system| pairs.as_flattened().contains(&system.name()))
+            .filter(|system| order.contains(&system.name()))
             .map(|system| Series { system: system.as_mut(), topics: Vec::new(), figures: Some(Vec::new()) })
             .collect();
         // Those that are compared take their turns next to each other.
-        all.sort_by_key(|series| pairs.as_flattened().iter().position(|name| *name == series.system.name()));
+        all.sort_by_key(|series| order.iter().position(|name| *name == series.system.name()));
         for rounds_left in (0..self.options.rounds()).rev() {
             all.iter_mut().for_each(|series| self.take_turn(series, workload, rounds_left == 0));
         }
-        let figures = |name: String| all.iter().find(|series| series.system.name() == name)?.figures.as_ref();
-        for (setup, pair) in workload.setups.iter().zip(pairs) {
-            if let [Some(ours), Some(theirs)] = pair.map(figures) {
+        let figures = |name: String| all.iter().find(|series| series.system.name() == name)?.figures.as_deref();
+        for (setup, names) in workload.setups.iter().zip(groups) {
+            if let Some([ours, theirs @ ..]) = names.into_iter().map(figures).collect::<Option<Vec<_>>>().as_deref() {
                 self.results.add(*setup, workload.name, ours, theirs);
             }
         }

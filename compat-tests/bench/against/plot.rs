@@ -1,4 +1,5 @@
 //! The ratios as a picture: a panel for each setup, a dot for each median, and a line from the least to the greatest.
+//! All are over the first other system. Further ones are rings.
 
 use std::error::Error;
 
@@ -6,7 +7,7 @@ use plotters::coord::Shift;
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
-use super::results::{Kind, Results, Row, Spread, rounded};
+use super::results::{Against, Kind, Results, Row, Spread, rounded};
 
 const WIDTH: u32 = 960;
 const LABELS_WIDTH: u32 = 270;
@@ -28,7 +29,7 @@ pub fn svg(results: &Results) -> String {
 }
 
 fn draw(results: &Results, svg: &mut String) -> Result<(), Box<dyn Error>> {
-    let is_drawn = |row: &&Row| row.kind != Kind::Detail && row.ratio().is_some();
+    let is_drawn = |row: &&Row| row.kind != Kind::Detail && Spread::of_ratios(&row.ours, &row.theirs[0]).is_some();
     let panels: Vec<(_, Vec<_>)> =
         results.sections().map(|(heading, rows)| (heading, rows.iter().filter(is_drawn).collect())).collect();
     let height = |rows: &[&Row]| FRAME_HEIGHT + ROW_HEIGHT * rows.len() as u32;
@@ -38,7 +39,7 @@ fn draw(results: &Results, svg: &mut String) -> Result<(), Box<dyn Error>> {
     let mut rest = picture.clone();
     for (heading, rows) in &panels {
         let (area, below) = rest.split_vertically(height(rows));
-        panel(&area, heading, rows, results.other())?;
+        panel(&area, heading, rows, results.others())?;
         rest = below;
     }
     Ok(picture.present()?)
@@ -49,7 +50,7 @@ fn panel(
     area: &DrawingArea<SVGBackend, Shift>,
     heading: &str,
     rows: &[&Row],
-    other: &str,
+    others: &[Against],
 ) -> Result<(), Box<dyn Error>> {
     let top = rows.len().max(1) as f64;
     area.draw_text(heading, &("sans-serif", 19, FontStyle::Bold).into_font().into(), (12, 14))?;
@@ -73,10 +74,13 @@ fn panel(
     let columns = |y, down, texts: [String; 3]| {
         (1..).zip(texts).try_for_each(|(column, text)| label((DOUBLINGS, y), text, (column * 65, down)))
     };
-    columns(top, -10, ["Waybill", other, "ratio"].map(String::from))?;
+    columns(top, -10, ["Waybill", others[0].name(), "ratio"].map(String::from))?;
+    let rings = others[1..].iter().map(|other| format!(", ○ {}", other.name()));
+    label((DOUBLINGS, top), format!("● Waybill{}", String::from_iter(rings)), (-10, -10))?;
     for (number, row) in rows.iter().enumerate() {
         let y = top - number as f64 - 0.5;
-        let [Some(ours), Some(theirs), Some(ratio)] = [Spread::of(&row.ours), Spread::of(&row.theirs), row.ratio()]
+        let [Some(ours), Some(theirs), Some(ratio)] =
+            [Spread::of(&row.ours), Spread::of(&row.theirs[0]), Spread::of_ratios(&row.ours, &row.theirs[0])]
         else {
             continue;
         };
@@ -85,6 +89,9 @@ fn panel(
         let at = |ratio: f64| ((sign * ratio.log2()).clamp(-DOUBLINGS, DOUBLINGS), y);
         let colour = if at(ratio.median).0 >= 0.0 { BETTER } else { WORSE };
         plane.draw(&PathElement::new([at(ratio.min), at(ratio.max)], colour.stroke_width(2)))?;
+        for further in row.theirs[1..].iter().filter_map(|further| Spread::of_ratios(further, &row.theirs[0])) {
+            plane.draw(&Circle::new(at(further.median), 5, BLACK))?;
+        }
         plane.draw(&Circle::new(at(ratio.median), 4, colour.filled()))?;
         columns(y, 0, [ours, theirs, ratio].map(|spread| rounded(spread.median)))?;
     }

@@ -67,6 +67,12 @@ impl Spread {
         let (min, max) = (*values.first()?, *values.last()?);
         Some(Self { min, median: values[(values.len() - 1) / 2].midpoint(values[values.len() / 2]), max })
     }
+
+    /// One system's figures over another's, round by round. A round in which the other's is zero has no ratio.
+    pub fn of_ratios(values: &[f64], others: &[f64]) -> Option<Self> {
+        let ratios = values.iter().zip(others).map(|(value, other)| value / other);
+        Spread::of(&ratios.filter(|ratio| ratio.is_finite()).collect::<Vec<_>>())
+    }
 }
 
 impl fmt::Display for Spread {
@@ -94,16 +100,8 @@ pub struct Row {
     pub kind: Kind,
     /// Waybill's, round by round.
     pub ours: Vec<f64>,
-    /// The other system's in the same rounds, if it has this figure.
-    pub theirs: Vec<f64>,
-}
-
-impl Row {
-    /// Waybill's figure over the other's, round by round. A round in which the other's is zero has no ratio.
-    pub fn ratio(&self) -> Option<Spread> {
-        let ratios = self.ours.iter().zip(&self.theirs).map(|(ours, theirs)| ours / theirs);
-        Spread::of(&ratios.filter(|ratio| ratio.is_finite()).collect::<Vec<_>>())
-    }
+    /// Each other system's in the same rounds. Empty for one that does not have this figure.
+    pub theirs: Vec<Vec<f64>>,
 }
 
 /// What all rows of one file have in common.
@@ -111,8 +109,8 @@ impl Row {
 pub struct Conditions {
     /// The beginning of the binary's SHA-256.
     pub build: String,
-    /// The other system.
-    pub against: Against,
+    /// The other systems.
+    pub against: Vec<Against>,
     /// How often each system does each workload.
     pub rounds: usize,
     /// How long each turn is measured.
@@ -129,15 +127,22 @@ pub enum Against {
     Build(String),
 }
 
+impl Against {
+    /// What it is called in a column's heading.
+    pub fn name(&self) -> &str {
+        match self {
+            Against::Kafka => "Kafka",
+            Against::Floor => "floor",
+            Against::Build(build) => build,
+        }
+    }
+}
+
 impl fmt::Display for Conditions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Conditions { build, against, rounds, seconds } = self;
-        let other = match against {
-            Against::Kafka => "Kafka",
-            Against::Floor => "the floor",
-            Against::Build(build) => build,
-        };
-        write!(f, "build {build} against {other}, {rounds} round(s) of {seconds} s")
+        let others = Vec::from_iter(against.iter().map(Against::name)).join(" and ");
+        write!(f, "build {build} against {others}, {rounds} round(s) of {seconds} s")
     }
 }
 
@@ -181,11 +186,11 @@ impl Results {
         self.rows.iter().any(|row| row.setup == setup && row.workload == workload)
     }
 
-    /// Keeps both systems' figures of all rounds.
-    pub fn add(&mut self, setup: Setup, workload: &str, ours: &[Figure], theirs: &[Figure]) {
+    /// Keeps all systems' figures of all rounds.
+    pub fn add(&mut self, setup: Setup, workload: &str, ours: &[Figure], theirs: &[&[Figure]]) {
         for &Figure { unit, kind, .. } in &ours[..ours.len() / self.conditions.rounds] {
-            let [ours, theirs] =
-                [ours, theirs].map(|all| all.iter().filter(|it| it.unit == unit).map(|it| it.value).collect());
+            let values = |all: &[Figure]| all.iter().filter(|it| it.unit == unit).map(|it| it.value).collect();
+            let (ours, theirs) = (values(ours), theirs.iter().copied().map(values).collect());
             self.rows.push(Row { setup, workload: workload.into(), unit: unit.into(), kind, ours, theirs });
         }
         let order = workloads::all();
@@ -200,7 +205,7 @@ impl Results {
     /// The rows of each setup, with their heading.
     pub fn sections(&self) -> impl Iterator<Item = (String, &[Row])> {
         self.rows.chunk_by(|left, right| left.setup == right.setup).map(|rows| {
-            let other = match (&self.conditions.against, rows[0].setup.brokers()) {
+            let other = match (&self.others()[0], rows[0].setup.brokers()) {
                 (Against::Floor, _) => "its floor",
                 (Against::Build(_), _) => "the other build",
                 (Against::Kafka, 1) => "one Kafka broker",
@@ -210,24 +215,22 @@ impl Results {
         })
     }
 
-    /// What the other system is called in a column's heading.
-    pub fn other(&self) -> &'static str {
-        match self.conditions.against {
-            Against::Kafka => "Kafka",
-            Against::Floor => "floor",
-            Against::Build(_) => "other",
-        }
+    /// The other systems, in the order of [`Row::theirs`].
+    pub fn others(&self) -> &[Against] {
+        &self.conditions.against
     }
 }
 
 impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cell = |spread: Option<Spread>| format!("{:22} ", spread.map_or("-".into(), |spread| spread.to_string()));
+        let names: String = self.others().iter().map(|other| format!("{:22} {:22} ", other.name(), "ratio")).collect();
         for (heading, rows) in self.sections() {
-            writeln!(f, "{heading}\n{:44} {:22} {:22} ratio", "", "Waybill", self.other())?;
-            for row in rows {
-                let [ours, theirs, ratio] = [Spread::of(&row.ours), Spread::of(&row.theirs), row.ratio()]
-                    .map(|spread| spread.map_or("-".into(), |spread| spread.to_string()));
-                writeln!(f, "{:25} {:18} {ours:22} {theirs:22} {ratio}", row.workload, row.unit)?;
+            writeln!(f, "{heading}\n{:44} {:22} {}", "", "Waybill", names.trim_end())?;
+            for Row { workload, unit, ours, theirs, .. } in rows {
+                let others = theirs.iter().flat_map(|theirs| [Spread::of(theirs), Spread::of_ratios(ours, theirs)]);
+                let cells: String = [Spread::of(ours)].into_iter().chain(others).map(cell).collect();
+                writeln!(f, "{workload:25} {unit:18} {}", cells.trim_end())?;
             }
             writeln!(f)?;
         }

@@ -33,8 +33,8 @@ const VERSIONS: [(ApiKey, i16); 8] = [
 ];
 /// The most bytes in one sync of payloads.
 const GROUP_BYTES: usize = 8 << 20;
-/// How often a busy partition gets a checkpoint.
-const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);
+/// How often a busy partition gets a checkpoint: as on a node with many of them.
+const CHECKPOINT_EVERY: Duration = Duration::from_secs(4);
 /// Where a batch has the number of its records.
 const RECORD_COUNT_AT: usize = 57;
 
