@@ -11,12 +11,13 @@ fn main() -> ExitCode {
 }
 
 /// glibc gives threads up to eight arenas for each processor, and each arena keeps what it has once used. Tasks move between many
-/// threads, so a node would take several times the memory that it needs. An operator's `MALLOC_ARENA_MAX` counts instead.
+/// threads, so a node would take several times the memory that it needs. With less than one for each processor, running threads
+/// wait for each other. An operator's `MALLOC_ARENA_MAX` counts instead.
 #[cfg(target_env = "gnu")]
 #[expect(unsafe_code, reason = "the allocator has no safe interface")]
 fn limit_arenas() {
     if std::env::var_os("MALLOC_ARENA_MAX").is_none() {
-        let arenas = std::thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
+        let arenas = std::thread::available_parallelism().map_or(1, usize::from);
         // SAFETY: the call takes two numbers, and no other thread exists yet.
         unsafe { libc::mallopt(libc::M_ARENA_MAX, arenas as libc::c_int) };
     }
