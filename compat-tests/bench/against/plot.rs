@@ -74,7 +74,7 @@ fn panel(
     let columns = |y, down, texts: [String; 3]| {
         (1..).zip(texts).try_for_each(|(column, text)| label((DOUBLINGS, y), text, (column * 65, down)))
     };
-    columns(top, -10, ["Waybill", others[0].name(), "ratio"].map(String::from))?;
+    columns(top, -10, ["Waybill", others[0].name(), "ratio"].map(|name| format!("{name:.7}")))?;
     let rings = others[1..].iter().map(|other| format!(", ○ {}", other.name()));
     label((DOUBLINGS, top), format!("● Waybill{}", String::from_iter(rings)), (-10, -10))?;
     for (number, row) in rows.iter().enumerate() {
