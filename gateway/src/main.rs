@@ -12,7 +12,7 @@ fn main() -> ExitCode {
 
 /// glibc gives threads up to eight arenas for each processor, and each arena keeps what it has once used. Tasks move between many
 /// threads, so a node would take several times the memory that it needs. With less than one for each processor, running threads
-/// wait for each other. An operator's `MALLOC_ARENA_MAX` counts instead.
+/// wait for each other. An operator's `MALLOC_ARENA_MAX` takes precedence.
 #[cfg(target_env = "gnu")]
 #[expect(unsafe_code, reason = "the allocator has no safe interface")]
 fn limit_arenas() {

@@ -20,8 +20,8 @@ use waybill_types::{LedgerId, NodeId};
 const MISSED_MAX: u32 = 3;
 /// The most partitions in a report.
 const USED_MAX: usize = 4096;
-/// A partition stays in so many reports after its last use. Others ask only for the newest, and miss most of a slow node's.
-const REPORTS_OF_A_USE: u8 = 10;
+/// How many reports list a partition after its last use. Peers poll for the newest report, so they can miss some.
+const REPORTS_PER_USE: u8 = 10;
 /// Differences below this are not worth acting on.
 const MARGIN_MS: f64 = 25.0;
 
@@ -35,7 +35,7 @@ pub fn is_clearly_worse(latency_ms: f64, other_ms: f64) -> bool {
 pub struct Load {
     is_measuring: AtomicBool,
     state: Mutex<State>,
-    /// Each with the number of reports that will still name it. Has its own lock, because every request takes it.
+    /// Recent usage, and how many more reports will list it. Has its own lock, because every request takes it.
     used: Mutex<HashMap<LedgerId, (Usage, u8)>>,
 }
 
@@ -69,8 +69,8 @@ impl Load {
         }
         let mut used = self.used.lock();
         if used.len() < USED_MAX || used.contains_key(&ledger) {
-            let (usage, reports_left) = used.entry(ledger).or_insert((Usage::of(ledger), 0));
-            *reports_left = REPORTS_OF_A_USE;
+            let (usage, reports_left) = used.entry(ledger).or_insert((Usage::new(ledger), 0));
+            *reports_left = REPORTS_PER_USE;
             usage.batches += u32::from(produced_at.is_some());
             usage.latency_sum_us += u64::from(produced_at.map_or(0, |at| microseconds(at.elapsed())));
         }
@@ -179,7 +179,7 @@ impl Load {
     pub(crate) fn report(&self, me: NodeId, primary_of: impl Fn(LedgerId) -> Option<NodeId>) {
         let mut used = Vec::new();
         self.used.lock().retain(|ledger, (usage, reports_left)| {
-            used.push(std::mem::replace(usage, Usage::of(*ledger)));
+            used.push(std::mem::replace(usage, Usage::new(*ledger)));
             *reports_left -= 1;
             *reports_left > 0
         });

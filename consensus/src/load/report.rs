@@ -49,7 +49,7 @@ pub struct Usage {
 codec_struct!(Usage { ledger, primary, batches, latency_sum_us });
 
 impl Usage {
-    pub(super) fn of(ledger: LedgerId) -> Self {
+    pub(super) fn new(ledger: LedgerId) -> Self {
         Usage { ledger, primary: None, batches: 0, latency_sum_us: 0 }
     }
 }

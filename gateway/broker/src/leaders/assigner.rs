@@ -21,7 +21,7 @@ use waybill_types::{LedgerId, NodeId};
 const ROUND: Duration = Duration::from_millis(500);
 /// How often all are, besides when a gateway comes or goes.
 const ALL_EVERY: Duration = Duration::from_secs(10);
-/// A partition counts as busy for so long after its last use.
+/// How long a partition counts as busy after the last report that lists it.
 const BUSY_FOR: Duration = Duration::from_secs(10);
 /// Moves for load in one round. The first ones may be relief enough.
 const LOAD_MOVES_MAX: usize = 32;

@@ -220,7 +220,7 @@ async fn take(
     if acks != 0 {
         exchange.redirects.check(partition.replica.ledger, &context.listener, Traffic::Produce)?;
     }
-    // Already now: the slower this node is, the fewer batches it answers.
+    // Noted on arrival too, or a partition would look idle while this node is too slow to answer.
     exchange.ledgers.consensus.load().note_use(partition.replica.ledger, None);
     if config.has_files {
         let reason =
