@@ -16,7 +16,7 @@ use crate::timing::Timing;
 pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
              [--against kafka|floor|PATH [--against ...] [--rounds N] [--plot FILE] [--setups owner-1,owner-3,network]]
              [--starts GB:BATCHES,...] [--soak GB]
-             [--balance [--pause-ms N]] [--sizing] [--distance MS [--loss PERCENT] [--backlog-mb N] [--minutes N]]
+             [--balance [--pause-ms N] [--rounds N]] [--sizing] [--distance MS [--loss PERCENT] [--backlog-mb N] [--minutes N]]
              [--organisations N] [--files [--rounds N | --distance MS]]";
 
 const WARM_UP_MAX: Duration = Duration::from_secs(3);
@@ -108,8 +108,10 @@ impl Options {
                 _ => return Err(format!("unknown option {flag}")),
             }
         }
-        if options.against.is_empty() && (options.plot.is_some() || options.rounds.is_some() && !options.files) {
-            return Err("--plot needs --against, and --rounds needs --against or --files".into());
+        if options.against.is_empty()
+            && (options.plot.is_some() || options.rounds.is_some() && !options.files && !options.balance)
+        {
+            return Err("--plot needs --against, and --rounds needs --against, --files or --balance".into());
         }
         if options.against.is_empty() && !options.setups.is_empty() {
             return Err("--setups needs --against".into());

@@ -192,7 +192,8 @@ impl Shelf {
             self.store_reads.increment(group.len() as u64);
             let (store, rebuilder, is_trusted) = (self.store.clone(), self.rebuilder.clone(), self.is_trusted());
             tasks.job("read-ahead", async move {
-                let readings = store.read(group.iter().map(|(payload, _)| payload.key).collect()).await;
+                let bytes = group.iter().map(|(payload, _)| payload.size_bytes as usize).sum();
+                let readings = store.read_run(group.iter().map(|(payload, _)| payload.key).collect(), bytes).await;
                 let readings = group.iter().map(|(payload, _)| payload.commitment).zip(readings).collect();
                 let verified = rebuild_or_verify(rebuilder.as_deref(), is_trusted, readings);
                 for ((_, verified), (_, waiting)) in verified.await.into_iter().zip(group) {

@@ -125,6 +125,12 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// once, so the caller must make sure that they fit in memory.
     fn read(&self, commitments: Vec<Commitment>) -> Pending<'_, Vec<Reading>>;
 
+    /// The same for payloads of `bytes` in all that were probably stored in this order. Of one that was stored twice, it may return
+    /// the earlier copy, even after a [removal](Self::remove), but not once it is [destroyed](Self::destroy).
+    fn read_run(&self, commitments: Vec<Commitment>, _bytes: usize) -> Pending<'_, Vec<Reading>> {
+        self.read(commitments)
+    }
+
     /// Reads only the salt, unverified. For evidence that covers many payloads.
     fn salt(&self, commitment: Commitment) -> Pending<'_, Result<Option<Salt>, StoreError>>;
 

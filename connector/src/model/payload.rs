@@ -45,7 +45,7 @@ impl Payload {
     pub(crate) fn hash_here(parts: Vec<Bytes>, salt: Salt) -> Self {
         let slices: Vec<&[u8]> = parts.iter().map(AsRef::as_ref).collect();
         let commitment = Commitment::new(&slices, &salt);
-        Payload(Verified { parts: parts.into(), salt, commitment, plaintext: None, is_hashed: true })
+        Payload(Verified { parts: parts.into(), salt, commitment, plaintext: None, is_hashed: true, is_compact: false })
     }
 
     /// Checks the bytes against the ledger's commitment.
@@ -75,12 +75,14 @@ pub struct Verified {
     /// Separate from `parts`, so that plaintext is never stored or served. It comes with its data key.
     plaintext: Option<Arc<(Bytes, [u8; 32])>>,
     is_hashed: bool,
+    /// Whether its buffer is known to hold nothing else.
+    is_compact: bool,
 }
 
 impl Verified {
     /// A payload that was verified before it was stored, from a store that [vouches](crate::store::Store::vouches) for it.
     pub(crate) fn vouched(batch: Bytes, salt: Salt, commitment: Commitment) -> Self {
-        Verified { parts: Arc::new([batch]), salt, commitment, plaintext: None, is_hashed: false }
+        Verified { parts: Arc::new([batch]), salt, commitment, plaintext: None, is_hashed: false, is_compact: false }
     }
 
     /// False if it is only [vouched](Self::vouched) for.
@@ -153,10 +155,11 @@ impl Verified {
     /// Copies the payload into its own allocation, so that a small payload does not keep a large network buffer alive.
     pub(crate) fn compact(self) -> Self {
         let own = match self.parts.as_ref() {
+            _ if self.is_compact => return self,
             [whole] => Bytes::copy_from_slice(whole),
             _ => self.to_bytes(),
         };
-        Verified { parts: Arc::new([own]), ..self }
+        Verified { parts: Arc::new([own]), is_compact: true, ..self }
     }
 }
 
@@ -202,7 +205,14 @@ impl Incoming {
         let complete = self.missing_bytes() == 0;
         let commitment = self.committer.finish(&salt);
         let parts = Arc::new([self.bytes.freeze()]);
-        complete.then_some(Payload(Verified { parts, salt, commitment, plaintext: None, is_hashed: true }))
+        complete.then_some(Payload(Verified {
+            parts,
+            salt,
+            commitment,
+            plaintext: None,
+            is_hashed: true,
+            is_compact: true,
+        }))
     }
 }
 

@@ -52,6 +52,8 @@ struct Waiting {
     parcel: Parcel,
     urgency: Urgency,
     since: Instant,
+    /// Closes when the batches that arrived with this one are queued too.
+    company: oneshot::Receiver<()>,
     kept: oneshot::Sender<Result<(), KeepError>>,
     _room: Option<OwnedSemaphorePermit>,
 }
@@ -73,9 +75,15 @@ impl Courier {
     /// on if this is dropped.
     pub async fn carry(&self, parcel: Parcel, urgency: Urgency) -> Result<(), KeepError> {
         let _room = self.room.take(parcel.payload.size_bytes().max(PARCEL_BYTES_MIN) as u64).await;
-        let (kept, answer) = oneshot::channel();
+        let ((kept, answer), (gathering, company)) = (oneshot::channel(), oneshot::channel());
         let stopped = || StoreError::Unavailable("the node is shutting down".into());
-        self.queue.send(Waiting { parcel, urgency, since: Instant::now(), kept, _room }).map_err(|_| stopped())?;
+        self.queue
+            .send(Waiting { parcel, urgency, since: Instant::now(), company, kept, _room })
+            .map_err(|_| stopped())?;
+        if urgency == Urgency::Awaited {
+            tokio::task::yield_now().await;
+        }
+        drop(gathering);
         answer.await.map_err(|_| stopped())?
     }
 }
@@ -89,8 +97,9 @@ async fn drive(
 ) {
     let turns = Arc::new(Semaphore::new(REQUESTS_AT_ONCE));
     while let Ok(turn) = turns.clone().acquire_owned().await
-        && let Some(first) = queue.recv().await
+        && let Some(mut first) = queue.recv().await
     {
+        let _ = (&mut first.company).await;
         // Batches that queued while the node was down fail soon, but get at least one attempt.
         let deadline = (first.since + puller.options.handover_deadline).max(Instant::now() + LAST_TRY);
         let is_alone = async { drop(turns.acquire_many(REQUESTS_AT_ONCE as u32 - 1).await) };
@@ -147,7 +156,14 @@ mod tests {
         let payload = Payload::hash_here(vec![vec![0; bytes].into()], Salt([0; 32])).into_own();
         let label = Label { ledger: LedgerId::SYSTEM, origin: Origin::Proposed { node: NodeId(1), after: 0, from: 0 } };
         let parcel = Parcel { payload, key: None, label, acks: Acks::One };
-        Waiting { parcel, urgency, since: Instant::now(), kept: oneshot::channel().0, _room: None }
+        Waiting {
+            parcel,
+            urgency,
+            since: Instant::now(),
+            company: oneshot::channel().1,
+            kept: oneshot::channel().0,
+            _room: None,
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -157,7 +157,7 @@ impl Anchoring {
             next_command(&self.global, &known.replica.reader, shared).ok()?
         })
         .await;
-        let stands_still = known.since.elapsed() >= STEP_IN_AFTER;
+        let stands_still = known.since.elapsed() >= known.replica.crowd.stretch(STEP_IN_AFTER);
         if !progress.primary && !stands_still || !self.sharing.is_open() {
             return Next::Later;
         }

@@ -180,6 +180,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         events: events.clone(),
         findings: findings.clone(),
         turns: Turns::default(),
+        crowd: Arc::default(),
         stable,
     };
     let placer = Arc::new(Placer::new(genesis, network.clone(), replicas.clone(), starter, work.clone()));

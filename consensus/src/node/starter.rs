@@ -6,7 +6,7 @@ use super::storage::Storage;
 use crate::events::EventSender;
 use crate::load::Load;
 use crate::peers::Peers;
-use crate::replica::{self, Recovered, ReplicaHandle, ReplicaParts, StartError, Turns, stream_of};
+use crate::replica::{self, Crowd, Recovered, ReplicaHandle, ReplicaParts, StartError, Turns, stream_of};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -42,6 +42,7 @@ pub(super) struct Starter {
     pub(super) events: EventSender,
     pub(super) findings: Findings,
     pub(super) turns: Turns,
+    pub(super) crowd: Arc<Crowd>,
     /// To the feed.
     pub(super) stable: mpsc::UnboundedSender<LedgerId>,
 }
@@ -98,6 +99,7 @@ impl Starter {
             },
             // The system ledger does not queue behind partitions.
             turns: if ledger == LedgerId::SYSTEM { Turns::default() } else { self.turns.clone() },
+            crowd: if ledger == LedgerId::SYSTEM { Arc::default() } else { self.crowd.clone() },
             boot: self.storage.journal.memory(),
             outdated_until_ms: self.outdated_until_ms,
             stable: self.stable.clone(),

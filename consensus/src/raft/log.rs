@@ -153,14 +153,15 @@ impl LogStore {
         let done = Arc::new(Mutex::new(Some(done)));
         with_room(|| {
             let (shared, log_ids, done) = (Arc::clone(&self.shared), Arc::clone(&log_ids), Arc::clone(&done));
-            self.shared.journal.append_batch(records.clone(), move |positions| {
+            let plug = self.shared.journal.append_batch(records.clone(), move |positions| {
                 let mut index = shared.index.lock();
                 log_ids.iter().zip(positions).for_each(|(log_id, position)| index.settle(log_id, *position));
                 drop(index);
                 if let Some(done) = done.lock().take() {
                     done();
                 }
-            })
+            });
+            plug.map(drop)
         })
         .await
         .map_err(|error| StorageIOError::write_logs(AnyError::new(&error)).into())

@@ -35,6 +35,8 @@
 //! | `pushes` | certified blocks that learners get without asking |
 //! | `inbox`, `wake` | how other nodes and background work reach the task |
 //! | `turns` | how the partitions of a node take turns to submit |
+//! | `crowd` | whether so many partitions are busy that upkeep should wait |
+//! | `refill` | the batches that answered producers are about to send |
 //! | `records` | the format of the journal's records, and how they are read back |
 //! | `term`, `events` | what a core needs for an epoch, and what it reports |
 
@@ -43,6 +45,7 @@ mod ahead;
 mod announcing;
 pub(crate) mod catch_up;
 mod checks;
+mod crowd;
 mod decided;
 mod events;
 mod execution;
@@ -53,6 +56,7 @@ mod participants;
 mod pushes;
 mod recorder;
 mod records;
+mod refill;
 mod relaying;
 mod start;
 mod submitting;
@@ -63,11 +67,13 @@ mod voting;
 mod waiters;
 mod wake;
 
+pub use crowd::Crowd;
 pub use participants::Members;
 pub(crate) use participants::Placement;
 #[cfg(test)]
 pub(crate) use records::fetched_record;
 pub use records::{Recovered, stream_of};
+pub use refill::Refill;
 pub use start::StartError;
 pub(crate) use start::{ReplicaParts, start};
 pub(crate) use turns::Turns;
@@ -182,6 +188,10 @@ pub struct ReplicaHandle {
     pub members: watch::Receiver<Members>,
     /// Read access to the ledger.
     pub reader: Reader,
+    /// The batches that are about to come.
+    pub refill: Refill,
+    /// The busy partitions of this node.
+    pub crowd: Arc<Crowd>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) submissions: mpsc::Sender<Submission>,
     pub(crate) progress: watch::Receiver<Progress>,

@@ -3,6 +3,7 @@
 use super::accusations::Accusations;
 use super::announcing::Announcing;
 use super::checks::Checks;
+use super::crowd::{Crowd, Growth};
 use super::execution::Execution;
 use super::fetching::Fetching;
 use super::inbox::Inbox;
@@ -10,6 +11,7 @@ use super::overhead::Overhead;
 use super::participants::Participants;
 use super::recorder::Recorder;
 use super::records::{JournalBodies, Recovered};
+use super::refill::Refill;
 use super::relaying::Relaying;
 use super::submitting::Submitting;
 use super::task::{Channels, Task};
@@ -61,6 +63,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) findings: Findings,
     pub(crate) scrutiny: Scrutiny,
     pub(crate) turns: Turns,
+    pub(crate) crowd: Arc<Crowd>,
     /// Identifies the machine's boot.
     pub(crate) boot: [u8; 16],
     /// See [`Restored::may_be_outdated`].
@@ -106,13 +109,14 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     let is_replayed = replayed.is_ok();
     // What the archive holds can still be read.
     let (partition, reader) = replayed.unwrap_or_else(|_| open(&parts))?;
-    let ReplicaParts { config, learners, recovered, identity, journal, peers, clock, .. } = parts;
+    let ReplicaParts { config, learners, recovered, identity, journal, peers, clock, crowd, .. } = parts;
     let (ledger, cluster, me) = (config.ledger, config.cluster, identity.node);
     let (now_ms, executed) = (clock.now_ms(), partition.executed_height());
     let incarnation = now_ms.max(partition.tip().origins.next_of(me).0 + 1);
     let waiters = Waiters::new(cluster, me, incarnation);
     let known_as = key_in(&partition, &config.first_body, &identity);
-    let submitting = Submitting::new(identity.clone(), known_as, waiters);
+    let refill = Refill::default();
+    let submitting = Submitting::new(identity.clone(), known_as, waiters, refill.clone());
 
     let (waker, wake) = Waker::new();
     let recorder = Recorder::new(journal.clone(), ledger, waker.clone(), executed, &recovered);
@@ -152,6 +156,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         announcing: Announcing::new(parts.stable, parts.events, peers, reader.clone()),
         accusations: Accusations::new(ledger, submissions.clone(), parts.tasks.clone()),
         scrutiny: parts.scrutiny,
+        growth: Growth::new(crowd.clone(), reader.log_end_offset()),
         checks: Checks::new(ledger, me, parts.findings),
         overhead: Overhead::new((reader.log_end_offset() - reader.log_start_offset()).unsigned_abs()),
         clock,
@@ -168,7 +173,8 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         turns: TurnQueue::new(parts.turns),
         tasks: parts.tasks,
     };
-    let handle = ReplicaHandle { ledger, cluster, members, reader, inbox, submissions, progress: progress_out };
+    let handle =
+        ReplicaHandle { ledger, cluster, members, reader, refill, crowd, inbox, submissions, progress: progress_out };
     Ok((task, channels, handle))
 }
 

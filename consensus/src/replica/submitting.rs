@@ -1,9 +1,9 @@
 //! Our node's own transactions: groups them into signed envelopes, paces these, and answers the submitters.
 
+use super::refill::{self, Refill};
 use super::turns::Turn;
 use super::waiters::Waiters;
 use super::{Executed, Submission, bytes_if_large};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -21,14 +21,6 @@ const TURN: Duration = Duration::from_millis(10);
 const TURN_DELAYS: u32 = 8;
 /// The longest turn on a busy machine.
 const TURN_MAX: Duration = Duration::from_millis(40);
-/// A producer with a backlog and a few requests in flight sends more as soon as it is answered. An envelope waits this
-/// long for them. Otherwise they would alternate with the requests already waiting, and take twice as many blocks.
-const REFILL_WITHIN: Duration = Duration::from_millis(3);
-/// The batch sizes of such a producer. Senders of smaller batches want low latency, and larger ones are worth a block
-/// each.
-const REFILL_BATCH_BYTES: RangeInclusive<u32> = 8 << 10..=128 << 10;
-/// An envelope with this many transactions does not wait for more.
-const REFILL_MAX: usize = 16;
 /// The most transactions in one envelope.
 const TRANSACTIONS_MAX: usize = 1024;
 /// An envelope is full once its large transactions reach this size. It then still fits in a block with one more
@@ -55,12 +47,13 @@ pub(super) struct Submitting {
     /// When the next envelope is due, if they are spread.
     spread_to: Instant,
     /// How many transactions the next envelope waits for if none is outstanding, and until when.
-    refill: (usize, Instant),
+    expected: (usize, Instant),
+    refill: Refill,
     waiters: Waiters,
 }
 
 impl Submitting {
-    pub(super) fn new(identity: Arc<Identity>, known_as: PublicKey, waiters: Waiters) -> Self {
+    pub(super) fn new(identity: Arc<Identity>, known_as: PublicKey, waiters: Waiters, refill: Refill) -> Self {
         Submitting {
             identity,
             known_as,
@@ -68,7 +61,8 @@ impl Submitting {
             large_bytes: 0,
             turn: None,
             spread_to: Instant::now(),
-            refill: (0, Instant::now()),
+            expected: (0, Instant::now()),
+            refill,
             waiters,
         }
     }
@@ -91,7 +85,7 @@ impl Submitting {
 
     /// When the next envelope should ask for a turn, unless something happens first.
     pub(super) fn due_at(&self, now: Instant) -> Option<Instant> {
-        let (expected, expected_by) = self.refill;
+        let (expected, expected_by) = self.expected;
         match self.waiters.outstanding() {
             _ if self.gathered.is_empty() => None,
             ENVELOPES_OUTSTANDING_MAX.. => None,
@@ -147,13 +141,12 @@ impl Submitting {
 
     /// Tells submitters the outcomes of their transactions in a block.
     pub(super) fn on_applied(&mut self, applied: &Applied) {
+        let ours = applied.entries.iter().filter(|entry| entry.origin == self.identity.node);
+        if let Some((answered, until)) = self.refill.expect(ours.map(|entry| entry.send.size_bytes)) {
+            self.expected = ((answered + self.gathered.len()).min(refill::BATCHES_MAX), until);
+        }
         for (header, index, outcome) in applied.answers() {
             self.waiters.resolve(header, index, Executed { outcome, time_ms: applied.header.time_ms });
-        }
-        let ours = applied.entries.iter().filter(|entry| entry.origin == self.identity.node);
-        let answered = ours.filter(|entry| REFILL_BATCH_BYTES.contains(&entry.send.size_bytes)).count();
-        if answered > 0 {
-            self.refill = ((answered + self.gathered.len()).min(REFILL_MAX), Instant::now() + REFILL_WITHIN);
         }
     }
 

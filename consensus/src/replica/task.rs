@@ -23,6 +23,7 @@ use super::accusations::Accusations;
 use super::ahead::Ahead;
 use super::announcing::Announcing;
 use super::checks::Checks;
+use super::crowd::Growth;
 use super::execution::Execution;
 use super::fetching::Fetching;
 use super::inbox::InboxReader;
@@ -74,6 +75,7 @@ pub(super) struct Task {
     pub(super) checks: Checks,
     pub(super) scrutiny: Scrutiny,
     pub(super) overhead: Overhead,
+    pub(super) growth: Growth,
     pub(super) clock: Clock,
     pub(super) progress: watch::Sender<Progress>,
     /// The core's outputs from startup. Empty between turns.
@@ -123,7 +125,7 @@ impl Task {
                 }
                 () = &mut stopped => break,
             }
-            self.voting.set_crowded(channels.turns.is_crowded());
+            self.note_growth();
             self.turn();
             // The journal writes small records at once, and votes are waiting for that.
             if !self.has_halted()
@@ -132,6 +134,7 @@ impl Task {
                 self.on_wakes(wake, &mut channels.wake);
                 self.turn();
             }
+            self.note_growth();
         }
         let halted = self.has_halted();
         if !halted {
@@ -153,6 +156,10 @@ impl Task {
         }
         self.voting.tell(Input::Tick);
         self.turn();
+    }
+
+    fn note_growth(&mut self) {
+        self.voting.set_crowded(self.growth.note(self.execution.ledger().tip().next_offset));
     }
 
     fn next_deadline(&self) -> Option<Instant> {

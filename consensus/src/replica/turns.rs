@@ -5,48 +5,15 @@
 //! A node with few busy partitions never waits.
 
 use crate::peers::BoxFuture;
-use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
 
 /// Enough to keep a processor busy while others wait for disk and network.
 const TURNS_PER_PROCESSOR: usize = 4;
 
-/// A node is crowded if so many partitions for each of its turns have sent within a second.
-const CROWD_PER_TURN: usize = 16;
-
 /// The turns of one node, granted first come, first served.
 #[derive(Clone)]
-pub(crate) struct Turns(Arc<Semaphore>, Arc<Crowd>);
-
-/// Counts the partitions that take turns.
-struct Crowd {
-    started: Instant,
-    size_min: usize,
-    /// A second since the start, and how many have had a turn in it.
-    counted: Mutex<(u64, usize)>,
-    /// The node is crowded until this second.
-    until: AtomicU64,
-}
-
-impl Crowd {
-    /// Load comes in waves, so the node counts as crowded for so many seconds.
-    const LASTS: u64 = 3;
-
-    fn second(&self) -> u64 {
-        self.started.elapsed().as_secs()
-    }
-
-    fn count(&self, second: u64) {
-        let mut counted = self.counted.lock();
-        *counted = if second > counted.0 { (second, 1) } else { (counted.0, counted.1 + 1) };
-        if counted.1 >= self.size_min {
-            self.until.store(second + Self::LASTS, Ordering::Relaxed);
-        }
-    }
-}
+pub(crate) struct Turns(Arc<Semaphore>);
 
 impl Default for Turns {
     fn default() -> Self {
@@ -56,9 +23,7 @@ impl Default for Turns {
 
 impl Turns {
     pub(super) fn new(count: usize) -> Self {
-        let (counted, until) = Default::default();
-        let crowd = Crowd { started: Instant::now(), size_min: count * CROWD_PER_TURN, counted, until };
-        Turns(Arc::new(Semaphore::new(count)), Arc::new(crowd))
+        Turns(Arc::new(Semaphore::new(count)))
     }
 }
 
@@ -69,18 +34,11 @@ pub(super) type Turn = OwnedSemaphorePermit;
 pub(super) struct TurnQueue {
     turns: Turns,
     place: Option<BoxFuture<'static, Result<Turn, AcquireError>>>,
-    /// The second of its last turn.
-    counted_in: Option<u64>,
 }
 
 impl TurnQueue {
     pub(super) fn new(turns: Turns) -> Self {
-        TurnQueue { turns, place: None, counted_in: None }
-    }
-
-    /// Whether many of the node's partitions are busy.
-    pub(super) fn is_crowded(&self) -> bool {
-        self.turns.1.second() < self.turns.1.until.load(Ordering::Relaxed)
+        TurnQueue { turns, place: None }
     }
 
     /// Waits for a turn if one is `wanted`, and otherwise leaves the queue. Cancelling the wait keeps the place in the
@@ -91,11 +49,6 @@ impl TurnQueue {
             false => None,
         };
         self.place = None;
-        if let Some(second) = turn.as_ref().map(|_| self.turns.1.second())
-            && self.counted_in.replace(second) != Some(second)
-        {
-            self.turns.1.count(second);
-        }
         turn
     }
 }
@@ -104,22 +57,6 @@ impl TurnQueue {
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_node_is_crowded_for_a_while_by_many_partitions_and_never_by_a_busy_one() {
-        let turns = Turns::new(1);
-        let mut queues = [(); CROWD_PER_TURN].map(|()| TurnQueue::new(turns.clone()));
-        for _ in 0..100 {
-            drop(queues[0].next(true).await);
-        }
-        for queue in &mut queues {
-            assert!(!queue.is_crowded());
-            drop(queue.next(true).await);
-        }
-        assert!(queues[0].is_crowded());
-        tokio::time::advance(std::time::Duration::from_secs(Crowd::LASTS)).await;
-        assert!(!queues[0].is_crowded());
-    }
 
     #[test]
     fn a_place_is_kept_over_interruptions_and_given_up_when_no_turn_is_wanted() {

@@ -102,6 +102,7 @@ pub use directory::JournalId;
 pub use error::{AppendError, OpenError, ReadError};
 pub use format::{Position, RECORD_BYTES_MAX, RECORD_HEADER_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, StreamId};
 pub use probe::{Probe, Step, Tail};
+pub use queue::Plug;
 pub use read::{Image, Listed, payload_in};
 pub use scan::Visited;
 
@@ -293,14 +294,14 @@ impl Journal {
     }
 
     /// Appends several records contiguously, and passes their positions to `done` in the same order. All or none are
-    /// queued. A crash before `done` has run may leave a prefix of them.
+    /// queued. A crash before `done` has run may leave a prefix of them. Drop the result before waiting for `done`.
     pub fn append_batch(
         &self,
         records: Vec<(StreamId, Vec<Bytes>)>,
         done: impl FnOnce(&[Position]) + Send + 'static,
-    ) -> Result<(), AppendError> {
+    ) -> Result<Plug<'_>, AppendError> {
         let drafts = records.into_iter().map(|(stream, parts)| Draft::new(stream, parts)).collect::<Result<_, _>>()?;
-        self.queue.push(Entry::Batch { drafts, done: Box::new(done) })
+        self.queue.push_plugged(Entry::Batch { drafts, done: Box::new(done) })
     }
 
     /// Appends a record without triggering a sync. `done` runs once it is written, and the next sync makes it durable.
@@ -345,6 +346,12 @@ impl Journal {
     /// The same in one system call, if the payload has at most `length` bytes.
     pub fn read_sized(&self, position: Position, length: u32) -> Result<Bytes, ReadError> {
         read::read(&self.segments, position, length)
+    }
+
+    /// The payloads of the records within `bytes` of a position, read in one system call. They share a buffer, and end before the
+    /// first that is damaged.
+    pub fn read_run(&self, first: Position, bytes: usize) -> Result<Vec<(StreamId, Bytes)>, ReadError> {
+        read::read_run(&self.segments, first, bytes)
     }
 
     /// Reads up to `length` bytes of a payload, starting at `from`. Returns fewer if the payload ends first. Only the

@@ -67,6 +67,25 @@ pub(super) struct Queue {
     bytes_limit: u64,
 }
 
+/// Wakes the writer for an append when it is dropped. Appends that are made until then share its sync. It delays no other append.
+#[derive(Debug)]
+pub struct Plug<'a>(Option<&'a Queue>);
+
+impl Plug<'_> {
+    /// False if the writer was at work, and takes the append without being woken.
+    pub fn holds(&self) -> bool {
+        self.0.is_some()
+    }
+}
+
+impl Drop for Plug<'_> {
+    fn drop(&mut self) {
+        if let Some(queue) = self.0.filter(|queue| std::mem::take(&mut queue.state.lock().writer_waits)) {
+            queue.filled.notify_one();
+        }
+    }
+}
+
 #[derive(Default)]
 struct State {
     entries: VecDeque<Entry>,
@@ -86,6 +105,11 @@ impl Queue {
     /// Adds an entry unless that exceeds the limit. An oversized entry is accepted when the queue is empty, since it
     /// could never be written otherwise.
     pub fn push(&self, entry: Entry) -> Result<(), AppendError> {
+        self.push_plugged(entry).map(drop)
+    }
+
+    /// The same, but leaves an idle writer asleep.
+    pub fn push_plugged(&self, entry: Entry) -> Result<Plug<'_>, AppendError> {
         let entry_bytes = entry.bytes();
         let mut state = self.state.lock();
         if state.closed {
@@ -97,12 +121,7 @@ impl Queue {
         }
         self.bytes.fetch_add(entry_bytes, Ordering::Relaxed);
         state.entries.push_back(entry);
-        let wake = std::mem::take(&mut state.writer_waits);
-        drop(state);
-        if wake {
-            self.filled.notify_one();
-        }
-        Ok(())
+        Ok(Plug(state.writer_waits.then_some(self)))
     }
 
     /// Blocks until an entry is queued. Returns false once the queue is closed and empty.

@@ -39,6 +39,33 @@ pub(super) fn read(segments: &Segments, position: Position, expected_bytes: u32)
     Ok(payload)
 }
 
+/// The whole records within `bytes` of a position, up to the first that fails its checksum.
+pub(super) fn read_run(
+    segments: &Segments,
+    first: Position,
+    bytes: usize,
+) -> Result<Vec<(StreamId, Bytes)>, ReadError> {
+    let (segment, start, mut run) = (open(segments, first)?, u64::from(first.offset), Vec::new());
+    extend_to(&segment.file, start, &mut run, bytes).map_err(io_error(&segment))?;
+    let (run, mut at, mut records) = (Bytes::from(run), start, Vec::new());
+    while let Some(framed) = run.get((at - start) as usize..)
+        && let Some(header) = RecordHeader::parse(framed, segment.nonce, at)
+        && let Some(payload) = checked_payload(framed, &header)
+    {
+        if header.kind == Kind::Record {
+            records.push((header.stream, run.slice_ref(payload)));
+        }
+        at = header.next_at();
+    }
+    Ok(records)
+}
+
+/// What follows a header, if it is whole and passes its checksum.
+fn checked_payload<'a>(framed: &'a [u8], header: &RecordHeader) -> Option<&'a [u8]> {
+    let payload = framed.get(RECORD_HEADER_BYTES as usize..)?.get(..header.length as usize)?;
+    (crc32c::crc32c(payload) == header.payload_crc).then_some(payload)
+}
+
 /// Brings a buffer that has the file's bytes from `offset` on to this length, or to the file's end. Its memory is not cleared first.
 fn extend_to(file: &File, offset: u64, buffer: &mut Vec<u8>, length: usize) -> io::Result<()> {
     buffer.reserve_exact(length.saturating_sub(buffer.len()));
@@ -108,10 +135,7 @@ pub fn payload_in(framed: &Bytes, position: Position) -> Option<Bytes> {
     // The caller knows which segment the bytes came from, so we can take the nonce from the record itself.
     let nonce = framed.get(8..16)?.try_into().map(u64::from_le_bytes).ok()?;
     let header = RecordHeader::parse(framed, nonce, u64::from(position.offset))?;
-    let from = RECORD_HEADER_BYTES as usize;
-    let to = from + header.length as usize;
-    let payload = (framed.len() >= to).then(|| framed.slice(from..to))?;
-    (header.kind == Kind::Record && crc32c::crc32c(&payload) == header.payload_crc).then_some(payload)
+    checked_payload(framed, &header).filter(|_| header.kind == Kind::Record).map(|payload| framed.slice_ref(payload))
 }
 
 /// Every record of a full segment, in order.

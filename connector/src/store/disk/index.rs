@@ -409,6 +409,11 @@ impl Index {
         (bytes > 0).then_some(bytes)
     }
 
+    /// Whether a segment has nothing but payloads that were not removed.
+    pub fn is_all_live(&self, number: u64) -> bool {
+        self.state.lock().segments.get(&number).is_some_and(|usage| usage.used_bytes == usage.bytes)
+    }
+
     /// The segments that are in objects.
     pub fn objects(&self) -> Vec<u64> {
         let state = self.state.lock();

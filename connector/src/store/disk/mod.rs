@@ -22,6 +22,7 @@ mod index;
 mod open;
 mod reclaim;
 mod room;
+mod runs;
 mod staged;
 
 use super::{
@@ -46,6 +47,9 @@ use waybill_types::{Commitment, Digest, Salt};
 
 /// Salt and commitment.
 pub(super) const TRAILER_BYTES: usize = 64;
+
+/// A payload of this size is worth a sync of its own.
+const SYNCED_ALONE_BYTES: usize = 256 << 10;
 
 /// How long closing waits for a running reclaim.
 const RECLAIMING_ENDS_WITHIN: Duration = Duration::from_secs(5);
@@ -179,10 +183,15 @@ impl DiskStore {
             // The waiter may be gone. The payload is stored regardless.
             let _ = durable.send(position);
         });
-        appended.map_err(|error| match error {
+        let plug = appended.map_err(|error| match error {
             AppendError::RecordTooLarge { .. } => StoreError::TooLarge { size_bytes },
             AppendError::QueueFull { .. } | AppendError::Closed => StoreError::Unavailable(error.to_string()),
         })?;
+        if plug.holds() && size_bytes < SYNCED_ALONE_BYTES {
+            // Of payloads that arrive together, the first would otherwise get a sync of its own, and the rest wait for two.
+            tokio::task::yield_now().await;
+        }
+        drop(plug);
         is_durable.await.map_err(|_| closed())
     }
 
@@ -216,36 +225,17 @@ impl DiskStore {
     async fn at<T: Send + 'static>(
         &self,
         commitments: Vec<Commitment>,
-        work: impl Fn(&Journal, Place, &Commitment) -> Result<Option<T>, StoreError> + Send + 'static,
+        work: Work<T>,
     ) -> Vec<Result<Located<T>, StoreError>> {
         let (medium, count) = (self.medium.clone(), commitments.len());
-        let read = move |commitment: &Commitment| {
-            let mut tried = None;
-            // It may have been copied to another segment meanwhile.
-            while let Some(place) = medium.place(Key::from(commitment))?.filter(|place| tried != Some(*place)) {
-                if let Some(found) = work(&medium.journal, place, commitment)? {
-                    return Ok(Located::Here(found));
-                }
-                if let Some(object_bytes) = medium.index.object(place.position.segment) {
-                    return Ok(Located::Elsewhere(place, object_bytes));
-                }
-                tried = Some(place);
-            }
-            Ok(Located::Nowhere)
-        };
+        let read = move |commitment: &Commitment| locate_one(&medium, commitment, work);
         let task = spawn_blocking("payload-store", move || commitments.iter().map(read).collect());
         task.await.unwrap_or_else(|_| (0..count).map(|_| Err(closed())).collect())
     }
 
     /// The payloads that are on the disk, and where the others are.
     pub(super) async fn locate(&self, commitments: Vec<Commitment>) -> Vec<Result<Located<Kept>, StoreError>> {
-        let read = |journal: &Journal, place: Place, commitment: &Commitment| match journal
-            .read_sized(place.position, place.length)
-        {
-            Ok(record) => split(record, commitment).map(Some),
-            Err(error) => gone_or(error),
-        };
-        self.at(commitments, read).await
+        self.at(commitments, read_whole).await
     }
 
     /// The payload's salt if it is on the disk, or where it is.
@@ -300,6 +290,18 @@ impl Store for DiskStore {
         Box::pin(async move {
             let located = self.locate(commitments).await;
             located.into_iter().map(|located| located.map(Located::here)).collect()
+        })
+    }
+
+    fn read_run(&self, commitments: Vec<Commitment>, bytes: usize) -> Pending<'_, Vec<Reading>> {
+        Box::pin(async move {
+            let count = commitments.len();
+            let reading = self.on_medium(move |medium| {
+                let alone = |commitment| locate_one(medium, commitment, read_whole).map(Located::here);
+                let found = runs::read(medium, &commitments, bytes).into_iter().zip(&commitments);
+                Ok(found.map(|(kept, commitment)| if kept.is_some() { Ok(kept) } else { alone(commitment) }).collect())
+            });
+            reading.await.unwrap_or_else(|error| (0..count).map(|_| Err(error.clone())).collect())
         })
     }
 
@@ -404,6 +406,31 @@ pub(super) fn split(mut record: Bytes, expected: &Commitment) -> Result<Kept, St
         return Err(StoreError::Corrupt("the record belongs to another payload".into()));
     }
     Ok(Kept { batch: record, salt: Salt(salt) })
+}
+
+/// Reads something of a payload at its place. `None` if that is not on the disk.
+type Work<T> = fn(&Journal, Place, &Commitment) -> Result<Option<T>, StoreError>;
+
+fn locate_one<T>(medium: &Medium, commitment: &Commitment, work: Work<T>) -> Result<Located<T>, StoreError> {
+    let mut tried = None;
+    // It may have been copied to another segment meanwhile.
+    while let Some(place) = medium.place(Key::from(commitment))?.filter(|place| tried != Some(*place)) {
+        if let Some(found) = work(&medium.journal, place, commitment)? {
+            return Ok(Located::Here(found));
+        }
+        if let Some(object_bytes) = medium.index.object(place.position.segment) {
+            return Ok(Located::Elsewhere(place, object_bytes));
+        }
+        tried = Some(place);
+    }
+    Ok(Located::Nowhere)
+}
+
+fn read_whole(journal: &Journal, place: Place, commitment: &Commitment) -> Result<Option<Kept>, StoreError> {
+    match journal.read_sized(place.position, place.length) {
+        Ok(record) => split(record, commitment).map(Some),
+        Err(error) => gone_or(error),
+    }
 }
 
 fn read_salt(journal: &Journal, place: Place, commitment: &Commitment) -> Result<Option<Salt>, StoreError> {

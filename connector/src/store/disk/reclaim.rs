@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use waybill_ledger::journal::{AppendError, Journal, Listed, Position, ReadError, StreamId};
+use waybill_ledger::journal::{AppendError, Journal, Listed, Plug, Position, ReadError, StreamId};
 use waybill_types::Commitment;
 
 /// The stream id of removal records. Finding a commitment with this prefix is infeasible.
@@ -63,7 +63,7 @@ impl Medium {
         parts: Vec<Bytes>,
         length: u32,
         done: impl FnOnce(Position) + Send + 'static,
-    ) -> Result<(), AppendError> {
+    ) -> Result<Plug<'_>, AppendError> {
         let label = labelled.map(|labelled| (LABELS, vec![labelled.to_bytes().into()]));
         let medium = self.clone();
         self.journal.append_batch(label.into_iter().chain([(key.stream(), parts)]).collect(), move |positions| {
@@ -350,7 +350,7 @@ impl<'a> Copies<'a> {
             let (medium, durable) = (self.medium.clone(), self.durable.clone());
             let (parts, done) = (vec![payload.clone()], move |_| _ = durable.send(u64::from(length)));
             let appended = match of {
-                Some(Indexed { key, labelled, .. }) => medium.append(key, labelled, parts, length, done),
+                Some(Indexed { key, labelled, .. }) => medium.append(key, labelled, parts, length, done).map(drop),
                 // These removals are already applied. Only the mark and the segment usage change.
                 None => self.medium.journal.append(REMOVALS, parts, move |position| {
                     medium.index.remove(&[], Mark { position, stream: REMOVALS }, length);

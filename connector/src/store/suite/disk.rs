@@ -356,3 +356,32 @@ async fn disk_with_damage_in_the_last_segment_the_store_still_opens() {
         }
     }
 }
+
+async fn read_as_run(store: &DiskStore, records: &[Record]) -> Vec<Reading> {
+    let commitments: Vec<_> = records.iter().map(|record| record.commitment).collect();
+    let run = store.read_run(commitments.clone(), records.iter().map(Record::size_bytes).sum()).await;
+    assert_eq!(run, store.read(commitments).await);
+    run
+}
+
+#[tokio::test]
+async fn disk_a_run_is_read_into_one_buffer_and_gives_what_single_reads_give() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let mut records: Vec<_> = (0..50).map(|number| labelled(number, 2000)).collect();
+    for record in &records {
+        store.keep(record.clone()).await.unwrap();
+    }
+    let run = read_as_run(&store, &records[..8]).await;
+    assert!(run.iter().all(|read| !read.as_ref().unwrap().as_ref().unwrap().batch.is_unique()));
+    // Over two segments, out of order, and with one that lies elsewhere.
+    read_as_run(&store, &records).await;
+    records.swap(2, 5);
+    records.swap(3, 45);
+    read_as_run(&store, &records[..8]).await;
+
+    damage(segments(dir.path())[0].parent().unwrap(), &records[4].parts.concat());
+    assert!(matches!(read_as_run(&store, &records[..8]).await[4], Err(StoreError::Corrupt(_))));
+    store.remove(vec![records[1].commitment]).await.unwrap();
+    assert_eq!(read_as_run(&store, &records[..8]).await[1], Ok(None));
+}

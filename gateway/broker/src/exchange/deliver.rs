@@ -1,7 +1,10 @@
 //! The fetch path: find the ledger's entries, check permission, get the payloads, and stamp the batches for the
 //! consumer.
 
+mod ahead;
+
 use super::Exchange;
+pub(super) use ahead::Cursors;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,8 +28,6 @@ use waybill_types::{Commitment, Offset, OrgId};
 
 /// How many entries are looked up, and asked of the connector, at a time.
 const ENTRIES_AT_ONCE: usize = 256;
-/// How many responses are read ahead. With one, a quick consumer would ask for it before it is there.
-const RESPONSES_AHEAD: usize = 2;
 
 /// Kafka's `isolation.level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,12 +140,7 @@ pub async fn read(
         let kept: Vec<_> = entries.iter().filter(|entry| has_payload(entry)).cloned().collect();
         let mut payloads = payloads(exchange, partition, &kept, deadline).await?.into_iter();
         if !kept.is_empty() {
-            read_ahead(
-                exchange,
-                partition,
-                next..offsets.end,
-                [entries.len(), bytes_max].map(|one| RESPONSES_AHEAD * one),
-            );
+            ahead::read_after(exchange, partition, &entries, offsets.end, bytes_max);
         }
         for entry in &entries {
             let payload = has_payload(entry).then(|| payloads.next().unwrap_or(Err(Refusal::Internal)));
@@ -191,25 +187,6 @@ pub fn await_batches(exchange: &Exchange, partition: &Partition, offset: Offset)
     let Some(connector) = &exchange.connector else { return Vec::new() };
     let (sources, linger) = awaiting::sources(&exchange.ledgers.consensus, partition, offset);
     sources.into_iter().filter_map(|source| connector.await_batches(partition.replica.ledger, source, linger)).collect()
-}
-
-/// Has the connector prepare the first `count` batches at these offsets, up to about `bytes_max`. The response under way does not
-/// wait for that.
-fn read_ahead(exchange: &Exchange, partition: &Partition, offsets: Range<Offset>, [count, bytes_max]: [usize; 2]) {
-    let Some(connector) = exchange.connector.clone().filter(|_| !offsets.is_empty()) else { return };
-    let (reader, org) = (partition.replica.reader.clone(), exchange.ledgers.org.clone());
-    exchange.tasks.job("read-ahead", async move {
-        // The fetch that needs them reports a failure.
-        let (mut entries, erasures) = (reader.entries(offsets.start, count).unwrap_or_default(), reader.erasures());
-        entries.retain(|entry| entry.base_offset < offsets.end && has_records(entry, &erasures));
-        let mut bytes = 0;
-        entries.retain(|entry| {
-            let has_room = bytes < bytes_max;
-            bytes += entry.send.size_bytes as usize;
-            has_room
-        });
-        prepare(&*connector, &reader, &org, &entries);
-    });
 }
 
 fn prepare(connector: &dyn Payloads, reader: &Reader, org: &OrgId, entries: &[Arc<Entry>]) {

@@ -62,6 +62,7 @@ pub struct Exchange {
     room: Arc<Semaphore>,
     room_bytes: usize,
     pipeline: Arc<Semaphore>,
+    cursors: deliver::Cursors,
     /// Limits logging of unavailable payloads.
     undelivered: Undelivered,
     unserved: claims::Unserved,
@@ -92,6 +93,7 @@ impl Exchange {
             room: Arc::new(Semaphore::new(room_bytes)),
             room_bytes,
             pipeline: Arc::new(Semaphore::new(PIPELINE_REQUESTS)),
+            cursors: deliver::Cursors::default(),
             undelivered: Undelivered::default(),
             unserved: claims::Unserved::default(),
             not_stored: Arc::default(),

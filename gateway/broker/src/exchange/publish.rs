@@ -7,10 +7,11 @@
 use super::starts::Fate;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::{OptionFuture, join_all};
 use futures_util::stream::FuturesOrdered;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use waybill_connector::store::StoreError;
 use waybill_connector::{Acks, InPlace, KeepError, Keeping, Stored};
 use waybill_consensus::replica::{Executed, ReplicaHandle};
@@ -174,18 +175,33 @@ async fn drive(
         // The waiter may have given up. The batch is submitted regardless.
         let _ = submitted.send(result);
     };
+    let begin = |queued| {
+        let sealing = replica.reader.config().and_then(|config| config.conditions.sealing);
+        keep(&*payloads, replica.ledger, sealing, queued)
+    };
+    // Batches that wait for the rest of their producer's refill. New answers never prolong that.
+    let (mut held, mut held_until, mut begun) = (Vec::new(), None, 0);
     loop {
         tokio::select! {
-            Some(kept) = keeping.next(), if !keeping.is_empty() => submit(kept),
-            queued = queue.recv(), if keeping.len() < KEEPING_MAX => {
-                let Some(queued) = queued else { break };
-                let sealing = replica.reader.config().and_then(|config| config.conditions.sealing);
-                keeping.push_back(keep(&*payloads, replica.ledger, sealing, queued));
+            Some(group) = keeping.next(), if !keeping.is_empty() => {
+                begun -= Vec::len(&group);
+                group.into_iter().for_each(submit);
             }
+            queued = queue.recv(), if begun < KEEPING_MAX => {
+                let Some(queued) = queued else { break };
+                held.push(queued);
+                held_until = replica.refill.on_arrived().map(|until| held_until.unwrap_or(until));
+            }
+            Some(()) = OptionFuture::from(held_until.map(sleep_until)) => held_until = None,
+        }
+        if held_until.is_none() && !held.is_empty() {
+            begun += held.len();
+            keeping.push_back(join_all(held.drain(..).map(begin)));
         }
     }
-    while let Some(kept) = keeping.next().await {
-        submit(kept);
+    keeping.push_back(join_all(held.into_iter().map(begin)));
+    while let Some(group) = keeping.next().await {
+        group.into_iter().for_each(submit);
     }
 }
 

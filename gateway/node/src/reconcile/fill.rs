@@ -146,11 +146,12 @@ impl Work<'_> {
                 );
                 (due_at, filling.cursor())
             };
-            if cursor != noted && now >= noted_at + NOTE_EVERY {
+            let note_at = noted_at + replica.crowd.stretch(NOTE_EVERY);
+            if cursor != noted && now >= note_at {
                 notes.write(self.ledger, &cursor)?;
                 (noted, noted_at) = (cursor, now);
             } else if cursor != noted {
-                due_at = due_at.into_iter().chain([noted_at + NOTE_EVERY]).min();
+                due_at = due_at.into_iter().chain([note_at]).min();
             }
             let executed = async {
                 sleep_until(now + LOOK_EVERY).await;
@@ -208,7 +209,7 @@ impl Work<'_> {
         }
         if attempt.kind == Kind::Fresh {
             let has_backlog = (attempt.ranges[0].start + 1..attempt.ranges[0].end).contains(&end);
-            let pause = if is_ours { VERIFY_EVERY } else { PULL_EVERY };
+            let pause = if is_ours { self.stretch(VERIFY_EVERY) } else { PULL_EVERY };
             (pace.fresh_at, pace.fresh_bytes) = (if has_backlog { began } else { began + pause }, 0);
         }
         // Once could be a batch that its holder has just rewritten, or a node that has just joined.

@@ -294,7 +294,7 @@ impl<'a> Work<'a> {
         let (mut wake, mut hurry, mut steps) =
             (self.partition.wake.subscribe(), self.all.hurry.subscribe(), Steps::default());
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(self.stretch(LOOK_EVERY)).await;
             wake.mark_unchanged();
             if hurry.has_changed().unwrap_or(false) {
                 hurry.mark_unchanged();
@@ -314,6 +314,11 @@ impl<'a> Work<'a> {
                 Some(Ok(())) = async { Some(progress?.changed().await) } => {}
             }
         }
+    }
+
+    /// See [`Crowd::stretch`](waybill_consensus::replica::Crowd::stretch).
+    fn stretch(self, pause: Duration) -> Duration {
+        self.node.replica(self.ledger).map_or(pause, |replica| replica.crowd.stretch(pause))
     }
 
     /// One attempt at each step that is due. True if nothing is left to do until the ledger changes. A step that fails does not hold

@@ -73,6 +73,7 @@ impl Partition {
             patience: Arc::new(Patience::new(Timing::default().view_timeout_ms).into()),
             events: Default::default(),
             turns: Default::default(),
+            crowd: Default::default(),
             stable: mpsc::unbounded_channel().0,
             tasks: Default::default(),
         };

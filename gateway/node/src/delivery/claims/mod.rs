@@ -76,11 +76,17 @@ pub async fn follow(node: Node, connector: Arc<Connector>, tasks: Tasks) {
 /// Watches one partition until its replica stops.
 async fn watch(node: Node, connector: Arc<Connector>, replica: ReplicaHandle) {
     let watch = Watch { node, connector, replica, settled: asked::Settled::default() };
-    tokio::join!(watch.repeat(|| watch.check_receipts()), watch.repeat(|| watch.await_batches()));
+    // Only demands have a deadline.
+    let checking = watch.repeat(|| watch.check_receipts(), || watch.replica.crowd.stretch(LOOK_EVERY));
+    tokio::join!(checking, watch.repeat(|| watch.await_batches(), || LOOK_EVERY));
 }
 
 impl Watch {
-    async fn repeat<Look: Future<Output = Result<Next, WatchError>>>(&self, look: impl Fn() -> Look) {
+    async fn repeat<Look: Future<Output = Result<Next, WatchError>>>(
+        &self,
+        look: impl Fn() -> Look,
+        pause: impl Fn() -> Duration,
+    ) {
         let (reader, mut progress, mut siblings) =
             (&self.replica.reader, self.replica.progress(), self.node.siblings());
         while progress.has_changed().is_ok() && !progress.borrow_and_update().halted {
@@ -88,13 +94,13 @@ impl Watch {
             // Boxed, since a node has thousands of idle partitions.
             match if applies { Box::pin(look()).await } else { Ok(Next::AfterABlock) } {
                 Ok(Next::AtOnce) => tokio::task::yield_now().await,
-                Ok(Next::Soon) => sleep(LOOK_EVERY).await,
+                Ok(Next::Soon) => sleep(pause()).await,
                 Ok(Next::AfterABlock) => {
                     tokio::select! {
                         _ = progress.changed() => {}
                         Ok(()) = siblings.changed() => {}
                     }
-                    sleep(LOOK_EVERY).await;
+                    sleep(pause()).await;
                 }
                 Err(error) => {
                     tracing::warn!(ledger = %self.replica.ledger, %error, "deliveries cannot be checked now");

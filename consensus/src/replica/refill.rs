@@ -1,0 +1,67 @@
+//! The batches that are about to come.
+//!
+//! A producer with a backlog and a few requests in flight sends more as soon as it is answered. They are stored and ordered together.
+//! Otherwise the first would go ahead alone, and the rest would wait behind its sync, its copy and its block.
+
+use parking_lot::Mutex;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// For how long after the answers they are expected.
+const WITHIN: Duration = Duration::from_millis(3);
+
+/// The batch sizes of such a producer. Senders of smaller batches want low latency, and larger ones are worth a block each.
+const BATCH_BYTES: RangeInclusive<u32> = 8 << 10..=128 << 10;
+
+/// So many batches do not wait for more.
+pub(super) const BATCHES_MAX: usize = 16;
+
+/// How many batches a partition expects from this node's producers, and until when. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Refill(Arc<Mutex<Option<(usize, Instant)>>>);
+
+impl Refill {
+    /// Batches of these sizes are about to be answered. Returns what is expected in their place.
+    pub(super) fn expect(&self, sizes: impl Iterator<Item = u32>) -> Option<(usize, Instant)> {
+        let count = sizes.filter(|bytes| BATCH_BYTES.contains(bytes)).take(BATCHES_MAX).count();
+        (count > 0).then(|| *self.0.lock().insert((count, Instant::now() + WITHIN)))
+    }
+
+    /// Counts a batch that has come. If more are expected, returns until when it should wait for them.
+    pub fn on_arrived(&self) -> Option<Instant> {
+        let mut expected = self.0.lock();
+        let more = expected.filter(|(count, until)| *count > 1 && Instant::now() < *until);
+        *expected = more.map(|(count, until)| (count - 1, until));
+        more.map(|(_, until)| until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn waiting_after(sizes: &[u32]) -> usize {
+        let refill = Refill::default();
+        refill.expect(sizes.iter().copied());
+        std::iter::from_fn(|| refill.on_arrived()).count()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn all_but_the_last_expected_batch_wait() {
+        assert_eq!(waiting_after(&[16_000; 5]), 4);
+        assert_eq!(waiting_after(&[16_000; 100]), BATCHES_MAX - 1);
+        assert_eq!(waiting_after(&[16_000]), 0);
+        assert_eq!(waiting_after(&[100, 100, 1_000_000, 1_000_000]), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_batch_does_not_wait() {
+        let refill = Refill::default();
+        refill.expect([16_000; 5].into_iter());
+        assert_eq!(refill.on_arrived(), Some(Instant::now() + WITHIN));
+        tokio::time::advance(WITHIN).await;
+        assert_eq!(refill.on_arrived(), None);
+    }
+}
