@@ -154,7 +154,7 @@ impl Options {
 
     /// How long each sender of `--balance` pauses between batches.
     pub fn pause(&self) -> Duration {
-        self.pause.unwrap_or(Duration::from_millis(100))
+        self.pause.unwrap_or(Duration::from_millis(200))
     }
 
     /// The size of the backlog at a distance.

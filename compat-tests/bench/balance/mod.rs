@@ -1,7 +1,8 @@
 //! Compares the values of `load.policy`. Each gets a network of its own, of two organisations with three nodes each, and the same
 //! faults in turn, each at another node ([`faults`]). Both organisations write to all partitions of one topic, and read it ([`clients`]).
 //!
-//! `--seconds` is the length of each fault, and `--only` chooses policies. `--pause-ms` must be long enough that the machine is not
+//! `--seconds` is the length of each fault, `--rounds` (3) how often each policy runs, and `--only` chooses policies.
+//! `--pause-ms` must be long enough that the machine is not
 //! saturated: then all nodes are slow, and no choice helps.
 
 mod clients;
@@ -29,6 +30,7 @@ const NODES: [(&str, &str); 6] = [
     ("acme-3", "acme"),
     ("globex-3", "globex"),
 ];
+const NO_FAULT: &str = "none";
 const SLOWED: &str = "acme";
 const FAR: &str = "globex";
 const RESTARTED: &str = "acme-2";
@@ -43,23 +45,39 @@ struct Phase {
     handed_over: usize,
 }
 
-/// Prints a table, each policy's rows as soon as they are measured.
+/// The phases of a policy, and the times until batches were acknowledged and until the other organisation had read them.
+type Measured = (Vec<Phase>, Vec<Sample>, Vec<Sample>);
+
+/// Prints a table over all rounds. Each has new networks: where primaries and replicas happen to be matters as much as the policy.
 pub fn compare(options: &Options) {
+    let policies = POLICIES.into_iter().filter(|policy| options.wants(policy));
+    let mut policies: Vec<_> = policies.map(|policy| (policy, Measured::default())).collect();
+    for round in 1..=options.rounds() {
+        for (policy, all) in &mut policies {
+            let (phases, produced, delivered) = run(policy, options.timing().length, options.pause());
+            for phase in &phases {
+                eprintln!("round {round} | {policy} | {} | {}", phase.name, figures(&[phase], &produced, &delivered));
+            }
+            all.0.extend(phases);
+            all.1.extend(produced);
+            all.2.extend(delivered);
+        }
+    }
     println!(
         "| policy | fault | batches/s | p50 ms | p99 ms | p99 ms, second half | end to end p99 ms | moves/min | views handed over |"
     );
     println!("|---|---|--:|--:|--:|--:|--:|--:|--:|");
-    for policy in POLICIES.into_iter().filter(|policy| options.wants(policy)) {
-        let (phases, produced, delivered) = run(policy, options.timing().length, options.pause());
-        for phase in phases.chunks(1) {
-            println!("| {policy} | {} | {} |", phase[0].name, figures(phase, &produced, &delivered));
+    for (policy, (phases, produced, delivered)) in policies {
+        let print =
+            |name, chosen: Vec<_>| println!("| {policy} | {name} | {} |", figures(&chosen, &produced, &delivered));
+        for Phase { name, .. } in &phases[..phases.len() / options.rounds()] {
+            print(*name, phases.iter().filter(|phase| phase.name == *name).collect());
         }
-        println!("| {policy} | all four | {} |", figures(&phases[1..], &produced, &delivered));
+        print("all four", phases.iter().filter(|phase| phase.name != NO_FAULT).collect());
     }
 }
 
-/// The phases, the times until batches were acknowledged, and the times until the other organisation had read them.
-fn run(policy: &str, length: Duration, pause: Duration) -> (Vec<Phase>, Vec<Sample>, Vec<Sample>) {
+fn run(policy: &str, length: Duration, pause: Duration) -> Measured {
     let organisations = Organisations::with_nodes(&NODES);
     let settings = format!("load.policy = \"{policy}\"\nsuper.users = \"User:ANONYMOUS\"");
     NODES.iter().for_each(|(name, _)| organisations.configure(name, &settings));
@@ -84,7 +102,7 @@ fn run(policy: &str, length: Duration, pause: Duration) -> (Vec<Phase>, Vec<Samp
         Phase { name, from, to: from + length, moves: after[0] - before[0], handed_over: after[1] - before[1] }
     };
     let phases = vec![
-        measure("none", length / 2, &mut |_| {}),
+        measure(NO_FAULT, length / 2, &mut |_| {}),
         measure("slowed", length, &mut |stop| slowed.stutter_until(stop)),
         measure("far away", length, &mut |stop| distance.keep_until(stop)),
         measure("restarted", length, &mut |_| {
@@ -106,7 +124,7 @@ fn counts(organisations: &Organisations) -> [usize; 2] {
 }
 
 /// A sample belongs to the phase in which its batch was sent.
-fn figures(phases: &[Phase], produced: &[Sample], delivered: &[Sample]) -> String {
+fn figures(phases: &[&Phase], produced: &[Sample], delivered: &[Sample]) -> String {
     let times = |samples: &[Sample], skipped: f64| {
         let is_within = |sample: &&Sample| {
             phases

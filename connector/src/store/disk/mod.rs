@@ -172,8 +172,9 @@ impl DiskStore {
         if !self.medium.index.has_room() {
             self.room_in_index().await;
         }
-        let room = self.queue.clone().acquire_many_owned(size_bytes.clamp(1, self.queue_bytes_limit) as u32).await;
-        let room = room.map_err(|_| closed())?;
+        let room = self.queue.clone().acquire_many_owned(size_bytes.clamp(1, self.queue_bytes_limit) as u32);
+        // Where tokio makes a busy task yield, its payloads change places, and are then no run.
+        let room = tokio::task::unconstrained(room).await.map_err(|_| closed())?;
         let (key, labelled) = (Key::from(&record.commitment), record.labelled());
         let mut parts = record.parts;
         parts.push(trailer(&record.salt, &record.commitment));

@@ -11,6 +11,7 @@ use futures_util::future::{OptionFuture, join_all};
 use futures_util::stream::FuturesOrdered;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep_until};
 use waybill_connector::store::StoreError;
 use waybill_connector::{Acks, InPlace, KeepError, Keeping, Stored};
@@ -177,7 +178,8 @@ async fn drive(
     };
     let begin = |queued| {
         let sealing = replica.reader.config().and_then(|config| config.conditions.sealing);
-        keep(&*payloads, replica.ledger, sealing, queued)
+        // Made to yield, batches would reach the store out of order, and be slower to read.
+        unconstrained(keep(&*payloads, replica.ledger, sealing, queued))
     };
     // Batches that wait for the rest of their producer's refill. New answers never prolong that.
     let (mut held, mut held_until, mut begun) = (Vec::new(), None, 0);
