@@ -229,6 +229,9 @@ impl Shelf {
                     self.corrupt.increment(1);
                     let store = self.name;
                     tracing::error!(store, %commitment, what, "a payload is damaged on its medium; it is not served");
+                    if let Err(error) = self.store.suspect(key).await {
+                        tracing::error!(store, %error, "the store cannot note the damage");
+                    }
                     if let Some((findings, node)) = &self.findings {
                         let finding = Finding::failed(Check::DamagedPayload, Subject::Node(*node)).with("store", store);
                         findings.raise(finding.with("commitment", commitment).with("reason", what));

@@ -131,6 +131,11 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
         self.read(commitments)
     }
 
+    /// A payload has been found damaged. Once it is replaced, no [run](Self::read_run) may bring this copy back.
+    fn suspect(&self, _commitment: Commitment) -> Pending<'_, Result<(), StoreError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Reads only the salt, unverified. For evidence that covers many payloads.
     fn salt(&self, commitment: Commitment) -> Pending<'_, Result<Option<Salt>, StoreError>>;
 

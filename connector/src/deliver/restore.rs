@@ -5,7 +5,6 @@ use super::Delivery;
 use super::flights::{FlightGuard, Waiting};
 use crate::model::{Consignment, DeliverError, OutboxError, PullError, Refusal, StoreError, Verified};
 use crate::pull::Pulled;
-use crate::store::Disposal;
 use metrics::counter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -174,23 +173,14 @@ impl Delivery {
         if !is_current && self.storage.has(&self.org, payload.commitment()).await != Ok(false) {
             return Some(one);
         }
-        let is_damaged = matches!(one.error, DeliverError::Outbox(OutboxError::Corrupt { .. }));
-        let replaced = async {
-            let shelf = &self.storage.outbox.shelf;
-            if is_current && is_damaged && !one.batch.in_place && shelf.store().vouches() {
-                // Otherwise it would still be read along with its neighbours.
-                shelf.remove(vec![payload.commitment()], Disposal::Remove).await?;
-            }
-            self.storage.keep_ordered(&one.batch, &payload).await
-        };
-        if let Err(error) = replaced.await {
+        if let Err(error) = self.storage.keep_ordered(&one.batch, &payload).await {
             tracing::debug!(%error, %ledger, offset, "failed to store one of our payloads");
         }
         if !is_current {
             return Some(one);
         }
         // Copying from our other nodes is routine, unless ours was damaged or this node had stored the batch itself.
-        if one.batch.holder == self.node || is_damaged {
+        if one.batch.holder == self.node || matches!(one.error, DeliverError::Outbox(OutboxError::Corrupt { .. })) {
             counter!("waybill_connector_restored_payloads_total").increment(1);
             tracing::debug!(%node, %ledger, offset, "restored one of our payloads");
         }

@@ -29,10 +29,10 @@ impl Refill {
         (count > 0).then(|| *self.0.lock().insert((count, Instant::now() + WITHIN)))
     }
 
-    /// Counts a batch that has come. If more are expected, returns until when it should wait for them.
-    pub fn on_arrived(&self) -> Option<Instant> {
-        let mut expected = self.0.lock();
-        let more = expected.filter(|(count, until)| *count > 1 && Instant::now() < *until);
+    /// Counts a batch that has come. If a few more are expected, returns until when it should wait for them.
+    pub fn on_arrived(&self, size_bytes: u32) -> Option<Instant> {
+        let mut expected = BATCH_BYTES.contains(&size_bytes).then(|| self.0.lock())?;
+        let more = expected.filter(|(count, until)| (2..BATCHES_MAX).contains(count) && Instant::now() < *until);
         *expected = more.map(|(count, until)| (count - 1, until));
         more.map(|(_, until)| until)
     }
@@ -45,23 +45,24 @@ mod tests {
     fn waiting_after(sizes: &[u32]) -> usize {
         let refill = Refill::default();
         refill.expect(sizes.iter().copied());
-        std::iter::from_fn(|| refill.on_arrived()).count()
+        std::iter::from_fn(|| refill.on_arrived(16_000)).count()
     }
 
     #[tokio::test(start_paused = true)]
     async fn all_but_the_last_expected_batch_wait() {
         assert_eq!(waiting_after(&[16_000; 5]), 4);
-        assert_eq!(waiting_after(&[16_000; 100]), BATCHES_MAX - 1);
+        assert_eq!(waiting_after(&[16_000; 100]), 0);
         assert_eq!(waiting_after(&[16_000]), 0);
         assert_eq!(waiting_after(&[100, 100, 1_000_000, 1_000_000]), 0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_late_batch_does_not_wait() {
+    async fn a_small_or_late_batch_does_not_wait() {
         let refill = Refill::default();
         refill.expect([16_000; 5].into_iter());
-        assert_eq!(refill.on_arrived(), Some(Instant::now() + WITHIN));
+        assert_eq!(refill.on_arrived(100), None);
+        assert_eq!(refill.on_arrived(16_000), Some(Instant::now() + WITHIN));
         tokio::time::advance(WITHIN).await;
-        assert_eq!(refill.on_arrived(), None);
+        assert_eq!(refill.on_arrived(16_000), None);
     }
 }

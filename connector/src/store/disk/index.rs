@@ -414,6 +414,17 @@ impl Index {
         self.state.lock().segments.get(&number).is_some_and(|usage| usage.used_bytes == usage.bytes)
     }
 
+    /// Durably counts a dead byte in a payload's segment, which is then no longer [all live](Self::is_all_live).
+    pub fn suspect(&self, key: Key) -> Result<(), TableError> {
+        let segment = self.place(key)?.map(|place| place.position.segment);
+        let Some(number) = segment.filter(|number| self.is_all_live(*number)) else { return Ok(()) };
+        let mut state = self.state.lock();
+        state.segments.entry(number).and_modify(|usage| usage.bytes += 1);
+        state.changed.insert(number);
+        drop(state);
+        self.flush()
+    }
+
     /// The segments that are in objects.
     pub fn objects(&self) -> Vec<u64> {
         let state = self.state.lock();

@@ -48,8 +48,8 @@ use waybill_types::{Commitment, Digest, Salt};
 /// Salt and commitment.
 pub(super) const TRAILER_BYTES: usize = 64;
 
-/// A payload of this size is worth a sync of its own.
-const SYNCED_ALONE_BYTES: usize = 256 << 10;
+/// Payloads of so many bytes do not wait for others to share their sync.
+const WORTH_A_SYNC_BYTES: usize = 128 << 10;
 
 /// How long closing waits for a running reclaim.
 const RECLAIMING_ENDS_WITHIN: Duration = Duration::from_secs(5);
@@ -188,7 +188,7 @@ impl DiskStore {
             AppendError::RecordTooLarge { .. } => StoreError::TooLarge { size_bytes },
             AppendError::QueueFull { .. } | AppendError::Closed => StoreError::Unavailable(error.to_string()),
         })?;
-        if plug.holds() && size_bytes < SYNCED_ALONE_BYTES {
+        if plug.holds() && self.queue_bytes_limit - self.queue.available_permits() < WORTH_A_SYNC_BYTES {
             // Of payloads that arrive together, the first would otherwise get a sync of its own, and the rest wait for two.
             tokio::task::yield_now().await;
         }
@@ -304,6 +304,10 @@ impl Store for DiskStore {
             });
             reading.await.unwrap_or_else(|error| (0..count).map(|_| Err(error.clone())).collect())
         })
+    }
+
+    fn suspect(&self, commitment: Commitment) -> Pending<'_, Result<(), StoreError>> {
+        Box::pin(self.on_medium(move |medium| medium.index.suspect(Key::from(&commitment)).map_err(unavailable)))
     }
 
     fn salt(&self, commitment: Commitment) -> Pending<'_, Result<Option<Salt>, StoreError>> {

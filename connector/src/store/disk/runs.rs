@@ -3,7 +3,7 @@
 //! For a small payload, the lookup costs more than the read. Each record names its payload, so the index is needed only for the ends.
 
 use super::index::Key;
-use super::{Medium, split};
+use super::{LABELS, Medium, split};
 use crate::store::Kept;
 use bytes::Bytes;
 use std::collections::HashMap;
@@ -18,7 +18,10 @@ const SPREAD_MAX: usize = 2;
 
 /// Those of the payloads that lie between the first and the last, and are sound. `bytes` is the size of all.
 pub(super) fn read(medium: &Medium, commitments: &[Commitment], bytes: usize) -> Vec<Option<Kept>> {
-    let mut records: HashMap<_, _> = between_ends(medium, commitments, bytes).unwrap_or_default().into_iter().collect();
+    let run = between_ends(medium, commitments, bytes).unwrap_or_default();
+    // Releases up to 0.2 wrote no labels, and left no trace of which payloads they had found damaged.
+    let labelled = run.windows(2).filter(|pair| pair[0].0 == LABELS).map(|pair| &pair[1]);
+    let mut records: HashMap<_, _> = run.first().into_iter().chain(labelled).cloned().collect();
     let take = |commitment| split(records.remove(&Key::from(commitment).stream())?, commitment).ok();
     commitments.iter().map(take).collect()
 }
@@ -32,6 +35,6 @@ fn between_ends(medium: &Medium, commitments: &[Commitment], bytes: usize) -> Op
     let before_last = last.position.offset.checked_sub(first.offset)? as usize;
     let length = before_last + RECORD_HEADER_BYTES as usize + last.length as usize;
     let is_dense = first.segment == last.position.segment && length <= SPREAD_MAX * bytes;
-    // Only the index knows which records are removed.
+    // Only the index knows which records are removed or replaced.
     (is_dense && medium.index.is_all_live(first.segment)).then(|| medium.journal.read_run(first, length).ok())?
 }

@@ -360,7 +360,8 @@ async fn disk_with_damage_in_the_last_segment_the_store_still_opens() {
 async fn read_as_run(store: &DiskStore, records: &[Record]) -> Vec<Reading> {
     let commitments: Vec<_> = records.iter().map(|record| record.commitment).collect();
     let run = store.read_run(commitments.clone(), records.iter().map(Record::size_bytes).sum()).await;
-    assert_eq!(run, store.read(commitments).await);
+    let plain = |read: Reading| read.map(|kept| kept.map(|kept| (kept.batch, kept.salt)));
+    assert!(run.iter().cloned().map(plain).eq(store.read(commitments).await.into_iter().map(plain)));
     run
 }
 
@@ -383,5 +384,26 @@ async fn disk_a_run_is_read_into_one_buffer_and_gives_what_single_reads_give() {
     damage(segments(dir.path())[0].parent().unwrap(), &records[4].parts.concat());
     assert!(matches!(read_as_run(&store, &records[..8]).await[4], Err(StoreError::Corrupt(_))));
     store.remove(vec![records[1].commitment]).await.unwrap();
-    assert_eq!(read_as_run(&store, &records[..8]).await[1], Ok(None));
+    assert!(matches!(read_as_run(&store, &records[..8]).await[1], Ok(None)));
+}
+
+#[tokio::test]
+async fn disk_no_run_brings_back_a_replaced_payload_whose_damage_passes_its_checksum() {
+    for is_of_earlier_release in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, make) = (open(dir.path()), if is_of_earlier_release { record } else { labelled });
+        let records: Vec<_> = (0..8).map(|number| make(number, 2000)).collect();
+        let mut stored = records.clone();
+        stored[3].parts[0] = "flaw".into();
+        for record in stored {
+            store.keep(record).await.unwrap();
+        }
+        if !is_of_earlier_release {
+            store.suspect(records[3].commitment).await.unwrap();
+        }
+        store.keep(records[3].clone()).await.unwrap();
+        let killed = copy_of(dir.path());
+        let read = read_as_run(&open(killed.path()), &records).await.remove(3);
+        assert_eq!(read.unwrap().unwrap().batch, records[3].parts.concat());
+    }
 }

@@ -182,7 +182,7 @@ async fn drive(
         unconstrained(keep(&*payloads, replica.ledger, sealing, queued))
     };
     // Batches that wait for the rest of their producer's refill. New answers never prolong that.
-    let (mut held, mut held_until, mut begun) = (Vec::new(), None, 0);
+    let (mut held, mut held_until, mut begun) = (Vec::<Queued>::new(), None, 0);
     loop {
         tokio::select! {
             Some(group) = keeping.next(), if !keeping.is_empty() => {
@@ -191,14 +191,17 @@ async fn drive(
             }
             queued = queue.recv(), if begun < KEEPING_MAX => {
                 let Some(queued) = queued else { break };
+                let until = replica.refill.on_arrived(queued.batch.canonical.facts().size_bytes);
+                held_until = until.map(|until| held_until.unwrap_or(until));
                 held.push(queued);
-                held_until = replica.refill.on_arrived().map(|until| held_until.unwrap_or(until));
             }
             Some(()) = OptionFuture::from(held_until.map(sleep_until)) => held_until = None,
         }
-        if held_until.is_none() && !held.is_empty() {
-            begun += held.len();
-            keeping.push_back(join_all(held.drain(..).map(begin)));
+        while let Some(first) = held.first().filter(|_| held_until.is_none()) {
+            // A group is submitted as a whole, and none of it may wait for copies that it has not asked for.
+            let count = held.iter().take_while(|queued| queued.batch.acks == first.batch.acks).count();
+            begun += count;
+            keeping.push_back(join_all(held.drain(..count).map(begin)));
         }
     }
     keeping.push_back(join_all(held.into_iter().map(begin)));

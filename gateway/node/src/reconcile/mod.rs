@@ -294,7 +294,8 @@ impl<'a> Work<'a> {
         let (mut wake, mut hurry, mut steps) =
             (self.partition.wake.subscribe(), self.all.hurry.subscribe(), Steps::default());
         loop {
-            sleep(self.stretch(LOOK_EVERY)).await;
+            // An erasure takes several looks, and somebody waits for it.
+            sleep(if steps.erasing.has_any() { LOOK_EVERY } else { self.stretch(LOOK_EVERY) }).await;
             wake.mark_unchanged();
             if hurry.has_changed().unwrap_or(false) {
                 hurry.mark_unchanged();

@@ -76,17 +76,11 @@ pub async fn follow(node: Node, connector: Arc<Connector>, tasks: Tasks) {
 /// Watches one partition until its replica stops.
 async fn watch(node: Node, connector: Arc<Connector>, replica: ReplicaHandle) {
     let watch = Watch { node, connector, replica, settled: asked::Settled::default() };
-    // Only demands have a deadline.
-    let checking = watch.repeat(|| watch.check_receipts(), || watch.replica.crowd.stretch(LOOK_EVERY));
-    tokio::join!(checking, watch.repeat(|| watch.await_batches(), || LOOK_EVERY));
+    tokio::join!(watch.repeat(|| watch.check_receipts()), watch.repeat(|| watch.await_batches()));
 }
 
 impl Watch {
-    async fn repeat<Look: Future<Output = Result<Next, WatchError>>>(
-        &self,
-        look: impl Fn() -> Look,
-        pause: impl Fn() -> Duration,
-    ) {
+    async fn repeat<Look: Future<Output = Result<Next, WatchError>>>(&self, look: impl Fn() -> Look) {
         let (reader, mut progress, mut siblings) =
             (&self.replica.reader, self.replica.progress(), self.node.siblings());
         while progress.has_changed().is_ok() && !progress.borrow_and_update().halted {
@@ -94,13 +88,13 @@ impl Watch {
             // Boxed, since a node has thousands of idle partitions.
             match if applies { Box::pin(look()).await } else { Ok(Next::AfterABlock) } {
                 Ok(Next::AtOnce) => tokio::task::yield_now().await,
-                Ok(Next::Soon) => sleep(pause()).await,
+                Ok(Next::Soon) => sleep(LOOK_EVERY).await,
                 Ok(Next::AfterABlock) => {
                     tokio::select! {
                         _ = progress.changed() => {}
                         Ok(()) = siblings.changed() => {}
                     }
-                    sleep(pause()).await;
+                    sleep(LOOK_EVERY).await;
                 }
                 Err(error) => {
                     tracing::warn!(ledger = %self.replica.ledger, %error, "deliveries cannot be checked now");
