@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// For how long after the answers they are expected.
+/// How long after an acknowledgement the producer's next batches are expected.
 const WITHIN: Duration = Duration::from_millis(3);
 
 /// The batch sizes of such a producer. Senders of smaller batches want low latency, and larger ones are worth a block each.

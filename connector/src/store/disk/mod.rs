@@ -173,7 +173,7 @@ impl DiskStore {
             self.room_in_index().await;
         }
         let room = self.queue.clone().acquire_many_owned(size_bytes.clamp(1, self.queue_bytes_limit) as u32);
-        // Where tokio makes a busy task yield, its payloads change places, and are then no run.
+        // A cooperative yield here would reorder payloads, and `read_run` is fast only if they are in order.
         let room = tokio::task::unconstrained(room).await.map_err(|_| closed())?;
         let (key, labelled) = (Key::from(&record.commitment), record.labelled());
         let mut parts = record.parts;

@@ -178,7 +178,7 @@ async fn drive(
     };
     let begin = |queued| {
         let sealing = replica.reader.config().and_then(|config| config.conditions.sealing);
-        // Made to yield, batches would reach the store out of order, and be slower to read.
+        // Cooperative yields would store batches out of order, which makes them slower to read.
         unconstrained(keep(&*payloads, replica.ledger, sealing, queued))
     };
     // Batches that wait for the rest of their producer's refill. New answers never prolong that.
