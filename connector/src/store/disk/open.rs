@@ -233,6 +233,10 @@ impl Replay<'_> {
             index.remove(&removed, Mark { position, stream }, length.max(1));
         } else {
             let key = Key::from(stream);
+            // The journal does not say why a payload was stored again. Its earlier copy may be damaged.
+            if index.place(key)?.is_some_and(|earlier| earlier.position < position) {
+                index.suspect(key)?;
+            }
             index.insert(key, Place { position, length }, label.filter(|label| Key::from(&label.key) == key));
         }
         if index.claim_flush() {

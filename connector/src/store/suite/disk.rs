@@ -402,8 +402,11 @@ async fn disk_no_run_brings_back_a_replaced_payload_whose_damage_passes_its_chec
             store.suspect(records[3].commitment).await.unwrap();
         }
         store.keep(records[3].clone()).await.unwrap();
-        let killed = copy_of(dir.path());
-        let read = read_as_run(&open(killed.path()), &records).await.remove(3);
-        assert_eq!(read.unwrap().unwrap().batch, records[3].parts.concat());
+        let (killed, without_index) = (copy_of(dir.path()), copy_of(dir.path()));
+        fs::remove_dir_all(index(without_index.path())).unwrap();
+        for store in [store, open(killed.path()), open(without_index.path())] {
+            let read = read_as_run(&store, &records).await.remove(3);
+            assert_eq!(read.unwrap().unwrap().batch, records[3].parts.concat());
+        }
     }
 }
