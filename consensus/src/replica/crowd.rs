@@ -38,7 +38,11 @@ impl Default for Crowd {
 impl Crowd {
     /// The pause for upkeep that no client waits for: the usual one, or a longer one if the node is crowded.
     pub fn stretch(&self, usual: Duration) -> Duration {
-        if self.second() < self.until.load(Ordering::Relaxed) { usual.max(PAUSE) } else { usual }
+        if self.is_crowded_in(self.second()) { usual.max(PAUSE) } else { usual }
+    }
+
+    fn is_crowded_in(&self, second: u64) -> bool {
+        second < self.until.load(Ordering::Relaxed)
     }
 
     fn second(&self) -> u64 {
@@ -72,7 +76,7 @@ impl Growth {
         if std::mem::replace(&mut self.end, end) < end && self.counted_in.replace(second) != Some(second) {
             self.crowd.count(second);
         }
-        second < self.crowd.until.load(Ordering::Relaxed)
+        self.crowd.is_crowded_in(second)
     }
 }
 

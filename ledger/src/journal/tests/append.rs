@@ -365,22 +365,12 @@ fn senseless_options_are_refused() {
 fn a_plug_holds_up_no_other_append_and_releases_its_own() {
     let dir = TempDir::new().unwrap();
     let (journal, _) = open(dir.path()).unwrap();
-    // Repeats until the writer was asleep.
-    let plugged = || loop {
-        let (send, done) = mpsc::channel();
-        let plug = journal.append_batch(vec![(STREAM, vec!["a".into()])], move |_| send.send(()).unwrap()).unwrap();
-        if plug.holds() {
-            break (plug, done);
-        }
-        done.recv().unwrap();
-        std::thread::yield_now();
-    };
-    let (plug, done) = plugged();
+    let (plug, done) = append_plugged(&journal);
     assert!(done.recv_timeout(std::time::Duration::from_millis(20)).is_err());
     drop(plug);
     done.recv().unwrap();
 
-    let (_plug, done) = plugged();
+    let (_plug, done) = append_plugged(&journal);
     append(&journal, "b");
     done.try_recv().unwrap();
 }

@@ -77,6 +77,18 @@ fn each_group_is_one_sync_and_its_bytes_are_counted() {
 }
 
 #[test]
+fn appends_behind_a_plug_share_one_sync() {
+    let dir = TempDir::new().unwrap();
+    let (journal, measures) = measured(dir.path(), options());
+    let first = append_plugged(&journal);
+    let before = measures.syncs();
+    let (plugs, done): (Vec<_>, Vec<_>) = (0..4).map(|_| append_plugged(&journal)).chain([first]).unzip();
+    drop(plugs);
+    done.iter().for_each(|done| done.recv().unwrap());
+    assert_eq!(measures.syncs(), before + 1);
+}
+
+#[test]
 fn without_syncing_a_full_segment_a_barrier_and_the_close_sync_nevertheless() {
     let dir = TempDir::new().unwrap();
     let (journal, measures) = measured(dir.path(), Options { sync: SyncMode::Os, ..options() });

@@ -59,6 +59,19 @@ fn append_group(journal: &Journal, payloads: impl IntoIterator<Item = Bytes>) ->
     receive.recv().unwrap()
 }
 
+/// Appends until the writer was asleep. The channel tells when the last append is durable.
+fn append_plugged(journal: &Journal) -> (Plug<'_>, mpsc::Receiver<()>) {
+    loop {
+        let (send, done) = mpsc::channel();
+        let plug = journal.append_batch(vec![(STREAM, vec!["a".into()])], move |_| send.send(()).unwrap()).unwrap();
+        if plug.holds() {
+            return (plug, done);
+        }
+        done.recv().unwrap();
+        std::thread::yield_now();
+    }
+}
+
 fn sync(journal: &Journal) {
     let (send, receive) = mpsc::channel();
     journal.sync(move || send.send(()).unwrap()).unwrap();
