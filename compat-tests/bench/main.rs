@@ -55,10 +55,14 @@ fn main() {
     if let Ok(setup) = std::env::var(against::floor::VARIABLE) {
         return against::floor::serve(setup.parse().unwrap_or_else(|reason: String| fail(&reason)));
     }
+    if std::env::args().any(|argument| argument == "--help") {
+        return println!("{USAGE}");
+    }
     let options = Options::parse(std::env::args().skip(1)).unwrap_or_else(|reason| {
         eprintln!("{reason}\n{USAGE}");
         std::process::exit(2);
     });
+    options.json.iter().chain(&options.plot).for_each(|file| check_writable(file));
     if !options.starts.is_empty() {
         println!("{}", starts::measure(&options.starts));
         return;
@@ -97,6 +101,15 @@ fn main() {
     let report = measure(&options);
     println!("{report}");
     write(options.json.as_deref(), || report.to_json());
+}
+
+/// Fails now instead of after hours of measuring, and leaves the file as it was.
+fn check_writable(file: &Path) {
+    let is_new = file.symlink_metadata().is_err();
+    let opened = std::fs::File::options().append(true).create(true).open(file);
+    if let Err(error) = opened.and_then(|_| if is_new { std::fs::remove_file(file) } else { Ok(()) }) {
+        fail(&format!("cannot write {}: {error}", file.display()));
+    }
 }
 
 fn write(file: Option<&Path>, content: impl FnOnce() -> String) {

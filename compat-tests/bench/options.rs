@@ -87,13 +87,13 @@ impl Options {
                         Some(parsed::<f64>(&flag, &value()?)?).filter(|percent| (0.0..=20.0).contains(percent));
                     options.loss = percent.ok_or("--loss is a percentage from 0 to 20")? / 100.0;
                 }
-                "--backlog-mb" => options.backlog_megabytes = Some(parsed(&flag, &value()?)?),
+                "--backlog-mb" => options.backlog_megabytes = Some(positive(&flag, &value()?)?),
                 "--minutes" => {
                     let length = Duration::try_from_secs_f64(parsed::<f64>(&flag, &value()?)? * 60.0).ok();
                     options.load_length =
                         Some(length.filter(|length| !length.is_zero()).ok_or("--minutes must be above 0")?);
                 }
-                "--rounds" => options.rounds = Some(parsed(&flag, &value()?)?),
+                "--rounds" => options.rounds = Some(positive(&flag, &value()?)?),
                 "--only" => options.only = value()?.split_terminator(',').map(String::from).collect(),
                 "--json" => options.json = Some(value()?.into()),
                 "--plot" => options.plot = Some(value()?.into()),
@@ -152,7 +152,7 @@ impl Options {
         Duration::from_secs(if self.short { 10 } else { 60 })
     }
 
-    /// How long each sender of `--balance` pauses between batches.
+    /// How long each sender of `--balance` pauses between records.
     pub fn pause(&self) -> Duration {
         self.pause.unwrap_or(Duration::from_millis(200))
     }
@@ -171,6 +171,10 @@ impl Options {
     pub fn rounds(&self) -> usize {
         self.rounds.map_or(if self.short { 2 } else { 3 }, NonZeroUsize::get)
     }
+}
+
+fn positive(flag: &str, value: &str) -> Result<NonZeroUsize, String> {
+    value.parse().map_err(|_| format!("{flag} must be a whole number above 0"))
 }
 
 fn parsed<T: FromStr<Err: Display>>(flag: &str, value: &str) -> Result<T, String> {

@@ -1,5 +1,7 @@
-//! The load. Each organisation has a sender for each partition, which waits for its acknowledgement and pauses before the next batch: so
-//! throughput falls when latency grows, and the machine is not saturated. Each has one consumer of the whole topic.
+//! The load. Each organisation has a sender for each partition, and one consumer of the whole topic.
+//!
+//! Senders keep their pace whether or not they are answered. One that waited would count a stall of any length as one slow record,
+//! which a percentile can miss.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
@@ -9,7 +11,7 @@ use std::time::{Duration, Instant};
 use rdkafka::ClientContext;
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
-use rdkafka::producer::{BaseRecord, DeliveryResult, ProducerContext, ThreadedProducer};
+use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
 use waybill_compat_tests::librdkafka::{config, reader};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire;
@@ -19,9 +21,9 @@ use crate::load::incompressible;
 pub const TOPIC: &str = "orders";
 /// With six, each node has as many replicas.
 pub const PARTITIONS: i32 = 6;
-const BATCH_BYTES: usize = 4 << 10;
+const RECORD_BYTES: usize = 4 << 10;
 
-/// One batch's time.
+/// One record's time.
 pub struct Sample {
     pub sent: Instant,
     pub took: Duration,
@@ -86,7 +88,7 @@ fn wait_until_writable(broker: &str) {
 
 impl Shared {
     fn send(&self, producer: &ThreadedProducer<Reports>, organisation: u8, partition: i32) -> Vec<Sample> {
-        let (mut samples, mut value) = (Vec::new(), incompressible(BATCH_BYTES));
+        let mut value = incompressible(RECORD_BYTES);
         let (report, reports) = mpsc::channel();
         // The senders start evenly spread over one pause.
         let place = (i32::from(organisation) * PARTITIONS + partition).unsigned_abs();
@@ -94,14 +96,14 @@ impl Shared {
         while !self.stop.load(Ordering::Relaxed) {
             let (sent, key) = (Instant::now(), [organisation]);
             value[..8].copy_from_slice(&((sent - self.clock).as_nanos() as u64).to_le_bytes());
-            let record = BaseRecord::with_opaque_to(TOPIC, Box::new(report.clone()));
+            let record = BaseRecord::with_opaque_to(TOPIC, Box::new((sent, report.clone())));
             let record = record.partition(partition).key(&key[..]).payload(&value[..]);
             producer.send(record).map_err(|(error, _)| error).expect("sent");
-            reports.recv_timeout(LIMIT).expect("an answer").expect("acknowledged");
-            samples.push(Sample { sent, took: sent.elapsed() });
             thread::sleep(self.pause);
         }
-        samples
+        drop(report);
+        producer.flush(LIMIT).expect("an answer to each record");
+        reports.iter().map(|sample| sample.expect("acknowledged")).collect()
     }
 
     fn read(&self, brokers: &str, organisation: u8) -> Vec<Sample> {
@@ -125,16 +127,17 @@ impl Shared {
     }
 }
 
-/// Passes each delivery report to the sender that waits for it.
+/// Passes each record's time to its sender.
 struct Reports;
 
 impl ClientContext for Reports {}
 
 impl ProducerContext for Reports {
-    type DeliveryOpaque = Box<mpsc::Sender<Result<(), KafkaError>>>;
+    type DeliveryOpaque = Box<(Instant, mpsc::Sender<Result<Sample, KafkaError>>)>;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, sender: Self::DeliveryOpaque) {
-        // The sender may have given up.
-        let _ = sender.send(result.as_ref().map(drop).map_err(|(error, _)| error.clone()));
+    fn delivery(&self, result: &DeliveryResult<'_>, opaque: Self::DeliveryOpaque) {
+        let (sent, report) = *opaque;
+        let sample = result.as_ref().map(|_| Sample { sent, took: sent.elapsed() });
+        let _ = report.send(sample.map_err(|(error, _)| error.clone()));
     }
 }

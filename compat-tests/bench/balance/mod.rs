@@ -45,7 +45,7 @@ struct Phase {
     handed_over: usize,
 }
 
-/// The phases of a policy, and the times until batches were acknowledged and until the other organisation had read them.
+/// The phases of a policy, and the times until records were acknowledged and until the other organisation had read them.
 type Measured = (Vec<Phase>, Vec<Sample>, Vec<Sample>);
 
 /// Prints a table over all rounds. Each has new networks: where primaries and replicas happen to be matters as much as the policy.
@@ -64,9 +64,9 @@ pub fn compare(options: &Options) {
         }
     }
     println!(
-        "| policy | fault | batches/s | p50 ms | p99 ms | p99 ms, second half | end to end p99 ms | moves/min | views handed over |"
+        "| policy | fault | p50 ms | p99 ms | p99 ms, second half | end to end p99 ms | moves/min | views handed over |"
     );
-    println!("|---|---|--:|--:|--:|--:|--:|--:|--:|");
+    println!("|---|---|--:|--:|--:|--:|--:|--:|");
     for (policy, (phases, produced, delivered)) in policies {
         let print =
             |name, chosen: Vec<_>| println!("| {policy} | {name} | {} |", figures(&chosen, &produced, &delivered));
@@ -123,7 +123,7 @@ fn counts(organisations: &Organisations) -> [usize; 2] {
     ["the partition has a new leader", "hands over its view"].map(|line| logs.matches(line).count())
 }
 
-/// A sample belongs to the phase in which its batch was sent.
+/// A sample belongs to the phase in which its record was sent.
 fn figures(phases: &[&Phase], produced: &[Sample], delivered: &[Sample]) -> String {
     let times = |samples: &[Sample], skipped: f64| {
         let is_within = |sample: &&Sample| {
@@ -141,7 +141,6 @@ fn figures(phases: &[&Phase], produced: &[Sample], delivered: &[Sample]) -> Stri
     let seconds: f64 = phases.iter().map(|phase| (phase.to - phase.from).as_secs_f64()).sum();
     let all = times(produced, 0.0);
     [
-        format!("{:.1}", all.len() as f64 / seconds),
         percentile(&all, 50),
         percentile(&all, 99),
         percentile(&times(produced, 0.5), 99),
