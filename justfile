@@ -20,7 +20,7 @@ test:
 ignored *words:
     cargo test --workspace --no-fail-fast -- --ignored --skip ::full_run:: {{words}}
 
-# Everything, whole: every client and all of every suite, and docs/compatibility-results.md from what came of it. An hour or more.
+# Everything, whole: every client and all of every suite, and docs/reference/compatibility-results.md from what came of it. An hour or more.
 full:
     #!/usr/bin/env bash
     set -u

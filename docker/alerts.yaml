@@ -1,4 +1,4 @@
-# Alerts for Prometheus. What each means, and what to do, is in docs/operations/monitoring.md.
+# Alerts for Prometheus. What each means, and what to do, is in docs/guides/monitoring.md.
 # Each has a test in alerts.test.yaml.
 #
 # A counter with labels appears with the value 1, which `increase` does not see: `X > 0 unless X offset 10m` catches that first event.

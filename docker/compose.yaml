@@ -6,7 +6,7 @@
 # Kafka clients find acme at 127.0.0.1:9092, globex at :9192, notary at :9292 and observer at :9392; the dashboard is at
 # http://127.0.0.1:3000. `down` ends everything, `down --volumes` forgets it.
 #
-# In the world each organisation runs its own node, with keys that nobody else has: docs/operations.md.
+# In the world each organisation runs its own node, with keys that nobody else has: docs/README.md.
 
 x-node: &node
   image: waybill

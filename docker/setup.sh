@@ -1,6 +1,6 @@
 #!/bin/sh
 # Makes the keys of the four organisations in compose.yaml, and the network that they agree on, with the commands that each
-# would give on machines of its own: docs/operations.md.
+# would give on machines of its own: docs/README.md.
 set -eu
 cd /network
 organisations="acme globex notary observer"

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Verifies a Waybill receipt offline, as docs/receipt-format.md specifies.
+"""Verifies a Waybill receipt offline, as docs/reference/receipt-format.md specifies.
 
 It shares no code with Waybill, and needs only Python 3.9 or later, and the program `zstd` for content in that codec.
 The exit status is 0 for a valid receipt, 1 for an invalid one, and 2 if a file cannot be used.

@@ -21,7 +21,7 @@ const EVIDENCE_MAX: usize = 16;
 
 macro_rules! checks {
     ($($variant:ident, $kind:literal, $summary:literal;)*) => {
-        /// An exact check, by how it fails. `docs/alerts.md` says what to do about each.
+        /// An exact check, by how it fails. `docs/reference/alerts.md` says what to do about each.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Check {
             $(#[doc = $summary] $variant,)*
@@ -241,7 +241,8 @@ mod tests {
 
     #[test]
     fn every_check_is_in_the_manual() {
-        let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/alerts.md")).unwrap();
+        let manual =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/alerts.md")).unwrap();
         for check in Check::ALL {
             assert!(manual.contains(&format!("| `{}` |", check.kind())), "{check:?}");
         }

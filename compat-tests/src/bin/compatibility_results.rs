@@ -1,4 +1,4 @@
-//! Writes `docs/compatibility-results.md` from the results that the client matrix and the clients' own suites last left
+//! Writes `docs/reference/compatibility-results.md` from the results that the client matrix and the clients' own suites last left
 //! in `target/compat/results/`. It is part of `just full`. To run it alone:
 //! `cargo run -p waybill-compat-tests --features programs --bin compatibility-results`.
 
@@ -15,14 +15,14 @@ use waybill_compat_tests::client::compat_directory;
 const MATRIX: &str = "matrix-";
 
 fn main() -> ExitCode {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/compatibility-results.md");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/compatibility-results.md");
     match results().and_then(|results| fs::write(&file, document(&results)).map_err(|error| error.to_string())) {
         Ok(()) => {
-            println!("written: docs/compatibility-results.md");
+            println!("written: docs/reference/compatibility-results.md");
             ExitCode::SUCCESS
         }
         Err(reason) => {
-            eprintln!("docs/compatibility-results.md is not written: {reason}");
+            eprintln!("docs/reference/compatibility-results.md is not written: {reason}");
             ExitCode::FAILURE
         }
     }
@@ -103,7 +103,7 @@ fn document(results: &[Outcome]) -> String {
          ## The clients' own test suites\n\
          The tests are unchanged, and a skipped test counts as not passed. A test that is listed as passing gets a second try if it fails.\n\
          They run against one organisation of `waybill dev`. The rdkafka tests that hard-code an address or broker 0 run against a network\n\
-         of one node, and some librdkafka tests have [their own setup](../compat-tests/librdkafka/README.md#setup-per-test).\n\n{}\n\
+         of one node, and some librdkafka tests have [their own setup](../../compat-tests/librdkafka/README.md#setup-per-test).\n\n{}\n\
          These do not pass:\n\n{}\n\
          ## Toolchains\n{}",
         client_table(&clients),

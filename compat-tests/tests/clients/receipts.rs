@@ -72,7 +72,7 @@ fn the_independent_verifier_agrees_on_vectors_and_exports() {
 }
 
 fn check_vectors(verify: Verify) {
-    let specification = include_str!("../../../docs/receipt-format.md");
+    let specification = include_str!("../../../docs/reference/receipt-format.md");
     let networks = entries(&Path::new(FOLDER).join("vectors")).into_iter().filter(|path| path.is_dir());
     let mut seen = BTreeSet::new();
     for file in networks.flat_map(|network| entries(&network)).filter(|file| !file.ends_with("genesis.json")) {

@@ -4,7 +4,7 @@
 //! requests, pulls, ledgers -> Counters -> (Series, Tally) -> Detector -> Anomaly
 //! ```
 //!
-//! The model is a robust seasonal median: an hour is compared with the same hour of the last five weeks. `docs/detector.md` says
+//! The model is a robust seasonal median: an hour is compared with the same hour of the last five weeks. `docs/concepts/detector.md` says
 //! why.
 //!
 //! # Invariants

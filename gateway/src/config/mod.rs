@@ -3,7 +3,7 @@
 //!
 //! Each setting can be given in the file, or in the environment, which wins: `num.partitions` is
 //! `WAYBILL_NUM_PARTITIONS` there. Relative paths are relative to the file. A new setting also goes into the
-//! [`Example`], from which `docs/configuration.md` is generated; tests check both.
+//! [`Example`], from which `docs/reference/configuration.md` is generated; tests check both.
 //!
 //! The whole file is checked, and all problems are reported together with their lines ([`Mistakes`]).
 

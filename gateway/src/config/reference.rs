@@ -1,4 +1,4 @@
-//! Tests that the examples have every setting with its default, and that `docs/configuration.md` says what they say. With
+//! Tests that the examples have every setting with its default, and that `docs/reference/configuration.md` says what they say. With
 //! `WAYBILL_CONFIG_RECORD=1` the tables of that page are written.
 
 use super::example::{Described, Example};
@@ -7,7 +7,7 @@ use super::{ConnectorConfig, NodeConfig};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration.md");
 const MARK: &str = "<!-- The rest is generated from docs/examples by gateway/src/config/reference.rs. -->\n";
 
 /// The settings that were looked up, and the configuration or its mistakes as text.
@@ -51,7 +51,10 @@ fn the_page_says_what_the_examples_say() {
     if std::env::var_os("WAYBILL_CONFIG_RECORD").is_some() {
         return std::fs::write(PAGE, [introduction, MARK, &generated].concat()).unwrap();
     }
-    assert!(recorded == generated, "docs/configuration.md is out of date: run this test with WAYBILL_CONFIG_RECORD=1");
+    assert!(
+        recorded == generated,
+        "docs/reference/configuration.md is out of date: run this test with WAYBILL_CONFIG_RECORD=1"
+    );
 }
 
 fn tables(example: &Example, settings: &[Described]) -> String {

@@ -9,7 +9,7 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use serde_json::{Value, json};
 use waybill_protocol::wire::versions::Api;
 
-const MANUAL: &str = include_str!("../../../docs/audit-log.md");
+const MANUAL: &str = include_str!("../../../docs/reference/audit-log.md");
 
 /// The lines so far that have these fields.
 pub fn lines(wanted: &Value) -> Vec<Value> {
@@ -24,7 +24,7 @@ pub fn lines(wanted: &Value) -> Vec<Value> {
 #[track_caller]
 pub fn expect_change(request: &str, (resource, action): (&str, &str)) -> Value {
     let is_its = |row: &str| row.starts_with(&format!("| `{resource}` |")) && row.contains(&format!("`{action}`"));
-    assert!(MANUAL.lines().any(is_its), "docs/audit-log.md lacks {resource} {action}");
+    assert!(MANUAL.lines().any(is_its), "docs/reference/audit-log.md lacks {resource} {action}");
     let found = lines(&json!({"request": request, "resource": resource, "action": action})).pop();
     found.unwrap_or_else(|| panic!("{request} has left no line of {resource} {action}"))
 }

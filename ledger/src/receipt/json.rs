@@ -1,4 +1,4 @@
-//! Renders a [`Story`] as JSON. `docs/receipts.md` lists the fields.
+//! Renders a [`Story`] as JSON. `docs/concepts/receipts.md` lists the fields.
 
 use super::{Event, Orderers, Story};
 use crate::witness::Countersignature;

@@ -1,6 +1,6 @@
 //! Receipts: files that prove what happened to offsets, and verify offline against the genesis alone.
 //!
-//! `docs/receipt-format.md` specifies all formats, and `compat-tests/receipt/verify.py` is an independent
+//! `docs/reference/receipt-format.md` specifies all formats, and `compat-tests/receipt/verify.py` is an independent
 //! implementation. Any change to what is accepted must be made in all three.
 //!
 //! | format | holds | written by | read by |

@@ -75,7 +75,7 @@ pub enum VerifyError {
 }
 
 impl VerifyError {
-    /// The reason as one word, as `docs/receipt-format.md` lists them.
+    /// The reason as one word, as `docs/reference/receipt-format.md` lists them.
     pub fn code(&self) -> &'static str {
         match self {
             VerifyError::Unreadable(_) => "unreadable",

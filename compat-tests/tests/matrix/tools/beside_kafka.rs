@@ -1,4 +1,4 @@
-//! `docs/beside-kafka.md`, with its files as they are: from acme's Apache Kafka through two MirrorMakers and Waybill to globex's.
+//! `docs/guides/beside-kafka.md`, with its files as they are: from acme's Apache Kafka through two MirrorMakers and Waybill to globex's.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::{PermissionsExt, symlink};

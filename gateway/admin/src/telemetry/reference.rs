@@ -1,9 +1,9 @@
-//! The catalogue of metrics. It is read from `docs/metrics.md`, so the manual and `# HELP` cannot differ.
+//! The catalogue of metrics. It is read from `docs/reference/metrics.md`, so the manual and `# HELP` cannot differ.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-const MANUAL: &str = include_str!("../../../../docs/metrics.md");
+const MANUAL: &str = include_str!("../../../../docs/reference/metrics.md");
 
 /// A row of the manual.
 #[derive(Clone, Copy, Debug)]
@@ -76,8 +76,8 @@ mod tests {
         assert_eq!(listed.len(), rows().count(), "a metric has two rows");
         let (unlisted, unused): (Vec<_>, Vec<_>) =
             (used.difference(&listed).collect(), listed.difference(&used).collect());
-        assert!(unlisted.is_empty(), "add a row of four cells to docs/metrics.md for {unlisted:#?}");
-        assert!(unused.is_empty(), "docs/metrics.md lists metrics that no source has: {unused:#?}");
+        assert!(unlisted.is_empty(), "add a row of four cells to docs/reference/metrics.md for {unlisted:#?}");
+        assert!(unused.is_empty(), "docs/reference/metrics.md lists metrics that no source has: {unused:#?}");
         for (name, before) in &found {
             let Metric { kind, help } = find(name).unwrap();
             let kinds = match before.trim_start_matches('(') {

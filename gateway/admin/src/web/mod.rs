@@ -1,4 +1,4 @@
-//! The web page: HTML rendered here, and a script that keeps it current. `docs/web.md` is its manual.
+//! The web page: HTML rendered here, and a script that keeps it current. `docs/guides/web.md` is its manual.
 //!
 //! ```text
 //! HTTP port, from loopback -> Host -------------------------> Viewer (operator) -> pages

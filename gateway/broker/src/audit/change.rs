@@ -18,7 +18,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// As in `("topic", "create", "orders")`. Each pair of the first two has a row in `docs/audit-log.md`.
+    /// As in `("topic", "create", "orders")`. Each pair of the first two has a row in `docs/reference/audit-log.md`.
     pub fn new(resource: &'static str, action: &'static str, name: impl Into<String>) -> Self {
         Change { event: Event::Change, resource, action, name: name.into(), details: Map::new() }
     }

@@ -1,4 +1,4 @@
-//! The format of a line. `docs/audit-log.md` describes it to those who read the log.
+//! The format of a line. `docs/reference/audit-log.md` describes it to those who read the log.
 
 use kafka_protocol::protocol::StrBytes;
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! Makes the test vectors of `docs/receipt-format.md`, and checks the verdict on each. With `WAYBILL_RECEIPT_RECORD=1` those that
+//! Makes the test vectors of `docs/reference/receipt-format.md`, and checks the verdict on each. With `WAYBILL_RECEIPT_RECORD=1` those that
 //! `compat-tests/receipt/vectors` lacks are written there. Recorded ones stay as they are, since receipts verify for good.
 
 use super::bundles::{eventful, told};

@@ -1,7 +1,7 @@
 //! The same requests go to Apache Kafka and to Waybill, and the answers are compared.
 //!
 //! Values are generated from a seed. `WAYBILL_SEED` chooses another, and `WAYBILL_KAFKA_JARS` the folder of another Kafka. Each
-//! difference that is allowed here stands in `docs/clients.md`.
+//! difference that is allowed here stands in `docs/reference/clients.md`.
 
 mod batches;
 mod patterns;

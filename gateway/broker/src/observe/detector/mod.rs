@@ -1,4 +1,4 @@
-//! The organisation's detector of unusual behaviour. The model is in `waybill-detector`, and `docs/detector.md` is the manual.
+//! The organisation's detector of unusual behaviour. The model is in `waybill-detector`, and `docs/concepts/detector.md` is the manual.
 //!
 //! ```text
 //! every node:  requests, pulls -> counters --+

@@ -1,4 +1,4 @@
-//! Turns what a ledger has recorded into events. `docs/events.md` lists their types and fields.
+//! Turns what a ledger has recorded into events. `docs/reference/events.md` lists their types and fields.
 
 use super::format::TYPES;
 use serde_json::{Value, json};
