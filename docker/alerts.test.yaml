@@ -1,4 +1,4 @@
-# Makes each alert of alerts.yaml fire, and sees it stay quiet: promtool test rules docker/alerts.test.yaml
+# Checks when each alert of alerts.yaml fires and when it does not: promtool test rules docker/alerts.test.yaml
 # Samples are one minute apart. `_` is a missing one, `1x5` is 1 and five more of it, `0+60x30` rises by 60 thirty times.
 rule_files: [alerts.yaml]
 
@@ -13,7 +13,7 @@ tests:
         eval_time: 4m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill}
-            exp_annotations: {summary: "acme does not answer"}
+            exp_annotations: {summary: "acme is down or unreachable"}
 
   - interval: 1m
     input_series:
@@ -25,7 +25,7 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill}
-            exp_annotations: {summary: "A replica of acme has stopped for good"}
+            exp_annotations: {summary: "A replica of acme has halted permanently"}
 
   - interval: 1m
     input_series:
@@ -49,7 +49,7 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, store: outbox}
-            exp_annotations: {summary: "acme cannot serve payloads that it has kept"}
+            exp_annotations: {summary: "acme has missing or corrupt payloads"}
 
   - interval: 1m
     input_series:
@@ -61,7 +61,7 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, store: inbox}
-            exp_annotations: {summary: "acme cannot serve payloads that it has kept"}
+            exp_annotations: {summary: "acme has missing or corrupt payloads"}
 
   - interval: 1m
     input_series:
@@ -73,7 +73,7 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, state: lost}
-            exp_annotations: {summary: "3 batches that the organisation of acme has sent are lost: `waybill payload lost` lists them"}
+            exp_annotations: {summary: "3 batches sent by the organisation of acme are lost: `waybill payload lost` lists them"}
 
   - interval: 1m
     input_series:
@@ -85,7 +85,7 @@ tests:
         eval_time: 12m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, kind: payloads-missing}
-            exp_annotations: {summary: "acme lacks batches of its organisation, and whoever may have them does not answer"}
+            exp_annotations: {summary: "acme lacks batches of its organisation, and cannot reach the nodes that may have them"}
 
   - interval: 1m
     input_series:
@@ -97,7 +97,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, store: outbox}
-            exp_annotations: {summary: "The outbox of acme does not work: its /readyz says why"}
+            exp_annotations: {summary: "The outbox of acme is failing: see /readyz"}
 
   - interval: 1m
     input_series:
@@ -126,12 +126,12 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, node: "2"}
-            exp_annotations: {summary: "Node 2 serves other bytes than it has sent"}
+            exp_annotations: {summary: "Node 2 serves payloads that do not match their commitments"}
       - alertname: WaybillWrongPayloads
         eval_time: 23m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, node: "2"}
-            exp_annotations: {summary: "Node 2 serves other bytes than it has sent"}
+            exp_annotations: {summary: "Node 2 serves payloads that do not match their commitments"}
 
   - interval: 1m
     input_series:
@@ -143,7 +143,7 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, sender: globex}
-            exp_annotations: {summary: "globex has changed a batch in more than compaction allows; acme keeps its earlier copy"}
+            exp_annotations: {summary: "globex has changed a batch beyond what compaction allows; acme keeps its earlier copy"}
 
   - interval: 1m
     input_series:
@@ -157,7 +157,7 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, kind: refused, node: "2"}
-            exp_annotations: {summary: "acme gets no payloads from node 2"}
+            exp_annotations: {summary: "acme cannot pull payloads from node 2"}
 
   - interval: 1m
     input_series:
@@ -171,7 +171,7 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, left: "2"}
-            exp_annotations: {summary: "Partitions leave node 2 as their primary again and again"}
+            exp_annotations: {summary: "Node 2 keeps being replaced as primary"}
 
   - interval: 1m
     input_series:
@@ -197,7 +197,7 @@ tests:
         eval_time: 11m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, journal: ledger, quantile: "0.99"}
-            exp_annotations: {summary: "The disk of acme takes long to sync, and each commit waits for it"}
+            exp_annotations: {summary: "The disk of acme syncs slowly, which delays every commit"}
 
   - interval: 1m
     input_series:
@@ -235,7 +235,7 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill}
-            exp_annotations: {summary: "acme is not ready: its /readyz says why"}
+            exp_annotations: {summary: "acme is not ready: see /readyz"}
 
   - interval: 1m
     input_series:
@@ -287,7 +287,7 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, kind: no-quorum}
-            exp_annotations: {summary: "acme reaches too few nodes for the system ledger"}
+            exp_annotations: {summary: "acme cannot reach a quorum of the system ledger"}
 
   - interval: 1m
     input_series:
@@ -311,7 +311,7 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill, kind: tasks-failed}
-            exp_annotations: {summary: "a background task of acme keeps failing"}
+            exp_annotations: {summary: "A background task of acme keeps failing"}
 
   - interval: 1m
     input_series:

@@ -1,4 +1,4 @@
-# Alerts for Prometheus. What each means, and what to do, is in docs/guides/monitoring.md.
+# Alerts for Prometheus. What each means, and what to do, is in docs/reference/monitoring.md.
 # Each has a test in alerts.test.yaml.
 #
 # A counter with labels appears with the value 1, which `increase` does not see: `X > 0 unless X offset 10m` catches that first event.
@@ -9,11 +9,11 @@ groups:
         expr: up{job="waybill"} == 0
         for: 1m
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is down or unreachable"
       - alert: WaybillReplicaHalted
         expr: waybill_replicas_halted_total > 0
         annotations:
-          summary: "A replica of {{ $labels.instance }} has stopped for good"
+          summary: "A replica of {{ $labels.instance }} has halted permanently"
       - alert: WaybillEquivocation
         expr: waybill_pbft_equivocations_total > 0
         annotations:
@@ -21,21 +21,21 @@ groups:
       - alert: WaybillPayloadsLost
         expr: waybill_connector_lost_payloads_total > 0 or increase(waybill_connector_corrupt_payloads_total[10m]) > 0
         annotations:
-          summary: "{{ $labels.instance }} cannot serve payloads that it has kept"
+          summary: "{{ $labels.instance }} has missing or corrupt payloads"
       - alert: WaybillBatchesLost
         expr: waybill_missing_batches{state="lost"} > 0
         annotations:
-          summary: "{{ $value }} batches that the organisation of {{ $labels.instance }} has sent are lost: `waybill payload lost` lists them"
+          summary: "{{ $value }} batches sent by the organisation of {{ $labels.instance }} are lost: `waybill payload lost` lists them"
       - alert: WaybillBatchesMissing
         expr: waybill_problem{kind="payloads-missing"} == 1
         for: 10m
         annotations:
-          summary: "{{ $labels.instance }} lacks batches of its organisation, and whoever may have them does not answer"
+          summary: "{{ $labels.instance }} lacks batches of its organisation, and cannot reach the nodes that may have them"
       - alert: WaybillStoreFailing
         expr: waybill_connector_store_failing == 1
         for: 1m
         annotations:
-          summary: "The {{ $labels.store }} of {{ $labels.instance }} does not work: its /readyz says why"
+          summary: "The {{ $labels.store }} of {{ $labels.instance }} is failing: see /readyz"
       - alert: WaybillKeyLost
         expr: increase(waybill_connector_lost_keys_total[10m]) > 0 or (waybill_connector_lost_keys_total > 0 unless waybill_connector_lost_keys_total offset 10m)
         annotations:
@@ -43,21 +43,21 @@ groups:
       - alert: WaybillWrongPayloads
         expr: increase(waybill_connector_wrong_payloads_total[10m]) > 0 or (waybill_connector_wrong_payloads_total > 0 unless waybill_connector_wrong_payloads_total offset 10m)
         annotations:
-          summary: "Node {{ $labels.node }} serves other bytes than it has sent"
+          summary: "Node {{ $labels.node }} serves payloads that do not match their commitments"
       - alert: WaybillRewriteRefused
         expr: waybill_cleaner_refused_batches_total > 0
         annotations:
-          summary: "{{ $labels.sender }} has changed a batch in more than compaction allows; {{ $labels.instance }} keeps its earlier copy"
+          summary: "{{ $labels.sender }} has changed a batch beyond what compaction allows; {{ $labels.instance }} keeps its earlier copy"
       - alert: WaybillCannotPull
         expr: increase(waybill_connector_pull_failures_total{kind!="behind"}[10m]) > 0
         for: 10m
         annotations:
-          summary: "{{ $labels.instance }} gets no payloads from node {{ $labels.node }}"
+          summary: "{{ $labels.instance }} cannot pull payloads from node {{ $labels.node }}"
       - alert: WaybillViewChanges
         expr: increase(waybill_pbft_view_changes_total[10m]) > 5
         for: 10m
         annotations:
-          summary: "Partitions leave node {{ $labels.left }} as their primary again and again"
+          summary: "Node {{ $labels.left }} keeps being replaced as primary"
       - alert: WaybillTransactionContradicted
         expr: increase(waybill_txn_contradictions_total[1h]) > 0
         annotations:
@@ -66,7 +66,7 @@ groups:
         expr: waybill_journal_sync_seconds{quantile="0.99"} > 0.1
         for: 10m
         annotations:
-          summary: "The disk of {{ $labels.instance }} takes long to sync, and each commit waits for it"
+          summary: "The disk of {{ $labels.instance }} syncs slowly, which delays every commit"
       - alert: WaybillDiskFills
         expr: waybill_disk_usable_bytes < 0.1 * waybill_disk_total_bytes
         for: 5m
@@ -80,7 +80,7 @@ groups:
         expr: waybill_ready == 0
         for: 5m
         annotations:
-          summary: "{{ $labels.instance }} is not ready: its /readyz says why"
+          summary: "{{ $labels.instance }} is not ready: see /readyz"
       - alert: WaybillClockOff
         expr: abs(waybill_clock_offset_seconds) > 10
         for: 1m
@@ -100,7 +100,7 @@ groups:
         expr: waybill_problem{kind="no-quorum"} == 1
         for: 1m
         annotations:
-          summary: "{{ $labels.instance }} reaches too few nodes for the system ledger"
+          summary: "{{ $labels.instance }} cannot reach a quorum of the system ledger"
       - alert: WaybillUnwritable
         expr: count without (partition) (waybill_partition_unwritable) > 0
         for: 1m
@@ -110,7 +110,7 @@ groups:
         expr: waybill_problem{kind="tasks-failed"} == 1
         for: 2m
         annotations:
-          summary: "a background task of {{ $labels.instance }} keeps failing"
+          summary: "A background task of {{ $labels.instance }} keeps failing"
       - alert: WaybillUnderReplicated
         expr: waybill_under_replicated_partitions > 0
         for: 10m

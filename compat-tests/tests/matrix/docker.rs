@@ -72,7 +72,7 @@ fn the_dashboard_and_the_alerts_ask_for_metrics_that_exist() {
     let panels = dashboard["panels"].as_array().expect("panels");
     let targets = panels.iter().filter_map(|panel| panel["targets"].as_array()).flatten();
     let alerts = fs::read_to_string(repository.join("docker/alerts.yaml")).expect("alerts");
-    let manual = fs::read_to_string(repository.join("docs/guides/monitoring.md")).expect("a manual");
+    let manual = fs::read_to_string(repository.join("docs/reference/monitoring.md")).expect("a manual");
     let names: Vec<&str> = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     assert!(names.len() > 5 && names.iter().all(|name| manual.contains(name)), "one of {names:?} is not in the manual");
     let conditions = alerts.lines().filter_map(|line| line.trim().strip_prefix("expr: "));
