@@ -18,6 +18,8 @@ const REDIRECT_FOR: Duration = Duration::from_secs(5);
 const OVERLAP_MS: u64 = 15_000;
 /// How long this node gets to reach an offset that a consumer may know from another gateway.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
+/// The same if it [may trail](Redirects::may_trail). Refusing too early makes the consumer repeat or skip records.
+const TRAILING_CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
 /// The most entries of each kind that are remembered. Forgetting one makes its wait begin again.
 const REMEMBERED_MAX: usize = 65_536;
 
@@ -60,16 +62,18 @@ impl Redirects {
 
     /// Whether clients may come from a gateway that is further than this one. For a learner that stays so: they can come much later.
     pub fn may_trail(&self, partition: &Partition) -> bool {
-        let ledger = partition.replica.ledger;
-        has_just_moved(&self.ledgers.consensus, ledger)
-            || last_move(&self.ledgers.consensus, ledger).is_some() && !partition.replica.progress().borrow().member
+        let (node, ledger) = (&self.ledgers.consensus, partition.replica.ledger);
+        // Clients can hear that this node leads before it does.
+        node.organisation().assignment(ledger).is_some_and(|assignment| assignment.leader != node.id())
+            || has_just_moved(node, ledger)
+            || last_move(node, ledger).is_some() && !partition.replica.progress().borrow().member
     }
 
     /// Whether an offset beyond the end has been asked for so long that no other gateway can have shown it.
     pub fn is_out_of_range(&self, partition: &Partition, offset: Offset) -> bool {
-        let ledger = partition.replica.ledger;
-        last_move(&self.ledgers.consensus, ledger).is_none()
-            || self.beyond_end.elapsed((ledger, offset)) > CATCH_UP_WITHIN
+        let patience = if self.may_trail(partition) { TRAILING_CATCH_UP_WITHIN } else { CATCH_UP_WITHIN };
+        self.ledgers.consensus.organisation_size() == 1
+            || self.beyond_end.elapsed((partition.replica.ledger, offset)) > patience
     }
 }
 
