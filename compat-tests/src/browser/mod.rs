@@ -87,6 +87,19 @@ impl Browser {
         self.act(("label", label, near), "value", json!({ "text": text }));
     }
 
+    /// Picks an option, or by its path a file, in the field whose label begins with `label`.
+    pub fn choose(&self, label: &str, choice: &str) {
+        self.act(("label", label, ""), "value", json!({ "text": choice }));
+    }
+
+    /// Drags a file from outside the browser, and drops it on the page.
+    pub fn drop_file(&self, file: &Path) {
+        let data = json!({ "items": [], "files": [file], "dragOperationsMask": 1 });
+        for step in ["dragEnter", "dragOver", "drop"] {
+            self.dev_tools("Input.dispatchDragEvent", json!({ "type": step, "x": 200, "y": 150, "data": data }));
+        }
+    }
+
     /// Presses keys, wherever the focus is.
     pub fn type_keys(&self, keys: &str) {
         let strokes =

@@ -90,6 +90,7 @@ fn says_whom_it_waits_for(organisations: &Organisations, awaited: &str) {
     for path in ["/", "/ui/topic?name=stuck"] {
         let page = get(organisations, path);
         assert!(page.contains("1 partition(s) cannot be written") && page.contains(awaited), "{page}");
+        assert!(!page.contains(">writable<"), "{page}");
     }
 }
 

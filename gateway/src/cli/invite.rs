@@ -6,14 +6,13 @@ use super::output::remark;
 use super::{NodeArguments, Reason, runtime, say};
 use std::time::{Duration, Instant};
 use waybill_admin::http::{Hex, InvitationOrder, Inviter};
+use waybill_admin::orders::Draft;
 use waybill_consensus::wall_ms;
 use waybill_gateway::credentials::NodeKeys;
-use waybill_ledger::address::to_dial;
 use waybill_ledger::calendar::{parse_utc, utc};
 use waybill_ledger::identity::Identity;
-use waybill_ledger::invitation::{Code, Invitation, Pin, VALID_MS_MAX};
+use waybill_ledger::invitation::VALID_MS_MAX;
 use waybill_types::network::Role;
-use waybill_types::{NetworkId, NodeEntry, OrgId};
 
 /// A script may have started the node a moment ago.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,34 +53,24 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
         (Some(identity), address)
     };
     let deadline = Instant::now() + START_TIMEOUT;
-    let Inviter { network: Hex(network), node: Hex(entry) } = loop {
+    let inviter: Inviter = loop {
         match runtime.block_on(get_json(&address, InvitationOrder::PATH)) {
             Err(_) if identity.is_some() && Instant::now() < deadline => std::thread::sleep(START_TIMEOUT / 50),
             answer => break answer?,
         }
     };
-    if core && org == entry.org {
-        return Err(format!("a further node has the role of {org}: leave out --core, or see `waybill role`"));
-    }
-    let pin = Pin::new(NetworkId(network), &entry.key);
-    let code = Code::generate(pin, dialled(&entry, &org)?).ok_or("the system's random number generator failed")?;
-    let invitation =
-        Invitation { key: code.key(), org, role: if core { Role::Core } else { Role::Member }, expires_ms };
+    let (entry, role) = (&inviter.node.0, if core { Role::Core } else { Role::Member });
+    let Draft { code, invitation, words, command } = inviter.draft(org, role, expires_ms)?;
     let signature = identity.as_ref().map(|identity| Hex(identity.sign_as(&entry.key, &invitation.signed().0)));
     let order = InvitationOrder::Issue { invitation: Hex(invitation.clone()), signature };
     let note = runtime.block_on(post_json(&address, InvitationOrder::PATH, &order))?;
     say(format_args!("{code}"))?;
-    let (guest, flags) = match (invitation.org == entry.org, core) {
-        (true, _) => ("the new node's machine".into(), " --address HOST:PORT"),
-        (false, true) => (invitation.org.to_string(), " --address HOST:PORT"),
-        (false, false) => (invitation.org.to_string(), ""),
-    };
+    let guest = if invitation.org == entry.org { "the new node's machine" } else { invitation.org.as_str() };
     remark(&format!(
         "\nWhoever has this code can join as {}, once, until {}. Send it to {guest}, to run:\n  \
-         waybill join CODE --dir DIR{flags}\nThat prints the same words as here, unless the code was replaced on its way:\n  {}\n{note}",
+         {command}\nThat prints the same words as here, unless the code was replaced on its way:\n  {words}\n{note}",
         invitation.org,
         utc(expires_ms),
-        invitation.words(&pin)
     ));
     if identity.is_none() {
         remark("A login does not stand for the root, so the guest will wait for your `waybill approve`.");
@@ -94,18 +83,4 @@ fn expiry(until: Option<String>) -> Result<u64, Reason> {
     let until_ms = parse_utc(&text).ok_or_else(|| format!("{text} is not a time: write it like 2027-01-31"))?;
     let fits = (now_ms..=now_ms + VALID_MS_MAX).contains(&until_ms);
     if fits { Ok(until_ms) } else { Err(format!("--until {text} is not within a week from now")) }
-}
-
-/// Where a guest dials the node.
-fn dialled(node: &NodeEntry, guest: &OrgId) -> Result<String, Reason> {
-    match (to_dial(&node.peer_address, *guest == node.org), *guest == node.org) {
-        (Some(address), false) => Ok(address.to_owned()),
-        (Some(address), true) => Ok(format!("internal:{address}")),
-        (None, true) => Err("this node has no address, so a new one cannot reach it: give it one that only your own \
-                             nodes dial, with `waybill address internal:HOST:PORT`"
-            .into()),
-        (None, false) => Err(format!(
-            "this node has no address, so {guest} cannot reach it: ask an organisation of the core to invite it"
-        )),
-    }
 }

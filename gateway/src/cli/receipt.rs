@@ -21,9 +21,6 @@ use waybill_protocol::batch::read_for_receipt;
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const EXPORT_PAUSE: Duration = Duration::from_millis(200);
 
-const CONVERTED: &str = ". Its line ends or its encoding were changed, perhaps by an editor or a mail program. A receipt must \
-                         arrive byte for byte: have it sent again in an archive";
-
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ReceiptCommand {
     /// Ask a running node for the receipt of one offset, of a range, or of a whole topic.
@@ -97,7 +94,7 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), Reason> {
     let name = arguments.file.display();
     let unreadable = |error| format!("{name}: {error}");
     let mut file = BufReader::new(File::open(&arguments.file).map_err(unreadable)?);
-    let remedy = if is_converted(file.fill_buf().map_err(unreadable)?) { CONVERTED } else { "" };
+    let remedy = receipt::remedy_if_converted(file.fill_buf().map_err(unreadable)?);
     let (genesis, changes) = Genesis::load_with_changes(&arguments.genesis()?).map_err(|error| error.to_string())?;
     let mut out = BufWriter::new(Stdout);
     let print = match (arguments.json, explains) {
@@ -135,14 +132,6 @@ impl VerifyArguments {
         };
         Ok(named.clone())
     }
-}
-
-/// Whether a file begins like a receipt with other line ends or in another encoding. The format allows neither.
-fn is_converted(start: &[u8]) -> bool {
-    const TITLE: &str = "waybill-receipt@v";
-    let ascii: Vec<u8> = start.iter().take(64).copied().filter(|byte| (1..0x80).contains(byte)).collect();
-    let is_intact = start.starts_with(TITLE.as_bytes()) && start.get(TITLE.len() + 1) != Some(&b'\r');
-    ascii.starts_with(TITLE.as_bytes()) && !is_intact
 }
 
 type Stories<'a> = &'a mut dyn Iterator<Item = Result<Story, VerifyError>>;

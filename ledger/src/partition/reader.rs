@@ -233,6 +233,12 @@ impl Reader {
         Ok(self.as_of_now(sent.into_iter().collect())?.pop())
     }
 
+    /// How many offsets and bytes were ordered at or after a time of the ledger. Deleted batches do not count.
+    pub fn sent_since(&self, time_ms: u64) -> Result<(u64, u64), ReadError> {
+        let Some(first) = self.first_entry(|timed| timed.entry.time_ms >= time_ms)? else { return Ok((0, 0)) };
+        Ok((self.log_end_offset().abs_diff(first.base_offset), self.bytes_sent_from(first.base_offset)?))
+    }
+
     /// The total size of the payloads that are not deleted.
     pub fn log_bytes(&self) -> Result<u64, ReadError> {
         Ok(self.bytes_sent_from(self.log_start_offset())?.saturating_sub(self.saved_bytes()?))

@@ -53,7 +53,7 @@ pub use orderers::Orderers;
 pub use step::Step;
 pub use story::{Event, Handover, Story};
 pub use summary::Summary;
-pub use text::ParseError;
+pub use text::{ParseError, remedy_if_converted};
 pub use verify::{VerifyError, verify};
 
 #[cfg(feature = "fuzzing")]

@@ -1,18 +1,15 @@
 //! Both doors of a `waybill node`: host names, sign-in, sessions, tokens and permissions.
 
-use std::fs;
-use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::sync::Arc;
 
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::librdkafka::{commit, create_topic};
-use waybill_compat_tests::organisations::{Organisations, free_port};
+use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire;
 
 use super::PASSWORD;
+use super::client::{Door, exchange, status};
 
 const APPROVE: &str = "/ui/access/approve";
 const REQUEST: &str = "partner=globex&topics=lab-*&access=read";
@@ -20,7 +17,7 @@ const REQUEST: &str = "partner=globex&topics=lab-*&access=read";
 #[test]
 fn the_doors_let_in_only_whom_they_should() {
     let organisations = Organisations::new();
-    let door = Door::configure(&organisations);
+    let door = Door::add_to(&organisations.config("acme"));
     let _nodes = organisations.start();
     let kafka = organisations.kafka("acme");
     for user in ["root", "bob"] {
@@ -39,8 +36,9 @@ fn the_doors_let_in_only_whom_they_should() {
     the_http_port_is_read_only_and_otherwise_unchanged(&organisations);
     strangers_get_only_the_sign_in_form(&door);
     users_see_and_change_what_kafka_lets_them(&door, &kafka);
+    the_forms_for_kafka_obey_acls(&door);
     changes_need_the_token_and_our_origin(&door);
-    long_lists_come_a_page_at_a_time(&door, &kafka);
+    long_lists_are_searched_sorted_and_paged(&door, &kafka);
     sessions_end(&door, &kafka);
 }
 
@@ -74,6 +72,13 @@ fn the_http_port_is_read_only_and_otherwise_unchanged(organisations: &Organisati
         "{page}"
     );
     assert_eq!(status(&plain(organisations, &format!("POST {APPROVE}"), "")), 405);
+    // Any site can make a browser post text, but not bytes.
+    for (kind, expected) in [("application/octet-stream", 200), ("text/plain", 403)] {
+        let headers = format!("Host: localhost\r\nOrigin: http://localhost\r\nContent-Type: {kind}\r\n");
+        let answer =
+            exchange(TcpStream::connect(organisations.http("acme")).unwrap(), "POST /ui/receipt/verify", &headers, "");
+        assert_eq!((status(&answer), answer.contains("proves nothing")), (expected, expected == 200), "{answer}");
+    }
     for (request, host, expected) in [
         ("GET /", "localhost:1234", 200),
         ("GET /", "[::1]", 200),
@@ -101,6 +106,7 @@ fn strangers_get_only_the_sign_in_form(door: &Door) {
         let answer = door.post("/ui/sign-in", "", form);
         assert!(answer.contains("Wrong user or password") && !answer.contains("set-cookie"), "{answer}");
     }
+    assert!(door.post("/ui/receipt/verify", "", "").contains("location: /ui/sign-in"));
     assert!(door.post(APPROVE, "", REQUEST).contains("location: /ui/sign-in"));
 }
 
@@ -125,7 +131,17 @@ fn users_see_and_change_what_kafka_lets_them(door: &Door, kafka: &str) {
     assert!(backlogs.contains("menus-readers") && !backlogs.contains("salaries"), "{backlogs}");
 
     assert!(!door.get("/ui/access", &bob).contains(APPROVE));
-    for action in [APPROVE, "/ui/access/decline", "/ui/holds/place", "/ui/holds/release", "/ui/holds/revoke"] {
+    for action in [
+        APPROVE,
+        "/ui/access/decline",
+        "/ui/holds/place",
+        "/ui/holds/release",
+        "/ui/holds/revoke",
+        "/ui/access/grant",
+        "/ui/access/revoke",
+        "/ui/network/invite",
+        "/ui/network/withdraw",
+    ] {
         door.post(action, &bob, &format!("{REQUEST}&topic=menus&token={token}"));
         let refused = door.get("/ui/access", &bob);
         assert!(refused.contains("Not done: <bdi>User:bob ") && refused.contains("super.users"), "{refused}");
@@ -136,10 +152,47 @@ fn users_see_and_change_what_kafka_lets_them(door: &Door, kafka: &str) {
     assert!(door.get("/", &bob).contains("User:bob from 127.0.0.1 may not Alter topic 'menus'"));
 
     wire::allow_describing_the_cluster(kafka, "User:carol");
-    for path in ["/ui/access", "/ui/alerts", "/ui/network"] {
+    for path in ["/ui/access", "/ui/users", "/ui/alerts", "/ui/network"] {
         assert_eq!((status(&door.get(path, &bob)), status(&door.get(path, &root))), (403, 200), "{path}");
     }
     assert!(!door.get("/", &bob).contains("notary"));
+}
+
+/// By now bob may only read `menus`, and do nothing with the cluster.
+fn the_forms_for_kafka_obey_acls(door: &Door) {
+    let ((bob, token), (root, root_token)) = (door.sign_in("bob"), door.sign_in("root"));
+    let acl = "principal=carol&allow=true&operation=All&pattern=Literal";
+    for resource in ["kind=Topic&resource=hr-*", "kind=Group&resource=menus-readers"] {
+        door.post("/ui/acls/create", &root, &format!("{acl}&{resource}&token={root_token}"));
+        assert!(door.get("/ui/users", &root).contains("Added the ACL"));
+    }
+    for (action, form, lacking) in [
+        ("topics/create", "topic=hr-reviews", "Create topic"),
+        ("topics/configure", "topic=menus&setting=retention.ms&value=1", "AlterConfigs topic"),
+        ("topics/partitions", "topic=menus&partitions=2", "Alter topic"),
+        ("topics/delete", "topic=menus&confirmation=menus", "Delete topic"),
+        ("groups/reset", "group=menus-readers&topic=menus&to=latest", "Read group"),
+        ("groups/reset", "group=salaries-readers&topic=salaries&to=latest", "Read topic"),
+        ("groups/delete", "group=menus-readers", "Delete group"),
+        ("users/password", "user=root&password=mine", "Alter the cluster"),
+        ("users/delete", "user=root", "Alter the cluster"),
+        ("acls/create", &format!("{acl}&kind=Cluster"), "Alter the cluster"),
+        ("acls/delete", &format!("{acl}&kind=Cluster"), "Alter the cluster"),
+    ] {
+        door.post(&format!("/ui/{action}"), &bob, &format!("{form}&token={token}"));
+        let page = door.get("/", &bob);
+        assert!(page.contains(&format!("User:bob from 127.0.0.1 may not {lacking}")), "{action}: {page}");
+    }
+    let topic = door.get("/ui/topic?name=menus", &bob);
+    assert!(
+        topic.contains("Browse records") && !topic.contains("data-change") && !topic.contains("retention.ms"),
+        "{topic}"
+    );
+    assert!(!door.get("/ui/groups", &bob).contains("menus-readers"));
+    assert!(!door.get("/ui/group?name=salaries-readers", &bob).contains(">salaries<"));
+    for path in ["/ui/group?name=menus-readers", "/ui/records?topic=salaries"] {
+        assert_eq!((status(&door.get(path, &bob)), status(&door.get(path, &root))), (404, 200), "{path}");
+    }
 }
 
 fn changes_need_the_token_and_our_origin(door: &Door) {
@@ -165,14 +218,21 @@ fn changes_need_the_token_and_our_origin(door: &Door) {
     assert!(page.contains("Approved the request of globex") && !page.contains("study 17"), "{page}");
 }
 
-fn long_lists_come_a_page_at_a_time(door: &Door, kafka: &str) {
+fn long_lists_are_searched_sorted_and_paged(door: &Door, kafka: &str) {
     for number in 0..52 {
         wire::set_read_acl(kafka, &format!("User:clerk-{number:02}"), "forms", true);
     }
     let (root, _) = door.sign_in("root");
-    for (query, rows, link) in [("", 50, "?q=clerk&amp;acls=2"), ("&acls=2", 2, "acls=1"), ("&acls=999", 2, "acls=1")] {
-        let page = door.get(&format!("/ui/access?q=clerk{query}"), &root);
-        assert!(page.matches("<bdi>User:clerk-").count() == rows && page.contains(link), "{query}: {page}");
+    for (query, first, rows, link) in [
+        ("", "00", 10, "?q=clerk&amp;acls=2"),
+        ("&acls=6", "50", 2, "acls=5"),
+        ("&acls=999", "50", 2, "acls=1"),
+        ("&acls-sort=-User&acls=2", "41", 10, "?q=clerk&amp;acls-sort=-User&amp;acls=3"),
+        ("&acls-sort=nothing&acls-q=K-5+FORMS", "50", 2, "acls-sort=User"),
+    ] {
+        let page = door.get(&format!("/ui/users?q=clerk{query}"), &root);
+        let shown: Vec<_> = page.split("<bdi>User:clerk-").skip(1).map(|rest| &rest[..2]).collect();
+        assert_eq!((shown[0], shown.len(), page.contains(link)), (first, rows, true), "{query}: {page}");
     }
 }
 
@@ -189,7 +249,7 @@ fn sessions_end(door: &Door, kafka: &str) {
 #[ignore = "needs Chromium"]
 fn a_browser_guards_its_cookie_and_is_signed_out_when_its_user_is_deleted() {
     let organisations = Organisations::new();
-    let door = Door::configure(&organisations);
+    let door = Door::add_to(&organisations.config("acme"));
     let _nodes = organisations.start();
     let kafka = &organisations.kafka("acme");
     wire::set_password(kafka, "bob", Some(PASSWORD));
@@ -206,70 +266,4 @@ fn plain(organisations: &Organisations, request: &str, host: &str) -> String {
     let address = organisations.http("acme");
     let host = if host.is_empty() { &address } else { host };
     exchange(TcpStream::connect(&address).unwrap(), request, &format!("Host: {host}\r\n"), "")
-}
-
-/// Returns the whole response, with its headers.
-fn exchange(mut stream: impl Read + Write, request: &str, headers: &str, body: &str) -> String {
-    let length = body.len();
-    let request = format!("{request} HTTP/1.1\r\n{headers}Connection: close\r\nContent-Length: {length}\r\n\r\n{body}");
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
-    response
-}
-
-fn status(response: &str) -> u16 {
-    response.split(' ').nth(1).unwrap().parse().unwrap()
-}
-
-/// Acme's `web.listener`.
-struct Door {
-    address: String,
-    tls: Arc<ClientConfig>,
-}
-
-impl Door {
-    fn configure(organisations: &Organisations) -> Self {
-        let made = rcgen::generate_simple_self_signed(["127.0.0.1", "console.acme.example"].map(String::from)).unwrap();
-        let keystore = made.signing_key.serialize_pem() + &made.cert.pem();
-        fs::write(organisations.config("acme").with_file_name("keystore.pem"), keystore).unwrap();
-        let address = format!("127.0.0.1:{}", free_port());
-        organisations
-            .configure("acme", "ssl.keystore.location = 'keystore.pem'\nsuper.users = 'User:root;User:ANONYMOUS'");
-        organisations.configure("acme", &format!("web.listener = '{address}'\nweb.hosts = 'proxy.example'"));
-        let mut roots = RootCertStore::empty();
-        roots.add(made.cert.der().clone()).unwrap();
-        #[allow(deprecated, reason = "rustls prefers a provider with post-quantum algorithms, and nodes use ring")]
-        let tls = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-        let tls = tls.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
-        Door { address, tls: Arc::new(tls.with_no_client_auth()) }
-    }
-
-    /// The cookie and the token of a new session.
-    fn sign_in(&self, user: &str) -> (String, String) {
-        let between = |text: &str, start: &str, end| {
-            let found = text.split_once(start).and_then(|(_, rest)| rest.split_once(end));
-            found.unwrap_or_else(|| panic!("no {start} in {text}")).0.to_owned()
-        };
-        let welcome = self.post("/ui/sign-in", "", &format!("user={user}&password={PASSWORD}"));
-        let cookie = between(&welcome, "set-cookie: ", ';');
-        let token = between(&self.get("/", &cookie), "name=\"token\" value=\"", '"');
-        (cookie, token)
-    }
-
-    fn get(&self, path: &str, cookie: &str) -> String {
-        self.ask(&format!("GET {path}"), &format!("Host: {}\r\nCookie: {cookie}\r\n", self.address), "")
-    }
-
-    fn post(&self, path: &str, cookie: &str, form: &str) -> String {
-        let headers = format!("Host: {0}\r\nOrigin: https://{0}\r\nCookie: {cookie}\r\n", self.address);
-        self.ask(&format!("POST {path}"), &headers, form)
-    }
-
-    fn ask(&self, request: &str, headers: &str, body: &str) -> String {
-        let connection = ClientConnection::new(self.tls.clone(), "127.0.0.1".try_into().unwrap()).unwrap();
-        let socket = TcpStream::connect(&self.address).unwrap();
-        socket.set_read_timeout(Some(LIMIT)).unwrap();
-        exchange(StreamOwned::new(connection, socket), request, headers, body)
-    }
 }

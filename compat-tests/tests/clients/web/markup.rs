@@ -45,10 +45,12 @@ fn markup_stays_text() {
     run(&network, "acme", &["access", "ask", "globex.price-*", "--purpose", "ours"]);
     run(&network, "globex", &["access", "decline", "acme", "price-*", "--reason", &markup("decline")]);
     wire::set_read_acl(acme, &format!("User:{}", markup("principal")), &markup("resource"), true);
-    let on_access = ["user", "description", "purpose", "decline", "principal", "resource"].map(markup);
+    let on_access = ["user", "description", "purpose", "decline"].map(markup);
     shows(&on_access);
     open("/ui/access");
     shows(&on_access);
+    open("/ui/users");
+    shows(&["principal", "resource"].map(markup));
 
     create_shared_topic(globex, "invoices", 1, &[("waybill.pull", "lazy")]);
     hold_every_batch(&data, &network, "globex", "invoices", &markup("contract"));
@@ -61,6 +63,14 @@ fn markup_stays_text() {
     commit(acme, &markup("group"), "orders", &[0]);
     open("/ui/backlogs");
     shows(&[markup("group")]);
+    open("/ui/groups");
+    browser.follow(&markup("group"));
+    shows(&[markup("group"), "Committed".into()]);
+    let mut record = keyed(&markup("key"), Some(&markup("value")));
+    record.headers.push((markup("name"), Some(markup("header").into())));
+    produce(acme, "orders", &[], &[record]);
+    open("/ui/records?topic=orders");
+    shows(&["key", "value", "name", "header"].map(markup));
 
     // Receipts quote other people's text as Rust's `Debug` does.
     let quoted = |field| format!("{:?}", markup(field));

@@ -1,8 +1,11 @@
 //! The web page, in Chromium and by hand.
 
+mod client;
 mod doors;
 mod markup;
+mod records;
 mod tour;
+mod work;
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! An operator's day on the page.
+//! Watching the exchange on the page, and deciding what waits.
 
 use waybill_compat_tests::binary;
 use waybill_compat_tests::browser::{Browser, ENTER, TAB};
@@ -24,8 +24,10 @@ fn an_operator_clicks_through_the_page() {
     assert!(network.log().contains(&address), "{}", network.log());
     browser.open(&address);
     browser.wait_for("read-only");
-    browser.wait_for("globex 1 of 1 node up May read 1 topic of ours");
+    browser.wait_for("globex core 1 of 1 up 1 topic");
     browser.wait_for("globex partner orders 1 record");
+    browser.follow("Network");
+    assert!(browser.text().contains("127.0.0.1:") && !browser.text().contains("127.0.0.1:0"), "{}", browser.text());
     a_delivery_and_its_receipt(&network, &browser);
 
     let web = &network.secured("acme").web;
@@ -61,7 +63,9 @@ fn a_delivery_and_its_receipt(network: &Network<'_>, browser: &Browser) {
 fn requests_are_approved_and_declined(network: &Network<'_>, browser: &Browser) {
     run(network, "acme", &["access", "offer", "lab-*", "--description", "blood counts"]);
     browser.follow("Access");
-    browser.wait_for("globex may read orders no end acme, when it created the topic");
+    browser.wait_for("globex may read orders no end");
+    browser.press_in("orders", "20");
+    browser.wait_for("when it created the topic");
     run(network, "globex", &["access", "ask", "acme.lab-*", "--write", "--purpose", "corrections"]);
     browser.fill_in("corrections", "Reason", "read only, ");
     run(network, "globex", &["access", "ask", "acme.lab-*", "--purpose", "study 17"]);
@@ -72,8 +76,8 @@ fn requests_are_approved_and_declined(network: &Network<'_>, browser: &Browser) 
 
     browser.fill_in("study 17", "End date", "01312099");
     browser.press_in("study 17", "Approve");
-    browser.wait_for("globex may read lab-* 2099-01-31 00:00 UTC acme");
-    assert!(browser.text().contains("signed by node 1 in block"));
+    browser.wait_for("globex may read lab-* 2099-01-31 00:00 UTC");
+    assert!(browser.text().contains("Signed by node 1 in block"));
     assert!(browser.text().contains("No partner is waiting"));
 }
 
@@ -123,12 +127,15 @@ fn held_batches_are_released_and_rejected(data: &Data, network: &Network<'_>, br
     for value in ["wrong", "right"] {
         produce(network.kafka("acme"), "payments", &[], &[keyed("k", Some(value))]);
     }
+    browser.follow("Topics");
+    browser.follow("payments");
+    browser.wait_for("Contract review (");
     browser.follow("Holds");
     browser.wait_for("needs a second look");
     browser.press_in("offsets 0", "Reject");
     browser.wait_for("The batch at offset 0 of payments is rejected.");
     browser.press_in("offsets 1", "Release");
-    browser.wait_for("No contract holds a batch.");
+    browser.wait_for("No contract has quarantined a batch.");
     assert_eq!(texts(&read_all(network.kafka("acme"), "payments", &[0], 1)), ["right"]);
 }
 
@@ -143,7 +150,7 @@ fn the_keyboard_is_enough(browser: &Browser) {
     };
     browser.follow("Overview");
     tab_to("Topics");
-    browser.wait_for("Offsets kept");
+    browser.wait_for("Throughput");
     browser.type_keys(&format!("/PAY{ENTER}"));
     browser.wait_until_gone("orders");
     browser.wait_for("payments");
@@ -160,6 +167,10 @@ fn it_fits_a_phone_in_light_and_dark(web: &str, browser: &Browser) {
         "/ui/topic?name=orders",
         "/ui/access",
         "/ui/alerts",
+        "/ui/users",
+        "/ui/groups",
+        "/ui/group?name=billing",
+        "/ui/records?topic=orders",
         "/ui/backlogs",
         "/ui/network",
         "/ui/receipt?topic=orders&partition=0&offset=0",

@@ -19,7 +19,6 @@ mod detector;
 mod erasures;
 mod events;
 mod health;
-mod invitations;
 mod losses;
 mod metrics;
 mod network;
@@ -31,14 +30,13 @@ mod routes;
 mod rules;
 mod takeovers;
 
-pub use crate::orders::{AccessChange, Deciding, Expecting, HoldOrder};
+pub use crate::orders::{AccessChange, Deciding, Expecting, HoldOrder, InvitationOrder, Inviter};
 pub use crate::wire::Hex;
 pub use backups::{BACKUP_PATH, Confirming};
 pub use browsers::may_be_rebound;
 pub use contracts::Installing;
 pub use delivery::DeliveryOrder;
 pub use erasures::Erasing;
-pub use invitations::{InvitationOrder, Inviter};
 pub use losses::GivingUp;
 pub use proposals::{ProposalOrder, Proposed};
 pub use routes::{Needs, Route, routes};
@@ -176,11 +174,11 @@ async fn answer(
             route.needs.check(&call)?;
             (route.handler)(call).await
         }
-        None if head.method != Method::GET => {
+        None if head.method != Method::GET && !web::dropped::is_upload(&head) => {
             Err(Refused(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here".into()))
         }
         None if connection.is_local() && web::loopback::serves(head.uri.path()) => {
-            Ok(web::loopback::answer(&port.site, head).await)
+            Ok(web::loopback::answer(&port.site, head, body).await)
         }
         None => Err(Refused::not_found(routes::HINT)),
     }
@@ -193,7 +191,7 @@ fn admit(port: &Port, route: Option<&Route>, connection: &Connection, head: &Par
         return Err(Refused::forbidden("a browser must use the node's IP address, localhost, or a name in web.hosts"));
     }
     // Browsers send `Origin`, and no web page may act as an operator.
-    if is_post && head.headers.contains_key(ORIGIN) {
+    if is_post && head.headers.contains_key(ORIGIN) && !web::dropped::is_upload(head) {
         return Err(Refused::forbidden("this is not for web pages: use the command line"));
     }
     if route.map_or(is_post, |route| route.trusts_loopback) && !connection.is_local() {

@@ -2,8 +2,8 @@
 
 use super::call::Call;
 use super::network::{check_nothing_is_lost, noted};
-use crate::orders::{Order, Told};
-use crate::reply::{Reply, json};
+use crate::orders::{Inviter, Order, Told};
+use crate::reply::{Refused, Reply, json};
 use crate::wire::Hex;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -77,6 +77,11 @@ pub(super) async fn tell(call: Call) -> Reply {
         waits_for,
     };
     json(&call.port.broker.proposals.pending().into_iter().map(proposed).collect::<Vec<_>>())
+}
+
+/// What `waybill invite` needs to make a code.
+pub(super) async fn inviter(call: Call) -> Reply {
+    json(&Inviter::of(&call.port.broker).map_err(Refused::conflict)?)
 }
 
 impl Order for ProposalOrder {

@@ -4,8 +4,7 @@ use super::call::Call;
 use super::{
     AccessChange, BACKUP_PATH, Confirming, Deciding, DeliveryOrder, Erasing, Expecting, Founding, GivingUp, HoldOrder,
     Installing, InvitationOrder, Planned, ProposalOrder, access, alerts, audit, backups, contracts, delivery, detector,
-    erasures, events, health, invitations, losses, metrics, network, partner_holds, proposals, receipts, rules,
-    takeovers,
+    erasures, events, health, losses, metrics, network, partner_holds, proposals, receipts, rules, takeovers,
 };
 use crate::orders::Order;
 use crate::reply::{Refused, Reply};
@@ -101,7 +100,7 @@ pub fn routes() -> Vec<Route> {
         get("/v1/rules", Cluster, rules::tell),
         post("/v1/rules", SuperUser("leave nodes out of a vote"), rules::leave_out),
         get(Status::PATH, Cluster, health::status),
-        get(InvitationOrder::PATH, Cluster, invitations::tell),
+        get(InvitationOrder::PATH, Cluster, proposals::inviter),
         order::<InvitationOrder>(InvitationOrder::PATH),
         get(ProposalOrder::PATH, Cluster, proposals::tell),
         order::<ProposalOrder>(ProposalOrder::PATH),

@@ -7,6 +7,7 @@ pub(crate) mod alerts;
 mod batches;
 mod error;
 mod holds;
+mod invitations;
 
 pub use access::AccessChange;
 pub(crate) use access::{describe, verb};
@@ -14,6 +15,7 @@ pub use alerts::Expecting;
 pub use batches::Deciding;
 pub(crate) use error::AccessError;
 pub use holds::HoldOrder;
+pub use invitations::{Draft, InvitationOrder, Inviter};
 
 use serde::Serialize;
 use serde_json::Value;

@@ -1,6 +1,7 @@
 //! What surrounds a page's content, and the sign-in form.
 
-use super::pages::{Page, Visit, Waiting};
+use super::dropped;
+use super::pages::{Page, Visit, Waiting, records};
 use super::request::{Fields, link};
 use super::secure::{SIGN_IN, SIGN_OUT};
 use super::sessions::Notice;
@@ -17,7 +18,10 @@ pub(super) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
         header.top {
             a.brand href="/" { img src="/ui/icon.svg" alt="" width="26" height="26"; "Waybill" }
             span.where { strong { (text(&ledgers.org)) } " · node " (ledgers.node.0) }
-            button #live type="button" title="Pause or resume live updates" hidden { "Live" }
+            // Each reading of records is a line in the audit log.
+            @if visit.uri.path() != records::PATH {
+                button #live type="button" title="Pause or resume live updates" hidden { "Live" }
+            }
             @if let Some(principal) = visit.viewer.principal() {
                 form method="post" action=(SIGN_OUT) {
                     input type="hidden" name="token" value=(visit.viewer.token());
@@ -31,7 +35,9 @@ pub(super) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
         (menu(visit))
         div #notice role="status" tabindex="-1" {
             @match notice {
-                Some(Notice::Done(done)) => p.good { (text(done)) },
+                Some(Notice::Done(done, secret)) => p.good {
+                    (text(done)) @if let Some(secret) = secret { " " code.secret { (secret) } }
+                },
                 Some(Notice::Refused(reason)) => p.bad { "Not done: " (text(reason)) },
                 None => {},
             }
@@ -45,6 +51,10 @@ pub(super) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
             h1 { (text(&page.title)) }
             (page.body)
         }
+        dialog #dropped aria-label="Verification of a receipt" data-action=(dropped::PATH) data-bytes-max=(dropped::BYTES_MAX) {
+            form method="dialog" { h2 { bdi {} } button { "Close" } }
+            div role="status" {}
+        }
     };
     document(&format!("{} · {}", page.title, ledgers.org), body)
 }
@@ -55,15 +65,18 @@ fn menu(visit: &Visit) -> Markup {
     let entries = [
         ("/", "Overview", 0, true),
         ("/ui/topics", "Topics", 0, true),
+        ("/ui/groups", "Groups", 0, true),
         ("/ui/backlogs", "Backlogs", 0, true),
         ("/ui/access", "Access", requests, sees_cluster),
+        ("/ui/users", "Users", 0, sees_cluster),
         ("/ui/alerts", "Alerts", alerts, sees_cluster),
         ("/ui/holds", "Holds", holds, true),
         ("/ui/receipt", "Receipts", 0, true),
         ("/ui/network", "Network", 0, sees_cluster),
     ];
     let here = match visit.uri.path() {
-        "/ui/topic" => "/ui/topics",
+        "/ui/topic" | records::PATH => "/ui/topics",
+        "/ui/group" => "/ui/groups",
         path => path,
     };
     html! {

@@ -1,31 +1,216 @@
-//! Tables, and long lists a page at a time.
+//! Tables and cards. A [`List`] of any length is searched, sorted and shown a page at a time.
+//!
+//! | field of the query | means |
+//! |---|---|
+//! | `q` | words to search for in every list of the page |
+//! | `NAME` | the page of the list with this name |
+//! | `NAME-q` | words to search for in that list |
+//! | `NAME-sort` | the label of a sort key, with `-` in front for descending order |
 
 use super::pages::Visit;
 use super::widgets::number;
 use maud::{Markup, html};
 
-pub(super) const ROWS_PER_PAGE: usize = 50;
+/// For a list that has a page to itself.
+const ROWS_ALONE: usize = 25;
+const ROWS_AMONG_OTHERS: usize = 10;
 
 /// A row's key and its cells. The script matches rows by key, so focus and typed text stay with their row when others come and go.
 pub(super) type Row<const N: usize> = (String, [Markup; N]);
 
-/// On a phone each row is a card, with the column names as labels.
-pub(super) fn table<const N: usize>(columns: [&str; N], rows: impl Iterator<Item = Row<N>>, empty: &str) -> Markup {
-    let rows: Vec<_> = rows.collect();
+/// Items in their default order, and what they can be found and sorted by. Only those on the page are rendered.
+pub(super) struct List<'a, T> {
+    visit: &'a Visit<'a>,
+    name: &'a str,
+    items: Vec<&'a T>,
+    keys: Vec<(&'static str, Key<'a, T>)>,
+    rows_per_page: usize,
+    has_own_search: bool,
+}
+
+enum Key<'a, T> {
+    Text(Box<dyn Fn(&T) -> String + 'a>),
+    Number(Box<dyn Fn(&T) -> u64 + 'a>),
+}
+
+impl<'a, T> List<'a, T> {
+    pub fn new(visit: &'a Visit, name: &'a str, items: &'a [T]) -> Self {
+        let (items, keys) = (items.iter().collect(), Vec::new());
+        List { visit, name, items, keys, rows_per_page: ROWS_AMONG_OTHERS, has_own_search: !visit.has_search.get() }
+    }
+
+    pub fn alone(self) -> Self {
+        List { rows_per_page: ROWS_ALONE, ..self }
+    }
+
+    /// Something to search and to sort by. In a table, the column with this label sorts by it.
+    pub fn text(mut self, label: &'static str, of: impl Fn(&T) -> String + 'a) -> Self {
+        self.keys.push((label, Key::Text(Box::new(of))));
+        self
+    }
+
+    /// Something to sort by, the largest first. It is computed only when the list is sorted by it.
+    pub fn number(mut self, label: &'static str, of: impl Fn(&T) -> u64 + 'a) -> Self {
+        self.keys.push((label, Key::Number(Box::new(of))));
+        self
+    }
+
+    pub fn table<const N: usize>(self, columns: [&str; N], empty: &str, row: impl Fn(&T) -> Row<N>) -> Markup {
+        let heads = columns.map(|column| self.head(column));
+        self.show(empty, |shown| table_with(columns, heads, shown.iter().map(|item| row(item)).collect()))
+    }
+
+    pub fn cards(self, empty: &str, card: impl Fn(&T) -> (String, Markup)) -> Markup {
+        let sorting = html! {
+            @if self.is_long() { p.sorting { "Sort by" @for (label, _) in &self.keys { " " (self.sort_link(label)) } } }
+        };
+        self.show(empty, |shown| html! { (sorting) (cards(shown.iter().map(|item| card(item)))) })
+    }
+
+    /// The page of items that the query asks for, with links to the pages around it.
+    pub fn show(mut self, empty: &str, render: impl FnOnce(&[&T]) -> Markup) -> Markup {
+        let (form, had_items) = (self.own_search(), !self.items.is_empty());
+        self.search();
+        self.sort();
+        let (count, size) = (self.items.len(), self.rows_per_page);
+        let pages = count.div_ceil(size).max(1);
+        let page = self.visit.query.number(self.name).unwrap_or(1).clamp(1, pages);
+        let (start, end) = ((page - 1) * size, count.min(page * size));
+        let link = |page: usize| self.link(&[(self.name, &page.to_string())]);
+        html! {
+            div.list id=(self.name) data-key=(self.name) {
+                (form)
+                @if count > 0 {
+                    (render(&self.items[start..end]))
+                } @else {
+                    p.empty { (if had_items { "Nothing matches your search." } else { empty }) }
+                }
+                @if pages > 1 {
+                    p.pager data-key="pager" {
+                        span { (number(start + 1)) "–" (number(end)) " of " (number(count)) }
+                        @if page > 2 { a href=(link(1)) { "First" } }
+                        @if page > 1 { a href=(link(page - 1)) rel="prev" { "Previous" } }
+                        @if page < pages { a href=(link(page + 1)) rel="next" { "Next" } }
+                        @if page + 1 < pages { a href=(link(pages)) { "Last" } }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Keeps the items for which each word is part of some text, in any case.
+    fn search(&mut self) {
+        let typed =
+            format!("{} {}", self.visit.query.text("q"), self.visit.query.text(&self.field("q"))).to_lowercase();
+        let words: Vec<_> = typed.split_whitespace().take(8).collect();
+        let texts = self.keys.iter().filter_map(|(_, key)| if let Key::Text(of) = key { Some(of) } else { None });
+        if !words.is_empty() && texts.clone().next().is_some() {
+            self.items.retain(|item| {
+                let text = Vec::from_iter(texts.clone().map(|of| of(item))).join(" ").to_lowercase();
+                words.iter().all(|word| text.contains(word))
+            });
+        }
+    }
+
+    fn sort(&mut self) {
+        let (wanted, descends) = self.order();
+        match self.keys.iter().find(|(label, _)| *label == wanted) {
+            Some((_, Key::Text(of))) => self.items.sort_by_cached_key(|item| of(item).to_lowercase()),
+            Some((_, Key::Number(of))) => self.items.sort_by_cached_key(|item| of(item)),
+            None => return,
+        }
+        if descends {
+            self.items.reverse();
+        }
+    }
+
+    fn order(&self) -> (&'a str, bool) {
+        let wanted = self.visit.query.text(&self.field("sort"));
+        wanted.strip_prefix('-').map_or((wanted, false), |label| (label, true))
+    }
+
+    fn head(&self, column: &str) -> Markup {
+        let (label, descends) = self.order();
+        let order = (label == column).then_some(if descends { "descending" } else { "ascending" });
+        html! { th scope="col" aria-sort=[order] { (self.sort_link(column)) } }
+    }
+
+    /// Only the label, if there is nothing to sort.
+    fn sort_link(&self, label: &str) -> Markup {
+        let Some((_, key)) = self.keys.iter().find(|(known, _)| *known == label && self.items.len() > 1) else {
+            return html! { (label) };
+        };
+        let (will_descend, arrow) = match self.order() {
+            (now, true) if now == label => (false, " ↓"),
+            (now, false) if now == label => (true, " ↑"),
+            _ => (matches!(key, Key::Number(_)), ""),
+        };
+        let order = format!("{}{label}", if will_descend { "-" } else { "" });
+        html! { a href=(self.link(&[(&self.field("sort"), &order), (self.name, "")])) { (label) (arrow) } }
+    }
+
+    fn own_search(&self) -> Markup {
+        let (field, query) = (self.field("q"), &self.visit.query);
+        let has_texts = self.keys.iter().any(|(_, key)| matches!(key, Key::Text(_)));
+        if !(self.has_own_search && has_texts && self.is_long()) && query.text(&field).is_empty() {
+            return html! {};
+        }
+        let kept: Vec<_> = query.pairs().filter(|(name, _)| *name != field && *name != self.name).collect();
+        search_form(&format!("#{}", self.name), &kept, (&field, query.text(&field)), "Search this list")
+    }
+
+    fn is_long(&self) -> bool {
+        self.items.len() > self.rows_per_page
+    }
+
+    fn field(&self, suffix: &str) -> String {
+        format!("{}-{suffix}", self.name)
+    }
+
+    fn link(&self, replaced: &[(&str, &str)]) -> String {
+        format!("{}#{}", self.visit.query.link_with(self.visit.uri.path(), replaced), self.name)
+    }
+}
+
+/// One search for all the lists that are rendered after it. Without it, each long list has its own.
+pub(super) fn search(visit: &Visit, label: &str) -> Markup {
+    visit.has_search.set(true);
+    let orders: Vec<_> = visit.query.pairs().filter(|(name, _)| name.ends_with("-sort")).collect();
+    search_form(visit.uri.path(), &orders, ("q", visit.query.text("q")), label)
+}
+
+pub(super) fn search_form(action: &str, kept: &[(&str, &str)], (field, typed): (&str, &str), label: &str) -> Markup {
+    // A field hides its form's property of the same name, so a link must not be able to choose one such as `childNodes`.
+    let is_ours = |name: &str| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
     html! {
-        @if rows.is_empty() {
-            p.empty { (empty) }
-        } @else {
-            div.table {
-                table {
-                    thead { tr { @for column in columns { th scope="col" { (column) } } } }
-                    tbody {
-                        @for (key, cells) in rows {
-                            tr data-key=(key) {
-                                @for (column, cell) in columns.iter().zip(cells) {
-                                    td data-label=(column) { div { (cell) } }
-                                }
-                            }
+        form role="search" action=(action) data-key="search" {
+            @for (name, value) in kept.iter().filter(|(name, _)| is_ours(name)) { input type="hidden" name=(name) value=(value); }
+            input type="search" name=(field) value=(typed) aria-label=(label) placeholder=(label) autocapitalize="none";
+            button { "Search" }
+        }
+    }
+}
+
+/// For rows that are few, or already one page of many.
+pub(super) fn table<const N: usize>(columns: [&str; N], rows: impl Iterator<Item = Row<N>>, empty: &str) -> Markup {
+    let (rows, heads) = (Vec::from_iter(rows), columns.map(|column| html! { th scope="col" { (column) } }));
+    if rows.is_empty() {
+        html! { p.empty { (empty) } }
+    } else {
+        table_with(columns, heads, rows)
+    }
+}
+
+/// On a phone each row is a card, with the column names as labels.
+fn table_with<const N: usize>(columns: [&str; N], heads: [Markup; N], rows: Vec<Row<N>>) -> Markup {
+    html! {
+        div.table {
+            table {
+                thead { tr { @for head in heads { (head) } } }
+                tbody {
+                    @for (key, cells) in rows {
+                        tr data-key=(key) {
+                            @for (column, cell) in columns.iter().zip(cells) { td data-label=(column) { div { (cell) } } }
                         }
                     }
                 }
@@ -34,61 +219,6 @@ pub(super) fn table<const N: usize>(columns: [&str; N], rows: impl Iterator<Item
     }
 }
 
-pub(super) fn cards(cards: impl Iterator<Item = (String, Markup)>, empty: &str) -> Markup {
-    let cards: Vec<_> = cards.collect();
-    html! {
-        @if cards.is_empty() { p.empty { (empty) } }
-        @for (key, card) in cards { article.card data-key=(key) { (card) } }
-    }
-}
-
-/// Shows the page of `items` that the query's `parameter` asks for, with links to the pages around it.
-pub(super) fn paged<T>(visit: &Visit, parameter: &str, items: &[T], show: impl FnOnce(&[T]) -> Markup) -> Markup {
-    let pages = items.len().div_ceil(ROWS_PER_PAGE).max(1);
-    let page = visit.query.number(parameter).unwrap_or(1).clamp(1, pages);
-    let (start, end) = ((page - 1) * ROWS_PER_PAGE, items.len().min(page * ROWS_PER_PAGE));
-    let link = |page: usize| visit.query.link_with(visit.uri.path(), parameter, &page.to_string());
-    html! {
-        (show(&items[start..end]))
-        @if pages > 1 {
-            p.pager data-key=(parameter) {
-                span { (number(start + 1)) "–" (number(end)) " of " (number(items.len())) }
-                @if page > 1 { a href=(link(page - 1)) rel="prev" { "Previous" } }
-                @if page < pages { a href=(link(page + 1)) rel="next" { "Next" } }
-            }
-        }
-    }
-}
-
-/// What the user typed to narrow a page's lists.
-pub(super) struct Search<'a> {
-    typed: &'a str,
-    words: Vec<String>,
-}
-
-impl<'a> Search<'a> {
-    pub fn of(visit: &'a Visit) -> Self {
-        let typed = visit.query.text("q");
-        Search { typed, words: typed.split_whitespace().take(8).map(str::to_lowercase).collect() }
-    }
-
-    /// Whether each word is part of one of these texts, in any case.
-    pub fn finds(&self, texts: &[&str]) -> bool {
-        self.words.iter().all(|word| texts.iter().any(|text| text.to_lowercase().contains(word)))
-    }
-
-    /// What to say about an empty list.
-    pub fn or_nothing(&self, empty: &'a str) -> &'a str {
-        if self.words.is_empty() { empty } else { "Nothing matches your search." }
-    }
-
-    pub fn form(&self, label: &str) -> Markup {
-        html! {
-            form role="search" data-key="search" {
-                input type="search" name="q" value=(self.typed) aria-label=(label) placeholder=(label)
-                    aria-keyshortcuts="/" autocapitalize="none";
-                button { "Search" }
-            }
-        }
-    }
+pub(super) fn cards(cards: impl Iterator<Item = (String, Markup)>) -> Markup {
+    html! { @for (key, card) in cards { article.card data-key=(key) { (card) } } }
 }

@@ -9,7 +9,8 @@
 //! # Invariants
 //! - Values reach HTML only through `maud`, which escapes them. The content security policy allows no inline script or style.
 //! - Pages find topics and groups only through a [`Viewer`], which asks the gate that Kafka requests pass.
-//! - GET changes nothing but to finish a sign-in, and no list on a page is unbounded.
+//! - GET changes nothing but to finish a sign-in, and to pull the batches of a lazy topic once the user has agreed.
+//! - No list on a page is unbounded.
 //!
 //! # Layout
 //! | module | holds |
@@ -21,11 +22,13 @@
 //! | [`viewer`] | what they may see and change |
 //! | [`pages`], [`actions`] | what is shown, and what buttons do |
 //! | [`layout`], [`widgets`], [`lists`] | markup that pages share |
-//! | [`decisions`] | who signed each rule for partners |
+//! | [`decisions`] | who signed each grant |
+//! | [`dropped`] | verifies receipts that are dropped on the page |
 //! | [`request`], [`response`] | host, cookies and forms; security headers and static files |
 
 mod actions;
 mod decisions;
+pub(crate) mod dropped;
 mod layout;
 mod lists;
 pub(crate) mod loopback;
@@ -47,7 +50,7 @@ pub(crate) use server::{Connection, Server};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use decisions::Decisions;
-use pages::{Visit, files};
+use pages::{Loaded, Visit, files, groups, records};
 use parking_lot::Mutex;
 use request::Fields;
 use sessions::Notice;
@@ -62,6 +65,8 @@ use waybill_tasks::{Tasks, spawn_blocking};
 
 /// Further requests wait, so that browsers cannot take many cores from the exchange.
 const RENDERING_MAX: usize = 2;
+/// Each dropped receipt and each page of records takes megabytes while it is read.
+const READING_MAX: usize = 4;
 
 /// A bound `web.listener`.
 #[derive(Debug)]
@@ -97,28 +102,41 @@ pub(crate) struct Site {
     broker: Arc<Broker>,
     decisions: Mutex<Decisions>,
     rendering: Arc<Semaphore>,
+    uploads: Arc<Semaphore>,
+    browsing: Semaphore,
 }
 
 impl Site {
     pub(crate) fn new(broker: Arc<Broker>) -> Arc<Self> {
-        Arc::new(Site { broker, decisions: Mutex::default(), rendering: Arc::new(Semaphore::new(RENDERING_MAX)) })
+        Arc::new(Site {
+            broker,
+            decisions: Mutex::default(),
+            rendering: Arc::new(Semaphore::new(RENDERING_MAX)),
+            uploads: Arc::new(Semaphore::new(READING_MAX)),
+            browsing: Semaphore::new(READING_MAX),
+        })
     }
 
     /// Renders on a blocking thread: pages read ledgers from disk, and verify receipts.
     async fn render(self: &Arc<Self>, viewer: Viewer, uri: Uri, notice: Option<Notice>) -> Response {
         let query = Fields::parse(uri.query().unwrap_or_default().as_bytes());
-        let files = match uri.path() {
-            "/ui/topic" => Box::pin(files::load(&self.broker, &viewer, &query)).await,
+        let loaded = match uri.path() {
+            "/ui/topic" => Loaded::Files(Box::pin(files::load(&self.broker, &viewer, &query)).await),
+            "/ui/groups" | "/ui/group" => Loaded::Groups(Box::pin(groups::load(&self.broker)).await),
+            records::PATH => {
+                let _turn = self.browsing.acquire().await;
+                Loaded::Records(Box::pin(records::load(&self.broker, &viewer, &query)).await)
+            }
             files::RECEIPT => {
                 let download = Box::pin(files::receipt(&self.broker, &viewer, &query)).await;
                 return download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason));
             }
-            _ => None,
+            _ => Loaded::Nothing,
         };
         let (site, permit) = (self.clone(), self.rendering.clone().acquire_owned().await);
         let rendered = spawn_blocking("web-page", move || {
             let _permit = permit;
-            pages::answer(&Visit::new(&site, &viewer, &uri), files, notice)
+            pages::answer(&Visit::new(&site, &viewer, &uri), loaded, notice)
         });
         let failed = |_| response::text(StatusCode::INTERNAL_SERVER_ERROR, "The page failed: see the node's log.");
         rendered.await.unwrap_or_else(failed)

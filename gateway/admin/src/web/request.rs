@@ -58,10 +58,19 @@ impl Fields {
         self.text(name).trim().parse().map_err(|_| format!("The {name} must be a whole number, 0 or more."))
     }
 
-    /// `path` with these fields as its query, one of them replaced.
-    pub fn link_with(&self, path: &str, name: &str, value: &str) -> String {
-        let others = self.0.iter().filter(|(known, _)| known != name).map(|(name, value)| (&**name, &**value));
-        link(path, &others.chain([(name, value)]).collect::<Vec<_>>())
+    /// Like [`Self::number`], for a field that may be left empty.
+    pub fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>, String> {
+        if self.text(name).trim().is_empty() { Ok(None) } else { self.number(name).map(Some) }
+    }
+
+    pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (&**name, &**value))
+    }
+
+    /// `path` with these fields as its query, some of them replaced. An empty value removes its field.
+    pub fn link_with(&self, path: &str, replaced: &[(&str, &str)]) -> String {
+        let others = self.pairs().filter(|(known, _)| replaced.iter().all(|(name, _)| known != name));
+        link(path, &Vec::from_iter(others.chain(replaced.iter().copied().filter(|(_, value)| !value.is_empty()))))
     }
 
     /// Where to go after a form. Anything but one of our own pages means the overview.

@@ -4,8 +4,8 @@ use super::provider::{Flow, ProviderClient};
 use super::request::{self, Fields, Host};
 use super::sessions::{Notice, Sessions, SignedIn};
 use super::viewer::Viewer;
-use super::{Connection, Site, actions, response, sign_in};
-use axum::body::to_bytes;
+use super::{Connection, Site, actions, dropped, response, sign_in};
+use axum::body::{Body, to_bytes};
 use axum::extract::{FromRequest, Request, State};
 use axum::http::header::{ALLOW, SET_COOKIE};
 use axum::http::request::Parts;
@@ -63,6 +63,7 @@ pub(super) fn router(
         .route(sign_in::TO_PROVIDER, any(wrong_method).get(sign_in::to_provider))
         .route(sign_in::FROM_PROVIDER, any(wrong_method).get(sign_in::from_provider))
         .route(SIGN_OUT, any(wrong_method).get(show).post(sign_out))
+        .route(dropped::PATH, any(wrong_method).get(show).post(verify))
         .fallback(any(wrong_method).get(show).post(change))
         .layer(from_fn_with_state(door.clone(), admit))
         .with_state(door)
@@ -111,15 +112,22 @@ async fn change(
     };
     let viewer = Viewer::user(&door.site.broker, &session, address, &head);
     let (user, path) = (session.user.user(), head.uri.path());
-    let notice = match actions::perform(&door.site.broker, &viewer, path, &form).await {
-        Ok(done) => {
-            tracing::info!(?user, %address, action = path, result = ?done, "a change on the web page");
-            Notice::Done(done)
+    let (notice, next) = match Box::pin(actions::perform(&door.site.broker, &viewer, path, &form)).await {
+        Ok(actions::Done { sentence, secret, next }) => {
+            tracing::info!(?user, %address, action = path, result = ?sentence, "a change on the web page");
+            (Notice::Done(sentence, secret), next)
         }
-        Err(reason) => Notice::Refused(reason),
+        Err(reason) => (Notice::Refused(reason), None),
     };
     *session.notice.lock() = Some(notice);
-    response::redirect(form.next())
+    response::redirect(next.as_deref().unwrap_or(form.next()))
+}
+
+async fn verify(State(door): Door, head: Parts, body: Body) -> Response {
+    match door.session(&head) {
+        Some(_) => dropped::verify(&door.site, body).await,
+        None => to_sign_in("/ui/receipt"),
+    }
 }
 
 async fn sign_out(State(door): Door, Posted { head, form }: Posted) -> Response {

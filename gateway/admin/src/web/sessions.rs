@@ -29,7 +29,8 @@ impl Credentials {
 
 /// The result of a change, shown once on the next page.
 pub(super) enum Notice {
-    Done(String),
+    /// With a secret for the user, which no log may have.
+    Done(String, Option<String>),
     Refused(String),
 }
 

@@ -18,7 +18,7 @@ use waybill_types::TopicId;
 
 pub(super) struct Viewer {
     naming: Naming,
-    /// None at the read-only door: an operator on the node's machine sees everything but files, and changes nothing.
+    /// None at the read-only door: an operator on the node's machine sees everything but records and files, and changes nothing.
     user: Option<User>,
 }
 
@@ -70,20 +70,45 @@ impl Viewer {
         self.naming.names().find_by_id(id).filter(|topic| self.sees(topic))
     }
 
+    /// What lists call a topic, if the viewer may see it.
+    pub fn usual_name(&self, name: &str) -> Option<String> {
+        let names = self.naming.names();
+        names.find(name).ok().filter(|topic| self.sees(topic)).map(|named| names.last_name_of(&named.topic))
+    }
+
     fn sees(&self, topic: &NamedTopic) -> bool {
         topic.has_ledgers() && self.user.as_ref().is_none_or(|user| user.acls.may_use(AclOperation::Describe, topic))
     }
 
-    /// Rules, requests, nodes and alerts need `Describe` on the cluster, as DescribeAcls does.
+    /// Grants, ACLs, requests, nodes and alerts need `Describe` on the cluster, as DescribeAcls does.
     pub fn sees_cluster(&self) -> Result<(), String> {
         self.user.as_ref().map_or(Ok(()), |user| user.on_cluster(AclOperation::Describe))
     }
 
     /// The names of files need `Read`, as records do.
     pub fn may_read(&self, topic: &NamedTopic) -> Result<&Session, String> {
-        let session = &self.user.as_ref().ok_or("Files are shown only to users who have signed in.")?.session;
+        let session =
+            &self.user.as_ref().ok_or("Records and files are shown only to users who have signed in.")?.session;
         let refusal = || format!("{} needs the permission Read on {}.", session.context.principal, topic.name);
         session.may_read(topic).then_some(session).ok_or_else(refusal)
+    }
+
+    /// Whether to offer a change of one of our own topics.
+    pub fn may_change(&self, topic: &NamedTopic, operation: AclOperation) -> bool {
+        topic.topic.owner == self.naming.ledgers.org && self.session().is_ok_and(|it| it.may_use(topic, operation))
+    }
+
+    pub fn sees_settings(&self, topic: &NamedTopic) -> bool {
+        self.user.as_ref().is_none_or(|user| user.acls.may_use(AclOperation::DescribeConfigs, topic))
+    }
+
+    pub fn may_change_group(&self, name: &str, operation: AclOperation) -> bool {
+        self.session().is_ok_and(|session| session.operations(ResourceKind::Group, name, &[operation]) != 0)
+    }
+
+    /// Passwords and ACLs need `Alter` on the cluster.
+    pub fn may_change_users(&self) -> bool {
+        self.user.as_ref().is_some_and(|user| user.on_cluster(AclOperation::Alter).is_ok() || user.session.may_share())
     }
 
     /// As for OffsetFetch.
@@ -110,7 +135,7 @@ impl Viewer {
         session.may_share().then_some(principal).ok_or_else(refusal)
     }
 
-    /// Releasing or rejecting a held batch needs `Alter` on its topic.
+    /// Releasing or rejecting a quarantined batch needs `Alter` on its topic.
     pub fn may_decide_batches(&self, topic: &NamedTopic) -> bool {
         self.user.as_ref().is_some_and(|user| user.acls.may_use(AclOperation::Alter, topic))
     }

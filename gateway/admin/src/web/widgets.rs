@@ -36,8 +36,55 @@ pub(super) fn text(value: impl Display) -> Markup {
     html! { bdi { (plain(&value.to_string())) } }
 }
 
+/// The same, with its line breaks.
+pub(super) fn lines(value: &str) -> Markup {
+    html! { pre { (Vec::from_iter(value.lines().map(plain)).join("\n")) } }
+}
+
 pub(super) fn topic_link(name: &str) -> Markup {
     html! { a href=(link("/ui/topic", &[("name", name)])) { (text(name)) } }
+}
+
+pub(super) fn group_link(name: &str) -> Markup {
+    html! { a href=(link("/ui/group", &[("name", name)])) { (text(name)) } }
+}
+
+pub(super) fn receipt_link(topic: &str, partition: u32, offset: i64) -> Markup {
+    let (partition, offset) = (partition.to_string(), offset.to_string());
+    html! { a href=(link("/ui/receipt", &[("topic", topic), ("partition", &partition), ("offset", &offset)])) { "Show receipt" } }
+}
+
+/// Lines of one cell. More than a few are folded behind a summary.
+pub(super) fn folded(lines: Vec<Markup>, summary: impl Display) -> Markup {
+    let all = html! { @for line in &lines { div { (line) } } };
+    html! { @if lines.len() <= 3 { (all) } @else { details { summary { (summary) } (all) } } }
+}
+
+/// A form that stays out of the way until its label is pressed.
+pub(super) fn panel(label: &str, body: Markup) -> Markup {
+    html! { details.panel data-key=(label) { summary { (label) } div.card { (body) } } }
+}
+
+/// A change that takes a second click.
+pub(super) fn confirmed(visit: &Visit, label: &str, action: &str, hidden: &[(&str, &str)]) -> Markup {
+    let button = html! { button.danger { "Yes, " (label.to_lowercase()) } };
+    html! { details { summary { (label) } (form(visit, action, hidden, button)) } }
+}
+
+/// A field with a few values, each with its label. The first is the default.
+pub(super) fn choice(label: &str, name: &str, options: &[(&str, &str)]) -> Markup {
+    html! { label { (label) select name=(name) { @for (value, label) in options { option value=(value) { (label) } } } } }
+}
+
+/// The optional end of a grant.
+pub(super) fn end_date(now_ms: u64) -> Markup {
+    let tomorrow = utc(now_ms + 24 * 60 * 60 * 1000);
+    html! {
+        label {
+            "End date (00:00 UTC; empty for none)"
+            input type="date" name="until" min=[tomorrow.split('T').next()] max="9999-12-31";
+        }
+    }
 }
 
 pub(super) fn section(title: &str, body: Markup) -> Markup {
@@ -95,6 +142,16 @@ pub(super) fn number(value: impl TryInto<u64>) -> String {
     grouped(value.try_into().unwrap_or(0))
 }
 
+/// `86 B`, `1.5 MB`.
+pub(super) fn size(bytes: u64) -> String {
+    let mut units = ["kB", "MB", "GB", "TB", "PB", "EB"].into_iter().zip(1..);
+    let fitting = units.find_map(|(unit, power)| {
+        let value = bytes as f64 / 1000_f64.powi(power);
+        (bytes >= 1000 && value < 999.95).then(|| format!("{value:.1} {unit}"))
+    });
+    fitting.unwrap_or_else(|| format!("{bytes} B"))
+}
+
 /// `1 topic`, `2 topics`.
 pub(super) fn count(value: impl TryInto<u64>, noun: &str) -> String {
     let value = number(value);
@@ -119,6 +176,7 @@ mod tests {
     fn numbers_and_times_are_easy_to_read() {
         assert_eq!([0, 999, 1_000, 12_345_678].map(number), ["0", "999", "1,000", "12,345,678"]);
         assert_eq!([999, 60_000, 3_660_000, 90_000_000].map(span), ["0 s", "1 min", "1 h 1 min", "1 d 1 h"]);
+        assert_eq!([999, 1_500, 999_999, u64::MAX].map(size), ["999 B", "1.5 kB", "1.0 MB", "18.4 EB"]);
         assert!(date(1_700_000_000_000).into_string().ends_with(">2023-11-14 22:13 UTC</time>"));
     }
 }

@@ -87,6 +87,17 @@ pub async fn change(
     IncrementalAlterConfigsResponse::default().with_responses(responses)
 }
 
+/// Sets one setting of a topic, or without a value restores its default.
+pub(super) async fn set(
+    session: &Session,
+    topics: &Topics,
+    topic: &str,
+    (name, value): (&str, Option<&str>),
+) -> Result<(), Failure> {
+    let change = [(name, if value.is_some() { SET } else { DELETE }, value)];
+    alter_topic(session, topics, topic, |now| changed(now, &change), false).await
+}
+
 fn parts(altered: Result<(), Failure>) -> (i16, Option<String>) {
     altered.map_or_else(|Failure { refusal, reason }| (refusal.code(), reason), |()| (0, None))
 }

@@ -37,7 +37,7 @@ pub async fn handle(session: &Session, topics: &Topics, request: CreatePartition
     CreatePartitionsResponse::default().with_results(results.await)
 }
 
-async fn add_partitions(
+pub(super) async fn add_partitions(
     session: &Session,
     topics: &Topics,
     wanted: &CreatePartitionsTopic,

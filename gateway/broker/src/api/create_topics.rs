@@ -56,7 +56,7 @@ pub async fn handle(session: &Session, topics: &Topics, request: CreateTopicsReq
 }
 
 /// What the response says of a topic.
-struct Created {
+pub(super) struct Created {
     id: Uuid,
     partitions: usize,
     replicas: usize,
@@ -74,7 +74,7 @@ fn configs(given: &[(String, String)], topics: &Topics) -> Vec<CreatableTopicCon
     configs.collect()
 }
 
-async fn create(
+pub(super) async fn create(
     session: &Session,
     topics: &Topics,
     topic: &CreatableTopic,

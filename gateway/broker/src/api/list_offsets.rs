@@ -27,8 +27,8 @@ use waybill_protocol::error::Refusal;
 use waybill_protocol::wire::versions::Api;
 use waybill_types::access::PartnerOperation;
 
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
+pub(super) const LATEST: i64 = -1;
+pub(super) const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 /// Kafka's earliest local offset, which for us equals the earliest.
 const EARLIEST_LOCAL: i64 = -4;

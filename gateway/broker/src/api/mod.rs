@@ -25,6 +25,7 @@ mod describe_quorum;
 mod describe_topic_partitions;
 mod describe_transactions;
 mod describe_user_scram_credentials;
+pub mod direct;
 mod elect_leaders;
 pub mod fetch;
 mod find_coordinator;

@@ -1,7 +1,8 @@
 //! The data paths. Produced batches are stored by the connector and announced on their partition's ledger
 //! ([`publish`]). Fetched batches are pulled from their sender and verified against the ledger ([`deliver`]). Receipts get them with their
-//! salts ([`disclose`]).
+//! salts ([`disclose`]), and the web page a few records at a time ([`browse`]).
 
+pub mod browse;
 pub mod deliver;
 pub mod disclose;
 pub mod publish;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
-use waybill_ledger::contract::may_write;
+use waybill_ledger::contract::{may_read, may_write};
 use waybill_node::contracts::payloads::Checker;
 use waybill_node::delivery::claims;
 use waybill_node::health::Quorums;
@@ -116,6 +117,22 @@ impl Exchange {
     /// Whether clients may know of more than this node has: it is not settled, or the partition has moved.
     pub fn may_trail(&self, partition: &Partition) -> bool {
         !self.is_settled(partition) || self.redirects.may_trail(partition)
+    }
+
+    /// Says why the organisation cannot read a partition now, if it cannot.
+    pub fn check_readable(&self, partition: &Partition) -> Result<(), Refusal> {
+        let (config, org) = (partition.config()?, &self.ledgers.org);
+        if !self.ledgers.trades {
+            return Err(Refusal::TopicDenied);
+        }
+        // The owner's rule allows it, but the partition has not applied that yet.
+        if !may_read(&config, org) {
+            return Err(Refusal::GatewayBehind);
+        }
+        if holds::pauses(&partition.topic, &config, org, PartnerOperation::Read) {
+            return Err(Refusal::PartnerHeld);
+        }
+        Ok(())
     }
 
     /// Says why the organisation cannot write to a partition now, if it cannot.

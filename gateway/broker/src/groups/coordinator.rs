@@ -28,12 +28,13 @@ use waybill_consensus::Clock;
 use waybill_consensus::node::Node;
 use waybill_groups::consumer::{self, Catalog, ConsumerHeartbeat, HeartbeatReply};
 use waybill_groups::group::{
-    Commit, Description, GroupMetadata, Heartbeat, Join, JoinRefusal, Joined, Leave, Left, Limits, MetadataError, Sync,
-    Synced, Token,
+    CONSUMER, Commit, Description, GroupMetadata, Heartbeat, Join, JoinRefusal, Joined, Leave, Left, Limits,
+    MetadataError, Sync, Synced, Token,
 };
 use waybill_groups::settings::Timing;
 use waybill_ledger::organisation::{self, Answer, Command, Configured, GROUP_NAME_BYTES_MAX, Organisation};
 use waybill_protocol::error::{GroupError, Refusal};
+use waybill_protocol::wire::request::consumer_assignment;
 use waybill_types::{Codec, NodeId};
 
 /// Requests that wait for one group's task.
@@ -74,6 +75,19 @@ pub struct Listed {
     pub protocol_type: String,
     /// Which protocol it speaks: "classic" or "consumer".
     pub kind: &'static str,
+}
+
+/// A member of a group's last completed generation.
+#[derive(Clone, Debug)]
+pub struct SavedMember {
+    /// Its `group.instance.id`, or else its member id.
+    pub name: String,
+    /// From its requests.
+    pub client_id: String,
+    /// Its address.
+    pub client_host: String,
+    /// Its partitions of each topic. Empty unless it is a consumer.
+    pub assigned: Vec<(String, Vec<i32>)>,
 }
 
 /// Deletes committed offsets of deleted topics, as Kafka does, until the node stops.
@@ -282,6 +296,23 @@ impl Coordinator {
             listed.extend(group.map(|(state, protocol_type)| Listed { name, state, protocol_type, kind }));
         }
         Ok(listed)
+    }
+
+    /// The members as of the last rebalance. Every node has them, not only the coordinator.
+    pub fn saved_members(&self, name: &str) -> Vec<SavedMember> {
+        let saved = self.ledger().group(name).and_then(|saved| as_classic(&saved).ok()).unwrap_or_default();
+        let are_consumers = saved.protocol_type.as_deref() == Some(CONSUMER);
+        let members = saved.members.into_iter().map(|member| {
+            let assignment = consumer_assignment(&member.assignment).filter(|_| are_consumers).unwrap_or_default();
+            let assigned = assignment.assigned_partitions.into_iter().map(|it| (it.topic.to_string(), it.partitions));
+            SavedMember {
+                name: member.instance_id.unwrap_or(member.member_id),
+                client_id: member.client_id,
+                client_host: member.client_host,
+                assigned: assigned.collect(),
+            }
+        });
+        members.collect()
     }
 
     /// The protocol type of a group without members and without a task, which can be listed without starting one. A

@@ -16,11 +16,17 @@ pub struct NoRandomness;
 
 /// A credential for a password, under a fresh salt. Takes milliseconds of hashing.
 pub fn derive(mechanism: ScramMechanism, password: &str) -> Result<ScramCredential, NoRandomness> {
+    let (salt, salted) = salt_anew(mechanism, password)?;
+    Ok(from_salted_password(mechanism, salt, SCRAM_ITERATIONS_MIN, &salted))
+}
+
+/// A fresh salt and the salted password, with the fewest iterations that are allowed.
+pub(crate) fn salt_anew(mechanism: ScramMechanism, password: &str) -> Result<(Bytes, Vec<u8>), NoRandomness> {
     let mut seed = [0; SALT_SEED_BYTES];
     SystemRandom::new().fill(&mut seed).map_err(|_| NoRandomness)?;
     let salt = salt(seed);
     let salted = salted_password(mechanism, password.as_bytes(), &salt, SCRAM_ITERATIONS_MIN);
-    Ok(from_salted_password(mechanism, salt, SCRAM_ITERATIONS_MIN, &salted))
+    Ok((salt, salted))
 }
 
 /// A salt in the form that Kafka's tools use (`ScramFormatter.secureRandomString`): a 130-bit number in base 36. Any

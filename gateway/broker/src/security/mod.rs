@@ -38,8 +38,8 @@ pub mod tls;
 mod turns;
 mod users;
 
-pub(crate) use credential::from_salted_password;
 pub use credential::{NoRandomness, derive};
+pub(crate) use credential::{from_salted_password, salt_anew};
 pub(crate) use logins::{Attempt, OnLogin};
 pub use logins::{LoginSettings, Logins};
 pub use scram_client::ScramClient;

@@ -125,6 +125,11 @@ impl Reconciler {
         Status { copying: known.copying, shortfall, failing: known.failing.clone(), refusing }
     }
 
+    /// Whether a topic with these settings refuses `acks=all`, because too few of our nodes could store a copy.
+    pub fn lacks_copies(&self, settings: &[(String, String)]) -> bool {
+        !self.connector.reaches_all_takers() && self.connector.lacks_takers(min_insync(settings))
+    }
+
     fn refusing(&self) -> Option<Refusing> {
         if self.connector.reaches_all_takers() {
             return None;

@@ -1,10 +1,11 @@
-//! Reads the records that a receipt shows.
+//! Reads the records that a receipt or the web page shows.
 
 use super::Canonical;
 use super::edit::parse_up_to;
 use super::records::read_varlong;
-use super::thin::WholeRecords;
+use super::thin::{WholeRecord, WholeRecords};
 use bytes::Bytes;
+use std::error::Error;
 use waybill_ledger::receipt::Record;
 
 /// The most records and headers of one batch, together. Each takes far more memory than its encoding.
@@ -15,7 +16,25 @@ pub fn read_for_receipt(batch: &Bytes) -> Result<Vec<Record>, String> {
     read(batch).map_err(|error| error.to_string())
 }
 
-fn read(batch: &Bytes) -> Result<Vec<Record>, Box<dyn std::error::Error>> {
+/// At most `count` records from an offset on. Offsets are relative to the batch, and only one record is in memory at a time.
+pub fn read_some<T>(
+    batch: &Canonical,
+    from: i64,
+    count: usize,
+    keep: impl Fn(Record) -> T,
+) -> Result<Vec<T>, Box<dyn Error + Send + Sync>> {
+    let wanted = WholeRecords::of(batch)?.filter(|it| !it.as_ref().is_ok_and(|it| i64::from(it.offset_delta) < from));
+    wanted.take(count).map(|whole| record(batch, whole?, ITEMS_MAX).map(&keep)).collect()
+}
+
+fn record(batch: &Canonical, whole: WholeRecord, headers_max: usize) -> Result<Record, Box<dyn Error + Send + Sync>> {
+    let (offset, bytes) = (whole.offset_delta.into(), Bytes::from(whole.bytes));
+    let (head, waybill_sandbox::Record { key, value, headers }) = parse_up_to(&bytes, headers_max, "receipts")?;
+    let timestamp_ms = batch.header.base_timestamp_ms.saturating_add(read_varlong(&mut &head[1..])?);
+    Ok(Record { offset, timestamp_ms, key, value, headers })
+}
+
+fn read(batch: &Bytes) -> Result<Vec<Record>, Box<dyn Error + Send + Sync>> {
     let batch = Canonical::from_stored(batch.clone())?;
     // Consumers refuse such a batch.
     batch.check_crc()?;
@@ -23,12 +42,9 @@ fn read(batch: &Bytes) -> Result<Vec<Record>, Box<dyn std::error::Error>> {
     let mut headers_left = ITEMS_MAX.checked_sub(batch.header.record_count as usize).ok_or_else(too_many)?;
     let (mut all, mut records) = (WholeRecords::of(&batch)?, Vec::new());
     for whole in &mut all {
-        let whole = whole?;
-        let (offset, bytes) = (whole.offset_delta.into(), Bytes::from(whole.bytes));
-        let (head, waybill_sandbox::Record { key, value, headers }) = parse_up_to(&bytes, headers_left, "receipts")?;
-        let timestamp_ms = batch.header.base_timestamp_ms.saturating_add(read_varlong(&mut &head[1..])?);
-        headers_left -= headers.len();
-        records.push(Record { offset, timestamp_ms, key, value, headers });
+        let record = record(&batch, whole?, headers_left)?;
+        headers_left -= record.headers.len();
+        records.push(record);
     }
     if all.is_at_end() { Ok(records) } else { Err("bytes after the last record".into()) }
 }

@@ -1,4 +1,4 @@
-// Keeps the page current, and sends its forms without leaving it. Everything else works without this script.
+// Keeps the page current, sends its forms without leaving it, and uploads dropped receipts. Everything else works without this script.
 
 const REFRESH_MS = 2000;
 const REFRESH_TIMEOUT_MS = 15000;
@@ -7,6 +7,7 @@ const CHANGE_TIMEOUT_MS = 60000;
 
 const live = document.getElementById("live");
 const notice = document.getElementById("notice");
+const dropped = document.getElementById("dropped");
 let paused = false;
 let changing = false;
 // Counts changes, so that a refresh which began before one cannot undo it on the screen.
@@ -53,11 +54,25 @@ function patch(old, fresh) {
   });
 }
 
+function leftForSignIn(request) {
+  const hasEnded = new URL(request.responseURL).pathname === "/ui/sign-in";
+  if (hasEnded) location.assign(request.responseURL);
+  return hasEnded;
+}
+
+function paragraph(className, textContent) {
+  return Object.assign(document.createElement("p"), { className, textContent });
+}
+
 function show(request, ids) {
-  // A redirect to another page means that the session has ended.
+  if (leftForSignIn(request)) return;
+  // A change may lead to another page, such as that of a new topic.
   if (new URL(request.responseURL).pathname !== location.pathname) {
-    location.assign(request.responseURL);
-    return;
+    history.pushState(null, "", request.responseURL);
+    addEventListener("popstate", () => location.reload());
+    document.title = request.response.title;
+    document.getElementById("content").replaceChildren();
+    scrollTo(0, 0);
   }
   const focused = document.activeElement;
   for (const id of ids) patch(document.getElementById(id), request.response.getElementById(id));
@@ -103,28 +118,66 @@ async function change(event) {
   try {
     const action = event.submitter?.getAttribute("formaction") ?? form.getAttribute("action");
     show(await load(action, new URLSearchParams(new FormData(form))), ["menu", "content", "notice"]);
+    if (notice.querySelector(".good")) form.reset();
   } catch (error) {
-    const message = document.createElement("p");
-    message.className = "bad";
-    message.textContent = `The change is not confirmed: ${error.message}. Reload the page to see where things stand.`;
-    notice.replaceChildren(message);
+    const message = `The change is not confirmed: ${error.message}. Reload the page to see where things stand.`;
+    notice.replaceChildren(paragraph("bad", message));
   }
   form.removeAttribute("aria-busy");
   changing = false;
   if (!form.isConnected) notice.focus({ preventScroll: true });
 }
 
+async function verify(files) {
+  const [file] = files;
+  const bytesMax = Number(dropped.dataset.bytesMax);
+  // Each file gets its own element, so a late answer cannot appear under another file's name.
+  const verdict = document.createElement("div");
+  verdict.append(paragraph("quiet", "Verifying…"));
+  dropped.querySelector("bdi").textContent = file.name;
+  dropped.lastElementChild.replaceChildren(verdict);
+  if (!dropped.open) dropped.showModal();
+  try {
+    if (files.length > 1) throw new Error("drop one receipt at a time");
+    if (file.size > bytesMax) throw new Error(`the page takes ${bytesMax >> 20} MiB. Use “waybill receipt verify”`);
+    const request = await load(dropped.dataset.action, new Blob([file], { type: "application/octet-stream" }));
+    if (!leftForSignIn(request)) verdict.replaceChildren(...request.response.body.childNodes);
+  } catch (error) {
+    verdict.replaceChildren(paragraph("bad", `Not checked: ${error.message}.`));
+  }
+}
+
+function drag(event) {
+  if (!event.dataTransfer.types.includes("Files")) return;
+  event.preventDefault();
+  if (event.type === "drop" && event.dataTransfer.files.length) verify([...event.dataTransfer.files]);
+}
+
+function choose({ target }) {
+  if (!target.files?.length) return;
+  verify([...target.files]);
+  target.value = "";
+}
+
 function shortcut(event) {
   if (event.key === "Escape") notice.replaceChildren();
   const search = document.querySelector("input[type=search]");
-  if (event.key === "/" && search && !event.target.matches("input, select") && !event.ctrlKey && !event.metaKey) {
+  if (event.key === "/" && search && !event.target.matches("input, select, textarea") && !event.ctrlKey && !event.metaKey) {
     event.preventDefault();
     search.select();
     search.focus();
   }
 }
 
-// The sign-in page has nothing to refresh.
+// The sign-in page has none of this.
+if (notice) {
+  document.addEventListener("submit", change);
+  document.addEventListener("keydown", shortcut);
+  document.addEventListener("dragover", drag);
+  document.addEventListener("drop", drag);
+  document.addEventListener("change", choose);
+}
+
 if (live) {
   live.hidden = false;
   showLive();
@@ -133,7 +186,5 @@ if (live) {
     if (paused) showState("paused", "Paused");
     else showLive();
   });
-  document.addEventListener("submit", change);
-  document.addEventListener("keydown", shortcut);
   setTimeout(refresh, REFRESH_MS);
 }

@@ -2,7 +2,7 @@
 
 use super::{Page, Unavailable, Visit, holds};
 use crate::web::actions::EXPECT;
-use crate::web::lists::{cards, paged};
+use crate::web::lists::{List, cards, search};
 use crate::web::widgets::{Tone, ago, badge, date, facts, form, number, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_broker::observe::alerts::{AlertView, rounded};
@@ -14,9 +14,10 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
     visit.viewer.sees_cluster().map_err(Unavailable::Forbidden)?;
     let (open, expected): (Vec<_>, Vec<_>) = visible(visit).into_iter().partition(|alert| alert.expected.is_none());
     let body = html! {
-        (paged(visit, "page", &open, |shown| list(visit, shown)))
+        (search(visit, "Kind, partner, user or topic"))
+        (list(visit, "page", &open))
         @if !expected.is_empty() {
-            (section("Marked as expected", paged(visit, "expected", &expected, |shown| list(visit, shown))))
+            (section("Marked as expected", list(visit, "expected", &expected)))
         }
     };
     Ok(Page::new("Alerts", body))
@@ -34,13 +35,26 @@ pub(super) fn open(visit: &Visit) -> Vec<Alert> {
     visible(visit).into_iter().filter(|alert| alert.expected.is_none()).collect()
 }
 
-pub(super) fn list(visit: &Visit, alerts: &[Alert]) -> Markup {
-    cards(alerts.iter().map(|alert| (alert.id.to_string(), card(visit, alert))), "There are no open alerts.")
+pub(super) fn few(visit: &Visit, alerts: &[Alert]) -> Markup {
+    cards(alerts.iter().map(|alert| (alert.id.to_string(), card(visit, alert))))
+}
+
+fn list(visit: &Visit, name: &str, alerts: &[Alert]) -> Markup {
+    List::new(visit, name, alerts)
+        .number("Time", |alert| alert.last_ms)
+        .text("Kind", |alert| format!("{} {}", alert.finding.kind, alert.finding.summary))
+        .text("Subject", |alert| view(visit, alert).subject().to_string())
+        .text("Topic", |alert| view(visit, alert).topic.unwrap_or_default())
+        .cards("There are no open alerts.", |alert| (alert.id.to_string(), card(visit, alert)))
+}
+
+fn view<'a>(visit: &Visit, alert: &'a Alert) -> AlertView<'a> {
+    AlertView::of(alert, &visit.ledgers().consensus, &visit.site.broker.naming.names())
 }
 
 fn card(visit: &Visit, alert: &Alert) -> Markup {
     let (finding, id) = (&alert.finding, alert.id.to_string());
-    let view = AlertView::of(alert, &visit.ledgers().consensus, &visit.site.broker.naming.names());
+    let view = view(visit, alert);
     let named = finding.topic.and_then(|topic| visit.viewer.topic_by_id(topic));
     let tone = match (&alert.expected, &finding.unusual) {
         (Some(_), _) => Tone::Neutral,

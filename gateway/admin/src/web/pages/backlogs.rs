@@ -1,32 +1,25 @@
 //! What each partner has not fetched yet, and what each consumer group has not read yet.
 
 use super::{Page, Visit};
-use crate::web::lists::{Search, paged, table};
-use crate::web::widgets::{Tone, badge, count, section, span, text, topic_link};
+use crate::web::lists::{List, search};
+use crate::web::widgets::{Tone, badge, count, group_link, section, span, text, topic_link};
 use maud::{Markup, html};
 use std::cmp::Reverse;
 use std::sync::Arc;
 use waybill_broker::observe::lag::{Backlog, Reader, Sample, Trend};
+use waybill_node::health;
 
 const CHART_MS: u64 = 10 * 60 * 1000;
 const CHART_WIDTH: u64 = 90;
 const CHART_HEIGHT: u64 = 20;
 
 pub(super) fn page(visit: &Visit) -> Page {
-    let search = Search::of(visit);
-    let found = visible(visit, |backlog| search.finds(&[name(&backlog.reader), &backlog.topic_name]));
     let (partners, groups): (Vec<_>, Vec<_>) =
-        found.into_iter().partition(|backlog| matches!(backlog.reader, Reader::Partner(_)));
-    let partners = paged(visit, "partners", &partners, |shown| {
-        list(visit, shown, search.or_nothing("No partner may read a topic that we write to."))
-    });
-    let groups = paged(visit, "groups", &groups, |shown| {
-        list(visit, shown, search.or_nothing("No consumer group has committed an offset."))
-    });
+        visible(visit, |_| true).into_iter().partition(|backlog| matches!(backlog.reader, Reader::Partner(_)));
     let body = html! {
-        (search.form("Partner, group or topic"))
-        (section("Not fetched by partners", partners))
-        (section("Not read by our consumer groups", groups))
+        (search(visit, "Partner, group or topic"))
+        (section("Not fetched by partners", list(visit, "partners", &partners, "No partner may read a topic that we write to.")))
+        (section("Not read by our consumer groups", list(visit, "groups", &groups, "No consumer group has committed an offset.")))
     };
     Page::new("Backlogs", body)
 }
@@ -44,17 +37,35 @@ pub(super) fn visible(visit: &Visit, filter: impl Fn(&Backlog) -> bool) -> Vec<A
     found
 }
 
-pub(super) fn list(visit: &Visit, backlogs: &[Arc<Backlog>], empty: &str) -> Markup {
-    let rows = backlogs.iter().map(|backlog| {
-        let kind = if matches!(backlog.reader, Reader::Partner(_)) { "partner" } else { "group" };
+pub(super) fn list(visit: &Visit, id: &str, backlogs: &[Arc<Backlog>], empty: &str) -> Markup {
+    let peers = health::peers(&visit.ledgers().consensus);
+    let is_offline = |reader: &Reader| {
+        let its = peers.iter().filter(|peer| matches!(reader, Reader::Partner(org) if *org == peer.org));
+        its.map(|peer| peer.connected).max() == Some(false)
+    };
+    let list = List::new(visit, id, backlogs)
+        .text("Reader", |backlog| name(&backlog.reader).to_owned())
+        .text("Topic", |backlog| backlog.topic_name.clone())
+        .number("Unread", |backlog| backlog.records)
+        .number("Behind by", |backlog| backlog.age(visit.now_ms).as_secs());
+    list.table(["Reader", "Topic", "Unread", "Behind by", "Trend"], empty, |backlog| {
+        let is_offline = is_offline(&backlog.reader);
         let trend = match backlog.trend(visit.now_ms) {
             _ if backlog.records == 0 => badge(Tone::Good, "up to date"),
             Trend::Growing => badge(Tone::Warning, "growing"),
-            Trend::Steady => badge(Tone::Neutral, "steady"),
-            Trend::Shrinking => badge(Tone::Good, "shrinking"),
+            // Retention moves the position of a partner that reads nothing.
+            Trend::Steady if !is_offline => badge(Tone::Neutral, "steady"),
+            Trend::Shrinking if !is_offline => badge(Tone::Good, "shrinking"),
+            _ => badge(Tone::Warning, "stalled"),
         };
         let cells = [
-            html! { (text(name(&backlog.reader))) " " small.quiet { (kind) } },
+            html! {
+                @match &backlog.reader {
+                    Reader::Partner(org) => { (text(org)) " " small.quiet { "partner" } },
+                    Reader::Group(group) => { (group_link(group)) " " small.quiet { "group" } },
+                }
+                @if is_offline { " " (badge(Tone::Bad, "offline")) }
+            },
             topic_link(&backlog.topic_name),
             html! { (count(backlog.records, "record")) },
             html! { (span(backlog.age(visit.now_ms).as_millis() as u64)) },
@@ -66,11 +77,10 @@ pub(super) fn list(visit: &Visit, backlogs: &[Arc<Backlog>], empty: &str) -> Mar
             },
         ];
         (format!("{:?} {}", backlog.reader, backlog.topic), cells)
-    });
-    table(["Reader", "Topic", "Unread", "Behind by", "Trend"], rows, empty)
+    })
 }
 
-fn name(reader: &Reader) -> &str {
+pub(super) fn name(reader: &Reader) -> &str {
     match reader {
         Reader::Partner(org) => org.as_str(),
         Reader::Group(group) => group,
@@ -97,7 +107,7 @@ mod tests {
     #[test]
     fn a_chart_is_scaled_to_the_last_ten_minutes() {
         let samples = [(0, 9_000), (100_000, 0), (700_000, 50), (900_000, 100)];
-        let history = samples.map(|(at_ms, records)| Sample { at_ms, records });
+        let history = samples.map(|(at_ms, records)| Sample { at_ms, records, position: 0 });
         assert_eq!(chart(&history, 1_000_000), "M0 20H45V10H75V0H90");
         assert_eq!(chart(&history[1..2], 100_000), "M0 20H90");
         assert_eq!(chart(&[], 0), "");

@@ -1,15 +1,15 @@
-//! Batches that a topic's contract holds.
+//! Batches that a topic's contract has quarantined.
 
 use super::Visit;
 use crate::web::actions::{REJECT_BATCH, RELEASE_BATCH};
-use crate::web::lists::{cards, paged};
+use crate::web::lists::List;
 use crate::web::widgets::{date, form, no_default_button, offsets, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_ledger::contract::{Hold, Holds};
 use waybill_node::names::NamedTopic;
 use waybill_types::{Offset, TopicId};
 
-/// A partition with held batches.
+/// A partition with quarantined batches.
 pub(super) struct Held {
     named: NamedTopic,
     partition: u32,
@@ -33,13 +33,14 @@ pub(super) fn held(visit: &Visit, only: Option<TopicId>) -> Vec<Held> {
 
 pub(super) fn list(visit: &Visit, held: &[Held]) -> Markup {
     let batches: Vec<_> = held.iter().flat_map(|held| held.holds.iter().map(move |batch| (held, batch))).collect();
-    let list = paged(visit, "batches", &batches, |batches| {
-        let each = batches.iter().map(|(held, (first, hold))| {
+    let list = List::new(visit, "batches", &batches)
+        .text("Topic", |(held, _)| held.named.name.clone())
+        .text("Sender", |(_, (_, hold))| hold.sender.to_string())
+        .number("Deadline", |(_, (_, hold))| hold.deadline_ms)
+        .cards("No contract has quarantined a batch.", |(held, (first, hold))| {
             (format!("{} {} {first}", held.named.name, held.partition), card(visit, held, *first, hold))
         });
-        cards(each, "No contract holds a batch.")
-    });
-    section("Batches held by contracts", list)
+    section("Quarantined batches", list)
 }
 
 fn card(visit: &Visit, Held { named, partition, .. }: &Held, first: Offset, hold: &Hold) -> Markup {

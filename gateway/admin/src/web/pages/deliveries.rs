@@ -3,7 +3,7 @@
 use super::Visit;
 use crate::web::lists::table;
 use crate::web::request::link;
-use crate::web::widgets::{Tone, ago, badge, count, offsets, text};
+use crate::web::widgets::{Tone, ago, badge, count, folded, offsets, receipt_link, text};
 use maud::{Markup, html};
 use std::error::Error;
 use waybill_ledger::audit::{self, Delivery, Query, Row};
@@ -23,13 +23,12 @@ pub(super) fn list(visit: &Visit, named: &NamedTopic, ledger: LedgerId) -> Marku
     let here = [("name", named.name.as_str()), ("partition", &partition)];
     let rows = batches.iter().rev().map(|batch| {
         let first = batch.first_offset.to_string();
-        let receipt = link("/ui/receipt", &[("topic", &named.name), ("partition", &partition), ("offset", &first)]);
         let cells = [
             html! { (offsets(batch.first_offset, batch.last_offset)) },
             html! { (ago(batch.sent_ms, visit.now_ms)) " by " (text(&batch.sender)) },
             html! { (count(batch.record_count, "record")) ", " (count(batch.size_bytes, "byte")) },
             receivers(visit, named, batch),
-            html! { a href=(receipt) { "Show receipt" } },
+            receipt_link(&named.name, ledger.partition, batch.first_offset),
         ];
         (first, cells)
     });
@@ -38,7 +37,7 @@ pub(super) fn list(visit: &Visit, named: &NamedTopic, ledger: LedgerId) -> Marku
         p.pager {
             @if before.is_some() { a href=(link("/ui/topic", &here)) { "Newest" } }
             @if let Some(older) = older {
-                a href=(visit.query.link_with("/ui/topic", "before", &older.to_string())) { "Older" }
+                a href=(visit.query.link_with("/ui/topic", &[("before", &older.to_string())])) { "Older" }
             }
         }
     }
@@ -71,16 +70,16 @@ fn newest(
 
 /// Each organisation that may read the batch, or of which the ledger says something.
 fn receivers(visit: &Visit, named: &NamedTopic, batch: &Row) -> Markup {
-    html! {
-        @for org in visit.system.roster().organisations_ever() {
-            @let reads = org.as_str() != batch.sender && named.topic.allows(org, PartnerOperation::Read, visit.now_ms);
-            @if let Some(delivery) = batch.organisations.get(org.as_str()) {
-                div { (text(org)) (steps(delivery)) }
-            } @else if reads {
-                div { (text(org)) " " (badge(Tone::Neutral, "not fetched")) }
-            }
+    let lines = visit.system.roster().organisations_ever().filter_map(|org| {
+        let reads = org.as_str() != batch.sender && named.topic.allows(org, PartnerOperation::Read, visit.now_ms);
+        match batch.organisations.get(org.as_str()) {
+            Some(delivery) => Some(html! { (text(org)) (steps(delivery)) }),
+            None => reads.then(|| html! { (text(org)) " " (badge(Tone::Neutral, "not fetched")) }),
         }
-    }
+    });
+    let (lines, received) = (Vec::from_iter(lines), batch.organisations.values().filter(|it| it.received.is_some()));
+    let summary = format!("{} of {} received", received.count(), lines.len());
+    folded(lines, summary)
 }
 
 /// The furthest step of a normal delivery, and everything out of the ordinary.

@@ -2,11 +2,11 @@
 
 use super::Visit;
 use crate::content::export_file;
-use crate::web::lists::{ROWS_PER_PAGE, Row, table};
+use crate::web::lists::{Row, search_form, table};
 use crate::web::request::{Fields, link};
 use crate::web::response;
 use crate::web::viewer::Viewer;
-use crate::web::widgets::{Tone, badge, date, number, section, text};
+use crate::web::widgets::{Tone, badge, date, folded, number, section, text};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_DISPOSITION;
 use axum::response::Response;
@@ -18,6 +18,7 @@ use waybill_broker::files::{Delivery, FileError, FileTopic, Listed, Listing, Pag
 use waybill_node::names::NamedTopic;
 
 pub(in crate::web) const RECEIPT: &str = "/ui/file/receipt";
+const ROWS_PER_PAGE: usize = 50;
 /// After this the rest of the topic's page is shown without its files.
 const LIST_WITHIN: Duration = Duration::from_secs(4);
 
@@ -52,12 +53,7 @@ pub(super) fn list(visit: &Visit, name: &str, files: &Files) -> Markup {
     let rows = folders.chain(page.files.iter().map(|file| row(name, topic, file)));
     let empty = if prefix.is_empty() { "There are no files." } else { "No file's name begins with that." };
     let body = html! {
-        form role="search" data-key="search" {
-            input type="hidden" name="name" value=(name);
-            input type="search" name="prefix" value=(prefix) aria-label="Name begins with" placeholder="Name begins with"
-                aria-keyshortcuts="/" autocapitalize="none";
-            button { "Search" }
-        }
+        (search_form("/ui/topic", &[("name", name)], ("prefix", prefix), "Name begins with"))
         (table(["Name", "Bytes", "Sender", "Sent", "Partners", "Proof"], rows, empty))
         p.pager data-key="files" {
             @if !prefix.is_empty() { a href=(to("", "")) { "All files" } }
@@ -85,19 +81,18 @@ pub(in crate::web) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fi
 
 fn row(name: &str, topic: &FileTopic, file: &Listed) -> Row<6> {
     let offset = file.offset.to_string();
-    let partners = html! {
-        @for (org, delivery) in topic.deliveries(file).unwrap_or_default() {
-            div {
-                (text(org)) " "
-                (match delivery {
-                    Delivery::Checked(_) => badge(Tone::Good, "received"),
-                    Delivery::Refused => badge(Tone::Bad, "refused"),
-                    Delivery::Due => badge(Tone::Warning, "not yet"),
-                    Delivery::Unread => badge(Tone::Neutral, "not read"),
-                })
-            }
-        }
-    };
+    let deliveries = Vec::from_iter(topic.deliveries(file).unwrap_or_default());
+    let received = deliveries.iter().filter(|(_, delivery)| matches!(delivery, Delivery::Checked(_))).count();
+    let lines = deliveries.iter().map(|(org, delivery)| {
+        let state = match delivery {
+            Delivery::Checked(_) => badge(Tone::Good, "received"),
+            Delivery::Refused => badge(Tone::Bad, "refused"),
+            Delivery::Due => badge(Tone::Warning, "not yet"),
+            Delivery::Unread => badge(Tone::Neutral, "not read"),
+        };
+        html! { (text(org)) " " (state) }
+    });
+    let partners = folded(lines.collect(), format!("{received} of {} received", deliveries.len()));
     let receipt = html! { a href=(link(RECEIPT, &[("topic", name), ("offset", &offset)])) { "Receipt" } };
     (
         offset,

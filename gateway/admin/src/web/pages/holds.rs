@@ -1,9 +1,9 @@
-//! Holds on partners. The page also lists the batches that contracts hold.
+//! Holds on partners. The page also lists the batches that contracts have quarantined.
 
 use super::{Page, Visit, batches};
 use crate::web::actions::{HOLD, RELEASE, REVOKE};
-use crate::web::lists::{cards, paged, table};
-use crate::web::widgets::{Tone, ago, badge, form, no_default_button, section, text, topic_link};
+use crate::web::lists::{List, search};
+use crate::web::widgets::{Tone, ago, badge, folded, form, no_default_button, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_node::holds::{self, Held, HoldScope};
 use waybill_node::names::NamedTopic;
@@ -13,15 +13,16 @@ use waybill_types::{LedgerId, OrgId};
 const REASON: &str = "Reason (every organisation sees it)";
 
 pub(super) fn page(visit: &Visit) -> Page {
-    let list = paged(visit, "page", &visible(visit), |shown| {
-        let each =
-            shown.iter().map(|(named, held)| (format!("{} {}", named.name, held.partner), card(visit, named, held)));
-        cards(each, "No partner is on hold.")
-    });
-    Page::new(
-        "Holds",
-        html! { (section("Partners on hold", list)) (batches::list(visit, &batches::held(visit, None))) },
-    )
+    let (search, all) = (search(visit, "Partner or topic"), visible(visit));
+    let list = List::new(visit, "page", &all)
+        .text("Partner", |(_, held)| held.partner.to_string())
+        .text("Topic", |(named, _)| named.name.clone())
+        .number("Time", |(_, held)| held.since_ms)
+        .cards("No partner is on hold.", |(named, held)| {
+            (format!("{} {}", named.name, held.partner), card(visit, named, held))
+        });
+    let quarantined = batches::list(visit, &batches::held(visit, None));
+    Page::new("Holds", html! { (search) (section("Partners on hold", list)) (quarantined) })
 }
 
 pub(super) fn count(visit: &Visit) -> usize {
@@ -66,11 +67,9 @@ pub(super) fn partners(visit: &Visit, named: &NamedTopic) -> Markup {
     let topic = &named.topic;
     let is_partner = |org: &&OrgId| **org != topic.owner && !scopes(visit, named, org).is_empty();
     let partners: Vec<_> = visit.system.roster().organisations().filter(is_partner).collect();
-    let list = paged(visit, "partners", &partners, |partners| {
-        let rows = partners.iter().map(|org| {
-            (org.to_string(), [text(org), reach(visit, named, org), control(visit, named, org, HoldScope::Pulls)])
-        });
-        table(["Partner", "Data", "Hold"], rows, "No partner has access.")
+    let list = List::new(visit, "partners", &partners).text("Partner", ToString::to_string);
+    let list = list.table(["Partner", "Data", "Hold"], "No partner has access.", |org| {
+        (org.to_string(), [text(org), reach(visit, named, org), control(visit, named, org, HoldScope::Pulls)])
     });
     html! {
         (list)
@@ -115,18 +114,16 @@ fn scope(scope: HoldScope) -> Markup {
 /// Reads only the partitions that are shown: a topic may have thousands.
 fn reach(visit: &Visit, named: &NamedTopic, partner: &OrgId) -> Markup {
     let ledgers: Vec<LedgerId> = named.topic.ledgers().collect();
-    paged(visit, "reach", &ledgers, |ledgers| {
+    let line = |ledger: &&LedgerId| {
         html! {
-            @for ledger in ledgers {
-                div {
-                    (text(partner))
-                    @match visit.ledgers().consensus.global().last_obtained(*ledger, partner) {
-                        Ok(Some(last)) => { " already has partition " (ledger.partition) " up to " strong { "offset " (last) } "." },
-                        Ok(None) => { " has nothing of partition " (ledger.partition) "." },
-                        Err(error) => { ": the ledger cannot be read: " (text(error)) },
-                    }
-                }
+            (text(partner))
+            @match visit.ledgers().consensus.global().last_obtained(**ledger, partner) {
+                Ok(Some(last)) => { " already has partition " (ledger.partition) " up to " strong { "offset " (last) } "." },
+                Ok(None) => { " has nothing of partition " (ledger.partition) "." },
+                Err(error) => { ": the ledger cannot be read: " (text(error)) },
             }
         }
-    })
+    };
+    let name = format!("reach-{}-{partner}", named.name);
+    List::new(visit, &name, &ledgers).show("", |shown| folded(shown.iter().map(line).collect(), "What it already has"))
 }

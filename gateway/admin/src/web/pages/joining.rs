@@ -1,18 +1,20 @@
 //! Changes of the network that wait for approval, and this node's invitations.
 //!
-//! There is no button: approving takes the organisation's root, which a login to the page must not stand for.
+//! No button approves: that takes the organisation's root, which a login to the page must not stand for.
 
 use super::Visit;
 use crate::status::{Approval, approvals, invitations};
-use crate::web::lists::{cards, paged, table};
-use crate::web::widgets::{Tone, badge, section, text};
+use crate::web::actions::{INVITE, UNINVITE};
+use crate::web::lists::List;
+use crate::web::widgets::{Tone, badge, choice, confirmed, form, panel, section, text};
 use maud::{Markup, html};
 
 /// Nothing if there are none, or with `only_ours` none that waits for our organisation.
 pub(super) fn pending(visit: &Visit, only_ours: bool) -> Markup {
     let mut all = approvals(&visit.site.broker);
     all.retain(|approval| approval.needs_us || !only_ours);
-    let list = paged(visit, "approvals", &all, |shown| cards(shown.iter().map(|it| (it.words.clone(), card(it))), ""));
+    let list = List::new(visit, "approvals", &all).text("Organisation", |it| it.organisation.clone());
+    let list = list.cards("", |it| (it.words.clone(), card(it)));
     html! { @if !all.is_empty() { (section("Waiting for approval", list)) } }
 }
 
@@ -32,13 +34,26 @@ fn card(Approval { organisation, change, words, proposed_by, waits_for, needs_us
 
 /// Nothing if there are none.
 pub(super) fn invited(visit: &Visit) -> Markup {
-    let all = invitations(&visit.site.broker);
-    let list = paged(visit, "invitations", &all, |shown| {
-        let rows = shown.iter().map(|it| {
-            let state = format!("{} {} {}", it.state, if it.state == "open" { "until" } else { "at" }, it.time);
-            (it.words.clone(), [text(&it.organisation), text(state), text(&it.words)])
-        });
-        table(["Invited", "Code", "Words"], rows, "")
+    let mut all = invitations(&visit.site.broker);
+    all.sort_by_key(|it| it.state != "open");
+    let may_withdraw = visit.viewer.may_decide_for_partners().is_ok();
+    let list = List::new(visit, "invitations", &all).text("Invited", |it| it.organisation.clone());
+    let list = list.text("Code", |it| it.state.clone()).table(["Invited", "Code", "Words", ""], "", |it| {
+        let (is_open, hidden) = (it.state == "open", [("partner", &*it.organisation)]);
+        let state = format!("{} {} {}", it.state, if is_open { "until" } else { "at" }, it.time);
+        let withdrawal = html! { @if is_open && may_withdraw { (confirmed(visit, "Withdraw", UNINVITE, &hidden)) } };
+        (it.words.clone(), [text(&it.organisation), text(state), text(&it.words), withdrawal])
     });
     html! { @if !all.is_empty() { (section("Invitations", list)) } }
+}
+
+/// The form that makes an invitation's code, if the viewer may.
+pub(super) fn inviting(visit: &Visit) -> Markup {
+    let controls = html! {
+        label { "Organisation" input name="partner" autocapitalize="none" required; }
+        (choice("Joins as", "joins-as", &[("member", "a member"), ("core", "part of the core")]))
+        button.primary { "Create a code" }
+        p.quiet { "The core orders the network's ledgers and approves who joins. A member keeps only its own topics and those shared with it." }
+    };
+    html! { @if visit.viewer.may_decide_for_partners().is_ok() { (panel("Invite", form(visit, INVITE, &[], controls))) } }
 }

@@ -6,15 +6,22 @@ mod backlogs;
 mod batches;
 mod deliveries;
 pub(super) mod files;
+mod grants;
+mod group;
+pub(super) mod groups;
 mod holds;
 mod joining;
 mod network;
 mod overview;
-mod receipt;
+mod partitions;
+pub(super) mod receipt;
+pub(super) mod records;
 mod requests;
+mod settings;
 mod topic;
 mod topics;
 mod unwritable;
+mod users;
 
 use super::request::Fields;
 use super::sessions::Notice;
@@ -24,7 +31,7 @@ use super::{Site, layout, response};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use maud::{Markup, html};
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use waybill_ledger::contract::SystemState;
 use waybill_node::health::Unwritable;
@@ -36,6 +43,8 @@ pub(super) struct Visit<'a> {
     pub viewer: &'a Viewer,
     pub uri: &'a Uri,
     pub query: Fields,
+    /// Whether the page has one search for all its lists.
+    pub has_search: Cell<bool>,
     system: Arc<SystemState>,
     now_ms: u64,
     waiting: OnceCell<Waiting>,
@@ -58,6 +67,7 @@ impl<'a> Visit<'a> {
             viewer,
             uri,
             query,
+            has_search: Cell::new(false),
             system: ledgers.system(),
             now_ms: ledgers.now_ms(),
             waiting: OnceCell::new(),
@@ -105,18 +115,30 @@ enum Unavailable {
     NotFound(String),
 }
 
-pub(super) fn answer(visit: &Visit, files: Option<files::Files>, notice: Option<Notice>) -> Response {
-    let page = match visit.uri.path() {
-        "/" => Ok(overview::page(visit)),
-        "/ui/topics" => Ok(topics::page(visit)),
-        "/ui/topic" => topic::page(visit, files),
-        "/ui/access" => access::page(visit),
-        "/ui/backlogs" => Ok(backlogs::page(visit)),
-        "/ui/alerts" => alerts::page(visit),
-        "/ui/holds" => Ok(holds::page(visit)),
-        "/ui/network" => network::page(visit),
-        "/ui/receipt" => Ok(receipt::page(visit)),
-        receipt::FILE => match receipt::file(visit) {
+/// What a page needs from other tasks or nodes. It is awaited before the page is rendered.
+pub(super) enum Loaded {
+    Nothing,
+    Files(Option<files::Files>),
+    Groups(groups::States),
+    Records(Result<records::Browsed, String>),
+}
+
+pub(super) fn answer(visit: &Visit, loaded: Loaded, notice: Option<Notice>) -> Response {
+    let page = match (visit.uri.path(), loaded) {
+        ("/", _) => Ok(overview::page(visit)),
+        ("/ui/topics", _) => Ok(topics::page(visit)),
+        ("/ui/topic", Loaded::Files(files)) => topic::page(visit, files),
+        (records::PATH, Loaded::Records(browsed)) => records::page(visit, browsed),
+        ("/ui/groups", Loaded::Groups(states)) => Ok(groups::page(visit, &states)),
+        ("/ui/group", Loaded::Groups(states)) => group::page(visit, &states),
+        ("/ui/access", _) => access::page(visit),
+        ("/ui/users", _) => users::page(visit),
+        ("/ui/backlogs", _) => Ok(backlogs::page(visit)),
+        ("/ui/alerts", _) => alerts::page(visit),
+        ("/ui/holds", _) => Ok(holds::page(visit)),
+        ("/ui/network", _) => network::page(visit),
+        ("/ui/receipt", _) => Ok(receipt::page(visit)),
+        (receipt::FILE, _) => match receipt::file(visit) {
             Ok(file) => return file,
             Err(reason) => Err(Unavailable::NotFound(reason)),
         },

@@ -1,12 +1,13 @@
 //! Organisations and their nodes.
 
 use super::{Page, Unavailable, Visit, joining};
-use crate::web::lists::{paged, table};
+use crate::web::lists::{List, search};
 use crate::web::request::link;
 use crate::web::widgets::{Tone, badge, count, date, facts, section, text};
 use maud::{Markup, html};
 use waybill_node::health;
 use waybill_node::names::NamedTopic;
+use waybill_types::OrgId;
 use waybill_types::access::PartnerOperation;
 
 pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
@@ -18,6 +19,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
             ("Founded", date(genesis.created_ms)),
             ("Rules in force", text(visit.system.rules())),
         ]))
+        div.tools { (search(visit, "Organisation")) (joining::inviting(visit)) }
         (joining::pending(visit, false))
         (joining::invited(visit))
         (section("Organisations", organisations(visit, &visit.viewer.topics())))
@@ -26,64 +28,73 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
     Ok(Page::new("Network", body))
 }
 
-/// A card for each organisation that we link to: whether its nodes are reachable, and which of `topics` it has to do with.
+/// Whether each organisation's nodes are reachable, and which of `topics` it has to do with. Those with nodes down come first.
 pub(super) fn organisations(visit: &Visit, topics: &[NamedTopic]) -> Markup {
-    let (ledgers, roster) = (visit.ledgers(), visit.system.roster());
-    let peers = health::peers(&ledgers.consensus);
-    html! {
-        div.grid {
-            @for org in roster.organisations().filter(|org| peers.iter().any(|peer| peer.org == **org)) {
-                @let nodes = roster.nodes_of(org);
-                @let up = peers.iter().filter(|peer| peer.org == *org && peer.connected).count();
-                @let tone = if up == nodes.len() { Tone::Good } else if up > 0 || !roster.is_core(org) { Tone::Warning } else { Tone::Bad };
-                @let owned = count(topics.iter().filter(|named| named.topic.owner == *org).count(), "topic");
-                @let may = |operation| {
-                    let ours = topics.iter().filter(|named| named.topic.owner == ledgers.org);
-                    count(ours.filter(|named| named.topic.allows(org, operation, visit.now_ms)).count(), "topic")
-                };
-                @let its_topics = link("/ui/topics", &[("q", org.as_str())]);
-                article.card data-key=(org) {
-                    header { h3 { (text(org)) } (badge(tone, &format!("{up} of {} up", count(nodes.len(), "node")))) }
-                    @if let Some(role) = roster.role(org).filter(|_| !roster.is_core(org)) {
-                        p.quiet { "A " (text(role)) " of the network, outside its core." }
-                    }
-                    @if nodes.iter().all(|node| node.connector_address.is_none()) {
-                        p.quiet { "Witness: keeps the ledger, and sees no payloads." }
-                    } @else if *org == ledgers.org {
-                        p.quiet { "Our organisation. Owns " a href=(its_topics) { (owned) } "." }
-                    } @else {
-                        p.quiet {
-                            "May read " (may(PartnerOperation::Read)) " of ours and write to "
-                            (may(PartnerOperation::Write)) ". Shares " a href=(its_topics) { (owned) } " with us."
-                        }
-                    }
-                }
-            }
-        }
-    }
+    let (own, roster, peers) = (&visit.ledgers().org, visit.system.roster(), health::peers(&visit.ledgers().consensus));
+    let links = |org: &OrgId, connected| peers.iter().filter(|it| it.org == *org && it.connected == connected).count();
+    let owned = |org: &OrgId| topics.iter().filter(|named| named.topic.owner == *org).count() as u64;
+    let may = |org: &OrgId, operation| {
+        let ours = topics.iter().filter(|named| named.topic.owner == *own && org != own);
+        ours.filter(|named| named.topic.allows(org, operation, visit.now_ms)).count() as u64
+    };
+    let role = |org: &OrgId| {
+        let is_witness = roster.nodes_of(org).iter().all(|node| node.connector_address.is_none());
+        roster.role(org).map(|role| role.to_string()).unwrap_or_default() + if is_witness { ", witness" } else { "" }
+    };
+    let mut all: Vec<_> = roster.organisations().collect();
+    all.sort_by_cached_key(|org| (links(org, false) == 0, links(org, true) == 0, !roster.is_core(org), *org));
+    let list = List::new(visit, "organisations", &all)
+        .text("Organisation", ToString::to_string)
+        .text("Role", |org| role(org))
+        .number("Nodes", |org| links(org, false) as u64)
+        .number("May read", |org| may(org, PartnerOperation::Read))
+        .number("May write", |org| may(org, PartnerOperation::Write))
+        .number("Owns", |org| owned(org));
+    list.table(["Organisation", "Role", "Nodes", "May read", "May write", "Owns"], "", |org| {
+        let (up, nodes) = (links(org, true), roster.nodes_of(org).len());
+        let state = match (up, links(org, false)) {
+            (0, 0) => badge(Tone::Neutral, "no link needed"),
+            (_, 0) => badge(Tone::Good, &format!("{up} of {nodes} up")),
+            (0, _) if roster.is_core(org) => badge(Tone::Bad, &format!("0 of {nodes} up")),
+            _ => badge(Tone::Warning, &format!("{up} of {nodes} up")),
+        };
+        let some = |path, topics: u64| html! { @if topics > 0 { a href=(link(path, &[("q", org.as_str())])) { (count(topics, "topic")) } } };
+        let cells = [
+            html! { (text(org)) @if *org == own { " " small.quiet { "ours" } } },
+            text(role(org)),
+            state,
+            some("/ui/access", may(org, PartnerOperation::Read)),
+            some("/ui/access", may(org, PartnerOperation::Write)),
+            some("/ui/topics", owned(org)),
+        ];
+        (org.to_string(), cells)
+    })
 }
 
 fn nodes(visit: &Visit) -> Markup {
-    paged(visit, "page", &health::peers(&visit.ledgers().consensus), |peers| {
-        let rows = peers.iter().map(|peer| {
-            let link = match (peer.is_self, peer.connected) {
-                (true, _) => badge(Tone::Good, "this node"),
-                (false, true) => badge(Tone::Good, "connected"),
-                (false, false) => badge(Tone::Bad, "not connected"),
-            };
-            let entry = visit.system.roster().node(peer.node);
-            let cells = [
-                html! { "Node " (peer.node.0) },
-                text(&peer.org),
-                link,
-                text(peer.release.as_deref().unwrap_or("unknown")),
-                text(peer.clock_offset_ms.map_or("unknown".into(), |offset| format!("{offset:+} ms"))),
-                text(entry.map_or("", |entry| shown(&entry.peer_address))),
-                text(entry.and_then(|entry| entry.connector_address.as_deref()).map_or("none", shown)),
-            ];
-            (peer.node.0.to_string(), cells)
-        });
-        table(["Node", "Organisation", "Link", "Release", "Clock", "Address", "Connector"], rows, "There are no nodes.")
+    let peers = health::peers(&visit.ledgers().consensus);
+    let list = List::new(visit, "page", &peers)
+        .text("Organisation", |peer| peer.org.to_string())
+        .number("Link", |peer| (!peer.connected).into())
+        .text("Release", |peer| peer.release.as_deref().unwrap_or_default().to_owned())
+        .number("Clock", |peer| peer.clock_offset_ms.unwrap_or(0).unsigned_abs());
+    list.table(["Node", "Organisation", "Link", "Release", "Clock", "Address", "Connector"], "", |peer| {
+        let link = match (peer.is_self, peer.connected) {
+            (true, _) => badge(Tone::Good, "this node"),
+            (false, true) => badge(Tone::Good, "connected"),
+            (false, false) => badge(Tone::Bad, "not connected"),
+        };
+        let entry = visit.system.roster().node(peer.node);
+        let cells = [
+            html! { "Node " (peer.node.0) },
+            text(&peer.org),
+            link,
+            text(peer.release.as_deref().unwrap_or("unknown")),
+            text(peer.clock_offset_ms.map_or("unknown".into(), |offset| format!("{offset:+} ms"))),
+            text(entry.map_or("", |entry| shown(&entry.peer_address))),
+            text(entry.and_then(|entry| entry.connector_address.as_deref()).map_or("none", shown)),
+        ];
+        (peer.node.0.to_string(), cells)
     })
 }
 

@@ -6,7 +6,6 @@ use maud::{Markup, html};
 use waybill_node::health::Kind;
 
 const ALERTS_SHOWN: usize = 3;
-const BACKLOGS_SHOWN: usize = 5;
 
 pub(super) fn page(visit: &Visit) -> Page {
     let Waiting { alerts, requests, holds } = visit.waiting();
@@ -14,9 +13,8 @@ pub(super) fn page(visit: &Visit) -> Page {
     let mut health = visit.site.broker.health.check();
     // That warning may name topics that the viewer must not see.
     health.warnings.retain(|warning| warning.kind != Kind::Unwritable);
-    let (mut open, mut behind) = (alerts::open(visit), backlogs::visible(visit, |backlog| backlog.records > 0));
+    let (mut open, behind) = (alerts::open(visit), backlogs::visible(visit, |backlog| backlog.records > 0));
     open.truncate(ALERTS_SHOWN);
-    behind.truncate(BACKLOGS_SHOWN);
     let body = html! {
         @if sees_cluster {
             @for fault in &health.faults { p.bad { "This node is not ready: " (text(fault)) } }
@@ -27,13 +25,13 @@ pub(super) fn page(visit: &Visit) -> Page {
                 (tile("/ui/alerts", "Open alerts", alerts, Tone::Bad))
                 (tile("/ui/access", "Requests for access", requests, Tone::Warning))
             }
-            (tile("/ui/holds", "Holds", holds, Tone::Warning))
+            (tile("/ui/holds", "On hold or quarantined", holds, Tone::Warning))
             (tile("/ui/topics", "Topics", topics.len(), Tone::Neutral))
         }
         @if sees_cluster { (joining::pending(visit, true)) }
         @if !visit.unwritable().is_empty() { (section("Cannot be written", unwritable::list(visit, visit.unwritable()))) }
-        @if !open.is_empty() { (section("Newest alerts", alerts::list(visit, &open))) }
-        (section("Furthest behind", backlogs::list(visit, &behind, "Every partner and consumer group is up to date.")))
+        @if !open.is_empty() { (section("Newest alerts", alerts::few(visit, &open))) }
+        (section("Furthest behind", backlogs::list(visit, "behind", &behind, "Every partner and consumer group is up to date.")))
         @if sees_cluster { (section("Organisations", network::organisations(visit, &topics))) }
     };
     Page::new("Overview", body)

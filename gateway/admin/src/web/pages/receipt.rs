@@ -1,16 +1,20 @@
-//! The receipt of one offset: exported, verified against the genesis, and explained.
+//! Receipts, verified against the genesis and explained: that of one offset, or one that was dropped on the page.
 
 use super::{Page, Visit};
 use crate::web::response;
-use crate::web::widgets::{Tone, badge, text};
+use crate::web::widgets::{Tone, badge, lines, number, text};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_DISPOSITION;
 use axum::response::Response;
 use maud::{Markup, html};
-use waybill_ledger::receipt::{self, Selection, Story};
+use waybill_ledger::receipt::{self, Selection, Story, Summary, VerifyError};
+use waybill_node::ledgers::Ledgers;
+use waybill_protocol::batch::read_for_receipt;
 use waybill_types::{LedgerId, Offset, Rules};
 
 pub(super) const FILE: &str = "/ui/receipt/file";
+const STORIES_SHOWN: usize = 10;
+const CONTENT_BYTES_SHOWN: usize = 64 << 10;
 
 pub(super) fn page(visit: &Visit) -> Page {
     let query = &visit.query;
@@ -24,9 +28,16 @@ pub(super) fn page(visit: &Visit) -> Page {
         }
         @if query.text("topic").is_empty() {
             p.quiet { "A receipt proves who sent a record, and who got it. Anyone can check it offline." }
+            label.drop { "Drop a receipt on any page to verify it, or choose one." input type="file"; }
         } @else {
-            @match export(visit).and_then(|(_, bytes)| verify(visit, &bytes)) {
-                Ok(stories) => { @for story in &stories { (explained(visit, story)) } },
+            @match export(visit) {
+                Ok((_, bytes)) => {
+                    (verdict(visit.ledgers(), &bytes))
+                    p {
+                        a href={ (FILE) "?" (visit.uri.query().unwrap_or_default()) } download { "Download the receipt" }
+                        " to check it anywhere with " code { "waybill receipt verify" } "."
+                    }
+                },
                 Err(reason) => p.bad { (text(reason)) },
             }
         }
@@ -70,33 +81,53 @@ fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
     Ok((format!("{}-{partition}-{offset}.receipt", named.topic.name), bytes))
 }
 
-/// The check of `waybill receipt verify`, on the bytes that the download has.
-fn verify(visit: &Visit, bytes: &[u8]) -> Result<Vec<Story>, String> {
-    let global = visit.ledgers().consensus.global();
+/// The check of `waybill receipt verify`. Nothing of a receipt is shown unless all of it verifies.
+pub(in crate::web) fn verdict(ledgers: &Ledgers, bytes: &[u8]) -> Markup {
+    verify(ledgers, bytes).unwrap_or_else(|error| {
+        html! { p.bad { "This proves nothing: " (text(error)) (receipt::remedy_if_converted(bytes)) "." } }
+    })
+}
+
+fn verify(ledgers: &Ledgers, bytes: &[u8]) -> Result<Markup, VerifyError> {
+    let global = ledgers.consensus.global();
     let changes = global.scrutiny().keyring().changes().to_vec();
-    let stories = receipt::stories_with(bytes, global.genesis(), &changes);
-    stories.and_then(Iterator::collect).map_err(|error| format!("The receipt does not verify: {error}."))
+    let (mut summary, mut cards, mut count) = (Summary::default(), Vec::new(), 0);
+    for story in receipt::stories_with(bytes, global.genesis(), &changes)?.reading(read_for_receipt) {
+        let mut story = story?;
+        let content = story.show_content().filter(|_| count < STORIES_SHOWN);
+        story.content = None;
+        cards.extend((count < STORIES_SHOWN).then(|| explained(&story, content)));
+        summary.add(story);
+        count += 1;
+    }
+    Ok(html! {
+        @if count > 1 {
+            article.card { header { h2 { "The whole receipt" } (badge(Tone::Good, "Verified")) } (lines(&summary.to_string())) }
+        }
+        @if count > STORIES_SHOWN { p { "These are the first " (STORIES_SHOWN) " of its " (number(count)) " parts." } }
+        @for card in cards { (card) }
+        p.quiet {
+            "This node has checked that every signature leads back to the network's genesis. What the receipt does not mention \
+             may still have happened."
+        }
+    })
 }
 
 /// `Story::explain` gives a title, then events that begin with "- " and go on in indented lines, then closing lines.
-fn explained(visit: &Visit, story: &Story) -> Markup {
+fn explained(story: &Story, content: Option<String>) -> Markup {
     let explanation = story.explain().replace("\n  ", " ");
-    let mut lines = explanation.lines();
-    let title = lines.next().unwrap_or_default().trim_end_matches(':');
-    let (events, closing): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("- "));
+    let (title, rest) = explanation.split_once(":\n").unwrap_or_default();
+    let (events, closing): (Vec<_>, Vec<_>) = rest.lines().partition(|line| line.starts_with("- "));
     html! {
         article.card {
             header { h2 { (text(title)) } (badge(Tone::Good, "Verified")) }
             ol.timeline { @for event in events { li { (text(&event[2..])) } } }
+            @match content {
+                Some(content) if content.len() <= CONTENT_BYTES_SHOWN => blockquote { (lines(&content)) },
+                Some(_) => p { "Its content is what was signed, and too long for this page." },
+                None => p { "The receipt does not show what the data says." },
+            }
             @for line in closing { p { (text(line)) } }
-            p.quiet {
-                "This node has checked that every signature leads back to the network's genesis. The receipt does not show \
-                 what the data says, and what it does not mention may still have happened."
-            }
-            p {
-                a href={ (FILE) "?" (visit.uri.query().unwrap_or_default()) } download { "Download the receipt" }
-                " to check it anywhere with " code { "waybill receipt verify" } "."
-            }
         }
     }
 }

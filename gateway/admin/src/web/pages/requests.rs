@@ -1,17 +1,14 @@
 //! Requests for access, and offers.
 
 use super::Visit;
-use super::access::verb;
+use crate::orders::verb;
 use crate::web::actions::{APPROVE, DECLINE};
-use crate::web::lists::{Search, cards, paged, table};
-use crate::web::widgets::{Tone, ago, badge, form, section, text};
+use crate::web::lists::List;
+use crate::web::widgets::{Tone, ago, badge, end_date, form, section, text};
 use maud::{Markup, html};
 use waybill_ledger::contract::Request;
-use waybill_ledger::receipt::utc;
 use waybill_types::OrgId;
 use waybill_types::access::AccessRequest;
-
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Who asks, for what, and why.
 type Asked<'a> = (&'a OrgId, &'a AccessRequest, &'a Request);
@@ -25,22 +22,18 @@ pub(super) fn open<'a>(visit: &'a Visit) -> Vec<Asked<'a>> {
     to_us.filter(|(.., made)| made.declined.is_none()).collect()
 }
 
-pub(super) fn incoming(visit: &Visit, search: &Search) -> Markup {
+pub(super) fn incoming(visit: &Visit) -> Markup {
     let mut open = open(visit);
-    open.retain(|asked| is_found(search, asked));
     // New ones come last, so that no button moves away under the pointer.
     open.sort_by_key(|(.., made)| made.asked_ms);
-    let list = paged(visit, "requests", &open, |open| {
-        let empty = search.or_nothing("No partner is waiting for an answer.");
-        cards(open.iter().map(|asked| (key(asked), card(visit, asked))), empty)
-    });
+    let empty = "No partner is waiting for an answer.";
+    let list = list(visit, "requests", &open).cards(empty, |asked| (key(asked), card(visit, asked)));
     section("Requests for access", list)
 }
 
 fn card(visit: &Visit, (partner, request, made): &Asked) -> Markup {
     let (topics, access) = (request.topics.to_string(), verb(request.operation));
     let hidden = [("partner", partner.as_str()), ("topics", &topics), ("access", access)];
-    let tomorrow = utc(visit.now_ms + DAY_MS);
     html! {
         header {
             h3 { (text(partner)) " asks to " (access) " " (text(&topics)) }
@@ -50,10 +43,7 @@ fn card(visit: &Visit, (partner, request, made): &Asked) -> Markup {
         @match visit.viewer.may_decide_for_partners() {
             Ok(_) => div.actions {
                 (form(visit, APPROVE, &hidden, html! {
-                    label {
-                        "End date (00:00 UTC; empty for none)"
-                        input type="date" name="until" min=[tomorrow.split('T').next()] max="9999-12-31";
-                    }
+                    (end_date(visit.now_ms))
                     button.primary { "Approve" }
                 }))
                 (form(visit, DECLINE, &hidden, html! {
@@ -67,39 +57,37 @@ fn card(visit: &Visit, (partner, request, made): &Asked) -> Markup {
 }
 
 /// Our own requests, those that we declined, and what is offered in the network.
-pub(super) fn others(visit: &Visit, search: &Search) -> Markup {
+pub(super) fn others(visit: &Visit) -> Markup {
     let org = &visit.ledgers().org;
     let is_listed =
         |(partner, request, made): &Asked| *partner == org || request.owner == *org && made.declined.is_some();
-    let listed: Vec<_> =
-        visit.system.access_requests().filter(is_listed).filter(|asked| is_found(search, asked)).collect();
-    let requests = paged(visit, "asked", &listed, |listed| {
-        let rows = listed.iter().map(|asked @ (partner, request, made)| {
-            let answer = match &made.declined {
-                Some(reason) => html! { (badge(Tone::Bad, "declined")) " " (text(reason)) },
-                None => badge(Tone::Warning, "waiting"),
-            };
-            let what = html! { (verb(request.operation)) " " (text(&request.owner)) "." (text(&request.topics)) };
-            (key(asked), [text(partner), what, text(&made.purpose), answer])
-        });
-        table(["Asked by", "To", "Purpose", "Answer"], rows, "")
+    let listed: Vec<_> = visit.system.access_requests().filter(is_listed).collect();
+    let columns = ["Asked by", "Topics", "Purpose", "Answer"];
+    let requests = list(visit, "asked", &listed).table(columns, "", |asked @ (partner, request, made)| {
+        let answer = match &made.declined {
+            Some(reason) => html! { (badge(Tone::Bad, "declined")) " " (text(reason)) },
+            None => badge(Tone::Warning, "waiting"),
+        };
+        let what = html! { (verb(request.operation)) " " (text(&request.owner)) "." (text(&request.topics)) };
+        (key(asked), [text(partner), what, text(&made.purpose), answer])
     });
-    let offers = visit.system.offers().filter(|(owner, topics, _)| search.finds(&[owner.as_str(), topics.text()]));
-    let offers: Vec<_> = offers.collect();
-    let offered = paged(visit, "offers", &offers, |offers| {
-        let rows = offers.iter().map(|(owner, topics, description)| {
+    let offers: Vec<_> = visit.system.offers().collect();
+    let offered = List::new(visit, "offers", &offers)
+        .text("Topics", |(_, topics, _)| topics.to_string())
+        .text("Offered by", |(owner, ..)| owner.to_string())
+        .table(["Topics", "Offered by", "Description"], "", |(owner, topics, description)| {
             (format!("{owner}.{topics}"), [text(topics), text(owner), text(description)])
         });
-        table(["Topics", "Offered by", "Description"], rows, "")
-    });
     html! {
         @if !listed.is_empty() { (section("Our requests, and declined ones", requests)) }
         @if !offers.is_empty() { (section("Offers", offered)) }
     }
 }
 
-fn is_found(search: &Search, (partner, request, _): &Asked) -> bool {
-    search.finds(&[partner.as_str(), request.owner.as_str(), request.topics.text()])
+fn list<'a>(visit: &'a Visit, name: &'a str, all: &'a [Asked<'a>]) -> List<'a, Asked<'a>> {
+    List::new(visit, name, all)
+        .text("Asked by", |(partner, ..)| partner.to_string())
+        .text("Topics", |(_, request, _)| format!("{}.{}", request.owner, request.topics))
 }
 
 fn key((partner, request, _): &Asked) -> String {

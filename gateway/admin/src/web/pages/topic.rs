@@ -1,15 +1,13 @@
 //! One topic.
 
 use super::files::{self, Files};
-use super::{Page, Unavailable, Visit, access, backlogs, batches, deliveries, holds, topics};
-use crate::web::lists::{paged, table};
+use super::partitions::{self, Usage};
+use super::{Page, Unavailable, Visit, backlogs, batches, deliveries, grants, holds, records, settings, topics};
 use crate::web::request::link;
-use crate::web::widgets::{Tone, badge, date, facts, section, text};
-use maud::{Markup, html};
+use crate::web::widgets::{date, facts, section, size, text};
+use maud::html;
 use std::collections::BTreeSet;
 use waybill_ledger::contract::{Ordering, Topic};
-use waybill_node::names::NamedTopic;
-use waybill_types::LedgerId;
 use waybill_types::access::PartnerOperation;
 
 pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavailable> {
@@ -19,23 +17,32 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
     let shown = shown.map_err(|_| Unavailable::NotFound(format!("{} has no such partition.", named.name)))?;
     let held = batches::held(visit, Some(topic.id));
     let readers = backlogs::visible(visit, |backlog| backlog.topic == topic.id);
+    let (usage, is_ours) = (Usage::of(visit, topic.ledgers()), topic.owner == visit.ledgers().org);
+    let partners = |operation| topics::partners(visit, topic, operation).unwrap_or_else(|| text("only the owner"));
+    let browse = link(records::PATH, &[("topic", &named.name), ("partition", &shown.partition.to_string())]);
     let body = html! {
         (facts([
             ("Owner", text(&topic.owner)),
             ("Created", date(topic.created_ms)),
-            ("Ordering", text(ordering(visit, topic))),
-            ("Readers", topics::partners(visit, topic, PartnerOperation::Read)),
-            ("Writers", topics::partners(visit, topic, PartnerOperation::Write)),
+            ("Stored", text(size(usage.stored_bytes))),
+            ("Throughput in the last minute", text(usage.throughput())),
+            ("Readers", partners(PartnerOperation::Read)),
+            ("Writers", partners(PartnerOperation::Write)),
         ]))
+        (facts([("Ordering", text(ordering(visit, topic)))].into_iter().chain(settings::facts(visit, &named))))
+        div.tools {
+            @if files.is_none() && visit.viewer.may_read(&named).is_ok() { a.button.primary href=(browse) { "Browse records" } }
+            @if is_ours { (grants::sharing(visit, Some(&topic.name))) }
+            (settings::forms(visit, &named))
+        }
         @if !held.is_empty() { (batches::list(visit, &held)) }
         @if let Some(files) = &files { (files::list(visit, &named.name, files)) }
-        (section("Backlogs", paged(visit, "backlogs", &readers, |shown| backlogs::list(visit, shown, "Nobody reads it yet."))))
-        @if topic.owner == visit.ledgers().org { (section("Partners", holds::partners(visit, &named))) }
+        (section("Partitions", partitions::list(visit, &named)))
+        (section("Backlogs", backlogs::list(visit, "backlogs", &readers, "Nobody reads it yet.")))
         (section(&format!("Deliveries in partition {}", shown.partition), deliveries::list(visit, &named, shown)))
-        (section("Partitions", partitions(visit, &named)))
-        @if topic.owner == visit.ledgers().org && visit.viewer.sees_cluster().is_ok() {
-            (section("Rules for partners", access::partner_rules(visit, |rule| rule.topics.matches(&topic.name))))
-        }
+        @if is_ours { (section("Partners", holds::partners(visit, &named))) }
+        @if is_ours && visit.viewer.sees_cluster().is_ok() { (grants::list(visit, |rule| rule.topics.matches(&topic.name))) }
+        (settings::list(visit, &named))
     };
     Ok(Page::new(&named.name, body))
 }
@@ -65,35 +72,4 @@ fn ordering(visit: &Visit, topic: &Topic) -> String {
         }
         Some(member) => format!("{setting}: {} orders it alone", member.org),
     }
-}
-
-fn partitions(visit: &Visit, named: &NamedTopic) -> Markup {
-    let ledgers: Vec<LedgerId> = named.topic.ledgers().collect();
-    let in_sync = visit.site.broker.health.in_sync();
-    paged(visit, "partitions", &ledgers, |ledgers| {
-        let rows = ledgers.iter().map(|ledger| {
-            let index = ledger.partition.to_string();
-            let to = link("/ui/topic", &[("name", &named.name), ("partition", &index)]);
-            let name = html! { a href=(to) { "Partition " (index) } };
-            let Some(replica) = visit.ledgers().consensus.replica(*ledger) else {
-                return (index, [name, html! {}, html! {}, badge(Tone::Warning, "not on this node")]);
-            };
-            let membership = replica.membership();
-            let orderers: Vec<_> = membership.members.iter().map(|member| member.org.as_str()).collect();
-            let cells = [
-                name,
-                html! { (replica.reader.log_start_offset()) },
-                html! { (replica.reader.high_watermark()) },
-                html! {
-                    (text(orderers.join(", ")))
-                    @if replica.progress().borrow().halted { " " (badge(Tone::Bad, "halted here")) }
-                    @if let Some(stall) = in_sync.stall(&replica) {
-                        " " (badge(Tone::Bad, "cannot be written")) " waits for " (text(&stall.waits_for))
-                    }
-                },
-            ];
-            (index, cells)
-        });
-        table(["Partition", "First offset", "Next offset", "Ordered by"], rows, "There are no partitions.")
-    })
 }

@@ -1,40 +1,69 @@
-//! The list of topics.
+//! The list of topics, and the form that creates one.
 
+use super::partitions::{Usage, rate};
 use super::{Page, Visit};
-use crate::web::lists::{Search, paged, table};
-use crate::web::widgets::{number, text, topic_link};
+use crate::web::actions::CREATE_TOPIC;
+use crate::web::lists::{List, search};
+use crate::web::widgets::{choice, count, folded, form, number, panel, size, text, topic_link};
 use maud::{Markup, html};
 use waybill_ledger::contract::Topic;
+use waybill_node::names::NamedTopic;
 use waybill_types::access::PartnerOperation;
 
 pub(super) fn page(visit: &Visit) -> Page {
-    let (search, mut topics) = (Search::of(visit), visit.viewer.topics());
-    topics.retain(|named| search.finds(&[&named.name, named.topic.owner.as_str()]));
+    let (search, mut topics) = (search(visit, "Topic or owner"), visit.viewer.topics());
     topics.sort_unstable_by(|left, right| left.name.cmp(&right.name));
-    let list = paged(visit, "page", &topics, |topics| {
-        let rows = topics.iter().map(|named| {
-            let replicas = named.topic.ledgers().filter_map(|ledger| visit.ledgers().consensus.replica(ledger));
-            let kept = replicas.map(|replica| replica.reader.high_watermark() - replica.reader.log_start_offset());
+    let usage = |named: &NamedTopic| Usage::of(visit, named.topic.ledgers());
+    let list = List::new(visit, "page", &topics)
+        .alone()
+        .text("Topic", |named| named.name.clone())
+        .text("Owner", |named| named.topic.owner.to_string())
+        .number("Partitions", |named| named.topic.partitions.len() as u64)
+        .number("Stored", |named| usage(named).stored_bytes)
+        .number("Throughput", |named| usage(named).recent_bytes);
+    let empty = "There are no topics yet. Create one, or ask a partner for access.";
+    let list =
+        list.table(["Topic", "Owner", "Partitions", "Stored", "Throughput", "Readers", "Writers"], empty, |named| {
+            let usage = usage(named);
             let cells = [
                 topic_link(&named.name),
                 text(&named.topic.owner),
                 html! { (number(named.topic.partitions.len())) },
-                html! { (number(kept.sum::<i64>())) },
-                partners(visit, &named.topic, PartnerOperation::Read),
-                partners(visit, &named.topic, PartnerOperation::Write),
+                html! { (size(usage.stored_bytes)) },
+                html! { (rate(usage.recent_bytes)) },
+                partners(visit, &named.topic, PartnerOperation::Read).unwrap_or_default(),
+                partners(visit, &named.topic, PartnerOperation::Write).unwrap_or_default(),
             ];
             (named.name.clone(), cells)
         });
-        let empty = search.or_nothing("There are no topics yet. Produce to one, or ask a partner for access.");
-        table(["Topic", "Owner", "Partitions", "Offsets kept", "Readers", "Writers"], rows, empty)
-    });
-    Page::new("Topics", html! { (search.form("Topic or owner")) (list) })
+    // An ACL may allow any one name, so every user gets the form.
+    let may_try = visit.viewer.session().is_ok_and(|session| session.trades());
+    Page::new("Topics", html! { div.tools { (search) @if may_try { (creating(visit)) } } (list) })
 }
 
-/// The organisations besides the owner that may do this now.
-pub(super) fn partners(visit: &Visit, topic: &Topic, operation: PartnerOperation) -> Markup {
+/// The organisations besides the owner that may do this now, if there are any.
+pub(super) fn partners(visit: &Visit, topic: &Topic, operation: PartnerOperation) -> Option<Markup> {
     let others = visit.system.roster().organisations().filter(|org| **org != topic.owner);
-    let allowed: Vec<_> =
-        others.filter(|org| topic.allows(org, operation, visit.now_ms)).map(|org| org.as_str()).collect();
-    html! { @if allowed.is_empty() { span.quiet { "only the owner" } } @else { (text(allowed.join(", "))) } }
+    let allowed: Vec<_> = others.filter(|org| topic.allows(org, operation, visit.now_ms)).map(text).collect();
+    let summary = count(allowed.len(), "partner");
+    (!allowed.is_empty()).then(|| folded(allowed, summary))
+}
+
+fn creating(visit: &Visit) -> Markup {
+    let settings = &visit.site.broker.settings;
+    let (usual, readers) = (format!("default ({})", settings.default_ordering), &settings.default_readers);
+    let readers: Vec<_> = readers.iter().filter(|org| **org != visit.ledgers().org).map(|org| org.as_str()).collect();
+    let controls = html! {
+        label { "Name" input name="topic" autocapitalize="none" required; }
+        label { "Partitions" input name="partitions" type="number" min="1" placeholder=(settings.default_partitions); }
+        (choice("Content", "waybill.content", &[("", "records"), ("files", "files")]))
+        (choice("Ordering", "waybill.ordering", &[("", &usual), ("network", "network"), ("owner", "owner"), ("auto", "auto")]))
+        (choice("Partners pull", "waybill.pull", &[("", "at once"), ("lazy", "on demand (lazy)")]))
+        (choice("Sealing", "waybill.sealing", &[("", "none"), ("key-on-pull", "key on pull"), ("key-on-receipt", "key on receipt")]))
+        (choice("Batch metadata goes to", "waybill.visibility", &[("", "the whole network"), ("parties", "the parties only")]))
+        label { "Other settings, one a line" textarea name="settings" placeholder="retention.ms=604800000" autocapitalize="none" {} }
+        @if !readers.is_empty() { p.quiet { "By this node's default.readers, " (text(readers.join(", "))) " may read it." } }
+        button.primary { "Create" }
+    };
+    panel("New topic", form(visit, CREATE_TOPIC, &[], controls))
 }

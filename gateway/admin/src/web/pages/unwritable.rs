@@ -1,7 +1,7 @@
 //! The partitions that cannot be written, of the topics that the viewer may see.
 
 use super::Visit;
-use crate::web::lists::{paged, table};
+use crate::web::lists::List;
 use crate::web::widgets::{text, topic_link};
 use maud::{Markup, html};
 use waybill_node::health::Unwritable;
@@ -13,11 +13,11 @@ pub(super) fn visible(visit: &Visit) -> Vec<(String, Unwritable)> {
 }
 
 pub(super) fn list(visit: &Visit, all: &[(String, Unwritable)]) -> Markup {
-    paged(visit, "unwritable", all, |shown| {
-        let rows = shown.iter().map(|(name, stalled)| {
+    List::new(visit, "stalled", all)
+        .text("Topic", |(name, _)| name.clone())
+        .text("Waiting for", |(_, stalled)| stalled.waits_for.to_string())
+        .table(["Topic", "Partitions", "Waiting for"], "Every partition can be written.", |(name, stalled)| {
             let cells = [topic_link(name), html! { (stalled.ranges()) }, text(&stalled.waits_for)];
             (format!("{name} {}", stalled.waits_for), cells)
-        });
-        table(["Topic", "Partitions", "Waiting for"], rows, "Every partition can be written.")
-    })
+        })
 }

@@ -9,15 +9,12 @@ use crate::observe::events;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use uuid::Uuid;
-use waybill_ledger::contract::may_read;
 use waybill_ledger::organisation::AclOperation;
-use waybill_node::holds;
 use waybill_node::ledgers::Partition;
 use waybill_node::names::NamedTopic;
 use waybill_protocol::batch::Stamped;
 use waybill_protocol::error::Refusal;
 use waybill_protocol::fetch::encode::Ends;
-use waybill_types::access::PartnerOperation;
 
 /// The most that one response carries, whatever the client asks for.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -155,17 +152,7 @@ fn find(
     bytes_max: usize,
     first_whole: bool,
 ) -> Result<Found, Refusal> {
-    let config = partition.config()?;
-    if !exchange.ledgers.trades {
-        return Err(Refusal::TopicDenied);
-    }
-    // The owner's rule allows it, but the partition has not applied that yet.
-    if !may_read(&config, &exchange.ledgers.org) {
-        return Err(Refusal::GatewayBehind);
-    }
-    if holds::pauses(&partition.topic, &config, &exchange.ledgers.org, PartnerOperation::Read) {
-        return Err(Refusal::PartnerHeld);
-    }
+    exchange.check_readable(&partition)?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     let reader = &partition.replica.reader;
     // Read before the high watermark, which they must not pass.

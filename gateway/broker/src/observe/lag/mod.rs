@@ -92,16 +92,20 @@ pub struct Sample {
     pub at_ms: u64,
     /// See [`Backlog::records`].
     pub records: u64,
+    /// The reader's position, as the sum of [`PartitionBacklog::next`].
+    pub position: u64,
 }
 
 /// How a backlog has changed within the last minute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trend {
-    /// Up by more than a tenth.
+    /// Over a tenth more has arrived than was read.
     Growing,
-    /// About the same, or too young to matter.
+    /// Records have waited all that time, and none was read or has arrived.
+    Stalled,
+    /// About as much was read as has arrived, or the backlog is too young to matter.
     Steady,
-    /// Down by more than a tenth.
+    /// Over a tenth less has arrived than was read.
     Shrinking,
 }
 
@@ -149,17 +153,20 @@ impl Backlog {
     }
 
     /// Compares with the backlog of a minute ago, or with the first sample if there is none that old.
+    ///
+    /// A change counts against what was read meanwhile. Against the backlog's own size, any growth would look steady after a while.
     pub fn trend(&self, now_ms: u64) -> Trend {
         let old = self.history.iter().rfind(|sample| sample.at_ms + TREND_MS <= now_ms);
-        let before = old.or(self.history.first()).map_or(self.records, |sample| sample.records);
-        if self.records.abs_diff(before) <= before / 10 {
-            Trend::Steady
-        } else if self.records < before {
+        let Some((before, now)) = old.or(self.history.first()).zip(self.history.last()) else { return Trend::Steady };
+        let (read, age) = (now.position.saturating_sub(before.position), self.age(now_ms));
+        if now.records + read / 10 < before.records {
             Trend::Shrinking
-        } else if self.age(now_ms) < IN_FLIGHT {
-            Trend::Steady
-        } else {
+        } else if now.records > before.records + read / 10 && age >= IN_FLIGHT {
             Trend::Growing
+        } else if read == 0 && age >= Duration::from_millis(TREND_MS) {
+            Trend::Stalled
+        } else {
+            Trend::Steady
         }
     }
 
@@ -179,9 +186,10 @@ impl Backlog {
     fn sum_up(&mut self, now_ms: u64) {
         self.records = self.partitions.iter().map(|partition| partition.records).sum();
         self.oldest_ms = self.partitions.iter().filter_map(|partition| partition.oldest_ms).min();
-        let sample = Sample { at_ms: now_ms, records: self.records };
+        let position = self.partitions.iter().map(|partition| partition.next.unsigned_abs()).sum();
+        let sample = Sample { at_ms: now_ms, records: self.records, position };
         match &mut self.history[..] {
-            [.., last] if last.records == sample.records => {}
+            [.., last] if (last.records, last.position) == (sample.records, position) => {}
             // The first sample stays, so that a trend has something to compare with.
             [_, .., last] if last.at_ms / SAMPLE_PERIOD_MS == now_ms / SAMPLE_PERIOD_MS => *last = sample,
             _ => self.history.push(sample),
@@ -225,11 +233,27 @@ mod tests {
         set(&mut backlog, 0, 0, 0, 100_000);
         set(&mut backlog, 0, 100, 101_000, 101_000);
         let trends = [102_000, 110_000, 161_000].map(|now_ms| backlog.trend(now_ms));
-        assert_eq!(trends, [Trend::Steady, Trend::Growing, Trend::Steady]);
-        set(&mut backlog, 0, 95, 101_000, 200_000);
-        assert_eq!(backlog.trend(200_000), Trend::Steady);
+        assert_eq!(trends, [Trend::Steady, Trend::Growing, Trend::Stalled]);
         set(&mut backlog, 0, 50, 101_000, 201_000);
         assert_eq!(backlog.trend(201_000), Trend::Shrinking);
+    }
+
+    #[test]
+    fn after_half_an_hour_a_trend_still_compares_reading_with_writing() {
+        let trend = |written_per_second: i64, read_per_second: i64| {
+            let mut backlog = backlog();
+            for second in 0..=1_800 {
+                let (next, end) = (second * read_per_second, 1_000_000 + second * written_per_second);
+                let lacking =
+                    PartitionBacklog { partition: 0, next, end, records: end.abs_diff(next), oldest_ms: Some(0) };
+                backlog.set_partition(0, Some(lacking));
+                backlog.sum_up(second as u64 * 1_000);
+            }
+            backlog.trend(1_800_000)
+        };
+        assert_eq!([trend(1, 0), trend(100, 50)], [Trend::Growing; 2]);
+        assert_eq!([trend(100, 100), trend(100, 97)], [Trend::Steady; 2]);
+        assert_eq!([trend(0, 0), trend(100, 150)], [Trend::Stalled, Trend::Shrinking]);
     }
 
     #[test]
@@ -237,7 +261,7 @@ mod tests {
         let mut backlog = backlog();
         (0..5_000).for_each(|second| set(&mut backlog, 0, second, 0, second * 1_000));
         assert_eq!(backlog.history.len(), SAMPLES_MAX);
-        assert_eq!(backlog.history[0], Sample { at_ms: 4_409_000, records: 4_409 });
-        assert_eq!(backlog.history.last(), Some(&Sample { at_ms: 4_999_000, records: 4_999 }));
+        assert_eq!(backlog.history[0], Sample { at_ms: 4_409_000, records: 4_409, position: 0 });
+        assert_eq!(backlog.history.last(), Some(&Sample { at_ms: 4_999_000, records: 4_999, position: 0 }));
     }
 }

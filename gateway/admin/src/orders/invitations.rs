@@ -1,21 +1,20 @@
-//! `/v1/invitations`, for `waybill invite`. The command makes the code, and the node gets only its public key.
+//! Invitations. The command or the page makes the code, and the order has only its public key.
 
-use super::call::Call;
-use crate::orders::{Order, Told};
-use crate::reply::{Refused, Reply, json};
+use super::{Order, Told};
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
+use waybill_ledger::address::to_dial;
 use waybill_ledger::calendar::utc;
-use waybill_ledger::invitation::{Invitation, Pin};
+use waybill_ledger::invitation::{Code, Invitation, Pin};
 use waybill_ledger::roster::{CORE_MAX, Roster};
 use waybill_node::joining::{Issued, Usage};
 use waybill_protocol::error::Failure;
 use waybill_types::network::Role;
-use waybill_types::{Digest, NodeEntry, OrgId, Signature};
+use waybill_types::{Digest, NetworkId, NodeEntry, OrgId, Signature};
 
 /// What a code needs to know of the node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -24,6 +23,40 @@ pub struct Inviter {
     pub network: Hex<Digest>,
     /// Its entry there.
     pub node: Hex<NodeEntry>,
+}
+
+/// A code that counts once its invitation is [issued](InvitationOrder::Issue).
+pub struct Draft {
+    /// The guest's secret.
+    pub code: Code,
+    /// What it is for.
+    pub invitation: Invitation,
+    /// To compare with the guest.
+    pub words: String,
+    /// What the guest runs, with `CODE` for the code.
+    pub command: String,
+}
+
+impl Inviter {
+    pub(crate) fn of(broker: &Broker) -> Result<Self, String> {
+        let node = &broker.ledgers.consensus;
+        Ok(Inviter { network: Hex(node.network().0), node: Hex(node.roster().node(node.id()).cloned().ok_or(LEFT)?) })
+    }
+
+    /// Makes a code for an organisation, or with our own name for a further node.
+    pub fn draft(&self, org: OrgId, role: Role, expires_ms: u64) -> Result<Draft, String> {
+        let Inviter { network: Hex(network), node: Hex(entry) } = self;
+        let (is_ours, is_core) = (org == entry.org, role == Role::Core);
+        if is_ours && is_core {
+            return Err(format!("a further node has the role of {org}: leave out --core, or see `waybill role`"));
+        }
+        let pin = Pin::new(NetworkId(*network), &entry.key);
+        let code = Code::generate(pin, dialled(entry, &org)?).ok_or("the system's random number generator failed")?;
+        let invitation = Invitation { key: code.key(), org, role, expires_ms };
+        let command =
+            format!("waybill join CODE --dir DIR{}", if is_ours || is_core { " --address HOST:PORT" } else { "" });
+        Ok(Draft { code, words: invitation.words(&pin).to_string(), invitation, command })
+    }
 }
 
 /// An operator's order about invitations.
@@ -48,12 +81,6 @@ pub enum InvitationOrder {
 impl InvitationOrder {
     /// Its route.
     pub const PATH: &str = "/v1/invitations";
-}
-
-pub(super) async fn tell(call: Call) -> Reply {
-    let node = &call.ledgers().consensus;
-    let entry = node.roster().node(node.id()).cloned().ok_or_else(|| Refused::conflict(LEFT))?;
-    json(&Inviter { network: Hex(node.network().0), node: Hex(entry) })
 }
 
 const LEFT: &str = "this node is not in the network any more";
@@ -145,5 +172,19 @@ fn withdraw(broker: &Broker, org: &OrgId) -> Result<String, String> {
         (true, _) => Err(format!("this node has no open invitation for {org}")),
         (false, true) => Ok(format!("The invitation of {org} is withdrawn.")),
         (false, false) => Ok(format!("The invitation of {org} is withdrawn, and so is its request to join.")),
+    }
+}
+
+/// Where a guest dials the node.
+fn dialled(node: &NodeEntry, guest: &OrgId) -> Result<String, String> {
+    match (to_dial(&node.peer_address, *guest == node.org), *guest == node.org) {
+        (Some(address), false) => Ok(address.to_owned()),
+        (Some(address), true) => Ok(format!("internal:{address}")),
+        (None, true) => Err("this node has no address, so a new one cannot reach it: give it one that only your own \
+                             nodes dial, with `waybill address internal:HOST:PORT`"
+            .into()),
+        (None, false) => Err(format!(
+            "this node has no address, so {guest} cannot reach it: ask an organisation of the core to invite it"
+        )),
     }
 }

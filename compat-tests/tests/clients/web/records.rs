@@ -1,0 +1,144 @@
+//! Browsing a partner's records at one of three nodes, with everything that hides or removes some.
+
+use std::fs;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use waybill_compat_tests::librdkafka::{
+    COMPACTED_AT_ONCE, create_shared_topic, group_consumer, keyed, produce_texts, produce_together, text,
+};
+use waybill_compat_tests::organisations::{ACME_NODES, Organisations, take};
+use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{http, transactions, turn, wire};
+
+use super::PASSWORD;
+use super::client::{Door, status};
+
+/// Bob, signed in at acme's second node.
+struct Reader {
+    door: Door,
+    cookie: String,
+}
+
+impl Reader {
+    fn page(&self, query: &str) -> String {
+        self.door.get(&format!("/ui/records?topic={query}"), &self.cookie)
+    }
+
+    fn reads(&self, query: &str, text: &str) -> String {
+        eventually(&format!("{query} shows {text}"), LIMIT, || {
+            Some(self.page(query)).filter(|page| page.contains(text))
+        })
+    }
+
+    /// Waits for exactly these keys and values.
+    fn sees(&self, query: &str, expected: &[impl AsRef<str>]) {
+        eventually(&format!("the records of {query}"), LIMIT, || {
+            let page = self.page(query);
+            let shown = page.split("<pre>").skip(1).map(|rest| rest.split('<').next().unwrap());
+            shown.eq(expected.iter().map(AsRef::as_ref)).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_user_browses_what_a_consumer_would_get() {
+    let _turn = turn::take();
+    let organisations = Organisations::with_three_nodes_at_acme();
+    let door = Door::add_to(&organisations.config("acme-2"));
+    let mut nodes = organisations.start();
+    let (acme, globex) = (&organisations.kafka("acme-2"), &organisations.kafka("globex"));
+    wire::set_password(acme, "bob", Some(PASSWORD));
+    let bob = Reader { cookie: door.sign_in("bob").0, door };
+
+    a_sealed_batch_comes_a_page_at_a_time(&organisations, &bob);
+    removed_and_uncommitted_records_are_left_out(&organisations, &bob);
+    a_lazy_topic_is_pulled_only_after_a_warning(&organisations, &bob);
+    every_node_knows_the_members_of_a_group(&organisations);
+
+    produce_texts(globex, "lazy", &["second"]);
+    let agreed = consent(&bob.reads("lazy&from=1", "Pull and show"));
+    take(&mut nodes, "globex").kill();
+    assert!(bob.page(&agreed).contains("their sender does not serve them now"));
+
+    assert_eq!(http::get(&organisations.http("acme-2"), "/ui/records?topic=sealed").unwrap().0, 403);
+    // `Write` lets him see the topic, and as its first ACL takes `Read` away.
+    wire::set_write_acl(acme, "User:bob", "sealed", true);
+    assert_eq!(status(&bob.page("sealed")), 403);
+}
+
+fn a_sealed_batch_comes_a_page_at_a_time(organisations: &Organisations, bob: &Reader) {
+    let (globex, values) =
+        (&organisations.kafka("globex"), Vec::from_iter((0..45).map(|number| format!("secret {number}"))));
+    create_shared_topic(globex, "sealed", 1, &[("waybill.sealing", "key-on-receipt")]);
+    produce_together(
+        globex,
+        "sealed",
+        &[("compression.type", "lz4")],
+        &Vec::from_iter(values.iter().map(|it| text(it))),
+    );
+    bob.sees("sealed", &values[25..]);
+    bob.sees("sealed&from=2001-01-01", &values[..20]);
+    bob.sees("sealed&from=7", &values[7..27]);
+    assert!(bob.page("sealed&from=7").contains("from=27\">Newer"));
+    for (query, answer) in
+        [("from=999", "no records at"), ("from=-1", "neither an offset"), ("partition=1", "no such partition")]
+    {
+        assert!(bob.page(&format!("sealed&{query}")).contains(answer), "{query}");
+    }
+    let log = fs::read_to_string(organisations.data("acme-2").join("audit/audit.log")).unwrap();
+    let line: Value = serde_json::from_str(log.lines().rfind(|line| line.contains("browse")).unwrap()).unwrap();
+    assert_eq!([&line["user"], &line["name"], &line["event"]], ["User:bob", "sealed", "export"]);
+    assert_eq!(line["details"], json!({"partition": 0, "first": 7, "last": 26}));
+    assert!(!log.contains("secret"));
+}
+
+fn removed_and_uncommitted_records_are_left_out(organisations: &Organisations, bob: &Reader) {
+    let globex = &organisations.kafka("globex");
+    create_shared_topic(globex, "compacted", 1, &COMPACTED_AT_ONCE);
+    produce_together(globex, "compacted", &[], &[keyed("k", Some("old")), keyed("k", Some("new"))]);
+
+    create_shared_topic(globex, "payments", 1, &[]);
+    produce_texts(globex, "payments", &["erased"]);
+    let producer = transactions::producer(globex, "payer");
+    transactions::begin_with(&producer, &["payments"], "aborted");
+    transactions::abort(&producer);
+    transactions::begin_with(&producer, &["payments"], "committed");
+    transactions::commit(&producer);
+    transactions::begin_with(&producer, &["payments"], "open");
+    bob.sees("payments", &["erased", "committed"]);
+    let erase = "payload erase --topic payments --partition 0 --offsets 0 --reason asked --node".split(' ');
+    organisations.waybill(&Vec::from_iter(erase.chain([&*organisations.http("globex")])));
+    bob.sees("payments", &["committed"]);
+    bob.sees("compacted", &["k", "new"]);
+}
+
+fn a_lazy_topic_is_pulled_only_after_a_warning(organisations: &Organisations, bob: &Reader) {
+    let globex = &organisations.kafka("globex");
+    create_shared_topic(globex, "lazy", 1, &[("waybill.pull", "lazy")]);
+    produce_texts(globex, "lazy", &["first"]);
+    let agreed = consent(&bob.reads("lazy", "pulls 1 batch"));
+    let elsewhere = bob.door.get(&format!("/ui/records?topic={agreed}"), &bob.door.sign_in("bob").0);
+    assert!(elsewhere.contains("Pull and show") && !elsewhere.contains("<pre>"), "{elsewhere}");
+    let story = || http::get(&organisations.http("globex"), "/v1/audit/lazy").unwrap().1;
+    assert!(!story().contains("retrieved"));
+    bob.sees(&agreed, &["first"]);
+    eventually("the delivery is on the ledger", LIMIT, || story().contains("retrieved").then_some(()));
+    bob.sees("lazy", &["first"]);
+}
+
+fn every_node_knows_the_members_of_a_group(organisations: &Organisations) {
+    let consumer = group_consumer(&organisations.brokers("acme"), "billing", "sealed");
+    for node in ACME_NODES {
+        eventually("the member shows", LIMIT, || {
+            consumer.poll(Duration::ZERO);
+            http::get(&organisations.http(node), "/ui/group?name=billing")?.1.contains("1 partition of").then_some(())
+        });
+    }
+}
+
+/// The query behind the warning's button.
+fn consent(page: &str) -> String {
+    let link = page.split_once("\">Pull and show").unwrap().0;
+    link.rsplit_once("?topic=").unwrap().1.replace("&amp;", "&")
+}

@@ -1,0 +1,156 @@
+//! The forms that stand in for Kafka's admin tools: topics, groups, passwords and ACLs.
+
+use super::{
+    ADD_PARTITIONS, CONFIGURE_TOPIC, CREATE_ACL, CREATE_TOPIC, DELETE_ACL, DELETE_GROUP, DELETE_TOPIC, DELETE_USER,
+    Done, RESET_OFFSETS, SET_PASSWORD,
+};
+use crate::web::request::{Fields, link};
+use crate::web::viewer::Viewer;
+use std::fmt::Debug;
+use waybill_broker::access::CLUSTER;
+use waybill_broker::api::direct::{AdminChange, Position, apply};
+use waybill_broker::broker::Broker;
+use waybill_ledger::calendar::parse_utc;
+use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind};
+use waybill_node::policy::NewTopic;
+use waybill_node::policy::settings::topic_setting;
+use waybill_types::Offset;
+
+pub(super) async fn perform(broker: &Broker, viewer: &Viewer, form: &Fields, path: &str) -> Result<Done, String> {
+    let (change, sentence) = parse(form, path)?;
+    let next = match &change {
+        AdminChange::CreateTopic(new) => Some(link("/ui/topic", &[("name", &new.name)])),
+        AdminChange::DeleteTopic(_) => Some("/ui/topics".into()),
+        AdminChange::DeleteGroup(_) => Some("/ui/groups".into()),
+        _ => None,
+    };
+    apply(broker, viewer.session()?, change).await?;
+    // `Create` does not imply `Describe`.
+    let is_hidden = path == CREATE_TOPIC && viewer.topic(form.text("topic").trim()).is_err();
+    Ok(Done { next: next.filter(|_| !is_hidden), ..sentence.into() })
+}
+
+/// The change that a form asks for, and what to say once it is made.
+fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), String> {
+    let (topic, group, user) = (form.text("topic").trim(), form.text("group"), form.text("user"));
+    Ok(match path {
+        CREATE_TOPIC => (AdminChange::CreateTopic(new_topic(form)?), format!("Created the topic {topic}.")),
+        CONFIGURE_TOPIC => {
+            let (name, value) =
+                (form.text("setting").trim(), Some(form.text("value").trim()).filter(|it| !it.is_empty()));
+            // Kafka lets an unknown setting be deleted, and the page would report that as a change.
+            topic_setting(name).ok_or_else(|| format!("Topics have no setting “{name}”."))?;
+            let done = format!("{name} of {topic} is now {}.", value.unwrap_or("the default"));
+            (AdminChange::ConfigureTopic(topic.into(), name.into(), value.map(Into::into)), done)
+        }
+        ADD_PARTITIONS => {
+            let count = form.number("partitions")?;
+            (AdminChange::AddPartitions(topic.into(), count), format!("{topic} now has {count} partitions."))
+        }
+        DELETE_TOPIC if form.text("confirmation").trim() != topic => {
+            return Err(format!("To delete {topic}, type its name."));
+        }
+        DELETE_TOPIC => (AdminChange::DeleteTopic(topic.into()), format!("Deleted the topic {topic}.")),
+        RESET_OFFSETS => {
+            let (place, to) = ((topic.into(), form.optional("partition")?), position(form.text("to").trim())?);
+            (AdminChange::ResetOffsets(group.into(), place, to), format!("Reset the offsets of {group} in {topic}."))
+        }
+        DELETE_GROUP => (AdminChange::DeleteGroup(group.into()), format!("Deleted the group {group}.")),
+        SET_PASSWORD if form.text("password").is_empty() => return Err("The password is empty.".into()),
+        SET_PASSWORD => {
+            let (user, password) = (user.trim().trim_start_matches("User:"), form.text("password").to_owned());
+            (AdminChange::SetPassword(user.into(), Some(password)), format!("Set the password of {user}."))
+        }
+        DELETE_USER => {
+            (AdminChange::SetPassword(user.into(), None), format!("Deleted the user {user}. Their ACLs remain."))
+        }
+        CREATE_ACL => (AdminChange::CreateAcl(as_typed(acl(form)?)?), "Added the ACL.".into()),
+        DELETE_ACL => (AdminChange::DeleteAcl(acl(form)?), "Removed the ACL.".into()),
+        _ => return Err("There is no such action. Reload the page.".into()),
+    })
+}
+
+fn new_topic(form: &Fields) -> Result<NewTopic, String> {
+    let mut settings: Vec<_> = form.pairs().filter(|(name, value)| name.contains('.') && !value.is_empty()).collect();
+    for line in form.text("settings").lines().filter(|line| !line.trim().is_empty()) {
+        settings.push(line.split_once('=').ok_or_else(|| format!("“{line}” is not a setting: write name=value."))?);
+    }
+    Ok(NewTopic {
+        name: form.text("topic").trim().to_owned(),
+        partitions: form.optional("partitions")?.unwrap_or(-1),
+        replication_factor: -1,
+        assigned: None,
+        settings: settings.into_iter().map(|(name, value)| (name.trim().into(), value.trim().into())).collect(),
+    })
+}
+
+fn position(typed: &str) -> Result<Position, String> {
+    match (&*typed.to_lowercase(), typed.parse(), parse_utc(typed)) {
+        ("earliest", ..) => Ok(Position::Offset(0)),
+        ("latest", ..) => Ok(Position::Offset(Offset::MAX)),
+        (_, Ok(offset @ 0..), _) => Ok(Position::Offset(offset)),
+        (.., Some(time_ms)) => Ok(Position::Time(time_ms as i64)),
+        _ => Err(format!("“{typed}” is not earliest, latest, an offset, or a time such as 2027-01-31T12:00Z.")),
+    }
+}
+
+fn acl(form: &Fields) -> Result<Acl, String> {
+    fn variant<T: Debug + Copy>(all: &[T], form: &Fields, field: &str) -> Result<T, String> {
+        let found = all.iter().find(|variant| format!("{variant:?}") == form.text(field));
+        found.copied().ok_or_else(|| format!("The form's {field} is unknown. Reload the page."))
+    }
+    Ok(Acl {
+        resource: variant(ResourceKind::ALL, form, "kind")?,
+        pattern: variant(PatternKind::ALL, form, "pattern")?,
+        name: form.text("resource").into(),
+        principal: form.text("principal").into(),
+        host: form.text("host").into(),
+        operation: variant(AclOperation::ALL, form, "operation")?,
+        allow: variant(&[true, false], form, "allow")?,
+    })
+}
+
+/// People type `alice` for `User:alice`, `lab-*` for a prefix, and nothing for the cluster's name or for any host.
+fn as_typed(acl: Acl) -> Result<Acl, String> {
+    let (name, pattern) = match (acl.name.trim(), acl.name.trim().strip_suffix('*')) {
+        _ if acl.resource == ResourceKind::Cluster => (CLUSTER, PatternKind::Literal),
+        ("", _) => return Err("Give a name, a prefix such as lab-*, or * for all.".into()),
+        (name, None | Some("")) => (name, PatternKind::Literal),
+        (_, Some(prefix)) => (prefix, PatternKind::Prefixed),
+    };
+    let principal = match acl.principal.trim() {
+        whole if whole.starts_with("User:") || whole.starts_with("Org:") => whole.to_owned(),
+        user => format!("User:{user}"),
+    };
+    let host = match acl.host.trim() {
+        "" | "*" => "*".to_owned(),
+        host => host.parse::<std::net::IpAddr>().map_err(|_| format!("“{host}” is not an IP address."))?.to_string(),
+    };
+    Ok(Acl { name: name.into(), pattern, principal, host, ..acl })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_acl_is_read_as_people_type_it() {
+        let read = |typed: &str| {
+            let form = format!("{typed}&kind=Topic&pattern=Literal&operation=Read&allow=true&principal=+alice");
+            let acl = as_typed(acl(&Fields::parse(form.as_bytes())).unwrap()).ok()?;
+            Some(format!("{} {:?} {} {}", acl.principal, acl.pattern, acl.name, acl.host))
+        };
+        assert_eq!(read("resource=lab-*").unwrap(), "User:alice Prefixed lab- *");
+        assert_eq!(read("resource=*&principal=User:*&host=10.0.0.1").unwrap(), "User:* Literal * 10.0.0.1");
+        assert_eq!(read("kind=Cluster").unwrap(), "User:alice Literal kafka-cluster *");
+        assert_eq!([read("resource=+"), read("resource=a&host=laptop")], [None, None]);
+    }
+
+    #[test]
+    fn a_new_topic_has_the_chosen_and_the_typed_settings() {
+        let form = b"topic=a&waybill.pull=lazy&waybill.sealing=&settings=retention.ms+%3D+5%0D%0A%0D%0A";
+        let expected = [("waybill.pull".into(), "lazy".into()), ("retention.ms".into(), "5".into())];
+        assert_eq!(new_topic(&Fields::parse(form)).unwrap().settings, expected);
+        assert!(new_topic(&Fields::parse(b"settings=compact")).unwrap_err().contains("name=value"));
+    }
+}

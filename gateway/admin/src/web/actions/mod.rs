@@ -1,0 +1,87 @@
+//! What the buttons do. Each gives an [`Order`] or makes a change of Kafka's, and both ask the gate: hiding a button protects nothing.
+
+mod kafka;
+mod partners;
+
+use super::request::Fields;
+use super::viewer::Viewer;
+use crate::orders::{self, Deciding, Expecting, Order};
+use std::sync::Arc;
+use waybill_broker::broker::Broker;
+
+pub(super) const APPROVE: &str = "/ui/access/approve";
+pub(super) const DECLINE: &str = "/ui/access/decline";
+pub(super) const EXPECT: &str = "/ui/alerts/expect";
+pub(super) const HOLD: &str = "/ui/holds/place";
+pub(super) const RELEASE: &str = "/ui/holds/release";
+pub(super) const REVOKE: &str = "/ui/holds/revoke";
+pub(super) const RELEASE_BATCH: &str = "/ui/batches/release";
+pub(super) const REJECT_BATCH: &str = "/ui/batches/reject";
+pub(super) const SHARE: &str = "/ui/access/grant";
+pub(super) const UNSHARE: &str = "/ui/access/revoke";
+pub(super) const INVITE: &str = "/ui/network/invite";
+pub(super) const UNINVITE: &str = "/ui/network/withdraw";
+pub(super) const CREATE_TOPIC: &str = "/ui/topics/create";
+pub(super) const CONFIGURE_TOPIC: &str = "/ui/topics/configure";
+pub(super) const ADD_PARTITIONS: &str = "/ui/topics/partitions";
+pub(super) const DELETE_TOPIC: &str = "/ui/topics/delete";
+pub(super) const RESET_OFFSETS: &str = "/ui/groups/reset";
+pub(super) const DELETE_GROUP: &str = "/ui/groups/delete";
+pub(super) const SET_PASSWORD: &str = "/ui/users/password";
+pub(super) const DELETE_USER: &str = "/ui/users/delete";
+pub(super) const CREATE_ACL: &str = "/ui/acls/create";
+pub(super) const DELETE_ACL: &str = "/ui/acls/delete";
+
+/// A change that was made.
+pub(super) struct Done {
+    /// For the user and the node's log.
+    pub sentence: String,
+    /// For the user alone.
+    pub secret: Option<String>,
+    /// The page to show, unless it is that of the form.
+    pub next: Option<String>,
+}
+
+impl From<String> for Done {
+    fn from(sentence: String) -> Self {
+        Done { sentence, secret: None, next: None }
+    }
+}
+
+/// The error is a sentence for the user.
+pub(super) async fn perform(broker: &Arc<Broker>, viewer: &Viewer, path: &str, form: &Fields) -> Result<Done, String> {
+    let sentence = match path {
+        APPROVE | DECLINE | SHARE | UNSHARE => partners::change_access(broker, viewer, form, path).await,
+        HOLD | RELEASE | REVOKE => partners::change_hold(broker, viewer, form, path).await,
+        INVITE => return partners::invite(broker, viewer, form).await,
+        UNINVITE => partners::withdraw_invitation(broker, viewer, form).await,
+        EXPECT => {
+            let id = form.number("alert")?;
+            obey(broker, viewer, Expecting { expect: id }).await.map(|_| format!("Alert {id} is marked as expected."))
+        }
+        RELEASE_BATCH | REJECT_BATCH => decide_batch(broker, viewer, form, path == RELEASE_BATCH).await,
+        _ => return kafka::perform(broker, viewer, form, path).await,
+    };
+    sentence.map(Done::from)
+}
+
+async fn obey(broker: &Arc<Broker>, viewer: &Viewer, order: impl Order) -> Result<String, String> {
+    orders::obey(broker, viewer.session()?, order).await.map_err(|error| error.to_string())
+}
+
+async fn decide_batch(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields, release: bool) -> Result<String, String> {
+    let (topic, offset) = (viewer.topic(form.text("topic"))?.name, form.number("offset")?);
+    let done = format!("The batch at offset {offset} of {topic} is {}.", if release { "released" } else { "rejected" });
+    let (partition, reason) = (form.number("partition")?, form.text("reason").to_owned());
+    let order = Deciding {
+        topic,
+        partition,
+        first: offset,
+        last: offset,
+        release,
+        reason,
+        user: None,
+        password: String::new(),
+    };
+    obey(broker, viewer, order).await.map(|_| done)
+}

@@ -1,0 +1,88 @@
+//! What super users decide about partners: access, holds and invitations.
+
+use super::{APPROVE, Done, HOLD, RELEASE, SHARE, UNSHARE, obey};
+use crate::orders::{AccessChange, Draft, HoldOrder, InvitationOrder, Inviter};
+use crate::web::request::Fields;
+use crate::web::viewer::Viewer;
+use crate::wire::Hex;
+use std::sync::Arc;
+use waybill_broker::broker::Broker;
+use waybill_ledger::contract::EXPLANATION_BYTES_MAX;
+use waybill_ledger::invitation::VALID_MS_MAX;
+use waybill_types::OrgId;
+use waybill_types::network::Role;
+
+pub(super) async fn change_access(
+    broker: &Arc<Broker>,
+    viewer: &Viewer,
+    form: &Fields,
+    path: &str,
+) -> Result<String, String> {
+    let (partner, asked, write) =
+        (form.text("partner").to_owned(), form.text("topics").trim(), form.text("access") == "write");
+    let what = format!("{partner} to {} {asked}", if write { "write" } else { "read" });
+    // The order removes our organisation's name from the front, as people type it. Other forms have the ledger's own text.
+    let prefix = format!("{}.", broker.ledgers.org);
+    let topics = if asked.starts_with(&prefix) && path != SHARE { prefix + asked } else { asked.to_owned() };
+    let until = Some(form.text("until").trim().to_owned()).filter(|until| !until.is_empty());
+    let end = until.as_ref().map_or("with no end".into(), |until| format!("until {until}"));
+    let order = |change| obey(broker, viewer, change);
+    match path {
+        SHARE => {
+            Ok(format!("Granted, {end}: {}.", order(AccessChange::Grant { partner, topics, write, until }).await?))
+        }
+        UNSHARE => Ok(order(AccessChange::Revoke { partner, topics, read: !write, write }).await? + "."),
+        APPROVE => {
+            let note = order(AccessChange::Approve { partner, topics, write, until }).await?;
+            Ok(format!("Approved the request of {what}, {end}. {note}."))
+        }
+        _ => {
+            let reason = form.text("reason").to_owned();
+            if reason.len() > EXPLANATION_BYTES_MAX {
+                return Err(format!("The reason has {} bytes. Shorten it to {EXPLANATION_BYTES_MAX}.", reason.len()));
+            }
+            order(AccessChange::Decline { partner, topics, write, reason }).await?;
+            Ok(format!("Declined the request of {what}."))
+        }
+    }
+}
+
+pub(super) async fn change_hold(
+    broker: &Arc<Broker>,
+    viewer: &Viewer,
+    form: &Fields,
+    path: &str,
+) -> Result<String, String> {
+    let [topic, partner, pause] = ["topic", "partner", "scope"].map(|name| form.text(name).to_owned());
+    // The ledger needs a reason, and one click must be enough.
+    let reason = Some(form.text("reason").trim()).filter(|it| !it.is_empty()).unwrap_or("no reason given").to_owned();
+    let order = match path {
+        HOLD => HoldOrder::Place { topic, partner, pause, reason },
+        RELEASE => HoldOrder::Release { topic, partner, reason },
+        _ => HoldOrder::Revoke { topic, partner, reason },
+    };
+    Ok(obey(broker, viewer, order).await? + ".")
+}
+
+/// The invitation has no signature of the node's, so its guest waits for the root's approval.
+pub(super) async fn invite(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields) -> Result<Done, String> {
+    let name = form.text("partner").trim();
+    let org = OrgId::new(name).map_err(|error| format!("“{name}”: {error}"))?;
+    let role = if form.text("joins-as") == "core" { Role::Core } else { Role::Member };
+    let Draft { code, invitation, words, command } =
+        Inviter::of(broker)?.draft(org, role, broker.ledgers.now_ms() + VALID_MS_MAX)?;
+    let note = obey(broker, viewer, InvitationOrder::Issue { invitation: Hex(invitation), signature: None }).await?;
+    let sentence = format!(
+        "{name} is invited. {note} Send it the command below, which is shown only now, and works once within a week. \
+         It must print the words “{words}”. Then run “waybill approve {name}” with your root key."
+    );
+    Ok(Done { secret: Some(command.replace("CODE", &code.to_string())), ..sentence.into() })
+}
+
+pub(super) async fn withdraw_invitation(
+    broker: &Arc<Broker>,
+    viewer: &Viewer,
+    form: &Fields,
+) -> Result<String, String> {
+    obey(broker, viewer, InvitationOrder::Withdraw { organisation: form.text("partner").to_owned() }).await
+}

@@ -1,0 +1,102 @@
+//! Our grants to partners, who decided them, and the forms that share and revoke.
+
+use super::Visit;
+use super::users::{permission, removal};
+use crate::orders::verb;
+use crate::web::actions::{SHARE, UNSHARE};
+use crate::web::decisions::Decision;
+use crate::web::lists::List;
+use crate::web::widgets::{choice, confirmed, date, end_date, form, panel, section, text};
+use maud::{Markup, html};
+use std::collections::BTreeSet;
+use waybill_broker::access::rules::Rule;
+use waybill_types::access::PartnerRule;
+
+/// Those that are in force and pass the filter.
+pub(super) fn list(visit: &Visit, filter: impl Fn(&PartnerRule) -> bool) -> Markup {
+    let (ledgers, mut decisions) = (visit.ledgers(), visit.site.decisions.lock());
+    if let Err(error) = decisions.catch_up(ledgers.consensus.global(), &ledgers.org) {
+        return html! { p.bad { "The system ledger cannot be read: " (text(error)) } };
+    }
+    let rules = visit.system.partner_rules(&ledgers.org).into_iter();
+    let rules: Vec<_> =
+        rules.filter(|rule| rule.until_ms.is_none_or(|until| visit.now_ms < until) && filter(rule)).collect();
+    let decision = |rule: &PartnerRule| decisions.of(&visit.system, &ledgers.org, rule);
+    let list = List::new(visit, "rules", &rules)
+        .text("Partner", |rule| partner(rule).to_owned())
+        .text("Topics", |rule| rule.topics.to_string())
+        .number("Until", |rule| rule.until_ms.unwrap_or(u64::MAX))
+        .number("Decided", |rule| decision(rule).map_or(0, |decision| decision.time_ms))
+        .table(["Partner", "Permission", "Topics", "Until", "Decided", ""], "Nothing is shared.", |rule| {
+            let cells = [
+                text(partner(rule)),
+                permission(rule.allow, verb(rule.operation)),
+                text(&rule.topics),
+                end(rule.until_ms),
+                decision(rule).map(decided).unwrap_or_default(),
+                revocation(visit, rule),
+            ];
+            (format!("{rule:?}"), cells)
+        });
+    section("Grants to partners", list)
+}
+
+/// The form that shares this topic, or any, if the viewer may.
+pub(super) fn sharing(visit: &Visit, topic: Option<&str>) -> Markup {
+    let (ledgers, roster) = (visit.ledgers(), visit.system.roster());
+    if visit.viewer.may_decide_for_partners().is_err() || !ledgers.trades {
+        return html! {};
+    }
+    let traders =
+        roster.organisations().filter(|org| roster.nodes_of(org).iter().any(|it| it.connector_address.is_some()));
+    let partners: BTreeSet<_> = traders.filter(|org| **org != ledgers.org).collect();
+    if partners.is_empty() {
+        return panel("Share", html! { "There is no partner yet. " a href="/ui/network" { "Invite one." } });
+    }
+    let controls = html! {
+        label {
+            "Partner"
+            select name="partner" required { option {} @for org in partners { option data-key=(org) { (org) } } }
+        }
+        (choice("May", "access", &[("read", "read"), ("write", "write")]))
+        @if topic.is_none() { label { "Topic, or a prefix such as lab-*" input name="topics" autocapitalize="none" required; } }
+        (end_date(visit.now_ms))
+        button.primary { "Grant access" }
+        p.quiet { "A reader also gets the records that exist already, and keeps them after a revocation." }
+    };
+    panel("Share", form(visit, SHARE, topic.map(|topic| ("topics", topic)).as_slice(), controls))
+}
+
+pub(super) fn end(until_ms: Option<u64>) -> Markup {
+    until_ms.map_or_else(|| html! { span.quiet { "no end" } }, date)
+}
+
+fn partner(rule: &PartnerRule) -> &str {
+    rule.partner.as_ref().map_or("every partner", |org| org.as_str())
+}
+
+fn decided(Decision { node, time_ms, height, at_creation }: Decision) -> Markup {
+    html! {
+        details {
+            summary { (date(time_ms)) }
+            div.quiet { "Signed by node " (node.0) " in block " (height) @if at_creation { ", when it created the topic" } }
+        }
+    }
+}
+
+fn revocation(visit: &Visit, rule: &PartnerRule) -> Markup {
+    if visit.viewer.may_decide_for_partners().is_err() {
+        return html! {};
+    }
+    // Only ACLs make denials, and grants to every partner.
+    if !rule.allow || rule.partner.is_none() {
+        return removal(visit, &Rule::Partner(rule.clone()).to_acl());
+    }
+    let topics = rule.topics.to_string();
+    confirmed(
+        visit,
+        "Revoke",
+        UNSHARE,
+        &[("partner", partner(rule)), ("topics", &topics), ("access", verb(rule.operation))],
+    )
+}

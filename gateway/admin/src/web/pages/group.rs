@@ -1,0 +1,113 @@
+//! One consumer group: its members, and its lag in each partition.
+
+use super::groups::{Group, States};
+use super::{Page, Unavailable, Visit, backlogs};
+use crate::web::actions::{DELETE_GROUP, RESET_OFFSETS};
+use crate::web::lists::List;
+use crate::web::widgets::{count, facts, folded, form, number, panel, section, span, text, topic_link};
+use maud::{Markup, html};
+use std::collections::BTreeMap;
+use waybill_broker::groups::coordinator::SavedMember;
+use waybill_broker::observe::lag::{PartitionBacklog, Reader};
+use waybill_ledger::organisation::AclOperation;
+use waybill_types::Offset;
+
+/// A partition for which the group has committed, or that one of its members has.
+#[derive(Default)]
+struct Place<'a> {
+    committed: Option<Offset>,
+    backlog: Option<PartitionBacklog>,
+    member: &'a str,
+}
+
+pub(super) fn page(visit: &Visit, states: &States) -> Result<Page, Unavailable> {
+    let name = visit.query.text("name");
+    let live_state = states.get(name).filter(|_| visit.viewer.sees_group(name));
+    let live_state =
+        *live_state.ok_or_else(|| Unavailable::NotFound(format!("There is no group “{name}” that you may see.")))?;
+    let backlogs = backlogs::visible(visit, |it| matches!(&it.reader, Reader::Group(group) if group == name));
+    let (group, mut all) = (Group { name, live_state, backlogs }, visit.site.broker.groups.saved_members(name));
+    for member in &mut all {
+        // A member may use another of a topic's names than the backlogs do.
+        member.assigned.retain_mut(|(topic, _)| visit.viewer.usual_name(topic).map(|usual| *topic = usual).is_some());
+    }
+    let body = html! {
+        (facts([
+            ("State", group.badge(visit)),
+            ("Lag", text(count(group.lag(), "record"))),
+            ("Behind by", text(span(group.age_ms(visit)))),
+        ]))
+        div.tools { (forms(visit, &group)) }
+        (section("Members", members(visit, &all)))
+        (section("Partitions", partitions(visit, &group, &all)))
+    };
+    Ok(Page::new(name, body))
+}
+
+fn members(visit: &Visit, all: &[SavedMember]) -> Markup {
+    let list = List::new(visit, "members", all)
+        .text("Member", |member| member.name.clone())
+        .text("Client", |member| member.client_id.clone())
+        .text("Host", |member| member.client_host.clone());
+    list.table(["Member", "Client", "Host", "Assigned"], "No consumer is in the group now.", |member| {
+        let each = member
+            .assigned
+            .iter()
+            .map(|(topic, its)| html! { (count(its.len(), "partition")) " of " (topic_link(topic)) });
+        let assigned = folded(each.collect(), count(member.assigned.len(), "topic"));
+        let host = text(member.client_host.trim_start_matches('/'));
+        (member.name.clone(), [text(&member.name), text(&member.client_id), host, assigned])
+    })
+}
+
+fn partitions(visit: &Visit, group: &Group, members: &[SavedMember]) -> Markup {
+    let committed = visit.ledgers().organisation().committed_all(group.name).into_iter();
+    let committed: BTreeMap<_, _> = committed.map(|(topic, index, it)| ((topic, index), it.offset)).collect();
+    let mut places = BTreeMap::<(&str, u32), Place>::new();
+    for (topic, it) in group.backlogs.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it))) {
+        let committed = committed.get(&(topic.topic, it.partition)).copied();
+        places.insert((&topic.topic_name, it.partition), Place { committed, backlog: Some(*it), member: "" });
+    }
+    for member in members {
+        for (topic, indices) in &member.assigned {
+            indices.iter().for_each(|index| places.entry((topic, *index as u32)).or_default().member = &member.name);
+        }
+    }
+    let places = Vec::from_iter(places);
+    let list = List::new(visit, "partitions", &places)
+        .alone()
+        .text("Topic", |((topic, _), _)| topic.to_string())
+        .number("Lag", |(_, place)| place.backlog.map_or(0, |it| it.records))
+        .text("Member", |(_, place)| place.member.to_owned());
+    let columns = ["Topic", "Partition", "Committed", "End", "Lag", "Member"];
+    list.table(columns, "The group has not committed an offset.", |((topic, index), place)| {
+        let cells = [
+            topic_link(topic),
+            text(index),
+            place.committed.map_or_else(|| text("no commit"), text),
+            place.backlog.map(|it| text(it.end)).unwrap_or_default(),
+            place.backlog.map(|it| text(number(it.records))).unwrap_or_default(),
+            html! { @if !place.member.is_empty() { (text(place.member)) } },
+        ];
+        (format!("{topic} {index}"), cells)
+    })
+}
+
+fn forms(visit: &Visit, group: &Group) -> Markup {
+    let (may, hidden) = (|operation| visit.viewer.may_change_group(group.name, operation), [("group", group.name)]);
+    let only_topic = if let [only] = &group.backlogs[..] { Some(&only.topic_name) } else { None };
+    html! {
+        @if may(AclOperation::Read) {
+            (panel("Reset offsets", form(visit, RESET_OFFSETS, &hidden, html! {
+                label { "Topic" input name="topic" value=[only_topic] autocapitalize="none" required; }
+                label { "Partition" input name="partition" type="number" min="0" placeholder="all"; }
+                label { "To earliest, latest, an offset or a time" input name="to" placeholder="2027-01-31T12:00Z" required; }
+                button.primary { "Save offsets" }
+                p.quiet { "Stop the group's consumers first. Receipts will show skipped records as committed." }
+            })))
+        }
+        @if may(AclOperation::Delete) {
+            (panel("Delete", form(visit, DELETE_GROUP, &hidden, html! { button.danger { "Delete the group and its offsets" } })))
+        }
+    }
+}

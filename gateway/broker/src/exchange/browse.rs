@@ -1,0 +1,155 @@
+//! Reads a few records for a person. That is the fetch of a `read_committed` consumer, and passes the same checks.
+
+use super::Exchange;
+use super::deliver::{self, Isolation, Wanted, internal, served_bytes};
+use crate::access::Session;
+use crate::audit::Change;
+use crate::observe::detector::Signal;
+use crate::quotas::Quotas;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_ledger::organisation::{AclOperation, QuotaKey};
+use waybill_ledger::receipt::Record;
+use waybill_node::ledgers::Partition;
+use waybill_node::payloads::with_records;
+use waybill_protocol::batch::{Canonical, HEADER_BYTES, Stamped, read_some};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_tasks::BoxFuture;
+use waybill_types::Offset;
+
+/// The most records of one window.
+pub const RECORDS_MAX: usize = 20;
+/// A window ends after so many batches, even if they have no records.
+const ENTRIES_MAX: usize = 2048;
+/// It also ends with the batch that passes this size.
+const BYTES_MAX: usize = 8 << 20;
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Where a window begins.
+#[derive(Clone, Copy, Debug)]
+pub enum Start {
+    /// Shortly before the end of the log.
+    Newest,
+    /// At this offset, or the nearest that exists.
+    Offset(Offset),
+    /// At the first batch that has a record of this time or later, in milliseconds since 1970.
+    Time(i64),
+}
+
+/// A part of a partition that a user may read. It is planned from the ledger alone.
+pub struct Window {
+    /// From the first offset to the last stable one.
+    pub log: Range<Offset>,
+    /// It ends with a batch, and may have more records than are read.
+    pub offsets: Range<Offset>,
+    /// How many of its batches a lazy topic has left at their senders. Reading pulls them, and signs for them.
+    pub unpulled: usize,
+    topic_name: String,
+    partition: Partition,
+}
+
+impl Window {
+    /// Needs `Read` on the topic.
+    pub fn plan(
+        exchange: &Exchange,
+        session: &Session,
+        (topic, index): (&str, i32),
+        start: Start,
+    ) -> Result<Self, Failure> {
+        let partition = exchange.partition(&session.topic(topic, AclOperation::Read)?, index)?;
+        exchange.check_readable(&partition)?;
+        let (reader, org) = (&partition.replica.reader, &exchange.ledgers.org);
+        let log = reader.log_start_offset()..Isolation::ReadCommitted.end(reader);
+        let first = match start {
+            Start::Newest => log.end - RECORDS_MAX as Offset,
+            Start::Offset(offset) => offset,
+            Start::Time(ms) => reader.entry_for_timestamp(ms).map_err(internal)?.map_or(log.end, |it| it.base_offset),
+        };
+        let first = first.min(log.end).max(log.start);
+        let (mut end, mut records, mut bytes, mut unpulled, erasures) = (first, 0, 0, 0, reader.erasures());
+        for entry in reader.entries(first, ENTRIES_MAX).map_err(internal)? {
+            if entry.base_offset >= log.end || records >= RECORDS_MAX as Offset || bytes >= BYTES_MAX {
+                break;
+            }
+            let size = served_bytes(&entry, &erasures);
+            (end, bytes) = (entry.last_offset() + 1, bytes + size);
+            if entry.is_marker() || entry.is_aborted() || size <= HEADER_BYTES {
+                continue;
+            }
+            records += end - entry.base_offset.max(first);
+            if partition.topic.is_lazy() && entry.sender != *org {
+                unpulled += usize::from(!reader.receives(entry.base_offset).map_err(internal)?.contains_key(org));
+            }
+        }
+        Ok(Window { log, offsets: first..end, unpulled, topic_name: topic.to_owned(), partition })
+    }
+
+    /// What `keep` makes of each record, and the offset at which to go on. Leaves a line in the audit log.
+    pub fn read<'a, T: Send + 'static>(
+        &'a self,
+        (exchange, quotas): (&'a Exchange, &'a Quotas),
+        session: &'a Session,
+        keep: fn(Record) -> T,
+    ) -> BoxFuture<'a, Result<(Vec<T>, Offset), Failure>> {
+        Box::pin(async move {
+            if self.offsets.is_empty() {
+                return Ok((Vec::new(), self.offsets.end));
+            }
+            let change = Change::export("topic", "browse", &self.topic_name).with("first", self.offsets.start);
+            let mut begun = session.begin(change.with("partition", self.partition.replica.ledger.partition));
+            let read = async { self.decode(self.fetch(exchange, quotas, session).await?, keep).await }.await;
+            begun.add("last", read.as_ref().ok().map(|(_, next)| next - 1));
+            begun.end(read)
+        })
+    }
+
+    async fn fetch(&self, exchange: &Exchange, quotas: &Quotas, session: &Session) -> Result<Vec<Stamped>, Refusal> {
+        let wanted = Wanted {
+            offsets: self.offsets.clone(),
+            isolation: Isolation::ReadCommitted,
+            bytes_max: 2 * BYTES_MAX,
+            batch_count: RECORDS_MAX,
+            first_whole: true,
+        };
+        let batches = deliver::read(exchange, &self.partition, wanted, Instant::now() + TIMEOUT).await?;
+        let bytes = batches.iter().map(Stamped::size_bytes).sum();
+        session.count(Some(self.partition.topic.id), Signal::ReadBytes, bytes as u64);
+        sleep(quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes)).await;
+        Ok(batches)
+    }
+
+    async fn decode<T: Send + 'static>(
+        &self,
+        batches: Vec<Stamped>,
+        keep: fn(Record) -> T,
+    ) -> Result<(Vec<T>, Offset), Failure> {
+        let (mut kept, mut next) = (Vec::new(), self.offsets.start);
+        for batch in batches {
+            let header = batch.header();
+            if batch.has_records() && !header.is_control() && batch.aborted_from.is_none() {
+                let (from, count) = (next - header.base_offset, RECORDS_MAX - kept.len());
+                let place = move |mut record: Record| {
+                    record.offset += header.base_offset;
+                    if header.is_log_append_time() {
+                        record.timestamp_ms = header.max_timestamp_ms;
+                    }
+                    (record.offset, keep(record))
+                };
+                let (head, records) = batch.into_parts();
+                let batch = Canonical::from_parts(&head, records).map_err(Refusal::from)?;
+                let read = with_records(&batch, move |batch| read_some(batch, from, count, place)).await?;
+                let unreadable = |error| format!("the batch at offset {} cannot be shown: {error}", header.base_offset);
+                for (offset, record) in read.map_err(|error| Failure::new(Refusal::InvalidRecord, unreadable(error)))? {
+                    kept.push(record);
+                    next = offset + 1;
+                }
+            }
+            if kept.len() == RECORDS_MAX {
+                break;
+            }
+            next = header.base_offset + Offset::from(header.last_offset_delta) + 1;
+        }
+        Ok((kept, next))
+    }
+}
