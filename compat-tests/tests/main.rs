@@ -9,6 +9,7 @@ mod failures;
 mod files;
 mod invitations;
 mod logins;
+mod manual;
 mod matrix;
 mod schemas;
 mod suites;

@@ -5,5 +5,4 @@ mod encrypted_keys;
 mod from_afar;
 mod further_nodes;
 mod inspected;
-mod readme;
 mod two_companies;
