@@ -62,7 +62,7 @@ impl<'a, T> List<'a, T> {
 
     pub fn cards(self, empty: &str, card: impl Fn(&T) -> (String, Markup)) -> Markup {
         let sorting = html! {
-            @if self.is_long() { p.sorting { "Sort by" @for (label, _) in &self.keys { " " (self.sort_link(label)) } } }
+            @if self.is_long() { p.links { "Sort by" @for (label, _) in &self.keys { " " (self.sort_link(label)) } } }
         };
         self.show(empty, |shown| html! { (sorting) (cards(shown.iter().map(|item| card(item)))) })
     }

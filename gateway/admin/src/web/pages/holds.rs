@@ -3,7 +3,7 @@
 use super::{Page, Visit, batches};
 use crate::web::actions::{HOLD, RELEASE, REVOKE};
 use crate::web::lists::{List, search};
-use crate::web::widgets::{Tone, ago, badge, folded, form, no_default_button, section, text, topic_link};
+use crate::web::widgets::{Tone, ago, badge, form, no_default_button, section, text, topic_link};
 use maud::{Markup, html};
 use waybill_node::holds::{self, Held, HoldScope};
 use waybill_node::names::NamedTopic;
@@ -125,5 +125,8 @@ fn reach(visit: &Visit, named: &NamedTopic, partner: &OrgId) -> Markup {
         }
     };
     let name = format!("reach-{}-{partner}", named.name);
-    List::new(visit, &name, &ledgers).show("", |shown| folded(shown.iter().map(line).collect(), "What it already has"))
+    let list =
+        List::new(visit, &name, &ledgers).show("", |shown| html! { @for ledger in shown { div { (line(ledger)) } } });
+    let is_paging = !visit.query.text(&name).is_empty();
+    html! { @if ledgers.len() == 1 { (list) } @else { details open[is_paging] { summary { "What it already has" } (list) } } }
 }

@@ -21,8 +21,8 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
         ]))
         div.tools { (search(visit, "Organisation")) (joining::inviting(visit)) }
         (joining::pending(visit, false))
-        (joining::invited(visit))
         (section("Organisations", organisations(visit, &visit.viewer.topics())))
+        (joining::invited(visit))
         (section("Nodes", nodes(visit)))
     };
     Ok(Page::new("Network", body))

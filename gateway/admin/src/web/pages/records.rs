@@ -121,7 +121,8 @@ fn list(topic: &str, Browsed { partition, log, offsets: shown, found }: Browsed)
 
 fn cells(Record { offset, timestamp_ms, key, value, headers }: Record) -> (Offset, [Markup; 4]) {
     let each = headers.iter().take(HEADERS_SHOWN).map(|(name, value)| {
-        html! { div.quiet { (content(Some(name), FIELD_BYTES_SHOWN)) } (content(value.as_deref(), FIELD_BYTES_SHOWN)) }
+        let [name, value] = [Some(&**name), value.as_deref()].map(|bytes| content(bytes, FIELD_BYTES_SHOWN));
+        html! { div.pair { div.quiet { (name) } div { (value) } } }
     });
     let more = (headers.len() > HEADERS_SHOWN).then(|| text(format!("and {} more", headers.len() - HEADERS_SHOWN)));
     let cells = [

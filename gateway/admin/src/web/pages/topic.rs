@@ -35,14 +35,19 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
             @if is_ours { (grants::sharing(visit, Some(&topic.name))) }
             (settings::forms(visit, &named))
         }
+        p.links {
+            "Go to" a href="#deliveries" { "deliveries" }
+            @if is_ours { a href="#partners" { "partners" } }
+            a href="#settings" { "settings" }
+        }
         @if !held.is_empty() { (batches::list(visit, &held)) }
         @if let Some(files) = &files { (files::list(visit, &named.name, files)) }
         (section("Partitions", partitions::list(visit, &named)))
         (section("Backlogs", backlogs::list(visit, "backlogs", &readers, "Nobody reads it yet.")))
-        (section(&format!("Deliveries in partition {}", shown.partition), deliveries::list(visit, &named, shown)))
+        div #deliveries { (section(&format!("Deliveries in partition {}", shown.partition), deliveries::list(visit, &named, shown))) }
         @if is_ours { (section("Partners", holds::partners(visit, &named))) }
         @if is_ours && visit.viewer.sees_cluster().is_ok() { (grants::list(visit, |rule| rule.topics.matches(&topic.name))) }
-        (settings::list(visit, &named))
+        div #settings { (settings::list(visit, &named)) }
     };
     Ok(Page::new(&named.name, body))
 }
