@@ -1,4 +1,4 @@
-//! Formats and parses ledger time as ISO 8601 in UTC, with milliseconds.
+//! Formats ledger time in UTC with milliseconds, and parses the times that people write.
 
 use time::{Date, Month, UtcDateTime};
 
@@ -19,28 +19,49 @@ pub fn utc(time_ms: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hours:02}:{minutes:02}:{seconds:02}.{:03}Z", ms % 1_000)
 }
 
-/// Parses `2023-11-14`, `2023-11-14T22:13Z`, `2023-11-14T22:13:20Z` or `2023-11-14T22:13:20.000Z`.
+/// Parses a time of RFC 3339 from 1970 on, such as `2023-11-14T22:13:20Z` or `2023-11-14 23:13:20.5+01:00`. The seconds may be left
+/// out, and a date alone means midnight in UTC. Digits beyond milliseconds are dropped.
 pub fn parse_utc(text: &str) -> Option<u64> {
-    let digits = |text: &str, length: usize| {
-        let valid = text.len() == length && text.bytes().all(|byte| byte.is_ascii_digit());
-        valid.then(|| text.parse::<u16>().ok()).flatten()
-    };
-    let (date, time) = text.split_once('T').unwrap_or((text, "00:00Z"));
+    let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00Z"));
     let mut date = date.split('-');
     let (year, month, day) = (digits(date.next()?, 4)?, digits(date.next()?, 2)?, digits(date.next()?, 2)?);
-    let (clock, ms) = match time.strip_suffix('Z')?.split_once('.') {
-        Some((clock, ms)) => (clock, digits(ms, 3)?),
-        None => (time.strip_suffix('Z')?, 0),
-    };
+    let (clock, offset) = time.split_at(time.find(['Z', 'z', '+', '-'])?);
+    let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
     let mut clock = clock.split(':');
     let (hours, minutes) = (digits(clock.next()?, 2)?, digits(clock.next()?, 2)?);
     let seconds = clock.next().map_or(Some(0), |seconds| digits(seconds, 2))?;
-    if date.next().is_some() || clock.next().is_some() {
+    if date.next().is_some() || clock.next().is_some() || !is_number(fraction) {
         return None;
     }
     let date = Date::from_calendar_date(year.into(), Month::try_from(month as u8).ok()?, day as u8).ok()?;
-    let time = date.with_hms(hours as u8, minutes as u8, seconds as u8).ok()?.as_utc();
-    Some(u64::try_from(time.unix_timestamp()).ok()? * 1_000 + u64::from(ms))
+    let minute = date.with_hms(hours as u8, minutes as u8, 0).ok()?.as_utc();
+    let minute_ms = u64::try_from(minute.unix_timestamp() - offset_seconds(offset)?).ok()? * 1_000;
+    match seconds {
+        0..60 => Some(minute_ms + u64::from(seconds * 1_000 + digits(&format!("{fraction:0<3.3}"), 3)?)),
+        // A leap second ends a day in UTC. Unix time has none, so it counts as that day's last millisecond.
+        60 if (minute_ms + 60_000).is_multiple_of(MS_PER_DAY) => Some(minute_ms + 59_999),
+        _ => None,
+    }
+}
+
+/// How far `Z`, `+01:00` or `-05:30` is ahead of UTC.
+fn offset_seconds(text: &str) -> Option<i64> {
+    let (sign, (hours, minutes)) = match text.split_at_checked(1)? {
+        ("Z" | "z", "") => return Some(0),
+        ("+", rest) => (1, rest.split_once(':')?),
+        ("-", rest) => (-1, rest.split_once(':')?),
+        _ => return None,
+    };
+    let (hours, minutes) = (digits(hours, 2)?, digits(minutes, 2)?);
+    (hours < 24 && minutes < 60).then(|| sign * i64::from(hours * 60 + minutes) * 60)
+}
+
+fn digits(text: &str, length: usize) -> Option<u16> {
+    text.parse().ok().filter(|_| text.len() == length && is_number(text))
+}
+
+fn is_number(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 #[cfg(test)]
@@ -67,6 +88,23 @@ mod tests {
     }
 
     #[test]
+    fn every_form_of_rfc_3339_is_read() {
+        for (text, in_utc) in [
+            // The first four are examples of the RFC's section 5.8.
+            ("1985-04-12T23:20:50.52Z", "1985-04-12T23:20:50.520Z"),
+            ("1996-12-19T16:39:57-08:00", "1996-12-20T00:39:57.000Z"),
+            ("1990-12-31T23:59:60Z", "1990-12-31T23:59:59.999Z"),
+            ("1990-12-31T15:59:60-08:00", "1990-12-31T23:59:59.999Z"),
+            ("2030-01-07T12:00:00+00:00", "2030-01-07T12:00:00.000Z"),
+            ("2030-01-07 12:00:00.123999999+05:30", "2030-01-07T06:30:00.123Z"),
+            ("2030-01-07t12:00:00z", "2030-01-07T12:00:00.000Z"),
+            ("1969-12-31T23:30:00-00:30", "1970-01-01T00:00:00.000Z"),
+        ] {
+            assert_eq!(parse_utc(text).map(utc).as_deref(), Some(in_utc), "{text}");
+        }
+    }
+
+    #[test]
     fn what_is_written_can_be_read() {
         for time_ms in [0, 951_782_399_999, 951_782_400_000, 1_700_000_000_123, 4_107_542_400_000, 253_402_300_799_999]
         {
@@ -84,7 +122,13 @@ mod tests {
             "1969-12-31",
             "2023-13-01",
             "2023-11-00",
-            "2023-11-14T23:59:60Z",
+            "2023-11-14T22:59:60Z",
+            "2023-11-14T22:13:20.Z",
+            "2023-11-14T22:13:20.123xZ",
+            "2023-11-14T22:13:20+24:00",
+            "2023-11-14T22:13:20+01",
+            "2023-11-14T22:13:20Z+01:00",
+            "1970-01-01T00:00:00+01:00",
             "2023-11-14-01",
         ] {
             assert_eq!(parse_utc(bad), None, "{bad}");

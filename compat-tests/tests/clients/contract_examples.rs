@@ -43,6 +43,7 @@ fn a_new_contract_passes_its_cases_and_mistakes_are_explained() {
     fails(&["test", "règles 1/src/lib.rs"], "not a WebAssembly module");
     for (case, words) in [
         ("hook = 'check'; expect = 'allow'", "expected allow"),
+        ("hook = 'check'; expect = 'allow'; time = 2030-01-07T12:00:00+00:00", "expected allow"),
         ("hook = 'check'; expect = 'deny'; expect_reason = 'late'", "expected a reason with \"late\""),
         ("hook = 'check'; expect = 'allow'; key = [97]; expect_key = 'b'", "got b\"a\""),
         ("hook = 'on_fetch'; expect = 'allow'", "does not export `on_fetch`"),

@@ -125,9 +125,11 @@ impl<'a> Keys<'a> {
     }
 
     fn time(&mut self, key: &'a str) -> Result<Option<u64>, Reason> {
-        self.get(key, "a time in UTC, like 2030-01-07T12:00:00Z", |item| match item.as_datetime() {
-            Some(time) => parse_utc(&time.to_string()),
-            None => parse_utc(item.as_str()?),
+        self.get(key, "a time like 2030-01-07T12:00:00Z or 2030-01-07T13:00:00+01:00", |item| {
+            match item.as_datetime() {
+                Some(time) => parse_utc(&time.to_string()),
+                None => parse_utc(item.as_str()?),
+            }
         })
     }
 
