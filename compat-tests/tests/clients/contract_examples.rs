@@ -13,6 +13,15 @@ use waybill_compat_tests::wire::{self, Producer, Wire};
 use waybill_compat_tests::{binary, contracts, http, transactions, turn};
 
 const CARD: &str = "4111 1111 1111 1111";
+const WITH_FLOATS: &str = r#"
+    mod waybill;
+    waybill::export!(check);
+    fn check(record: &waybill::Record) -> Result<(), String> {
+        record.key().filter(|key| is_cheap(key)).map(drop).ok_or("too dear".into())
+    }
+    fn is_cheap(price: &[u8]) -> bool {
+        String::from_utf8_lossy(price).parse::<f64>().unwrap_or(0.0) < 9.99
+    }"#;
 const POLICY_VIOLATION: i16 = 44;
 /// Noon in UTC on a Monday that is still to come, since 1970: nodes refuse records that are dated ahead of their clock.
 static MONDAY_NOON: LazyLock<Duration> = LazyLock::new(|| {
@@ -55,6 +64,8 @@ fn a_new_contract_passes_its_cases_and_mistakes_are_explained() {
         write("cases.toml", &format!("\u{feff}[[case]]; {case}; ").replace("; ", "\r\n"));
         fails(&["test", "règles 1/règles 1.wasm"], words);
     }
+    write("src/lib.rs", WITH_FLOATS);
+    fails(&["test", "règles 1"], "`contract::is_cheap");
     write("src/lib.rs", "fn broken(");
     fails(&["test", "règles 1"], "unclosed delimiter");
 }

@@ -13,6 +13,7 @@
 
 extern crate alloc;
 
+mod floats;
 mod hook;
 mod module;
 mod outcome;
@@ -21,6 +22,7 @@ mod state;
 mod tests;
 mod wasmi2;
 
+pub use floats::explain_floats;
 pub use hook::{Batch, Call, Decision, Delivery, Hook, Record};
 pub use module::{Module, Pass};
 pub use outcome::{Event, Fault, LoadError, Permission, Run, Verdict};

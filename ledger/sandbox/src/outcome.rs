@@ -117,3 +117,11 @@ pub enum LoadError {
     #[error("the module exports none of transform, check, on_produce, on_decide, on_fetch and on_deliver")]
     NoHook,
 }
+
+impl LoadError {
+    /// The error for the author of the module `bytes`, with the functions that use floating point, if any do.
+    pub fn explain(&self, bytes: &[u8]) -> String {
+        let floats = matches!(self, LoadError::Invalid(_)).then(|| crate::explain_floats(bytes));
+        floats.flatten().unwrap_or_else(|| self.to_string())
+    }
+}

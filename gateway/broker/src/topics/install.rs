@@ -25,7 +25,7 @@ pub async fn install(
     topics.check_rules_know_conditions()?;
     check_topic_name(&name)
         .map_err(|error| invalid(format!("a contract's name must be a valid topic name: {error}")))?;
-    let loaded = Module::load(Runtime::default(), &module).map_err(|error| invalid(error.to_string()))?;
+    let loaded = Module::load(Runtime::default(), &module).map_err(|error| invalid(error.explain(&module)))?;
     let binding = Binding { name: name.clone(), module: loaded.hash(), runtime: loaded.runtime() };
     let own = |name: &String| {
         let found = topics

@@ -5,6 +5,7 @@ use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use waybill_sandbox::{Module, Runtime, explain_floats};
 
 /// The file with a contract's test cases.
 pub const CASES: &str = "cases.toml";
@@ -65,12 +66,23 @@ pub fn create(NewArguments { directory, example }: NewArguments) -> Result<(), R
     Ok(())
 }
 
-/// The module that `path` names: itself, or what the project in that directory builds.
-pub fn module_file(path: PathBuf) -> Result<PathBuf, Reason> {
-    if path.is_dir() { build(&path) } else { Ok(path) }
+/// The module that `path` names, and its file: `path` itself, or what the project in that directory builds.
+pub fn load(path: &Path) -> Result<(PathBuf, Module), Reason> {
+    let file = if path.is_dir() { build(path)? } else { path.to_owned() };
+    let bytes = fs::read(&file).map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
+    let module = Module::load(Runtime::default(), &bytes).map_err(|error| {
+        let named = (path.is_dir() && explain_floats(&bytes).is_some()).then(|| floats_by_name(path)).flatten();
+        format!("{}: {}", file.display(), named.unwrap_or_else(|| error.explain(&bytes)))
+    })?;
+    Ok((file, module))
 }
 
-/// The compiler's messages go to standard error.
+/// A project's module is stripped, and most of its functions are inlined, so this takes a second build.
+fn floats_by_name(directory: &Path) -> Option<String> {
+    let profile = [("CARGO_PROFILE_RELEASE_STRIP", "debuginfo"), ("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0")];
+    explain_floats(&fs::read(compile(directory, &profile).ok()?).ok()?)
+}
+
 fn build(directory: &Path) -> Result<PathBuf, Reason> {
     let shown = directory.display();
     if !directory.join("Cargo.toml").is_file() || !directory.join("src").is_dir() {
@@ -78,6 +90,17 @@ fn build(directory: &Path) -> Result<PathBuf, Reason> {
             "{shown} is not a contract's project: name one from `waybill contract new`, or a .wasm file"
         ));
     }
+    let artifact = compile(directory, &[])?;
+    // `install` names a contract after its file.
+    let whole_path = directory.canonicalize().map_err(|error| format!("{shown}: {error}"))?;
+    let module = directory.join(format!("{}.wasm", whole_path.file_name().unwrap_or("contract".as_ref()).display()));
+    fs::copy(artifact, &module).map_err(|error| format!("{} cannot be written: {error}", module.display()))?;
+    Ok(module)
+}
+
+/// Returns cargo's artifact. The compiler's messages go to standard error.
+fn compile(directory: &Path, environment: &[(&str, &str)]) -> Result<PathBuf, Reason> {
+    let shown = directory.display();
     let built = Command::new("cargo")
         .args(["rustc", "--quiet", "--lib", "--release", "--target", "wasm32-unknown-unknown"])
         // All projects have the same package name, and would overwrite each other in a shared target directory.
@@ -85,6 +108,7 @@ fn build(directory: &Path) -> Result<PathBuf, Reason> {
         // Memory is cleared for every call. With this stack, instead of 1 MiB, it starts as one page.
         .args(["--", "-C", "link-arg=-zstack-size=16384"])
         .current_dir(directory)
+        .envs(environment.iter().copied())
         .stderr(Stdio::inherit())
         .output()
         .map_err(|error| format!("cargo cannot be run: {error}. {TOOLCHAIN}"))?;
@@ -92,12 +116,7 @@ fn build(directory: &Path) -> Result<PathBuf, Reason> {
         return Err(format!("{shown} does not compile: see the messages above. {TOOLCHAIN}"));
     }
     let artifact = String::from_utf8_lossy(&built.stdout).lines().rev().find_map(wasm_artifact);
-    let artifact = artifact.ok_or("cargo built no module: Cargo.toml needs crate-type = [\"cdylib\"] under [lib]")?;
-    // `install` names a contract after its file.
-    let whole_path = directory.canonicalize().map_err(|error| format!("{shown}: {error}"))?;
-    let module = directory.join(format!("{}.wasm", whole_path.file_name().unwrap_or("contract".as_ref()).display()));
-    fs::copy(artifact, &module).map_err(|error| format!("{} cannot be written: {error}", module.display()))?;
-    Ok(module)
+    artifact.ok_or_else(|| "cargo built no module: Cargo.toml needs crate-type = [\"cdylib\"] under [lib]".into())
 }
 
 fn wasm_artifact(message: &str) -> Option<PathBuf> {

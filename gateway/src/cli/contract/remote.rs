@@ -9,7 +9,6 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::path::PathBuf;
 use waybill_admin::http::{Deciding, Installing};
-use waybill_sandbox::Module;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum RemoteCommand {
@@ -67,11 +66,9 @@ pub(in crate::cli) struct Decision {
 pub(in crate::cli) fn run(command: RemoteCommand) -> Result<(), Reason> {
     match command {
         RemoteCommand::Install { path, name, topics, node } => {
-            let path = super::project::module_file(path)?;
-            let module = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-            Module::load(Default::default(), &module).map_err(|error| format!("{}: {error}", path.display()))?;
+            let (path, module) = super::project::load(&path)?;
             let name = name.unwrap_or_else(|| path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
-            order(&node, Installing::PATH, &Installing { name, module: STANDARD.encode(module), topics })
+            order(&node, Installing::PATH, &Installing { name, module: STANDARD.encode(module.bytes()), topics })
         }
         RemoteCommand::Holds { topic, json, node } => {
             let path = format!("{}/{topic}?format={}", Deciding::PATH, if json { "json" } else { "table" });

@@ -4,10 +4,9 @@ use super::cases::{self, Case, Expected};
 use super::project;
 use crate::cli::Reason;
 use std::fmt::Debug;
-use std::fs;
 use std::path::PathBuf;
 use waybill_ledger::text_file;
-use waybill_sandbox::{Batch, Call, Decision, Delivery, Hook, Module, Permission, Run, Runtime, State, Verdict};
+use waybill_sandbox::{Batch, Call, Decision, Delivery, Hook, Module, Permission, Run, State, Verdict};
 
 #[derive(Debug, clap::Args)]
 pub struct TestArguments {
@@ -20,12 +19,10 @@ pub struct TestArguments {
 }
 
 pub fn run(TestArguments { path, cases }: TestArguments) -> Result<(), Reason> {
-    let file = project::module_file(path)?;
+    let (file, module) = project::load(&path)?;
     let shown = file.display();
-    let bytes = fs::read(&file).map_err(|error| format!("{shown} cannot be read: {error}"))?;
-    let module = Module::load(Runtime::default(), &bytes).map_err(|error| format!("{shown}: {error}"))?;
     let hooks: Vec<_> = Hook::ALL.into_iter().filter(|hook| module.has(*hook)).map(Hook::name).collect();
-    println!("{shown}: {} bytes, {}\nsha256 {}\n", bytes.len(), hooks.join(", "), module.hash());
+    println!("{shown}: {} bytes, {}\nsha256 {}\n", module.bytes().len(), hooks.join(", "), module.hash());
 
     let cases_file = cases.unwrap_or_else(|| file.with_file_name(project::CASES));
     let mut cases = text_file::read(&cases_file)
