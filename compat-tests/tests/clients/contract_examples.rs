@@ -118,6 +118,7 @@ fn the_sender_masks_and_refuses(data: &Data, network: &Network) {
         expected.extend(orders("****").map(|order| order + " trace=7"));
     }
     expect_denial(network, &[&order(1, "4111"), r#"{"item": "book"}"#], "record 1 of the batch: `quantity` is missing");
+    assert!(network.log().contains("`quantity` is missing"), "the log has the reason");
     let refused = try_kcat(&["-b", acme, "-P", "-t", "orders"], b"no JSON");
     assert!(refused.stderr.contains("Policy violation"), "{}", refused.stderr);
 

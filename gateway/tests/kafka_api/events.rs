@@ -6,10 +6,19 @@ use crate::requests::*;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteTopicsRequest};
 use kafka_protocol::records::RecordBatchDecoder;
 use serde_json::Value;
+use std::time::Duration;
+use tokio::time::Instant;
 use waybill_admin::telemetry;
+use waybill_broker::topics::install::install;
 use waybill_gateway::dev::{Dev, Options};
 
 const EVENTS: &str = "__waybill_events";
+/// Denies every record, and quotes its value.
+const QUOTING: &str = r#"(module
+  (import "waybill" "bytes" (func $read (param i32 i32 i32) (result i32)))
+  (import "waybill" "deny" (func $deny (param i32 i32)))
+  (memory (export "memory") 1)
+  (func (export "HOOK") (call $deny (i32.const 0) (call $read (i32.const 7) (i32.const 0) (i32.const 64)))))"#;
 
 #[test]
 fn the_topic_of_events_can_only_be_read() {
@@ -19,6 +28,13 @@ fn the_topic_of_events_can_only_be_read() {
     let [mut acme, mut globex] = [0, 1].map(|index| Client::connect(dev.endpoints().organisations[index].kafka));
     only_the_time_as_a_party_is_told_even_of_a_deleted_topic(&mut acme, &mut globex);
     it_is_read_like_any_topic(&mut acme);
+    for hook in ["check", "transform"] {
+        assert_eq!(create(&mut acme, creatable(hook)).error_code, 0);
+        let module = wat::parse_str(QUOTING.replace("HOOK", hook)).expect("a module");
+        let (topics, deadline) = (&dev.brokers()[0].topics, Instant::now() + Duration::from_secs(60));
+        runtime.block_on(install(topics, hook.into(), module.into(), &[hook.into()], deadline)).expect("installed");
+    }
+    denials_are_folded_and_stay_with_the_sender(&mut acme, &mut globex);
     nobody_changes_or_shares_it(&mut acme);
     runtime.block_on(dev.shutdown());
 }
@@ -58,6 +74,34 @@ fn it_is_read_like_any_topic(acme: &mut Client) {
     }
     assert_eq!(fetch_code(acme, 0, 1000), code::OFFSET_OUT_OF_RANGE);
     assert_eq!(fetch_code(acme, 1, 0), code::UNKNOWN_TOPIC_OR_PARTITION);
+}
+
+fn denials_are_folded_and_stay_with_the_sender(acme: &mut Client, globex: &mut Client) {
+    const FLOOD: u64 = 100;
+    let told = |client: &mut Client, kind: &str, topic: &str| -> Vec<Value> {
+        let events = events(records_from(client, EVENTS, 0)).into_iter().filter(|event| event["type"] == kind);
+        events.map(|event| event["data"].clone()).filter(|data| data["topic"] == topic).collect()
+    };
+    let reasons = [("check", "record 0 of the batch: secret"), ("transform", "record 0 of the batch is denied")];
+    for (hook, _) in (0..FLOOD).flat_map(|_| reasons) {
+        eventually("the producer gets the reason", || {
+            produce(acme, hook, batch(&["secret"])).error_message.is_some_and(|reason| reason.ends_with("secret"))
+        });
+    }
+    for (hook, reason) in reasons {
+        eventually("every denial is counted", || {
+            told(acme, "denied", hook).iter().filter_map(|data| data["count"].as_u64()).sum::<u64>() == FLOOD
+        });
+        let denied = told(acme, "denied", hook);
+        assert!(
+            denied.len() < 20 && denied.iter().all(|it| it["reason"] == reason && it["hook"] == hook),
+            "{denied:?}"
+        );
+    }
+    assert_eq!(create(acme, creatable("later")).error_code, 0);
+    append(acme, "later", batch(&["one"]));
+    eventually("collection goes on", || told(acme, "sent", "later").len() + told(globex, "sent", "later").len() == 2);
+    assert!(told(globex, "denied", "check").is_empty());
 }
 
 fn nobody_changes_or_shares_it(acme: &mut Client) {

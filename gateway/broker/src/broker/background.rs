@@ -51,7 +51,9 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.restarting("leaders", broker.clone(), move |it| {
         leaders::follow(it.ledgers.clone(), policy, it.groups.state())
     });
-    tasks.restarting("events", broker.clone(), |it| events::follow(it.events.clone(), it.groups.state()));
+    tasks.restarting("events", broker.clone(), |it| async move {
+        events::follow(it.events.clone(), &it.exchange.denials, it.groups.state()).await
+    });
     tasks.restarting_job("arrears", (broker.arrears.clone(), node()), |(arrears, node)| arrears.follow(node));
     tasks.restarting("holds", ledgers.clone(), holds::follow);
     tasks.restarting("lag", (broker.lag.clone(), broker.naming.clone()), |(lag, naming)| lag.follow(naming));

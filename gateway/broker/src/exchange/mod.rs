@@ -17,6 +17,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use waybill_ledger::contract::may_write;
+use waybill_node::contracts::denials::Denials;
 use waybill_node::contracts::payloads::Checker;
 use waybill_node::delivery::claims;
 use waybill_node::health::Quorums;
@@ -57,6 +58,7 @@ pub struct Exchange {
     /// None for a witness.
     connector: Option<Arc<dyn Payloads>>,
     pub(crate) checker: Arc<Checker>,
+    pub(crate) denials: Denials,
     publishers: DashMap<LedgerId, Publisher>,
     /// Bytes of batches that are received and not yet stored.
     room: Arc<Semaphore>,
@@ -89,6 +91,7 @@ impl Exchange {
             ledgers,
             connector,
             checker,
+            denials: Denials::default(),
             publishers: DashMap::new(),
             room: Arc::new(Semaphore::new(room_bytes)),
             room_bytes,

@@ -180,7 +180,15 @@ impl FileTopic {
             check_for_files(&module)?;
             let user = self.session.as_ref().and_then(|session| session.context.principal.logged_in());
             let count = |series, tally| _ = self.session.as_ref().map(|session| session.detection().add(series, tally));
-            let prepared = contracts::payloads::prepare(&exchange.ledgers, &partition, module, user, canonical, &count);
+            let prepared = contracts::payloads::prepare(
+                &exchange.ledgers,
+                &exchange.denials,
+                &partition,
+                module,
+                user,
+                canonical,
+                &count,
+            );
             (canonical, declaration) = Box::pin(prepared).await.map(|(batch, declared)| (batch, Some(declared)))?;
         }
         let room = self.files.room.clone().acquire_many_owned(size_bytes).await.map_err(|_| Refusal::Internal)?;
@@ -204,7 +212,7 @@ impl FileTopic {
             let (executed, commitment) = executed.map_err(FileError::Unavailable)??;
             let offset = match executed.outcome {
                 Outcome::Rejected(Rejection::ContractDenied) => {
-                    return Err(FileError::Denied(Box::pin(contracts::denial(replica, after, commitment)).await));
+                    return Err(FileError::Denied(Box::pin(contracts::denial(&partition, after, commitment)).await));
                 }
                 Outcome::Rejected(rejection) => return Err(rejected(rejection)),
                 outcome => acknowledge(outcome)?,

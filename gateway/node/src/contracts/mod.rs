@@ -3,10 +3,12 @@
 //! | module | does |
 //! |---|---|
 //! | this one | prepares a producer's batch for the contract, and finds out why it was denied |
+//! | [`denials`] | passes the reasons for denials to the log and the events |
 //! | [`holds`] | releases and rejects held batches |
 //! | [`payloads`] | runs `transform` and `check` |
 //! | [`upkeep`] | loads modules into partitions, and ends holds at their deadlines |
 
+pub mod denials;
 pub mod holds;
 pub mod payloads;
 pub mod upkeep;
@@ -18,7 +20,7 @@ use tokio::time::timeout;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::contract::{NoticeKind, Settings, conditions};
 use waybill_protocol::error::Refusal;
-use waybill_sandbox::Module;
+use waybill_sandbox::{Hook, Module};
 use waybill_types::conditions::Declaration;
 use waybill_types::{Commitment, Digest, Height, Rules};
 
@@ -54,15 +56,19 @@ fn declare(
     Ok(Box::new(Declaration { module: module.hash(), runtime: module.runtime(), principal, input: None }))
 }
 
-/// The contract's reason for denying a batch in a block after this one. A separate connector may report that before our replica has it.
-pub async fn denial(replica: &ReplicaHandle, after: Height, batch: Commitment) -> String {
+/// The contract's reason for denying a batch in a block after this one, which is also logged.
+/// A separate connector may report that before our replica has it.
+pub async fn denial(partition: &Partition, after: Height, batch: Commitment) -> String {
+    let replica = &partition.replica;
     let reason = || {
         replica.reader.notices(after + 1..=Height::MAX).ok()?.into_iter().find_map(|notice| match notice.kind {
             NoticeKind::Denied { commitment, reason } if commitment == batch => Some(reason),
             _ => None,
         })
     };
-    soon(replica, reason).await.unwrap_or_else(|| "the topic's contract has denied the batch".into())
+    let reason = soon(replica, reason).await.unwrap_or_else(|| "the topic's contract has denied the batch".into());
+    denials::log(partition, Hook::OnProduce, &reason);
+    reason
 }
 
 /// The pseudonym by which a topic's contract knows one of our users. It differs between topics. `None` until a new

@@ -161,7 +161,7 @@ async fn acknowledged(version: i16, index: i32, taken: Taken, waiting: &Waiting)
         }
         Err(refusal) if executed.outcome == Outcome::Rejected(Rejection::ContractDenied) => {
             // The outcome has no text, so look up the contract's reason.
-            let reason = Box::pin(contracts::denial(&partition.replica, after, commitment)).await;
+            let reason = Box::pin(contracts::denial(&partition, after, commitment)).await;
             refused(version, index, Refused::because(refusal, reason))
         }
         Err(refusal) => refused(version, index, refusal.into()),

@@ -250,8 +250,15 @@ async fn take(
         Some(module) => {
             let (user, count) =
                 (session.context.principal.logged_in(), |series, tally| session.detection().add(series, tally));
-            let preparing =
-                contracts::payloads::prepare(&exchange.ledgers, &partition, module, user, canonical, &count);
+            let preparing = contracts::payloads::prepare(
+                &exchange.ledgers,
+                &exchange.denials,
+                &partition,
+                module,
+                user,
+                canonical,
+                &count,
+            );
             let (canonical, declared) = Box::pin(preparing).await?;
             (canonical, Some(declared))
         }

@@ -11,10 +11,12 @@
 //! - **An event has the same offset and bytes on every node**, since outlets read nothing but the log. They need not
 //!   know where an event came from, and it need not be about a topic.
 //! - **No loss is silent.** The log waits for webhooks, and ledger cuts wait for the collector ([`cut_limit_ms`]).
-//!   Anything that is still lost becomes an event of type `gap`, or Kafka's OFFSET_OUT_OF_RANGE.
+//!   Anything that is still lost becomes an event of type `gap`, or Kafka's OFFSET_OUT_OF_RANGE. The exception is
+//!   [`denials`], which are only in a node's memory until they are appended.
 
 mod alerts;
 mod collector;
+mod denials;
 mod describe;
 mod endpoint;
 mod format;
@@ -31,6 +33,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use waybill_ledger::organisation::events::{EventCommand, EventLog};
 use waybill_ledger::organisation::{Answer, Command};
+use waybill_node::contracts::denials::Denials;
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::ledgers::{Changes, Ledgers};
 use waybill_node::names::Naming;
@@ -67,9 +70,10 @@ pub struct Events {
 }
 
 /// Collects events and calls webhooks, whenever it is this node's turn.
-pub async fn follow(events: Arc<Events>, coordinator_state: watch::Receiver<CoordinatorState>) {
+pub async fn follow(events: Arc<Events>, denials: &Denials, coordinator_state: watch::Receiver<CoordinatorState>) {
     tokio::select! {
         () = collector::follow(&events, coordinator_state), if events.settings.enabled => {}
+        () = denials::follow(&events, denials), if events.settings.enabled => {}
         () = webhooks::follow(&events) => {}
     }
 }

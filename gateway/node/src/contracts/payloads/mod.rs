@@ -36,6 +36,16 @@ enum Violation {
     Unreadable(#[from] RecordsError),
 }
 
+impl Violation {
+    /// The message without the contract's own words, which may quote the payload.
+    fn redacted(&self) -> String {
+        match self {
+            Violation::Denied(index, _) => format!("record {index} of the batch is denied"),
+            other => other.to_string(),
+        }
+    }
+}
+
 /// Adds what it uses to `fuel`.
 fn check(module: &Module, batch: &Canonical, fuel: &mut u64) -> Result<(), Violation> {
     let mut pass = module.check();

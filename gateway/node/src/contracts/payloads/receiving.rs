@@ -113,10 +113,7 @@ impl Checker {
 
     fn report(&self, entry: &Entry, violation: Violation) {
         // A contract's reason may quote the payload, which neither sealing nor erasure protects in a log.
-        let reason = match violation {
-            Violation::Denied(index, _) => format!("record {index} of the batch is denied"),
-            other => other.to_string(),
-        };
+        let reason = violation.redacted();
         let finding = Finding::failed(Check::FailedCheck, Subject::Partner(entry.sender.clone())).on(entry.ledger);
         self.node.findings().raise(finding.with("offset", entry.base_offset).with("reason", &reason));
         let Some(count) = self.logged.due(entry.sender.clone(), Instant::now()) else { return };

@@ -2,6 +2,7 @@
 
 use super::{Violation, check, in_turn, step};
 use crate::contracts::declare;
+use crate::contracts::denials::Denials;
 use crate::ledgers::{Ledgers, Partition};
 use ring::hmac;
 use waybill_detector::{Series, Signal, Subject, Tally};
@@ -30,6 +31,7 @@ impl Declared {
 /// Runs `transform` and `check`. Returns the batch to store, and what to declare about it. `count` tells the detector.
 pub async fn prepare(
     ledgers: &Ledgers,
+    denials: &Denials,
     partition: &Partition,
     module: Module,
     user: Option<&str>,
@@ -49,7 +51,10 @@ pub async fn prepare(
     let refused = |refusal, reason| Failure { refusal, reason: Some(reason) };
     let prepared = in_turn(partition.topic.id, work).await?;
     let series = |signal| Series { subject: Subject::Topic, topic: Some(partition.topic.id), signal };
-    let (output, declared, fuel) = prepared.map_err(|violation| {
+    let (output, declared, fuel) = prepared.map_err(|(hook, violation)| {
+        // `transform` sees what it is meant to mask, so only the producer gets its reason.
+        let reason = if hook == Hook::Transform { violation.redacted() } else { violation.to_string() };
+        denials.add(partition, hook, reason, ledgers.now_ms());
         count(series(Signal::ContractRefusals), Tally::of(1));
         refused(Refusal::ContractRejected, violation.to_string())
     })?;
@@ -62,17 +67,18 @@ pub async fn prepare(
     Ok((output, declared))
 }
 
-fn apply(module: &Module, mut batch: Canonical, fuel: &mut u64) -> Result<Canonical, Violation> {
+fn apply(module: &Module, mut batch: Canonical, fuel: &mut u64) -> Result<Canonical, (Hook, Violation)> {
     #[cfg(feature = "misbehave")]
     if crate::misbehave::skips_checks() {
         return Ok(batch);
     }
     if module.has(Hook::Transform) {
         let mut pass = module.transform();
-        batch = batch::edited(&batch, |index, record| step(&mut pass, index, record, fuel))?;
+        batch = batch::edited(&batch, |index, record| step(&mut pass, index, record, fuel))
+            .map_err(|violation| (Hook::Transform, violation))?;
     }
     if module.has(Hook::Check) {
-        check(module, &batch, fuel)?;
+        check(module, &batch, fuel).map_err(|violation| (Hook::Check, violation))?;
     }
     Ok(batch)
 }
