@@ -106,7 +106,7 @@ impl Story {
             self.refuses("eve", words, "User:eve from 127.0.0.1 may not Describe the cluster");
             self.says("bob", words);
         }
-        for words in ["audit", "audit --evidence", "hold", "payload lost"] {
+        for words in ["audit", "audit --evidence", "contract list", "hold", "payload lost"] {
             self.refuses("bob", words, "this lists all topics, and User:bob may not Describe all");
             self.says("olga", words);
         }
@@ -179,6 +179,9 @@ fn every_command_works_with_a_login_and_within_its_permissions() {
         "may not Alter topic",
         ("batch", "reject"),
     );
+    assert!(story.says("olga", "contract list").contains("  orders"));
+    story.orders("contract remove --topic orders", "may not AlterConfigs topic", ("contract", "remove"));
+    assert!(story.says("olga", "contract list").contains("(unused)"));
     story.refuses("bob", "alerts expect 1", "may not Alter the cluster");
     story.refuses("bob", "network rules --without 7", "only super.users");
     story.refuses("olga", "restore --confirm", "was not restored");

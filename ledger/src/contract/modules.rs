@@ -32,6 +32,11 @@ impl Modules {
         self.installed.get(org).is_some_and(|own| own.contains(&(name.to_owned(), module)))
     }
 
+    /// The names and hashes of an organisation's modules.
+    pub fn of(&self, org: &OrgId) -> impl Iterator<Item = &(String, Digest)> {
+        self.installed.get(org).into_iter().flatten()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.installed.is_empty()
     }

@@ -1,14 +1,15 @@
-//! The routes for `waybill contract`: `/v1/contracts` installs one, `/v1/holds/TOPIC?format=json` lists held batches,
-//! and `/v1/holds` releases or rejects them.
+//! The routes for `waybill contract`: `/v1/contracts` lists or installs them, `/v1/contract-removals` takes one off a topic,
+//! `/v1/holds/TOPIC?format=json` lists quarantined batches, and `/v1/holds` releases or rejects them.
 
 use super::call::Call;
 use super::query::only_format;
-use crate::orders::{Deciding, Order, Told, obey};
+use crate::orders::{Deciding, Order, Told, find_topic, obey};
 use crate::reply::{Refused, Reply, check_not_withheld, json, text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +46,27 @@ impl Installing {
     pub const PATH: &str = "/v1/contracts";
 }
 
+/// An order to take the contract off a topic.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Unbinding {
+    /// A topic of this organisation.
+    pub topic: String,
+}
+
+impl Unbinding {
+    /// The route to post it to.
+    pub const PATH: &str = "/v1/contract-removals";
+}
+
+#[derive(Serialize)]
+struct Installed {
+    name: String,
+    owner: String,
+    sha256: String,
+    topics: Vec<String>,
+}
+
 #[derive(Serialize)]
 struct Held {
     partition: u32,
@@ -76,8 +98,66 @@ async fn install(broker: Arc<Broker>, wanted: Installing) -> Result<String, Stri
     let module = STANDARD.decode(&wanted.module).map_err(|error| format!("the module is not Base64: {error}"))?;
     let installed =
         install::install(&broker.topics, wanted.name, module.into(), &wanted.topics, Instant::now() + TIMEOUT).await;
-    let unanswered = || "the system ledger does not answer: try again".into();
-    Ok(format!("waybill.contract={}", installed.map_err(|failure| failure.reason.unwrap_or_else(unanswered))?))
+    Ok(format!("waybill.contract={}", installed.map_err(reason)?))
+}
+
+impl Order for Unbinding {
+    /// The same as for deleting the setting through Kafka's protocol.
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.known_topic(&self.topic, AclOperation::AlterConfigs)
+    }
+
+    fn change(&self, broker: &Broker) -> Change {
+        let bound = find_topic(&broker.naming, &self.topic).ok().and_then(|topic| install::binding(&topic));
+        Change::new("contract", "remove", &self.topic).with("contract", bound.map(|bound| bound.to_string()))
+    }
+
+    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+        Box::pin(async move {
+            let topic = find_topic(&broker.naming, &self.topic)?;
+            Ok(match install::remove(&broker.topics, &topic, Instant::now() + TIMEOUT).await.map_err(reason)? {
+                Some(removed) => format!("removed the contract {} from {}", removed.name, self.topic),
+                None => format!("{} has no contract", self.topic),
+            })
+        })
+    }
+}
+
+fn reason(failure: Failure) -> String {
+    failure.reason.unwrap_or_else(|| "the system ledger does not answer: try again".into())
+}
+
+/// Our own contracts, and those of the partners' topics that our clients see.
+pub(super) async fn list(call: Call) -> Reply {
+    let (ledgers, is_insider) = (call.ledgers(), call.is_insider());
+    let mut topics = BTreeMap::<_, Vec<String>>::new();
+    // A module that no shared topic uses may be private.
+    if is_insider {
+        for (name, module) in ledgers.system().modules().of(&ledgers.org) {
+            topics.insert((name.clone(), ledgers.org.to_string(), module.to_string()), Vec::new());
+        }
+    }
+    for named in call.port.broker.naming.names().all() {
+        if let Some(bound) = install::binding(&named.topic).filter(|_| is_insider || !named.topic.is_at_home()) {
+            let contract = (bound.name, named.topic.owner.to_string(), bound.module.to_string());
+            topics.entry(contract).or_default().push(named.known_as);
+        }
+    }
+    let all: Vec<_> =
+        topics.into_iter().map(|((name, owner, sha256), topics)| Installed { name, owner, sha256, topics }).collect();
+    if only_format(call.query()).map_err(Refused::bad_request)? { json(&all) } else { text(installed_table(&all)) }
+}
+
+fn installed_table(all: &[Installed]) -> String {
+    if all.is_empty() {
+        return "no contracts are installed\n".into();
+    }
+    let mut out = format!("{:<20} {:<12} {:<64}  TOPICS\n", "CONTRACT", "OWNER", "SHA-256");
+    for Installed { name, owner, sha256, topics } in all {
+        let topics = if topics.is_empty() { "(unused)".into() } else { topics.join(", ") };
+        let _ = writeln!(out, "{name:<20} {owner:<12} {sha256}  {topics}");
+    }
+    out
 }
 
 /// At the HTTP port, the order may have a user's name and password.

@@ -35,7 +35,7 @@ pub use crate::orders::{AccessChange, Deciding, Expecting, HoldOrder};
 pub use crate::wire::Hex;
 pub use backups::{BACKUP_PATH, Confirming};
 pub use browsers::may_be_rebound;
-pub use contracts::Installing;
+pub use contracts::{Installing, Unbinding};
 pub use delivery::DeliveryOrder;
 pub use erasures::Erasing;
 pub use invitations::{InvitationOrder, Inviter};

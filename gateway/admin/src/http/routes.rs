@@ -3,9 +3,9 @@
 use super::call::Call;
 use super::{
     AccessChange, BACKUP_PATH, Confirming, Deciding, DeliveryOrder, Erasing, Expecting, Founding, GivingUp, HoldOrder,
-    Installing, InvitationOrder, Planned, ProposalOrder, access, alerts, audit, backups, contracts, delivery, detector,
-    erasures, events, health, invitations, losses, metrics, network, partner_holds, proposals, receipts, rules,
-    takeovers,
+    Installing, InvitationOrder, Planned, ProposalOrder, Unbinding, access, alerts, audit, backups, contracts,
+    delivery, detector, erasures, events, health, invitations, losses, metrics, network, partner_holds, proposals,
+    receipts, rules, takeovers,
 };
 use crate::orders::Order;
 use crate::reply::{Refused, Reply};
@@ -16,7 +16,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_tasks::BoxFuture;
 
 /// The body of a 404.
-pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/partner-holds, /v1/network, /v1/proposals, /v1/rules, /v1/status, /v1/takeovers";
+pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/partner-holds, /v1/network, /v1/proposals, /v1/rules, /v1/status, /v1/takeovers";
 
 /// One method at one path.
 pub struct Route {
@@ -84,7 +84,9 @@ pub fn routes() -> Vec<Route> {
         order::<AccessChange>("/v1/access"),
         get(Expecting::PATH, Cluster, alerts::list),
         order::<Expecting>(Expecting::PATH),
+        get(Installing::PATH, Topics, contracts::list),
         order::<Installing>(Installing::PATH),
+        order::<Unbinding>(Unbinding::PATH),
         get("/v1/holds/{topic}", Topics, contracts::holds),
         post(Deciding::PATH, ByOrder, contracts::decide),
         get(HoldOrder::PATH, Topics, partner_holds::tell),

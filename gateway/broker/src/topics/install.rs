@@ -3,13 +3,13 @@
 use crate::topics::Topics;
 use bytes::Bytes;
 use tokio::time::Instant;
-use waybill_ledger::contract::{MODULE_BYTES_PER_ORGANISATION_MAX, Ordering, check_topic_name};
+use waybill_ledger::contract::{MODULE_BYTES_PER_ORGANISATION_MAX, Ordering, Topic, check_topic_name, conditions};
 use waybill_node::registry::{self, order_at_home};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_sandbox::{Hook, Module};
 use waybill_types::conditions::{Binding, InstallContract, Runtime};
 use waybill_types::transaction::SystemChange;
-use waybill_types::{Outcome, Rejection};
+use waybill_types::{Outcome, Rejection, Rules};
 
 const SETTING: &str = "waybill.contract";
 
@@ -73,6 +73,23 @@ pub async fn install(
         topics.replace_settings(&named.topic, settings, deadline).await?;
     }
     Ok(binding)
+}
+
+/// The contract that a topic's settings name.
+pub fn binding(topic: &Topic) -> Option<Binding> {
+    conditions(&topic.policy.settings, Rules::NEWEST).contract
+}
+
+/// Takes the contract off a topic of ours, and returns it. Its module stays, since receivers check earlier batches with it.
+pub async fn remove(topics: &Topics, topic: &Topic, deadline: Instant) -> Result<Option<Binding>, Failure> {
+    if topic.owner != topics.ledgers.org {
+        let reason = format!("{} belongs to {}: only its owner can remove its contract", topic.name, topic.owner);
+        return Err(Failure::new(Refusal::InvalidRequest, reason));
+    }
+    let mut settings = topic.policy.settings.clone();
+    settings.retain(|(name, _)| name != SETTING);
+    topics.replace_settings(topic, settings, deadline).await?;
+    Ok(binding(topic))
 }
 
 /// Checks that a topic of files can have this contract.

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::path::PathBuf;
-use waybill_admin::http::{Deciding, Installing};
+use waybill_admin::http::{Deciding, Installing, Unbinding};
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum RemoteCommand {
@@ -22,6 +22,22 @@ pub(in crate::cli) enum RemoteCommand {
         /// Bind this topic to the contract, replacing its current one. May be repeated.
         #[arg(long = "topic", value_name = "TOPIC")]
         topics: Vec<String>,
+        #[command(flatten)]
+        node: NodeArguments,
+    },
+    /// List contracts, and the topics that use them.
+    List {
+        /// Print JSON instead of a table.
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        node: NodeArguments,
+    },
+    /// Take the contract off a topic. Quarantined batches still wait for a decision or their deadline.
+    Remove {
+        /// A topic of this organisation.
+        #[arg(long)]
+        topic: String,
         #[command(flatten)]
         node: NodeArguments,
     },
@@ -70,11 +86,9 @@ pub(in crate::cli) fn run(command: RemoteCommand) -> Result<(), Reason> {
             let name = name.unwrap_or_else(|| path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
             order(&node, Installing::PATH, &Installing { name, module: STANDARD.encode(module.bytes()), topics })
         }
-        RemoteCommand::Holds { topic, json, node } => {
-            let path = format!("{}/{topic}?format={}", Deciding::PATH, if json { "json" } else { "table" });
-            let answer = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &path))?;
-            say(format_args!("{}", answer.map_err(|(_, reason)| reason)?))
-        }
+        RemoteCommand::List { json, node } => show(&node, Installing::PATH, json),
+        RemoteCommand::Remove { topic, node } => order(&node, Unbinding::PATH, &Unbinding { topic }),
+        RemoteCommand::Holds { topic, json, node } => show(&node, &format!("{}/{topic}", Deciding::PATH), json),
         RemoteCommand::Release(decision) => decide(decision, true),
         RemoteCommand::Reject(decision) => decide(decision, false),
     }
@@ -93,6 +107,12 @@ fn password() -> Result<String, Reason> {
     let line = if std::io::IsTerminal::is_terminal(&input) { None } else { input.lines().next() };
     let line = line.ok_or("--user needs the password on standard input: pipe it in, or add `< FILE`")?;
     Ok(line.map_err(|error| format!("the password cannot be read: {error}"))?.trim_start_matches('\u{feff}').to_owned())
+}
+
+fn show(node: &NodeArguments, path: &str, json: bool) -> Result<(), Reason> {
+    let path = format!("{path}?format={}", if json { "json" } else { "table" });
+    let answer = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &path))?;
+    say(format_args!("{}", answer.map_err(|(_, reason)| reason)?))
 }
 
 fn order(node: &NodeArguments, path: &str, wanted: &impl Serialize) -> Result<(), Reason> {

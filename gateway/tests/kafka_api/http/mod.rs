@@ -1,6 +1,7 @@
 //! The HTTP port, `web.listener`, and the command line's HTTP client.
 
 mod command_line;
+mod contracts;
 mod orders;
 mod port;
 mod web;

@@ -35,6 +35,7 @@ fn every_order_leaves_its_line() {
         ("/v1/access", json!({"free": {"name": TOPIC}}), ("name", "free")),
         ("/v1/alerts", json!({"expect": 987_654}), ("alert", "expect")),
         ("/v1/contracts", json!({"name": "judge", "module": "AAAA", "topics": [TOPIC]}), ("contract", "install")),
+        ("/v1/contract-removals", json!({"topic": TOPIC}), ("contract", "remove")),
         (
             "/v1/holds",
             in_range(json!({"release": true, "user": "bob", "password": "bob:has=a,comma"})),

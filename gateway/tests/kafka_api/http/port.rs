@@ -66,7 +66,8 @@ fn queries_are_answered() {
 #[test]
 fn what_has_no_route_is_told_so() {
     let port = network().acme.http;
-    for path in ["/nothing", "/ui", "/livez/", "/v1/holds", "/v1/contracts", "/v1/receipts/a/0", "/v1/audit/a/"] {
+    for path in ["/nothing", "/ui", "/livez/", "/v1/holds", "/v1/contract-removals", "/v1/receipts/a/0", "/v1/audit/a/"]
+    {
         let response = ask(port, &format!("GET {path}"), "");
         assert!(response.status == 404 && response.body.starts_with("try /livez, /readyz"), "{path}: {response:?}");
         assert_eq!(response.header("allow"), None);
