@@ -83,6 +83,7 @@ async fn start(setup: &NodeSetup, addresses: &[String], listener: TcpListener) -
         limits: peers::Limits::default(),
         timing: Default::default(),
         metadata_log_bytes: METADATA_LOG_BYTES,
+        preallocate: true,
     };
     Ok(Node::start(parts).await?)
 }

@@ -220,6 +220,7 @@ pub(super) fn open_journal(
     identity: &Identity,
     applied: &Applied,
     segment_bytes: u64,
+    preallocate: bool,
 ) -> Result<(Arc<Journal>, Recovery), NodeError> {
     let (id, first) = (Journal::id_in(dir)?, Journal::first_segment_in(dir)?.unwrap_or(FIRST_SEGMENT));
     identity.check_journal(dir, id)?;
@@ -229,6 +230,7 @@ pub(super) fn open_journal(
         let options = Options {
             queue_bytes_limit: 4 << 30,
             segment_bytes,
+            preallocate,
             first_segment: FIRST_SEGMENT,
             scan_from: recovery.last,
             ..Options::new(identity.org.to_string())

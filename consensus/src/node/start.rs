@@ -59,6 +59,8 @@ pub struct NodeParts {
     /// How many bytes of the global ledger's Raft log accumulate before a snapshot replaces them. A quarter of this is
     /// kept after the snapshot.
     pub metadata_log_bytes: u64,
+    /// See [`preallocate`](waybill_ledger::journal::Options::preallocate).
+    pub preallocate: bool,
 }
 
 /// The default for [`NodeParts::metadata_log_bytes`].
@@ -127,8 +129,19 @@ pub(super) async fn start(parts: NodeParts, segment_bytes: Option<u64>) -> Resul
 }
 
 async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<Node, NodeError> {
-    let NodeParts { identity, genesis, roster, directory, dir, listener, limits, timing, metadata_log_bytes } = parts;
-    let (storage, global, recovery) = Storage::open(&dir, &genesis, &identity, segment_bytes)?;
+    let NodeParts {
+        identity,
+        genesis,
+        roster,
+        directory,
+        dir,
+        listener,
+        limits,
+        timing,
+        metadata_log_bytes,
+        preallocate,
+    } = parts;
+    let (storage, global, recovery) = Storage::open(&dir, &genesis, &identity, segment_bytes, preallocate)?;
     let organisation = Arc::new(open_organisation(&genesis, &roster, &identity.org)?);
     let (findings, events, load) = (Findings::default(), EventSender::default(), Arc::<Load>::default());
     let (replicas, work) = (Arc::new(Replicas::new(events.clone())), tasks.group());

@@ -28,12 +28,14 @@ impl Storage {
         genesis: &Arc<Genesis>,
         identity: &Identity,
         segment_bytes: u64,
+        preallocate: bool,
     ) -> Result<(Self, GlobalLedger, Recovery), NodeError> {
         let (archive, global) = open_archive(&dir.join("archive"), genesis)?;
         remove_old_state(&dir.join("state"));
         let failed = |reason| NodeError::State { dir: dir.join("archive"), reason };
         let applied = applied_by_stream(applied_heights(&archive).map_err(|error| failed(error.to_string()))?);
-        let (journal, recovery) = recovery::open_journal(&dir.join("journal"), identity, &applied, segment_bytes)?;
+        let (journal, recovery) =
+            recovery::open_journal(&dir.join("journal"), identity, &applied, segment_bytes, preallocate)?;
         Ok((Storage { journal, archive }, global, recovery))
     }
 

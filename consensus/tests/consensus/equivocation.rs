@@ -90,6 +90,7 @@ impl World {
                 // Time enough for the liar to speak before the others give up waiting for it.
                 timing: Timing { view_timeout_ms: 3_000, ..Timing::default() },
                 metadata_log_bytes: METADATA_LOG_BYTES,
+                preallocate: true,
             };
             nodes.push(Node::start(parts).await.unwrap());
             dirs.push(dir);

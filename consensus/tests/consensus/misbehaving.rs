@@ -185,6 +185,7 @@ async fn start_node(
         limits: LIMITS,
         timing: Timing::default(),
         metadata_log_bytes: METADATA_LOG_BYTES,
+        preallocate: true,
     };
     Node::start(parts).await.unwrap()
 }

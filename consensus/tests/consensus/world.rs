@@ -77,6 +77,7 @@ impl World {
             limits: Limits::default(),
             timing: Timing::default(),
             metadata_log_bytes: self.metadata_log_bytes,
+            preallocate: true,
         };
         Node::start_with_segments(parts, self.segment_bytes).await
     }

@@ -173,6 +173,7 @@ async fn start(directory: &Directory, prepared: Prepared, port: Port) -> Result<
         limits: Default::default(),
         timing: Default::default(),
         metadata_log_bytes: directory.settings().metadata_log_bytes,
+        preallocate: true,
     });
     Ok((node.await?, identity))
 }

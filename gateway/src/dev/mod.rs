@@ -513,7 +513,7 @@ async fn start_node(
         secured: doors.secured,
     };
     let traders = ORGANISATIONS.iter().filter(|(_, trades)| *trades);
-    let settings = Settings {
+    let mut settings = Settings {
         authentication_timeout: shared.authentication_timeout,
         connection_idle_max: shared.connection_idle_max,
         default_partitions: shared.default_partitions,
@@ -529,6 +529,8 @@ async fn start_node(
         schema_registry,
         ..Settings::new(doors.listeners)
     };
+    // Reserving space against a full disk would take half a gigabyte before the first record.
+    settings.payloads.disk.preallocate = false;
     let id = org.id.clone();
     let parts = BrokerParts {
         identity: Arc::new(org.identity),

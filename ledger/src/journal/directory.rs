@@ -188,6 +188,7 @@ pub(super) fn create_segment(
     number: u64,
     file_bytes: u64,
     spare: Option<PathBuf>,
+    preallocate: bool,
 ) -> io::Result<(File, u64)> {
     let nonce = u64::from_le_bytes(random()?);
     let fresh = spare.is_none();
@@ -196,7 +197,7 @@ pub(super) fn create_segment(
     // Owner only: journals hold payloads and login credentials.
     options.create(true).truncate(fresh).read(true).write(true).mode(0o600);
     let file = options.open(&making)?;
-    preallocate(&file, file_bytes)?;
+    extend(&file, file_bytes, preallocate)?;
     file.write_all_at(&format::segment_header(number, nonce), 0)?;
     file.sync_all()?;
     fs::rename(&making, segment_path(dir, number))?;
@@ -204,15 +205,18 @@ pub(super) fn create_segment(
     Ok((file, nonce))
 }
 
-/// Reserves the blocks up to `file_bytes`, so that later writes to the segment cannot hit a full disk, and syncs have
-/// no new length to record.
-pub(super) fn preallocate(file: &File, file_bytes: u64) -> io::Result<()> {
+/// Extends the file to `file_bytes`, so that syncs have no new length to record. With `preallocate` it reserves the blocks too,
+/// so that later writes cannot hit a full disk.
+pub(super) fn extend(file: &File, file_bytes: u64, preallocate: bool) -> io::Result<()> {
+    let sparsely = || if file.metadata()?.len() < file_bytes { file.set_len(file_bytes) } else { Ok(()) };
+    if !preallocate {
+        return sparsely();
+    }
     match rustix::io::retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::empty(), 0, file_bytes)) {
         Ok(()) => Ok(()),
         // The file system has no `fallocate` (NFS 3, ZFS), so just set the length. A full disk then fails a later
         // write, which is equally fatal.
-        Err(Errno::OPNOTSUPP) if file.metadata()?.len() < file_bytes => file.set_len(file_bytes),
-        Err(Errno::OPNOTSUPP) => Ok(()),
+        Err(Errno::OPNOTSUPP) => sparsely(),
         Err(error) => Err(error.into()),
     }
 }
@@ -233,7 +237,7 @@ mod tests {
     #[test]
     fn segments_are_their_owners_alone() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, _) = create_segment(dir.path(), 1, 4_096, None).unwrap();
+        let (file, _) = create_segment(dir.path(), 1, 4_096, None, true).unwrap();
         assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
 }

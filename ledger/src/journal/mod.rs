@@ -8,7 +8,8 @@
 //!
 //! # Files
 //! A journal is a directory of consecutively numbered segments, `<number in 16 hex digits>.segment`, of
-//! [`Options::segment_bytes`] each. Their blocks are preallocated. A larger record gets a segment of its own size.
+//! [`Options::segment_bytes`] each. Their blocks are [preallocated](Options::preallocate).
+//! A larger record gets a segment of its own size.
 //! Files of removed segments can be reused ([`Options::spare_segments`]), which spares the file system from freeing and
 //! allocating blocks and from syncing that metadata. Their old content is ignored because it has a different nonce.
 //!
@@ -143,6 +144,9 @@ pub struct Options {
     pub name: String,
     /// Length of a segment's file, [`SEGMENT_BYTES_MIN`] to [`SEGMENT_BYTES_MAX`].
     pub segment_bytes: u64,
+    /// Whether a segment's blocks are reserved when it is created, so that it can be written on a full disk. Otherwise its
+    /// file is sparse, and takes space as it is written. The successor of a full segment is always reserved.
+    pub preallocate: bool,
     /// When an append counts as done.
     pub sync: SyncMode,
     /// How much opening reads.
@@ -172,6 +176,7 @@ impl Options {
         Self {
             name: name.into(),
             segment_bytes: 64 << 20,
+            preallocate: true,
             sync: SyncMode::Always,
             scan: Scan::Full,
             independent: false,

@@ -60,7 +60,7 @@ impl Recovery<'_, '_> {
 
     fn create(&self, number: u64) -> Result<Tail, OpenError> {
         let capacity = self.options.segment_bytes;
-        let created = self.segments.create(number, capacity, true);
+        let created = self.segments.create(number, capacity, true, self.options.preallocate);
         let segment = created.map_err(OpenError::io("create a segment in", self.segments.dir()))?;
         Ok(Tail { segment, end: FIRST_RECORD, capacity })
     }
@@ -130,7 +130,7 @@ impl Recovery<'_, '_> {
         if damaged.last_end > synced {
             at = mark_again(&reader, at).map_err(OpenError::io("write", &path))?;
         }
-        let capacity = make_room(&reader, at, torn, self.options.segment_bytes);
+        let capacity = make_room(&reader, at, torn, self.options);
         let capacity = capacity.map_err(OpenError::io("make room in", &path))?;
         Ok(Tail { segment: reader.segment, end: at, capacity })
     }
@@ -268,7 +268,7 @@ fn mark_again(reader: &SegmentReader, at: u64) -> io::Result<u64> {
 }
 
 /// Truncates a torn tail, restores the file's full length, and syncs. Returns the length.
-fn make_room(reader: &SegmentReader, end: u64, torn: bool, segment_bytes: u64) -> io::Result<u64> {
+fn make_room(reader: &SegmentReader, end: u64, torn: bool, options: &Options) -> io::Result<u64> {
     let file = &reader.segment.file;
     if torn {
         // Zero the rest. Otherwise a leftover record would count as valid if a new record happened to end exactly at
@@ -276,8 +276,8 @@ fn make_room(reader: &SegmentReader, end: u64, torn: bool, segment_bytes: u64) -
         file.set_len(end)?;
     }
     let needed = (end + RECORD_HEADER_BYTES).next_multiple_of(BLOCK_BYTES);
-    let capacity = reader.file_bytes.max(segment_bytes).max(needed);
-    directory::preallocate(file, capacity)?;
+    let capacity = reader.file_bytes.max(options.segment_bytes).max(needed);
+    directory::extend(file, capacity, options.preallocate)?;
     file.sync_all()?;
     Ok(capacity)
 }

@@ -111,9 +111,9 @@ impl Segments {
     }
 
     /// Creates the segment `number` with room for `file_bytes`, in a spare file if one is left and `reuse` allows it.
-    pub fn create(&self, number: u64, file_bytes: u64, reuse: bool) -> io::Result<Arc<Segment>> {
+    pub fn create(&self, number: u64, file_bytes: u64, reuse: bool, preallocate: bool) -> io::Result<Arc<Segment>> {
         let spare = if reuse { self.set.lock().spares.pop() } else { None };
-        let (file, nonce) = directory::create_segment(&self.dir, number, file_bytes, spare)?;
+        let (file, nonce) = directory::create_segment(&self.dir, number, file_bytes, spare, preallocate)?;
         let path = directory::segment_path(&self.dir, number);
         let segment = Arc::new(Segment { number, nonce, path, file });
         self.set.lock().keep_open(&segment);

@@ -236,7 +236,8 @@ impl Writer {
         let needed = FIRST_RECORD + record_bytes + RECORD_HEADER_BYTES;
         let capacity = needed.next_multiple_of(BLOCK_BYTES).max(self.options.segment_bytes);
         let reuse = capacity == self.options.segment_bytes;
-        match self.segments.create(number, capacity, reuse) {
+        let was_full = record_bytes > 0;
+        match self.segments.create(number, capacity, reuse, self.options.preallocate || was_full) {
             Ok(segment) => self.segment = segment,
             Err(error) => self.fail("create the next segment", self.segments.dir(), &error),
         }

@@ -59,6 +59,8 @@ const RECLAIMING_ENDS_WITHIN: Duration = Duration::from_secs(5);
 pub struct DiskOptions {
     /// The length of a segment file.
     pub segment_bytes: u64,
+    /// See [`preallocate`](waybill_ledger::journal::Options::preallocate).
+    pub preallocate: bool,
     /// Payload bytes queued for the disk. Above this limit, writers wait.
     pub queue_bytes_limit: usize,
     /// The limit on unflushed index entries in memory. They are flushed at half of it.
@@ -73,6 +75,7 @@ impl Default for DiskOptions {
     fn default() -> Self {
         DiskOptions {
             segment_bytes: 64 << 20,
+            preallocate: true,
             queue_bytes_limit: 64 << 20,
             index_bytes_limit: 8 << 20,
             sync: true,

@@ -116,6 +116,7 @@ impl Opening<'_> {
         let (mut fits, mut replay) = (false, Replay { index, label: None });
         let journal_options = journal::Options {
             segment_bytes: self.options.segment_bytes,
+            preallocate: self.options.preallocate,
             sync: if self.options.sync { SyncMode::Always } else { SyncMode::Os },
             scan: Scan::Headers,
             independent: true,

@@ -196,6 +196,7 @@ impl Broker {
             limits: LinkLimits::default(),
             timing: waybill_pbft::Timing { checkpoint_idle_ms: CHECKPOINT_IDLE_MS, ..waybill_pbft::Timing::default() },
             metadata_log_bytes: settings.metadata_log_bytes,
+            preallocate: settings.payloads.disk.preallocate,
         })
         .await?;
         if let Err(error) = data_dir::record_network(&dir, &genesis) {

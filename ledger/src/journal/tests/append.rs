@@ -374,3 +374,23 @@ fn a_plug_holds_up_no_other_append_and_releases_its_own() {
     append(&journal, "b");
     done.try_recv().unwrap();
 }
+
+#[test]
+fn without_preallocation_a_journal_takes_little_disk_until_a_segment_is_full() {
+    use std::os::unix::fs::MetadataExt;
+    const MIB: u64 = 1 << 20;
+    let dir = TempDir::new().unwrap();
+    let open =
+        |preallocate| open_with(dir.path(), Options { segment_bytes: 4 * MIB, preallocate, ..options() }).unwrap();
+    let newest_bytes = || segment_files(dir.path()).pop().unwrap().metadata().unwrap().blocks() * 512;
+    for earlier in 0..2 {
+        let (journal, seen) = open(false);
+        append(&journal, "small");
+        assert!(seen.len() == earlier && newest_bytes() < MIB);
+    }
+    drop(open(true));
+    assert!(newest_bytes() >= 4 * MIB);
+    let (journal, _) = open(false);
+    append_group(&journal, (0..4).map(|index| payload(index, MIB as usize)));
+    assert!(segment_files(dir.path()).len() == 2 && newest_bytes() >= 4 * MIB);
+}
