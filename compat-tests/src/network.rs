@@ -203,6 +203,9 @@ impl Data {
         let mut command = self.command();
         command.args(["dev", "--port", "0", "--data-dir"]);
         command.arg(self.path()).args(options);
+        // The default filter. Unless it is given, `dev` leaves out what happens while it starts and stops.
+        let filter = "info,openraft=error,openraft::replication=off,sled=warn";
+        command.env("RUST_LOG", env::var_os("RUST_LOG").unwrap_or(filter.into()));
         // Earlier releases lack the option.
         let may_choose = self.binary.is_none() && !options.contains(&"--default-ordering");
         if let Some(ordering) = env::var_os("WAYBILL_COMPAT_ORDERING").filter(|_| may_choose) {

@@ -87,6 +87,7 @@ use tokio::sync::watch;
 use waybill_ledger::findings::Findings;
 use waybill_ledger::fork::Fork;
 use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::identity::Directory;
 use waybill_ledger::organisation::Organisation;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::witness::Countersigned;
@@ -113,6 +114,7 @@ struct Parts {
     oversight: Oversight,
     load: Arc<Load>,
     events: EventSender,
+    directory: Arc<Directory>,
     findings: Findings,
     /// The root of all tasks of the node.
     tasks: Tasks,
@@ -136,6 +138,11 @@ impl Node {
     /// the node.
     pub fn tasks(&self) -> &Tasks {
         &self.0.tasks
+    }
+
+    /// The nodes with the addresses that are in use. In `waybill dev`, those of the roster are only placeholders.
+    pub fn directory(&self) -> &Directory {
+        &self.0.directory
     }
 
     /// Where an upper layer registers what answers other nodes' calls.

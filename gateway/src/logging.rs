@@ -1,7 +1,12 @@
 //! The log of the process.
 
 use std::io::IsTerminal;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tracing::Level;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
+
+static IS_QUIET: AtomicBool = AtomicBool::new(false);
 
 /// The log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -21,7 +26,8 @@ pub fn log(format: LogFormat) {
     });
     // At every level it would log files' names.
     let filter = "s3s=off".parse().into_iter().fold(filter, EnvFilter::add_directive);
-    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let writer = std::io::stderr.with_filter(|line| *line.level() <= Level::WARN || !IS_QUIET.load(Ordering::Relaxed));
+    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
     // It would report a closed standard error there, and panic.
     let logs = logs.log_internal_errors(false);
     // A second call changes nothing: tests start several networks in one process.
@@ -29,4 +35,9 @@ pub fn log(format: LogFormat) {
         LogFormat::Human => logs.with_ansi(std::io::stderr().is_terminal()).try_init().map_err(drop),
         LogFormat::Json => logs.json().flatten_event(true).try_init().map_err(drop),
     };
+}
+
+/// While it is quiet, the log has only warnings and errors. `RUST_LOG` takes precedence.
+pub fn set_quiet(is_quiet: bool) {
+    IS_QUIET.store(is_quiet && std::env::var_os(EnvFilter::DEFAULT_ENV).is_none(), Ordering::Relaxed);
 }

@@ -47,9 +47,16 @@ pub fn to_dial(address: &str, is_sibling: bool) -> Option<&str> {
     }
 }
 
-/// Where a node is, for people: `at host:port`, or `without an address`.
+/// What the genesis of `waybill dev` has for every address. The real ones are chosen at each start and set in the directory.
+pub const CHOSEN_AT_START: &str = "127.0.0.1:0";
+
+/// Where a node is, for people, such as `at host:port` or `without an address`.
 pub fn place_of(node: &NodeEntry) -> String {
-    if node.peer_address.is_empty() { "without an address".into() } else { format!("at {}", node.peer_address) }
+    match node.peer_address.as_str() {
+        "" => "without an address".into(),
+        CHOSEN_AT_START => "on this machine".into(),
+        address => format!("at {address}"),
+    }
 }
 
 /// Splits `host:port`, removing the brackets of an IPv6 address. Accepts only host names and IP addresses, because

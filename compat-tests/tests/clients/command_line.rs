@@ -12,7 +12,7 @@ use waybill_compat_tests::login::Login;
 use waybill_compat_tests::network::{Data, ORGANISATIONS, STOP_LIMIT};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Wire};
-use waybill_compat_tests::{binary, command, http, librdkafka, process};
+use waybill_compat_tests::{binary, command, disk, http, librdkafka, process};
 
 /// Kills what a failed test would leave.
 struct Running(Child);
@@ -67,6 +67,30 @@ fn ctrl_c_ends_cleanly_and_an_ephemeral_network_leaves_nothing() {
     for folder in [here, temporary] {
         let left: Vec<_> = fs::read_dir(&folder).expect("a folder").map(|entry| entry.unwrap().path()).collect();
         assert!(left.is_empty(), "left behind: {left:?}");
+    }
+}
+
+#[test]
+fn a_start_is_quiet_takes_little_disk_and_shows_no_placeholder() {
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let waybill = |words: &str| {
+        let mut command = binary::command(&words.split(' ').collect::<Vec<_>>());
+        command.current_dir(place.path()).env_remove("RUST_LOG");
+        command
+    };
+    for start in ["first", "second"] {
+        let log = fs::File::create(place.path().join(start)).expect("a file");
+        let dev = waybill("dev --port 0").stdout(log.try_clone().expect("a second handle")).stderr(log).spawn();
+        let _running = Running(dev.expect("the binary `waybill` starts"));
+        let printed = eventually("the banner", LIMIT, || {
+            fs::read_to_string(place.path().join(start)).ok().filter(|text| text.contains("\nready\n"))
+        });
+        assert!(printed.split_once("waybill dev:").is_some_and(|(before, _)| !before.contains("INFO")), "{printed}");
+        assert!(disk::used_bytes(place.path()) < 10 << 20);
+        for words in ["status", "status --json", "network rules --json", "network show waybill-data/genesis.json"] {
+            let shown = command::run(&mut waybill(words), b"", LIMIT).text();
+            assert!(shown.contains("globex") && !shown.contains("127.0.0.1:0"), "{words}: {shown}");
+        }
     }
 }
 

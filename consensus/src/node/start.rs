@@ -170,7 +170,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         liveness: liveness.clone(),
         upgrades: upgrades.clone(),
     };
-    let peers = Peers::start(identity.clone(), directory, listener.clone(), limits, Arc::new(router), &tasks)?;
+    let peers = Peers::start(identity.clone(), directory.clone(), listener.clone(), limits, Arc::new(router), &tasks)?;
     let logs = (storage.journal.clone(), recovery.global, recovery.organisation);
     let groups = Groups::start(&network, &organisation, &dir, logs, metadata_log_bytes, &peers, &tasks).await?;
     groups.register(&services);
@@ -246,6 +246,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         oversight,
         load,
         events,
+        directory,
         findings,
         tasks,
         work,

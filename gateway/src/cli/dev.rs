@@ -9,6 +9,9 @@ use waybill_gateway::logging;
 /// Runs until Ctrl-C or SIGTERM.
 pub(super) fn run(arguments: DevArguments) -> Result<(), Reason> {
     logging::log(arguments.log_format);
+    // Four nodes that find and lose each other would bury the banner.
+    let is_for_people = arguments.log_format == logging::LogFormat::Human;
+    logging::set_quiet(is_for_people);
     let metrics = telemetry::metrics();
     // Kept until the end, because dropping it deletes the directory.
     let temporary = if arguments.ephemeral {
@@ -42,10 +45,12 @@ pub(super) fn run(arguments: DevArguments) -> Result<(), Reason> {
             _ = terminate.recv() => return Ok(()),
         };
         println!("{}", dev.banner());
+        logging::set_quiet(false);
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
+        logging::set_quiet(is_for_people);
         dev.shutdown().await;
         Ok(())
     })

@@ -3,6 +3,7 @@
 use crate::credentials::{Authority, CredentialsError, NodeKeys, SigningKey};
 use std::io;
 use std::path::{Path, PathBuf};
+use waybill_ledger::address::CHOSEN_AT_START;
 use waybill_ledger::genesis::{Genesis, GenesisError};
 use waybill_ledger::identity::{Identity, IdentityError};
 use waybill_types::network::{NodeEntry, OrgEntry};
@@ -10,9 +11,6 @@ use waybill_types::{NodeId, OrgId, Rules};
 
 /// Name, and whether it trades (has a connector) or only witnesses.
 pub const ORGANISATIONS: [(&str, bool); 4] = [("acme", true), ("globex", true), ("notary", false), ("observer", false)];
-
-/// A placeholder. Real addresses are chosen at each start and set in the directory.
-const ADDRESS_AT_START: &str = "127.0.0.1:0";
 
 /// Why the network cannot be made or loaded.
 #[derive(Debug, thiserror::Error)]
@@ -95,8 +93,8 @@ impl DevNetwork {
                 id: node_id(index),
                 org: id,
                 key: keys.public_key(),
-                peer_address: ADDRESS_AT_START.into(),
-                connector_address: trades.then(|| ADDRESS_AT_START.into()),
+                peer_address: CHOSEN_AT_START.into(),
+                connector_address: trades.then(|| CHOSEN_AT_START.into()),
             });
         }
         let system_replicas = nodes.iter().map(|node| node.id).collect();

@@ -192,3 +192,11 @@ fn a_port_takes_64_connections(port: SocketAddr) {
     open.pop();
     eventually("a place is free again", || is_served(&mut connect(port)));
 }
+
+#[test]
+fn a_node_knows_the_real_addresses_of_a_dev_network() {
+    for broker in &network().brokers {
+        let entry = network().brokers[0].ledgers.consensus.directory().node(broker.ledgers.node).expect("a node");
+        assert!(entry.connector_address.iter().chain([&entry.peer_address]).all(|it| !it.ends_with(":0")), "{entry:?}");
+    }
+}
