@@ -20,6 +20,9 @@ import formats
 from ledger import Genesis
 from wire import Invalid, Json
 
+# The Gregorian calendar repeats after this time.
+MS_PER_400_YEARS = 146_097 * 86_400_000
+
 
 def stories(file: BinaryIO, genesis: Genesis) -> Iterator[Json]:
     """Yields each story once it is proved."""
@@ -57,7 +60,9 @@ def print_content(story: Json) -> None:
         if content["rewritten"]:
             print("  REWRITTEN: that these records were in the original batch rests on its sender's word")
         for record in content["records"]:
-            print(f"  record {json.dumps(record)}")
+            fields = dict(record)
+            time_ms = fields.pop("timestamp_ms")
+            print(f"  record {utc(time_ms) if time_ms >= 0 else 'without a time'} {json.dumps(fields)}")
 
 
 def orderers(organisations: list[str], replicas: int) -> str:
@@ -67,17 +72,17 @@ def orderers(organisations: list[str], replicas: int) -> str:
 
 
 def utc(time_ms: int) -> str:
-    try:
-        return (datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=time_ms)).isoformat()
-    except OverflowError:
-        return f"{time_ms} ms since 1970"
+    """Such as 2023-11-14T22:13:20.000Z. A ledger can have any number, and `datetime` ends with the year 9999."""
+    cycles, rest_ms = divmod(time_ms, MS_PER_400_YEARS)
+    time = datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=rest_ms)
+    return f"{time.year + 400 * cycles:04}-{time:%m-%dT%H:%M:%S}.{rest_ms % 1000:03}Z"
 
 
 def print_text(proved: Iterator[Json]) -> None:
     for story in proved:
         print("Topic {topic}, partition {partition}, offsets {first_offset} to {last_offset}".format_map(story))
         for event in story["events"]:
-            print("  {level:16} {organisation}, by {time_ms} ms since 1970, signed by {signed_by}".format_map(event))
+            print("  {level:16} {time}  {organisation}, signed by {signed_by}".format(time=utc(event["time_ms"]), **event))
         print_content(story)
         warning = "" if story["fault_tolerant"] else " (NOT FAULT TOLERANT)"
         print(f"  ordered by {', then by '.join(orderers(**each) for each in story['ordered_by'])}")

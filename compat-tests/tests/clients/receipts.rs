@@ -71,6 +71,20 @@ fn the_independent_verifier_agrees_on_vectors_and_exports() {
     export_across_epochs(by_both);
 }
 
+#[test]
+#[ignore = "needs Python"]
+fn both_verifiers_print_the_same_times() {
+    let mut python = Command::new("python3");
+    python.args(["-S", "-B"]).arg(Path::new(FOLDER).join("verify.py"));
+    let [ours, theirs] = [binary::command(&["receipt", "verify"]), python].map(|mut verifier| {
+        verifier.args(["valid.countersigned.v2.receipt", "--genesis", "genesis.json"]);
+        verifier.current_dir(Path::new(FOLDER).join("vectors/roots"));
+        command::run(&mut verifier, b"", LIMIT).expect_success("verify").text()
+    });
+    let times: Vec<_> = theirs.split_whitespace().filter(|word| word.ends_with('Z')).collect();
+    assert!(times.len() > 1 && times.iter().all(|time| ours.contains(time)), "{ours}\n{theirs}");
+}
+
 fn check_vectors(verify: Verify) {
     let specification = include_str!("../../../docs/reference/receipt-format.md");
     let networks = entries(&Path::new(FOLDER).join("vectors")).into_iter().filter(|path| path.is_dir());
