@@ -15,6 +15,7 @@ mod events;
 mod example;
 mod folders;
 mod groups;
+mod kafka;
 mod keys;
 mod logins;
 mod moving;
@@ -391,6 +392,14 @@ mod tests {
             "{told}"
         );
         assert!(told.ends_with("if it is num.partitions, move it above the first [table]"), "{told}");
+    }
+
+    #[test]
+    fn baselines_for_benchmarks_are_accepted_but_not_advertised() {
+        for policy in ["round-robin", "two-choices"] {
+            assert!(parse(&format!("load.policy = '{policy}'")).is_ok());
+            assert!(Example::ALL.iter().all(|example| !example.text.contains(policy)));
+        }
     }
 
     #[test]

@@ -60,7 +60,7 @@ fn the_page_says_what_the_examples_say() {
 fn tables(example: &Example, settings: &[Described]) -> String {
     let mut text = String::new();
     for section in settings.chunk_by(|left, right| left.section == right.section) {
-        text += &format!("\n### {}\n| key | default | meaning |\n|---|---|---|\n", section[0].section);
+        text += &format!("\n### {}\n| Setting | Default | Meaning |\n|---|---|---|\n", section[0].section);
         for setting in section {
             let name = setting.name.replace("webhooks.billing.", "webhooks.NAME.");
             let default = setting.default.map_or("none".into(), |default| format!("`{default}`"));

@@ -1,6 +1,7 @@
 //! Reads named settings from a TOML file and the environment, and collects their mistakes.
 
 use super::example::Example;
+use super::kafka;
 use super::variables::{self, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -138,12 +139,16 @@ impl Values {
     ) -> Result<Self, Mistakes> {
         let line_at = |offset: usize| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         let document = Document::parse(text).map_err(|error| {
+            if let Some(found) = kafka::review(file, text) {
+                return Mistakes { file: file.to_owned(), found };
+            }
             let line = error.span().map_or(1, |span| line_at(span.start));
             let reason = error.message().lines().collect::<Vec<_>>().join(", ");
             // What a browser or a word processor leaves in copied text is hard to see.
             let code = text.lines().nth(line - 1).and_then(|line| line.split('#').next()).unwrap_or_default();
             let odd = code.chars().find(|letter| !letter.is_ascii() && !letter.is_alphanumeric());
             let hint = odd.map(|odd| format!(". The line has U+{:04X}: use plain spaces and quotes", u32::from(odd)));
+            let hint = hint.or_else(|| Some(format!(". Also, {}", only_in_kafka(code.split_once('=')?.0.trim())?)));
             Mistakes::one(file, Some(line), format!("not valid TOML: {reason}{}", hint.unwrap_or_default()))
         })?;
         let mut given = BTreeMap::new();
@@ -155,7 +160,9 @@ impl Values {
                 None => {
                     let what = match name.strip_suffix('s').filter(|table| REPEATED.contains(table)) {
                         Some(table) => format!("begin each {table} with the line [[{table}]]"),
-                        None => format!("{name} must be a string, a whole number, true, false, or a list of these"),
+                        None => only_in_kafka(&name).unwrap_or_else(|| {
+                            format!("{name} must be a string, a whole number, true, false, or a list of these")
+                        }),
                     };
                     mistakes.push(Mistake { line: Some(line), what });
                 }
@@ -235,7 +242,13 @@ impl Values {
         }
         if !unknown.is_empty() {
             unknown.sort_unstable();
-            let unknown = unknown.join(", ");
+            let explained = |variable: &str| {
+                let name = variable.strip_prefix("WAYBILL_")?.to_lowercase().replace('_', ".");
+                // WAYBILL_PORT is a service link of Kubernetes.
+                Some(format!("{variable} ({})", only_in_kafka(&name).filter(|_| name.contains('.'))?))
+            };
+            let unknown =
+                unknown.iter().map(|it| explained(it).unwrap_or(it.to_string())).collect::<Vec<_>>().join(", ");
             origins
                 .ignored
                 .push(format!("these variables are not settings of this process, and have no effect: {unknown}"));
@@ -254,6 +267,10 @@ impl Values {
         {
             return format!(": begin each {table} with the line [[{table}]]");
         }
+        let is_typo = self.asked.iter().any(|known| strsim::damerau_levenshtein(known, name) <= 2);
+        if let Some(advice) = kafka::advice(name).filter(|_| !is_typo) {
+            return format!(": {advice}");
+        }
         // In TOML, every key below `[table]` belongs to that table.
         if let Some(meant) =
             self.asked.iter().filter(|known| name.ends_with(&format!(".{known}"))).max_by_key(|known| known.len())
@@ -266,6 +283,12 @@ impl Values {
             _ => ": `waybill config example` prints all settings".into(),
         }
     }
+}
+
+/// The message for a setting that Kafka has and Waybill lacks.
+fn only_in_kafka(name: &str) -> Option<String> {
+    let advice = kafka::advice(name).filter(|_| !Example::ALL.iter().any(|example| example.has(name)))?;
+    Some(format!("{name} is not a setting: {advice}"))
 }
 
 /// A value as it may be logged: without the user information and the query of a URL, where passwords and tokens are.
@@ -345,6 +368,7 @@ mod tests {
         let mistake = "WAYBILL_NUM_PARTITION is not a setting: is it WAYBILL_NUM_PARTITIONS?";
         assert_eq!(finish("WAYBILL_NUM_PARTITION"), Err(mistake.into()));
         assert!(finish("WAYBILL_PORT").unwrap()[0].ends_with("have no effect: WAYBILL_PORT"));
+        assert!(finish("WAYBILL_LOG_DIRS").unwrap()[0].contains("use data.dir"));
         assert_eq!(finish("WAYBILL_NUM_PARTITIONS"), Ok(Vec::new()));
     }
 

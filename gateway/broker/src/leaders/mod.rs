@@ -41,9 +41,9 @@ const CHANGES_MAX: usize = 1000;
 pub enum Policy {
     /// Nothing is measured: the preferred gateway leads whenever it is there.
     Fixed,
-    /// Partitions go to the gateways in turn.
+    /// Partitions go to the gateways in turn. A baseline for benchmarks.
     RoundRobin,
-    /// The better of two random gateways, by peak-EWMA latency.
+    /// The better of two random gateways, by peak-EWMA latency. A baseline for benchmarks.
     TwoChoices,
     /// The gateway with the lowest cost.
     #[default]
@@ -59,7 +59,7 @@ impl FromStr for Policy {
             "round-robin" => Ok(Policy::RoundRobin),
             "two-choices" => Ok(Policy::TwoChoices),
             "cost" => Ok(Policy::Cost),
-            _ => Err("not one of cost, fixed, round-robin, two-choices".into()),
+            _ => Err("must be cost or fixed".into()),
         }
     }
 }
