@@ -95,6 +95,16 @@ fn a_start_is_quiet_takes_little_disk_and_shows_no_placeholder() {
 }
 
 #[test]
+fn completions_and_man_pages_are_printed() {
+    let run = |words: &[&str]| command::run(&mut binary::command(words), b"", LIMIT);
+    let script = run(&["completions", "bash"]).expect_success("completions").text()
+        + "COMP_WORDS=(waybill network take-over --wi); COMP_CWORD=3; _waybill waybill --wi take-over; echo $COMPREPLY";
+    assert_eq!(command::run(&mut std::process::Command::new("bash"), script.as_bytes(), LIMIT).text(), "--without\n");
+    assert!(run(&["man", "file", "send"]).text().contains(".TH waybill-file-send 1"));
+    assert!(run(&["man", "file", "post"]).stderr.contains("there is no command `file post`"));
+}
+
+#[test]
 fn the_operators_port_tells_how_a_node_is() {
     let data = Data::new();
     let network = data.start();

@@ -72,6 +72,7 @@ fn it_is_installed_and_upgraded_while_its_node_runs() {
         machine.run_with("cat >/tmp/waybill.deb; apt-get update; apt-get install -y /tmp/waybill.deb", &package);
     };
     install(0);
+    expect_manual(&machine, "/usr", "vendor-completions");
     let state = "systemctl is-enabled waybill-node waybill-connector || systemctl is-active waybill-node || true";
     assert_eq!(machine.run(state), "disabled\ndisabled\ninactive\n", "nothing runs by itself");
 
@@ -117,7 +118,19 @@ fn it_is_installed_and_upgraded_while_its_node_runs() {
     let archive = fs::read(&packages[1][1]).expect("an archive");
     let unpack = "tar -C /usr/local --strip-components 1 -xz; systemctl daemon-reload; systemctl start waybill-node";
     machine.run_with(unpack, &archive);
+    expect_manual(&machine, "/usr/local", "site-functions");
     expect_records(&machine, "127.0.0.1:9092");
+}
+
+fn expect_manual(machine: &Machine, prefix: &str, of_zsh: &str) {
+    machine.run(&format!(
+        "cd {prefix}/share
+        waybill completions bash | cmp - bash-completion/completions/waybill
+        waybill completions zsh | cmp - zsh/{of_zsh}/_waybill
+        waybill completions fish | cmp - fish/vendor_completions.d/waybill.fish
+        zgrep Kafka man/man1/waybill.1.gz
+        zgrep wait man/man1/waybill-file-send.1.gz"
+    ));
 }
 
 fn expect_exchange(machine: &Machine, sender: &str, receiver: &str) {

@@ -23,11 +23,14 @@ mod hold;
 mod init;
 mod invite;
 mod keys;
+mod manual;
 mod network;
 mod node;
 mod output;
 mod payload;
 mod receipt;
+#[cfg(test)]
+mod reference;
 mod remote;
 mod s3;
 mod status;
@@ -124,6 +127,13 @@ enum Command {
     Fork(fork::ForkCommand),
     /// Show the delivery history of topics, past permissions, or replicas caught signing conflicting messages.
     Audit(AuditArguments),
+    /// Print a script that completes commands and options in a shell.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Print a man page, or write all of them into a directory.
+    Man(manual::ManArguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -495,6 +505,8 @@ pub fn run() -> ExitCode {
         Command::Fork(command) => fork::run(&command),
         Command::Receipt(command) => receipt::run(&command),
         Command::Audit(arguments) => evidence::audit(&arguments),
+        Command::Completions { shell } => manual::completions(shell),
+        Command::Man(arguments) => manual::man(arguments),
     };
     end(done.map_err(Failure::Failed))
 }
