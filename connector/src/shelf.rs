@@ -228,9 +228,9 @@ impl Shelf {
                 Err(StoreError::Corrupt(what)) => {
                     self.corrupt.increment(1);
                     let store = self.name;
-                    tracing::error!(store, %commitment, what, "a payload is damaged on its medium; it is not served");
+                    tracing::error!(store, %commitment, what, "a payload is damaged in storage; it is not served");
                     if let Err(error) = self.store.suspect(key).await {
-                        tracing::error!(store, %error, "the store cannot note the damage");
+                        tracing::error!(store, %error, "the store cannot record the damage");
                     }
                     if let Some((findings, node)) = &self.findings {
                         let finding = Finding::failed(Check::DamagedPayload, Subject::Node(*node)).with("store", store);

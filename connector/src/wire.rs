@@ -259,13 +259,13 @@ impl ErrorCode {
             ErrorCode::BadRequest => "the request is malformed".into(),
             ErrorCode::BadPullRequest => "the signed pull request is not valid".into(),
             ErrorCode::Refused(refusal) => refusal.to_string(),
-            ErrorCode::Elsewhere => "another connector holds this payload".into(),
-            ErrorCode::Corrupt => "the payload is damaged on its medium and is not served".into(),
+            ErrorCode::Elsewhere => "another connector stores this payload".into(),
+            ErrorCode::Corrupt => "the payload is damaged in storage and is not served".into(),
             ErrorCode::Missing => "the payload is not here any more".into(),
             ErrorCode::Unavailable => "the store does not answer".into(),
             ErrorCode::Busy => "your organisation has too many pulls under way".into(),
             ErrorCode::Range => "the range is outside the payload".into(),
-            ErrorCode::Late => "the payload has not come from its sender yet".into(),
+            ErrorCode::Late => "the payload has not arrived from its sender yet".into(),
         }
     }
 }

@@ -178,17 +178,17 @@ impl Node {
     pub async fn open(&mut self) {
         self.broker.health.serves_reads().await;
         if let Some(listener) = self.s3.take() {
-            tracing::info!("S3 clients are let in");
+            tracing::info!("accepting S3 clients");
             waybill_s3::serve(self.broker.clone(), listener, &self.serving);
         }
         if let Some(listener) = self.schemas.take() {
-            tracing::info!("schema registry clients are let in");
+            tracing::info!("accepting schema registry clients");
             waybill_schemas::serve(self.broker.clone(), listener, &self.serving);
         }
         let doors = std::mem::take(&mut self.doors);
         for door in &doors {
             let listener = door.listener();
-            tracing::info!(listener = %listener.protocol, address = %listener.address, "Kafka clients are let in");
+            tracing::info!(listener = %listener.protocol, address = %listener.address, "accepting Kafka clients");
         }
         if !doors.is_empty() {
             server::serve(&self.broker, doors, &remote::handler(self.broker.clone()), &self.serving);
@@ -228,7 +228,7 @@ fn listen_remedy(error: &io::Error) -> &'static str {
         io::ErrorKind::AddrInUse => {
             "Stop the process that listens there, perhaps another waybill, or choose another port"
         }
-        io::ErrorKind::PermissionDenied => "Choose a port from 1024 on",
+        io::ErrorKind::PermissionDenied => "Choose port 1024 or above",
         _ => "Choose an address of this machine, or 0.0.0.0 for all of them",
     }
 }

@@ -70,7 +70,7 @@ pub fn split_address(text: &str) -> Result<(&str, u16), String> {
         let valid = version_6.map_or_else(|| named(host), |host| host.parse::<std::net::Ipv6Addr>().is_ok());
         Some((version_6.unwrap_or(host), port.parse().ok().filter(|_| valid)?))
     });
-    split.ok_or_else(|| format!("{text:?} is no address: host:port"))
+    split.ok_or_else(|| format!("{text:?} is not an address: use host:port"))
 }
 
 #[cfg(test)]

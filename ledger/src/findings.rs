@@ -52,26 +52,26 @@ checks! {
     FalseReceipt, "false-receipt", "A partner signed a receipt that does not match what it was served.";
     BadRequest, "bad-request", "A pull request does not carry a valid signature of its caller.";
     DeniedPull, "denied-pull", "A partner tried to pull a batch that it may not read.";
-    DeniedTransaction, "denied-transaction", "A node submitted a transaction that its organisation may not.";
+    DeniedTransaction, "denied-transaction", "A node submitted a ledger entry that its organisation is not allowed to.";
     UnrequestedDelivery, "unrequested-delivery", "A node reported a delivery that the receiver did not request.";
     WrongContract, "wrong-contract", "A batch was not prepared with the topic's contract or sealing.";
     FailedCheck, "failed-check", "A partner's batch fails the contract's check, and is not delivered.";
     BadFile, "bad-file", "A partner's file does not match its manifest, and is not delivered.";
     FileRefused, "file-refused", "A file of ours was dropped, because another organisation's file has its name.";
-    FileWithdrawn, "file-withdrawn", "A file was withdrawn, because its original changed or went before every reader had it.";
-    SourceSkipped, "source-skipped", "A source cannot send, move or delete one of its files, and goes on with the others.";
+    FileWithdrawn, "file-withdrawn", "A file was withdrawn, because its original changed or was removed before every reader had it.";
+    SourceSkipped, "source-skipped", "A source cannot send, move or delete one of its files, and continues with the others.";
     SourcePaused, "source-paused", "A source cannot read its folder or bucket, or cannot write to its topic.";
     SinkRefused, "sink-refused", "A sink has left out a file whose name is unsafe, or is taken by another file.";
-    SinkPaused, "sink-paused", "A sink is full or cannot write, and will go on when it can.";
+    SinkPaused, "sink-paused", "A sink is full or cannot write, and will resume when it can.";
     InvalidMessage, "invalid-message", "A replica sent a message that is forged or breaks the protocol.";
     Equivocation, "equivocation", "A replica signed two different votes for the same position.";
     ForgedBlocks, "forged-blocks", "The global ledger was offered blocks that no quorum has certified.";
-    ForgedSignature, "forged-signature", "Certified blocks name a key, or hold a signature, that is not its organisation's.";
+    ForgedSignature, "forged-signature", "Certified blocks name a key, or contain a signature, that is not its organisation's.";
     Fork, "fork", "Two histories of one partition were signed.";
     LongerHistory, "longer-history", "A partition was taken over without some blocks that its lost replicas had certified.";
-    Unordered, "unordered", "A partition's owner is reachable, but does not order our transactions.";
+    Unordered, "unordered", "A partition's owner is reachable, but does not order our ledger entries.";
     TxnContradicted, "txn-contradicted", "A transaction was committed after a partition had aborted it.";
-    ReplicaHalted, "replica-halted", "A replica has stopped for good.";
+    ReplicaHalted, "replica-halted", "A replica has stopped permanently.";
 }
 
 /// One observation.

@@ -191,7 +191,7 @@ impl Genesis {
         }
         for node in &self.nodes {
             if !self.organisations.iter().any(|org| org.id == node.org) {
-                return Err(format!("node {} is of the unknown organisation {}", node.id, node.org));
+                return Err(format!("node {} belongs to the unknown organisation {}", node.id, node.org));
             }
             if !node.is_reachable() {
                 return Err(format!(
@@ -446,6 +446,6 @@ mod tests {
         let mut genesis = sample();
         genesis.nodes[0].peer_address = "nonsense".into();
         let error = Genesis::parse(&genesis.to_json()).unwrap_err().to_string();
-        assert!(error.contains("node 1: \"nonsense\" is no address"), "{error}");
+        assert!(error.contains("node 1: \"nonsense\" is not an address"), "{error}");
     }
 }

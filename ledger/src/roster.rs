@@ -48,7 +48,7 @@ const ROLES_FOLLOW: u64 = 1 << 63;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// Its revision is wrong: the network has changed since it was signed, or an earlier change is still missing.
-    #[error("it is change {found} of its kind, and the next one is {next}: it must be made and signed anew")]
+    #[error("it is change {found} of its kind, and the next one is {next}: it must be made and signed again")]
     Stale {
         /// The change's revision.
         found: u64,
@@ -411,7 +411,9 @@ impl Roster {
         }
         let leaves_core = self.is_core(org) && (nodes.is_empty() || role != Role::Core);
         if leaves_core && others == 0 && (!nodes.is_empty() || self.organisations().count() > 1) {
-            return Err(format!("{org} is all of the core: add another organisation to the core first"));
+            return Err(format!(
+                "{org} is the only organisation in the core: add another organisation to the core first"
+            ));
         }
         Ok(())
     }
@@ -598,12 +600,15 @@ pub(crate) mod tests {
     fn the_core_has_one_to_seven_organisations_with_addresses() {
         let mut roster = Roster::new(&Founding { parts: vec![part("a", &[1])], approval_percent: 0 });
         let refusal = |roster: &Roster, change| roster.check(&change).unwrap_err().to_string();
-        assert!(refusal(&roster, roster.change_with_role(part("a", &[1]), Role::Member)).contains("all of the core"));
+        assert!(
+            refusal(&roster, roster.change_with_role(part("a", &[1]), Role::Member))
+                .contains("only organisation in the core")
+        );
         let mut hidden = part("h", &[20]);
         hidden.nodes[0].peer_address.clear();
         assert!(refusal(&roster, roster.change_to(hidden.clone())).contains("can only be a member"));
         set(&mut roster, hidden, Role::Member, &["a", "h"]);
-        assert!(refusal(&roster, roster.change_without(&org("a")).unwrap()).contains("all of the core"));
+        assert!(refusal(&roster, roster.change_without(&org("a")).unwrap()).contains("only organisation in the core"));
         for node in 2..=7 {
             let name = format!("c{node}");
             set(&mut roster, part(&name, &[node]), Role::Core, &["a", &name]);

@@ -35,7 +35,7 @@ pub enum Forgery {
     #[error("block {1} has something in the name of node {0} which that node has not signed")]
     NotSigned(NodeId, Height),
     /// An envelope has other transactions than those that were signed.
-    #[error("block {0} has transactions that differ from those that were signed")]
+    #[error("block {0} has entries that differ from those that were signed")]
     Altered(Height),
 }
 

@@ -159,7 +159,7 @@ impl Tasks {
                     backoff.reset();
                 }
                 sleep(backoff.pause()).await;
-                tracing::warn!(task = name, "a task starts again");
+                tracing::warn!(task = name, "restarting a task");
             }
         });
         let restarting = self.cancellable(restarting);

@@ -113,7 +113,7 @@ mod tests {
     async fn each_answer_of_a_proxy_has_its_cause_and_none_shows_the_password() {
         let endless = [&b"HTTP/1.1 200 OK\r\nVia: "[..], &[b'x'; 20_000]].concat();
         let cases: [(&str, &[u8], &str); 7] = [
-            ("", b"HTTP/1.1 407 Who\r\n\r\n", "wants a password"),
+            ("", b"HTTP/1.1 407 Who\r\n\r\n", "requires a password"),
             ("u:secret@", b"HTTP/1.1 407 secret\r\n\r\n", "refuses the user or the password"),
             ("u:secret@", b"HTTP/1.1 403 No\r\n\r\n", "refuses to connect to acme.example:9094"),
             ("u:secret@", b"HTTP/1.1 503 secret\r\n\r\n", "status 503"),

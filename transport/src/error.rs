@@ -24,7 +24,7 @@ pub enum DialError {
     ProxySetting { reason: &'static str },
     #[error("the proxy {proxy} cannot be reached: {reason}. Check HTTPS_PROXY, and that the proxy runs")]
     ProxyUnreachable { proxy: String, reason: String },
-    #[error("the proxy {proxy} wants a password (407). Set HTTPS_PROXY to http://USER:PASSWORD@{proxy}")]
+    #[error("the proxy {proxy} requires a password (407). Set HTTPS_PROXY to http://USER:PASSWORD@{proxy}")]
     ProxyWantsPassword { proxy: String },
     #[error(
         "the proxy {proxy} refuses the user or the password in HTTPS_PROXY (407). Check both, and write a % in them as \

@@ -117,7 +117,7 @@ impl Port {
                         place.hold(Instant::now() + time_limit, talk(stream)).await
                     };
                     if let Err(error) = served.await {
-                        tracing::debug!(%address, service = %name.escape_ascii(), %error, "a stranger's connection has failed");
+                        tracing::debug!(%address, service = %name.escape_ascii(), %error, "an unauthenticated connection failed");
                     }
                 });
             }

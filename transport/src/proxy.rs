@@ -45,7 +45,7 @@ impl Proxy {
         };
         let (user, place) = rest.rsplit_once('@').map_or((None, rest), |(user, place)| (Some(user), place));
         let place: Authority = place.trim_end_matches('/').parse().map_err(|_| "names no host")?;
-        let port = if place == *place.host() { 80 } else { place.port_u16().ok_or("has no number as its port")? };
+        let port = if place == *place.host() { 80 } else { place.port_u16().ok_or("has an invalid port")? };
         let credentials = user.map(|user| {
             let colon = (!user.contains(':')).then_some(b':');
             STANDARD.encode(percent_decode_str(user).chain(colon).collect::<Vec<_>>())

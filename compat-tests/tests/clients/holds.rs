@@ -102,8 +102,8 @@ impl Story<'_> {
             ("acme", "place notary --topic orders --reason odd", "allowed no pulls"),
             ("acme", "place globex --topic nothing --reason odd", "no topic nothing"),
             ("acme", "place globex --topic orders --reason=", "a reason of 1 to 1000 bytes"),
-            ("acme", "release globex --topic orders --reason fine", "is not held"),
-            ("acme", "revoke globex --topic orders --reason bad", "is not held"),
+            ("acme", "release globex --topic orders --reason fine", "is not on hold"),
+            ("acme", "revoke globex --topic orders --reason bad", "is not on hold"),
             ("globex", "release globex --topic orders --reason please", "only its owner"),
         ] {
             let refused = self.operate(by, &format!("hold {order}")).expect_err(order);

@@ -27,11 +27,11 @@ fn a_node_shows_a_renewed_certificate_without_a_restart_and_keeps_the_old_one_fo
         node.reload();
         http::metric(&http, EXPIRY).filter(|expiry| *expiry > first)
     });
-    says("the certificate was loaded again");
+    says("the certificate was reloaded");
 
     fs::copy(organisations.path().join("globex/keys/tls.crt.der"), &certificate).expect("files of ours");
     node.reload();
-    says("the certificate was not loaded: the old one stays");
+    says("the certificate was not loaded: keeping the old one");
     assert!(http::metric(&http, EXPIRY).is_some_and(|expiry| expiry > first));
     // With that one it would not start.
     let checked = organisations.try_waybill(&["config", "check", "acme/node.toml"]);

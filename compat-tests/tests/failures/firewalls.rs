@@ -37,7 +37,7 @@ fn a_node_behind_a_firewall_and_a_proxy_sends_and_receives() {
         let squid = Squid::start(internet, PROXY, &[443]);
         for (url, cause) in [
             (String::new(), "198.18.1.2:9094 does not answer"),
-            (squid.url().replace(&format!("waybill:{PASSWORD}@"), ""), "wants a password (407)"),
+            (squid.url().replace(&format!("waybill:{PASSWORD}@"), ""), "requires a password (407)"),
             (squid.url().replace("42@", "43@"), "refuses the user or the password"),
             (squid.url(), "refuses to connect to 198.18.1.2:9094 (403)"),
         ] {
@@ -65,7 +65,7 @@ fn a_node_behind_a_firewall_and_a_proxy_sends_and_receives() {
         // Nothing tells either end that these connections are dead.
         squid.hang();
         produce_texts(&organisations.kafka("acme"), "at-home", &["the core goes on"]);
-        ["acme", "globex"].into_iter().for_each(|name| logs(organisations, name, "nothing has come for 15 s"));
+        ["acme", "globex"].into_iter().for_each(|name| logs(organisations, name, "nothing received for 15 s"));
         drop(squid);
         let _squid = Squid::start(internet, PROXY, &[9094]);
         globex.wait_until_open();

@@ -72,7 +72,7 @@ impl Story<'_> {
         assert!(erased.text().contains("offsets 1 to 1"), "{}", erased.text());
         self.reads("acme", "patients", "0:a=first 2:c=third");
         let status = self.organisations.waybill(&[&erase[..], &["--status"]].concat()).text();
-        assert!(status.contains("acme has said nothing") && status.contains("globex has said nothing"), "{status}");
+        assert!(status.contains("acme has not reported") && status.contains("globex has not reported"), "{status}");
         self.start(STORE);
         for (org, node) in [("acme", "acme"), ("globex", STORE)] {
             let receipt = self.receipt_says("notary", "patients", 1, &format!("destroyed {org}"));

@@ -79,7 +79,7 @@ fn a_data_directory_serves_one_process_of_one_network() {
         let refused = with(&theirs, &command, &[("WAYBILL_DATA_DIR", &data)]);
         assert_says(&refused, MISCONFIGURED, &[&format!("{data} has the data of network trade")]);
     }
-    assert_says(&with(&ours, &CHECK, &[("WAYBILL_DATA_DIR", "new")]), 0, &["these keys have run with other data"]);
+    assert_says(&with(&ours, &CHECK, &[("WAYBILL_DATA_DIR", "new")]), 0, &["these keys were used with different data"]);
     node.terminate();
 }
 

@@ -133,7 +133,7 @@ fn a_configuration_is_checked_as_a_whole_and_a_node_does_not_start_without_every
     let before = fs::read_to_string(&witness).expect("a file of ours");
     fs::write(&witness, before + "connector.node = 5\n").expect("a file of ours");
     let refused = organisations.try_waybill(&["config", "check", "notary/node.toml"]);
-    assert!(refused.stderr.contains("connector.node is 5, which is no node of notary"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("connector.node is 5, which is not a node of notary"), "{}", refused.stderr);
     let addresses = ["--peer-address", "127.0.0.1:9094", "--connector-address", "127.0.0.1:9095", "-o", "late.json"];
     organisations
         .waybill(&[&["node", "init", "--org", "notary", "--id", "5", "--keys", "late"], &addresses[..]].concat());

@@ -40,7 +40,7 @@ fn a_panic_closes_one_connection_restarts_its_task_or_ends_the_node() {
         (status == 200 && text.contains("within the last minute: stores")).then_some(())
     });
     let log = || fs::read_to_string(organisations.log("acme")).expect("the log");
-    eventually("the task starts again", LIMIT, || log().contains("a task starts again").then_some(()));
+    eventually("the task starts again", LIMIT, || log().contains("restarting a task").then_some(()));
     produce(&acme, "orders", &[], &[keyed("book", Some("one"))]);
     assert_eq!(read_all(&acme, "orders", &[0], 1).len(), 1);
 

@@ -189,7 +189,7 @@ fn answers_for_all_nodes<'o>(organisations: &'o Organisations, nodes: &mut Vec<P
     };
     status("globex has destroyed its copies");
     let told = status("initech keeps its copies: a court wants them");
-    assert!(told.contains("acme has said nothing about its copies"), "one of its nodes is away:\n{told}");
+    assert!(told.contains("acme has not reported on its copies"), "one of its nodes is away:\n{told}");
     nodes.push(organisations.spawn(away));
     status("acme has destroyed its copies");
 }

@@ -118,7 +118,7 @@ fn a_new_node_continues_from_partners_and_a_longer_history_raises_alerts() {
     nodes.push(organisations.spawn("acme-2"));
     nodes[3].wait_until_open();
 
-    let refused = take_over_says(&organisations, "acme-2", "--root acme/root", "go on --without umbrella");
+    let refused = take_over_says(&organisations, "acme-2", "--root acme/root", "use --without umbrella");
     assert!(!refused.status.success());
     take_over_says(
         &organisations,

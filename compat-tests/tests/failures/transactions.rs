@@ -142,7 +142,7 @@ fn the_contract_aborts_what_an_absent_organisation_left_open_and_a_contradicted_
     assert_eq!(read_all(&globex, "invoices", &[0], 0), []);
     for topic in ["quotes", "invoices"] {
         let told = receipt_with(&organisations, topic, 0, "txn-aborted");
-        assert!(told.contains("by the contract"), "{told}");
+        assert!(told.contains("by the ledger"), "{told}");
     }
 
     let back = later("acme");

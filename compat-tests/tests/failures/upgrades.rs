@@ -162,7 +162,7 @@ fn upgrade_under_load(release: Release) {
                     create_topic(&organisations.kafka("acme"), "scans", 1, &[("waybill.content", "files")]).is_err()
                 );
                 let refused = go_ahead(&organisations, "acme", "4").stderr;
-                assert!(refused.contains("node 4 is there: its organisation has to upgrade it"), "{refused}");
+                assert!(refused.contains("node 4 is connected: its organisation has to upgrade it"), "{refused}");
             }
             let metric = waiting.iter().map(|_| 1.0).sum::<f64>();
             assert_eq!(http::metric(&organisations.http(name), "waybill_outdated_nodes"), Some(metric));

@@ -87,7 +87,7 @@ impl Story {
         fails(self.export("globex", "plain --from 2 --to 8"), "--whole-batches");
         assert!(self.receipt() == before, "a refusal leaves the earlier file");
         let exported = self.export("globex", "plain --partition 0 --offset 1 --whole-batches").expect_success("export");
-        assert!(exported.stderr.contains("no erasure reaches it"), "{}", exported.stderr);
+        assert!(exported.stderr.contains("erasure does not affect it"), "{}", exported.stderr);
         self.says("", &format!("offset 0: key \"k\", value {:?}", value(0)));
 
         for (topic, _) in topics {

@@ -44,7 +44,8 @@ fn every_command_works_with_encrypted_keys_and_leaves_none_in_the_clear() {
     assert_eq!(plain.len(), 7, "three of the node, two of the root, the key store and the webhook's");
 
     let (command, secret) = age(&acme.path("a safe"));
-    for (wrong, reason) in [("false", "has failed"), ("echo null", "no secret"), ("openssl rand -hex 32", "each time")]
+    for (wrong, reason) in
+        [("false", "has failed"), ("echo null", "not a valid secret"), ("openssl rand -hex 32", "each time")]
     {
         let refused = encrypt(&acme, "node", wrong);
         assert!(refused.stderr.contains(reason) && listed(&acme, "encrypted").is_empty(), "{refused:?}");
@@ -91,7 +92,7 @@ fn every_command_works_with_encrypted_keys_and_leaves_none_in_the_clear() {
     acme.variables.clear();
     // The node does not ask again.
     fs::rename(acme.path("a safe"), acme.path("closed")).unwrap();
-    acme.reload("the certificate was loaded again of=\"links\"");
+    acme.reload("the certificate was reloaded of=\"links\"");
     acme.says(&format!("backup backup --node {}", acme.http()));
     acme.kill();
     expect_nowhere(&acme.path(""), &[plain, vec![secret, root_secret]].concat());

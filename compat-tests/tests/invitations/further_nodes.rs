@@ -10,7 +10,7 @@ fn an_organisation_grows_to_three_nodes_and_removes_one() {
     let first = Machine::founder("acme");
     let globex = Machine::guest(&first.invite("globex"), false);
     first.trade(("globex", &globex), "orders");
-    first.refuses("invite acme --core", "a further node has the role of acme");
+    first.refuses("invite acme --core", "an additional node has the role of acme");
     let second = Machine::guest(&first.invite("acme"), true);
 
     // The second invites, and the first has the root.

@@ -75,7 +75,7 @@ fn the_readme_leads_from_two_empty_machines_to_a_verified_receipt() {
                     // As a person would, wait for the node to say that it is up.
                     let log = homes[machine].path().join("terminal.log");
                     nodes.push(Running::start(&mut shell(machine, &format!("exec {line}")), log));
-                    nodes.last().unwrap().prints("Kafka clients are let in");
+                    nodes.last().unwrap().prints("accepting Kafka clients");
                     continue;
                 }
                 if line.starts_with("waybill join") {

@@ -26,7 +26,7 @@ fn certificates_name_users_until_they_are_withdrawn() {
     company.write("stranger", &(other.signing_key.serialize_pem() + &other.cert.pem()));
     let nodes = company.organisations.start();
     let reload = || {
-        let count = || company.log().matches("the trust in clients' certificates was").count();
+        let count = || company.log().matches("the trust store was").count();
         let before = count();
         nodes[0].reload();
         eventually("the node reloads", LIMIT, || (count() > before).then_some(()));
@@ -84,8 +84,8 @@ fn certificates_name_users_until_they_are_withdrawn() {
     [alice, anonymous].iter_mut().for_each(Peer::wait_until_closed);
     assert_eq!([Some("Alice"), Some("admin"), None].map(principal), [Some("User:alice".into()), None, None]);
     for (protocol, properties, expected) in [
-        ("SSL", "", "wants a client certificate"),
-        ("SASL_SSL", "", "wants a client certificate"),
+        ("SSL", "", "requires a client certificate"),
+        ("SASL_SSL", "", "requires a client certificate"),
         ("SASL_SSL", "ssl.keystore.location=acme/admin", "check the name and the password"),
     ] {
         let properties = format!("{properties}\nsasl.mechanism=PLAIN\nsasl.username=root\nsasl.password=none");

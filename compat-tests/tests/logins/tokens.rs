@@ -96,8 +96,8 @@ fn forged_tokens_are_refused(company: &Company, provider: &Provider) {
     let modulus = hmac::Key::new(hmac::HMAC_SHA256, &URL_SAFE_NO_PAD.decode(key["n"].as_str().unwrap()).unwrap());
     let mac = URL_SAFE_NO_PAD.encode(hmac::sign(&modulus, unsigned("HS256").as_bytes()));
     for (forged, reason) in [
-        (unsigned("none") + ".", "algorithm is none of"),
-        (format!("{}.{mac}", unsigned("HS256")), "algorithm is none of"),
+        (unsigned("none") + ".", "algorithm is not one of"),
+        (format!("{}.{mac}", unsigned("HS256")), "algorithm is not one of"),
         (other.replace(other.split('.').nth(1).unwrap(), claims), "signature is wrong"),
         (provider.token("payroll"), "for another audience"),
         (provider.token("expired"), "has expired"),
@@ -174,5 +174,5 @@ fn a_token_gives_no_lasting_login(company: &Company, provider: &Provider) {
     let mut peer = Peer::plain(&company.listener("SASL_PLAINTEXT"));
     peer.present(&token).unwrap();
     assert!(peer.delete_password("oidc:brief").contains("only super users"));
-    assert!(peer.delete_password("oidc:billing").contains("this name is the provider's"));
+    assert!(peer.delete_password("oidc:billing").contains("this name belongs to the identity provider"));
 }

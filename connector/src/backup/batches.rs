@@ -68,7 +68,7 @@ pub struct Importer {
 
 impl Importer {
     pub(crate) fn new(identity: &Identity, outbox: Arc<dyn Store>, keys: Arc<dyn Store>) -> Result<Self, String> {
-        let secret = Secret::load(identity.dir().ok_or("the node's keys are in no directory")?)?;
+        let secret = Secret::load(identity.dir().ok_or("the node has no key directory")?)?;
         Ok(Importer { org: identity.org.clone(), outbox, keys, secret })
     }
 

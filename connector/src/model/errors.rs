@@ -6,7 +6,7 @@ use waybill_types::{Commitment, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// The stored bytes are damaged. Other payloads are not affected.
-    #[error("the payload is damaged on its medium: {0}")]
+    #[error("the payload is damaged in storage: {0}")]
     Corrupt(String),
     /// The payload exceeds the store's size limit.
     #[error("a payload of {size_bytes} bytes exceeds the store's limit")]
@@ -37,7 +37,7 @@ pub enum KeepError {
     #[error("too few of the organisation's nodes are available to keep a copy")]
     TooFewCopies,
     /// The ledger has moved on so far that the batch will never be on it.
-    #[error("the batch has come too late to be ordered")]
+    #[error("the batch arrived too late to be ordered")]
     TooLate,
     /// The store failed.
     #[error(transparent)]
@@ -166,7 +166,7 @@ pub enum DeliverError {
     #[error(transparent)]
     Pull(#[from] PullError),
     /// The deadline passed. The pull continues in the background.
-    #[error("the payload has not come from node {node} yet")]
+    #[error("the payload has not arrived from node {node} yet")]
     Late {
         /// The sender's node.
         node: NodeId,

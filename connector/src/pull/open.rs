@@ -219,7 +219,7 @@ impl OpenPulls {
             pull.next = offset.saturating_add(batch.is_some().into());
             if let Some((payload, size_bytes)) = batch {
                 let hold = Hold::try_take(&self.room, size_bytes.max(PAYLOAD_BYTES_MIN));
-                let hold = hold.ok_or_else(|| broken_off(self.node, "it sends more than is read here"))?;
+                let hold = hold.ok_or_else(|| broken_off(self.node, "it sends faster than this node reads"))?;
                 state.aside.insert((ledger, offset), (payload, hold, Instant::now()));
             }
         }
@@ -232,7 +232,7 @@ impl OpenPulls {
         let (mut orders, mut due) = (Vec::new(), Vec::new());
         let mut state = self.state.lock();
         if state.is_late {
-            return Err(broken_off(self.node, "a payload has not come in time"));
+            return Err(broken_off(self.node, "timed out waiting for a payload"));
         }
         if state.pulls.is_empty() && state.aside.is_empty() {
             return Ok(None);

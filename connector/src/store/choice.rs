@@ -84,7 +84,7 @@ impl Choice {
             }
             Choice::Database(address) => {
                 let opened = PostgresStore::open(name, node, address, tasks).await;
-                let refused = |error| OpenError::Refused(format!("payloads cannot be kept in {address}: {error}"));
+                let refused = |error| OpenError::Refused(format!("payloads cannot be stored in {address}: {error}"));
                 Ok(Arc::new(opened.map_err(refused)?))
             }
         }

@@ -77,7 +77,7 @@ impl Reclaimer {
             if next.since.elapsed() >= Duration::from_millis(next.pause_ms) && asked < AT_ONCE_MAX {
                 asked += 1;
                 (next.since, next.pause_ms) = (Instant::now(), (2 * next.pause_ms).min(RECLAIM_PAUSE_MS_MAX));
-                tracing::debug!(%ledger, view = view.1, "asking for the view back");
+                tracing::debug!(%ledger, view = view.1, "asking to be primary again");
                 metrics::counter!("waybill_pbft_views_reclaimed_total").increment(1);
                 for backup in members.members.iter().filter(|member| member.node != self.peers.me()) {
                     requests.entry(backup.node).or_default().push((ledger, view));

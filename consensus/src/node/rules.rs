@@ -72,7 +72,7 @@ pub enum LeaveOutError {
     #[error("node {0} knows the newer rules: they do not wait for it")]
     Knows(NodeId),
     /// It is connected.
-    #[error("node {0} is there: its organisation has to upgrade it")]
+    #[error("node {0} is connected: its organisation has to upgrade it")]
     IsThere(NodeId),
     /// Too few nodes would be left for a quorum.
     #[error("only {known} of the nodes that order the system ledger know rules {rules}, and {needed} are needed")]
@@ -141,7 +141,7 @@ impl Waiting {
         if since_ms.is_none_or(|(noted, _)| noted < rules) {
             *since_ms = Some((rules, now_ms));
             if let Err(error) = files::replace(&self.path, &(rules, now_ms).to_bytes(), Readers::All) {
-                tracing::warn!(%error, file = %self.path.display(), "after a restart, newer rules will wait anew for members");
+                tracing::warn!(%error, file = %self.path.display(), "after a restart, newer rules will wait for members again");
             }
         }
         since_ms.map(|(_, since_ms)| since_ms.saturating_add(MEMBERS_AWAITED_DAYS * DAY_MS))
@@ -224,7 +224,7 @@ impl Upgrades {
         if known < needed {
             return Err(LeaveOutError::NoQuorum { rules: status.newest, known, needed });
         }
-        tracing::info!(?nodes, rules = %status.newest, "newer rules do not wait for these nodes here, as long as they are away");
+        tracing::info!(?nodes, rules = %status.newest, "this node votes for newer rules without these nodes while they are offline");
         *self.left_out.lock() = nodes;
         self.network.note_change();
         Ok(())

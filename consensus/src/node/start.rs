@@ -267,5 +267,5 @@ async fn watch_group(group: Group, upgrades: Arc<Upgrades>) {
     if upgrades.outdated().is_some() {
         std::future::pending::<()>().await;
     }
-    tracing::error!(%reason, "a Raft group of this node has stopped: so does the node");
+    tracing::error!(%reason, "a Raft group of this node has stopped, so the node is shutting down");
 }

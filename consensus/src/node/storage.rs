@@ -66,7 +66,7 @@ fn open_archive(dir: &Path, genesis: &Arc<Genesis>) -> Result<(Archive, GlobalLe
         Err(StoreError::NewerRules(rules)) => Err(NodeError::Outdated(rules)),
         Err(error @ (StoreError::Archive(TableError::Damaged { .. }) | StoreError::Corrupt { .. })) => {
             let aside = derived::put_aside(dir).map_err(|error| failed(error.to_string()))?;
-            tracing::error!(%error, dir = %dir.display(), aside = %aside.display(), "derived state put aside, rebuilding it");
+            tracing::error!(%error, dir = %dir.display(), aside = %aside.display(), "derived state moved aside, rebuilding it");
             open().map_err(|error| failed(error.to_string()))
         }
         Err(error) => Err(failed(error.to_string())),

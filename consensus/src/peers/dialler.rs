@@ -165,7 +165,7 @@ impl Dialler {
     async fn dial(&self, address: &str, course: &Course) -> Result<Link, Failure> {
         let socket = waybill_transport::dial(address, course.route, DIAL_TIMEOUT).await?;
         let shaken = timeout(DIAL_TIMEOUT, self.shake_hands(socket, !course.can_be_dialled)).await;
-        let late = || io::Error::other(format!("{address} takes the connection, but no node answers there in time"));
+        let late = || io::Error::other(format!("{address} accepts the connection, but no node answers there in time"));
         Ok(shaken.unwrap_or_else(|_| Err(late().into()))?)
     }
 

@@ -40,7 +40,7 @@ impl Follower {
         self.courses.retain(|node, _| {
             let stays = listed.contains_key(node);
             if !stays {
-                tracing::info!(peer = %node, "the node has left the network, or is no partner any more: closing its links");
+                tracing::info!(peer = %node, "the node has left the network, or is no longer a partner: closing its links");
             }
             stays
         });

@@ -198,7 +198,7 @@ impl Acceptor {
                 None => stream.read_buf(&mut buffer).await?,
                 Some(limit) => timeout(limit, stream.read_buf(&mut buffer))
                     .await
-                    .map_err(|_| io::Error::other(format!("nothing has come for {} s", limit.as_secs())))??,
+                    .map_err(|_| io::Error::other(format!("nothing received for {} s", limit.as_secs())))??,
             };
             if read == 0 {
                 return Ok(());
@@ -289,7 +289,7 @@ impl Reports {
         }
         self.untold += 1;
         if self.last_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-            tracing::info!(%address, reason = %error, count = self.untold, "incoming links were refused or broke; the reason is that of the last one");
+            tracing::info!(%address, reason = %error, count = self.untold, "incoming links were refused or broke (showing the latest reason)");
             (self.last_at, self.untold) = (Some(Instant::now()), 0);
         }
     }

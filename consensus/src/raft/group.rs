@@ -109,7 +109,7 @@ pub enum WriteError {
     },
     /// There was no answer in time, or this member did not apply the command in time. It may have been committed, and
     /// may still be.
-    #[error("the Raft group gave no answer in time")]
+    #[error("the Raft group did not answer in time")]
     NoAnswer,
     /// This member has stopped.
     #[error("this member of the Raft group has stopped")]

@@ -48,7 +48,7 @@ impl Outliving {
                     continue;
                 }
                 if self.is_furthest(&survivors, step.prev_log_id).await {
-                    tracing::warn!(group = %self.options.name, node = self.id, "the group's majority was dismissed: going on without it");
+                    tracing::warn!(group = %self.options.name, node = self.id, "the group's majority was dismissed: continuing without it");
                 } else if leader_of(&metrics) == Some(self.id) {
                     // The others vote for nobody while they hear from us. The term alone makes us a follower.
                     step.entries.clear();

@@ -285,7 +285,9 @@ async fn fetch_rest(
     if let Err(error) = wanted.scrutiny.verify_range(&wanted.tip, &blocks, &certificate, &wanted.membership) {
         match error {
             // Expected while a new node is still learning keys. `Scrutiny` raises an alert for a real forgery.
-            VerifyError::Forged(_) => tracing::info!(ledger = %wanted.ledger, %peer, %error, "blocks are not taken"),
+            VerifyError::Forged(_) => {
+                tracing::info!(ledger = %wanted.ledger, %peer, %error, "blocks were not accepted")
+            }
             _ => tracing::warn!(ledger = %wanted.ledger, %peer, %error, "a peer sent invalid blocks"),
         }
         return None;

@@ -13,7 +13,7 @@ pub(super) fn report(config: &Config, event: Event) {
             metrics::counter!("waybill_pbft_view_changes_total", "left" => left.to_string()).increment(1);
         }
         Event::ViewWished { view, reason } => {
-            tracing::debug!(%ledger, view, ?reason, "wishing for another view");
+            tracing::debug!(%ledger, view, ?reason, "requesting a view change");
         }
         Event::ViewEntered { view, primary } => {
             tracing::debug!(%ledger, view, primary, "view entered");

@@ -70,7 +70,7 @@ impl Execution {
         let mut origins =
             applied.answers().filter(|(.., outcome)| *outcome == denied).map(|(header, ..)| header.origin);
         let Some(node) = origins.next() else { return };
-        tracing::info!(ledger = %self.reader.ledger(), height = applied.header.height, %node, "a node submitted a transaction that its organisation is not allowed to");
+        tracing::info!(ledger = %self.reader.ledger(), height = applied.header.height, %node, "a node submitted a ledger entry that its organisation is not allowed to");
         metrics::counter!("waybill_unauthorised_transactions_total", "node" => node.to_string())
             .increment(1 + origins.count() as u64);
     }

@@ -160,7 +160,7 @@ impl Progress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
     /// The queue is full. The caller may retry.
-    #[error("too many transactions are waiting for this partition's cluster")]
+    #[error("too many ledger entries are waiting for this partition's cluster")]
     Busy,
     /// This node has left the ledger, or has not joined it yet.
     #[error("this node is neither a replica of the partition now nor a learner")]
@@ -169,7 +169,7 @@ pub enum SubmitError {
     #[error("this partition's replica has stopped")]
     Stopped,
     /// It does not fit in a block.
-    #[error("the transaction is too large: {0} bytes, and at most {TRANSACTION_BYTES_MAX} can be ordered")]
+    #[error("the ledger entry is too large: {0} bytes, and at most {TRANSACTION_BYTES_MAX} can be ordered")]
     TooLarge(usize),
 }
 

@@ -84,7 +84,8 @@ pub(crate) fn check_not_withheld(ledgers: &Ledgers, topic: &str, partition: Opti
     }
     if is_for_core {
         let (org, name, owner) = (&ledgers.org, &topic.name, &topic.owner);
-        let reason = format!("{org} is a member, and no party to topic {name}: ask a node of {owner}, or of the core");
+        let reason =
+            format!("{org} is a member, and not a party to topic {name}: ask a node of {owner}, or of the core");
         return Err(Refused::forbidden(reason));
     }
     let parties = topic.parties().map(ToString::to_string).collect::<Vec<_>>().join(", ");

@@ -41,7 +41,7 @@ pub fn check_writable(dir: &Path) -> Result<(), String> {
         ErrorKind::PermissionDenied => "is not writable by this user",
         ErrorKind::ReadOnlyFilesystem => "is not writable (Read-only file system)",
         ErrorKind::NotADirectory => "is not a directory",
-        ErrorKind::NotFound => "is a broken link, or cannot hold files",
+        ErrorKind::NotFound => "is a broken link, or cannot contain files",
         _ => return Ok(()),
     };
     match existing == dir {

@@ -46,10 +46,13 @@ impl Intake {
                     if intake.held_bytes.fetch_add(size, Ordering::Relaxed) + size <= HELD_BYTES_MAX {
                         return Ok(Some((frame, (body, intake))));
                     }
-                    s3_error!(MaxMessageLengthExceeded, "XML, or a signed chunk, can have {HELD_BYTES_MAX} bytes")
+                    s3_error!(
+                        MaxMessageLengthExceeded,
+                        "XML, or a signed chunk, can have at most {HELD_BYTES_MAX} bytes"
+                    )
                 }
                 Ok(Some(Err(_))) => incomplete(),
-                Err(_) => s3_error!(RequestTimeout, "no more of the body came within {idle_max:?}"),
+                Err(_) => s3_error!(RequestTimeout, "no more of the body arrived within {idle_max:?}"),
             };
             *intake.failure.lock() = Some(failure);
             Err(incomplete())
@@ -78,7 +81,10 @@ impl Intake {
         }
         let mut hashing = match (wanted, Algorithm::sent(headers)?) {
             (Some(wanted), Some(sent)) if wanted != sent => {
-                return Err(s3_error!(InvalidRequest, "the upload was begun with {wanted}, and this part has {sent}"));
+                return Err(s3_error!(
+                    InvalidRequest,
+                    "the upload was started with {wanted}, and this part has {sent}"
+                ));
             }
             (wanted, sent) => Hashing::new(wanted.or(sent)),
         };

@@ -141,7 +141,7 @@ impl Hashes {
     pub fn check(&self, headers: &HeaderMap, trailers: &HeaderMap) -> S3Result {
         if let Some(md5) = text(headers, "content-md5") {
             let md5 = BASE64_STANDARD.decode(md5).ok().filter(|md5| md5.len() == 16);
-            if hex::encode(&md5.ok_or_else(|| s3_error!(InvalidDigest, "Content-MD5 is no MD5 in Base64"))?)
+            if hex::encode(&md5.ok_or_else(|| s3_error!(InvalidDigest, "Content-MD5 is not an MD5 in Base64"))?)
                 != self.etag
             {
                 return Err(s3_error!(BadDigest, "the body does not match Content-MD5"));

@@ -83,7 +83,7 @@ impl Door {
             None => (None, "no access key"),
             Some(Err(_)) => (None, "no such access key"),
             Some(Ok(owner)) => {
-                (Some(owner.user()), "the signature is wrong or has expired, or the key does not count here")
+                (Some(owner.user()), "the signature is wrong or has expired, or the access key is not accepted here")
             }
         };
         broker.gate.note_login(audit::Door::S3, visit.address.ip(), MECHANISM, Login::Refused { user, reason });
@@ -94,12 +94,15 @@ impl Door {
         if let Some(key) = credentials.filter(|key| key.access_key != ANONYMOUS_KEY) {
             let principal = broker.access_keys.principal(&key.access_key).map_err(unusable)?;
             if principal == Principal::Anonymous && broker.settings.listeners.iter().all(|it| it.protocol.uses_sasl()) {
-                return Err(s3_error!(AccessDenied, "this key is {principal}'s, and this node lets in only users"));
+                return Err(s3_error!(
+                    AccessDenied,
+                    "this access key is {principal}'s, and this node does not accept anonymous requests"
+                ));
             }
             return Ok(principal);
         }
         if !settings.admits_anonymous {
-            return Err(s3_error!(AccessDenied, "sign the request with a key from `waybill s3 key create`"));
+            return Err(s3_error!(AccessDenied, "sign the request with an access key from `waybill s3 key create`"));
         }
         let is_from_page = ["origin", "referer"].iter().any(|name| headers.contains_key(*name))
             || text(headers, "sec-fetch-site").is_some_and(|site| site != "none");

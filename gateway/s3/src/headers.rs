@@ -44,7 +44,7 @@ pub fn metadata(headers: &HeaderMap) -> S3Result<Metadata> {
     }
     let sizes = metadata.iter().filter_map(|(name, value)| Some(name.strip_prefix(USER_PREFIX)?.len() + value.len()));
     if sizes.sum::<usize>() > USER_BYTES_MAX {
-        return Err(s3_error!(MetadataTooLarge, "user metadata can have {USER_BYTES_MAX} bytes"));
+        return Err(s3_error!(MetadataTooLarge, "user metadata can have at most {USER_BYTES_MAX} bytes"));
     }
     Ok(metadata)
 }
@@ -97,7 +97,7 @@ pub fn is_wanted(headers: &HeaderMap, prefix: &str, file: &File) -> S3Result<boo
     };
     let is_as_old = |name| Some(modified <= Timestamp::parse(TimestampFormat::HttpDate, header(name)?).ok()?);
     if lists("if-match", "").or_else(|| is_as_old("if-unmodified-since")) == Some(false) {
-        return Err(s3_error!(PreconditionFailed, "the file is not as the condition demands"));
+        return Err(s3_error!(PreconditionFailed, "the file does not meet the request's precondition"));
     }
     Ok(lists("if-none-match", "W/").or_else(|| is_as_old("if-modified-since")) != Some(true))
 }

@@ -89,7 +89,8 @@ async fn handle(server: &Server, address: SocketAddr, request: Request<Incoming>
     let session = login::session(&server.broker, &server.settings, address, &head).await?;
     let asked = Asked::parse(&head.method, &head.uri)?;
     let _turn = server.requests.acquire().await.map_err(|error| Code::Unavailable.because(error))?;
-    let too_large = |_| Code::TooLarge.because(format!("the body broke off, or has more than {BODY_BYTES_MAX} bytes"));
+    let too_large =
+        |_| Code::TooLarge.because(format!("the body is incomplete, or has more than {BODY_BYTES_MAX} bytes"));
     let body = Limited::new(body, BODY_BYTES_MAX).collect().map(|body| body.map_err(too_large)).boxed().await?;
     let call = Call { broker: server.broker.clone(), session, context: asked.context.clone() };
     answer(&call, &asked, &body.to_bytes()).await

@@ -127,7 +127,7 @@ impl Comeback {
                     let (names, list) = (unheard.join(", "), unheard.join(","));
                     return Err(format!(
                         "the system ledger was lost with the node, and {names} may have a newer copy than the backup.{failures}\nRun this \
-                         again when their nodes run. `--without {list}` goes on without them: if they know of later changes, they must \
+                         again when their nodes run. `--without {list}` continues without them: if they know of later changes, they must \
                          then replace their nodes"
                     )
                     .into());

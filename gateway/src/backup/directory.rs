@@ -117,13 +117,13 @@ impl Directory {
             Some(_) => {
                 return refused(
                     data,
-                    "is being restored from another backup: go on with that, or take an empty directory",
+                    "is being restored from another backup: continue with that one, or use an empty directory",
                 );
             }
             None => {}
         }
         if data_dir::journal(data).exists() {
-            return refused(data, "has the data of a node: nothing was changed, take an empty directory");
+            return refused(data, "has the data of a node: nothing was changed, use an empty directory");
         }
         if !matches!(NodeKeys::owner(keys), Err(CredentialsError::NoKeys(_))) {
             return refused(keys, "has the keys of a node, and a successor needs new ones: move them away");

@@ -378,7 +378,7 @@ impl Running<'_> {
             }
             if let Some((first, last)) = offsets.clone().map(|offsets| offsets.into_inner()) {
                 lines.insert(format!(
-                    "{name}: {lost} batch(es) within offsets {first} to {last} are LOST. `waybill payload lost` lets consumers pass them."
+                    "{name}: {lost} batch(es) within offsets {first} to {last} are LOST. `waybill payload lost` lets consumers skip them."
                 ));
             }
         }

@@ -51,7 +51,7 @@ impl Shelf {
     pub(super) async fn index(&self) -> Result<Signed, String> {
         let Some(file) = self.0.read(INDEX).await? else {
             return Err(match self.0.read(UNFINISHED).await? {
-                Some(_) => format!("{self} has no whole backup: the first `waybill backup` to it did not finish"),
+                Some(_) => format!("{self} has no complete backup: the first `waybill backup` to it did not finish"),
                 None => format!("{self} has no backup: name the folder or bucket that `waybill backup` was given"),
             });
         };

@@ -63,7 +63,7 @@ impl Source {
             Ok(bytes) => Ok(Some(self.opener.open(bytes).ok_or("a piece of the backup cannot be decrypted")?)),
             Err(_) if self.skips_damaged => Ok(None),
             Err(damage) => Err(format!(
-                "{damage}: go on with another copy of this backup, or add --skip-damaged to give up what it held"
+                "{damage}: continue with another copy of this backup, or add --skip-damaged to give up what it contained"
             )
             .into()),
         }

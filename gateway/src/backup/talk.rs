@@ -78,7 +78,7 @@ pub(super) fn serve<S: Side>(side: Arc<S>, port: &Port, tasks: &Tasks) {
     };
     match wire::server_config() {
         Ok(tls) => port.serve_strangers(ALPN, tasks, TALK_TIMEOUT, tls, talk),
-        Err(error) => tracing::error!(%error, "this node answers no successors"),
+        Err(error) => tracing::error!(%error, "this node does not accept successors"),
     }
 }
 
@@ -109,7 +109,7 @@ pub(super) async fn call(side: &impl Side, address: &str, route: Route) -> Resul
         if let Some(told) = told {
             side.hear(answerer, told).await.map_err(io::Error::other)?;
         }
-        let told = side.tell(answerer).await.ok_or_else(|| io::Error::other("it is no node of this network"))?;
+        let told = side.tell(answerer).await.ok_or_else(|| io::Error::other("it is not a node of this network"))?;
         let answered = async {
             send(&mut stream, &told).await?;
             receive::<Option<String>>(&mut stream, TOLD_BYTES_MAX).await
@@ -128,7 +128,7 @@ pub(super) async fn call(side: &impl Side, address: &str, route: Route) -> Resul
 
 impl Proof {
     fn key_of(self, preimage: &[u8]) -> io::Result<PublicKey> {
-        let forged = || io::Error::other("something between the two nodes opens their TLS connections");
+        let forged = || io::Error::other("something between the two nodes intercepts their TLS connections");
         self.key.verifies(preimage, &self.signature).then_some(self.key).ok_or_else(forged)
     }
 }

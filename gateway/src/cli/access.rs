@@ -102,7 +102,7 @@ enum AccessCommand {
     Consent {
         /// The partner's topic: `acme.orders`.
         topic: String,
-        /// Take back a consent that has not been used yet.
+        /// Withdraw a consent that has not been used yet.
         #[arg(long)]
         withdraw: bool,
     },

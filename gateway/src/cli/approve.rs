@@ -30,7 +30,7 @@ pub(super) struct Signing {
     /// The organisation's root, if it has been taken offline.
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
-    /// With a login: your copy of the network's genesis file, of any age. The node's word is checked against it.
+    /// With a login: your copy of the network's genesis file, of any age. The node's answer is checked against it.
     #[arg(long, value_name = "FILE")]
     genesis: Option<PathBuf>,
     #[command(flatten)]
@@ -137,7 +137,7 @@ pub(super) fn remove(RemoveArguments { org, number, force, signing }: RemoveArgu
         Some(id) => part.nodes.retain(|node| node.id != id),
     }
     if part.nodes.is_empty() && desk.roster().organisations().count() == 1 {
-        return Err(format!("{org} is all of the network: stop its nodes instead"));
+        return Err(format!("{org} is the only organisation in the network: stop its nodes instead"));
     }
     desk.propose(&signing, desk.roster().change_to(part), force)
 }
@@ -155,7 +155,7 @@ pub(super) fn address(AddressArguments { address, signing }: AddressArguments) -
         Listening { address: Some(address.clone()), ..Listening::default() }.peer_listener().unwrap_or_default();
     // The node reads its address from the genesis file at startup, and updates that file shortly after each change.
     let first = match &desk.config {
-        None => Some("see that it has the change: by follow.genesis, or `waybill network sync`"),
+        None => Some("make sure that it has the change: by follow.genesis, or `waybill network sync`"),
         Some(config) if !config.follows_genesis => {
             Some("run `waybill network sync` on that file, once the change is in force")
         }
@@ -239,7 +239,7 @@ impl Desk {
         match Root::load(dir) {
             Err(CredentialsError::NoRoot(_)) if signing.root.is_none() => Err(offline()),
             Ok(root) if root.part().org.id != self.org => Err(format!(
-                "{} has the root of {}, and this node is of {}",
+                "{} has the root of {}, but this node belongs to {}",
                 dir.display(),
                 root.part().org.id,
                 self.org

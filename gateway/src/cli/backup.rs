@@ -20,7 +20,7 @@ pub(super) struct BackupArguments {
     /// A folder, or a bucket such as s3://bucket/prefix, for this node alone. Credentials come from the environment.
     #[arg(value_name = "DEST")]
     destination: String,
-    /// Read back all that DEST has, and write again what is damaged. Otherwise each run reads a sample.
+    /// Verify everything in DEST, and rewrite what is damaged. Otherwise each run reads a sample.
     #[arg(long)]
     verify: bool,
     /// Replace a backup whose index is damaged.
@@ -38,7 +38,7 @@ pub(super) struct RestoreArguments {
     /// The directory of the organisation's root.
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
-    /// The successor's number. By default a free one is drawn.
+    /// The successor's number. By default a free one is chosen.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=2_147_483_647))]
     id: Option<u32>,
     /// The organisation's other nodes are lost too: dismiss them all.
@@ -47,7 +47,7 @@ pub(super) struct RestoreArguments {
     /// Do not wait for these organisations. If they have later blocks of what the lost node ordered alone, those are given up.
     #[arg(long, value_name = "ORG,ORG", value_delimiter = ',')]
     without: Vec<String>,
-    /// Give up what damaged files of the backup held.
+    /// Skip damaged files in the backup, and lose their content.
     #[arg(long)]
     skip_damaged: bool,
     /// How long each step waits for other organisations' nodes.
@@ -84,7 +84,7 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), Reason> {
                 Some(Frame::Progress(index)) => shelf.note_progress(index).await?,
                 Some(Frame::Done { index, lacking }) => break (index, lacking),
                 Some(Frame::Failed(reason)) => {
-                    return Err(format!("{reason}. An earlier backup in {shelf} is still whole"));
+                    return Err(format!("{reason}. An earlier backup in {shelf} is still intact"));
                 }
             }
         };

@@ -127,7 +127,7 @@ pub(super) fn find_dir(named: Option<&Path>) -> Result<Option<NodeDir>, Reason> 
 /// Sends a GET, and reads the answer as JSON.
 pub(super) async fn get_json<T: DeserializeOwned>(address: &Target, path: &str) -> Result<T, Reason> {
     let answer = get_text(address, path).await?.map_err(|(status, reason)| match status {
-        StatusCode::NOT_FOUND => format!("{address} is no Waybill node of release 0.3 or later"),
+        StatusCode::NOT_FOUND => format!("{address} is not a Waybill node of release 0.3 or later"),
         _ => reason,
     })?;
     serde_json::from_str(&answer).map_err(|error| format!("the answer of {address} cannot be read: {error}"))

@@ -15,7 +15,7 @@ use waybill_types::{Codec, LedgerId, OrgId, Takeover, hex};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
-    /// The step, which goes from root to root until enough have signed. If it does not exist, the node is asked for one.
+    /// The file with the step, which is passed on until enough roots have signed. If it does not exist, the node is asked for one.
     file: PathBuf,
     /// The directory of the root that signs. Without it, the command only shows the step.
     #[arg(long, value_name = "DIR")]
@@ -56,7 +56,7 @@ pub(super) fn run(Arguments { file, root, without, node }: &Arguments) -> Result
         step.consents.retain(|consent| consent.org != ours.id);
         step.consents.push(Consent { org: ours.id.clone(), root: ours.root_key, signature });
     } else {
-        return Err(format!("this root of {} has no say in it: check --root", ours.id));
+        return Err(format!("this root of {} is not one of its signers: check --root", ours.id));
     }
     founding.step = hex::encode(&step.to_bytes());
     let text = serde_json::to_string_pretty(&founding).unwrap_or_default() + "\n";
@@ -78,7 +78,7 @@ pub(super) fn run(Arguments { file, root, without, node }: &Arguments) -> Result
         let done: Vec<Planned> = serde_json::from_str(&answer).map_err(|error| error.to_string())?;
         done.into_iter().try_for_each(|done| done.step.map(drop))?;
         println!(
-            "The system ledger takes changes again. Now dismiss or restore the lost nodes: they must never start again."
+            "The system ledger accepts changes again. Now dismiss or restore the lost nodes: they must never start again."
         );
     }
     Ok(())

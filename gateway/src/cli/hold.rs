@@ -11,7 +11,7 @@ pub(super) struct HoldArguments {
     /// Without one: list the holds, and how far each partner already has the data.
     #[command(subcommand)]
     command: Option<HoldCommand>,
-    /// The list as JSON instead of a table.
+    /// Print JSON instead of a table.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -28,9 +28,9 @@ enum HoldCommand {
         #[arg(long, value_name = "WHAT", default_value = "pulls")]
         pause: HoldScope,
     },
-    /// End a hold. The partner's clients go on where they were.
+    /// End a hold. The partner's clients resume where they stopped.
     Release(Target),
-    /// End a hold, and take away the access that it has paused.
+    /// End a hold, and revoke the access that it has paused.
     Revoke(Target),
 }
 
@@ -41,7 +41,7 @@ struct Target {
     /// A topic of this organisation.
     #[arg(long)]
     topic: String,
-    /// Why. It stays on the ledger, where every organisation can read it: name no person.
+    /// The reason. It stays on the ledger, where every organisation can read it, so do not include personal data.
     #[arg(long)]
     reason: String,
 }

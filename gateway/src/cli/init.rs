@@ -29,7 +29,7 @@ pub(super) struct InitArguments {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct JoinArguments {
-    /// What `waybill invite` has printed. `-` reads it from standard input, where other users of the machine do not see it.
+    /// The code from `waybill invite`. `-` reads it from standard input, where other users of the machine do not see it.
     #[arg(required = true)]
     code: Vec<String>,
     /// The directory for the root, the node's keys, its configuration and its data.
@@ -116,7 +116,7 @@ fn tell_next(dir: &NodeDir, address: &str, Ports { peer, kafka, http, .. }: &Por
     println!("  Kafka clients  127.0.0.1:{kafka}\n  web page       http://127.0.0.1:{http}/\n");
     if dir.root().exists() {
         println!(
-            "The root key is in {}. It speaks for your organisation, and cannot be replaced if it is lost: keep a copy.\n\
+            "The root key is in {}. It signs for your organisation, and cannot be replaced if it is lost: keep a copy.\n\
              To take it offline, move that directory to another medium, and name it with --root when a command asks for it.\n",
             dir.root().display()
         );

@@ -20,7 +20,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
-    /// The organisation to invite. Your own name invites a further node of yours.
+    /// The organisation to invite. Your own name invites another node of yours.
     org: String,
     /// Invite it into the core, which orders the network's ledgers and approves who joins. It then needs an address.
     #[arg(long)]
@@ -28,7 +28,7 @@ pub(super) struct Arguments {
     /// Let the code expire sooner than in a week: 2027-01-31, or 2027-01-31T12:00Z.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Take the invitation back, unless the organisation has joined.
+    /// Withdraw the invitation, unless the organisation has joined.
     #[arg(long, conflicts_with_all = ["core", "until"])]
     withdraw: bool,
     #[command(flatten)]
@@ -50,7 +50,7 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
         let keys = &config.process.keys;
         let (own, id) = NodeKeys::owner(keys).map_err(|error| error.to_string())?;
         let identity =
-            Identity::load(keys, own, id).map_err(|error| format!("inviting takes the node's keys: {error}"))?;
+            Identity::load(keys, own, id).map_err(|error| format!("inviting requires the node's keys: {error}"))?;
         (Some(identity), address)
     };
     let deadline = Instant::now() + START_TIMEOUT;
@@ -61,7 +61,7 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
         }
     };
     if core && org == entry.org {
-        return Err(format!("a further node has the role of {org}: leave out --core, or see `waybill role`"));
+        return Err(format!("an additional node has the role of {org}: leave out --core, or see `waybill role`"));
     }
     let pin = Pin::new(NetworkId(network), &entry.key);
     let code = Code::generate(pin, dialled(&entry, &org)?).ok_or("the system's random number generator failed")?;
@@ -77,14 +77,14 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
         (false, false) => (invitation.org.to_string(), ""),
     };
     remark(&format!(
-        "\nWhoever has this code can join as {}, once, until {}. Send it to {guest}, to run:\n  \
+        "\nAnyone with this code can join as {}, once, until {}. Send it to {guest}, to run:\n  \
          waybill join CODE --dir DIR{flags}\nThat prints the same words as here, unless the code was replaced on its way:\n  {}\n{note}",
         invitation.org,
         utc(expires_ms),
         invitation.words(&pin)
     ));
     if identity.is_none() {
-        remark("A login does not stand for the root, so the guest will wait for your `waybill approve`.");
+        remark("A login cannot sign for the root, so the guest will wait for your `waybill approve`.");
     }
     Ok(())
 }

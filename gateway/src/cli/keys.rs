@@ -86,7 +86,7 @@ fn encrypt(found: &Found, line: Option<&str>) -> Result<(), Reason> {
         (None, Some(_)) => println!("Whatever uses these keys needs that command, as {KEY_COMMAND} or in {VARIABLE}."),
         (_, None) => {}
     }
-    println!("Without the secret these keys are lost: see that it has a backup.");
+    println!("Without the secret these keys are lost: make sure that it has a backup.");
     Ok(())
 }
 

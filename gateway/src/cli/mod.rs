@@ -58,21 +58,21 @@ struct Cli {
 enum Command {
     /// Run a network of four organisations in one process, to try Waybill.
     Dev(DevArguments),
-    /// Found a network: make your organisation's root, and its first node.
+    /// Found a network: create your organisation's root key and its first node.
     Init(init::InitArguments),
-    /// Print a code with which another organisation, or a further node of yours, joins.
+    /// Print an invitation code for another organisation, or for another node of yours.
     Invite(invite::Arguments),
-    /// Join a network with the code of an invitation.
+    /// Join a network with an invitation code.
     Join(init::JoinArguments),
-    /// Show who is connected, what waits for whom, and what to do about it.
+    /// Show who is connected, what is pending, and what to do about it.
     Status(status::Arguments),
-    /// Agree to a change of the network that waits for your organisation, or decline it.
+    /// Approve or decline a pending change to the network.
     Approve(approve::ApproveArguments),
     /// Make an organisation part of the core, a member, or a voting member.
     Role(approve::RoleArguments),
     /// Remove an organisation from the network, or one of your nodes.
     Remove(approve::RemoveArguments),
-    /// Give this node another address, or its first.
+    /// Set or change this node's address.
     Address(approve::AddressArguments),
     /// Run an organisation's node, or create its keys.
     #[command(args_conflicts_with_subcommands = true)]
@@ -100,7 +100,7 @@ enum Command {
     Alerts(alerts::AlertsArguments),
     /// Pause a partner's pulls or writes in a topic; show such holds, release or revoke.
     Hold(hold::HoldArguments),
-    /// Write, test and install a topic's rules; release or reject the batches that they hold.
+    /// Write, test, install, list and remove contracts; release or reject quarantined batches.
     #[command(subcommand)]
     Contract(contract::ContractCommand),
     /// Handle batches that were not served in time: show or answer claims, wait or skip.
@@ -111,12 +111,12 @@ enum Command {
     Payload(payload::PayloadCommand),
     /// Copy a running node into a folder or a bucket, or bring that copy up to date. Only the organisation's root can read it.
     Backup(backup::BackupArguments),
-    /// Make the successor of a lost node from its backup, in the directory --dir.
+    /// Create the successor of a lost node from its backup, in the directory --dir.
     Restore(backup::RestoreArguments),
     /// Encrypt the keys of a node, a connector or a root; list them, or decrypt them.
     #[command(subcommand)]
     Keys(keys::KeysCommand),
-    /// Configuration files.
+    /// Check a configuration file, or print an example.
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Export and verify proofs of delivery. Verification works offline.
@@ -273,7 +273,7 @@ enum NetworkCommand {
     Rules(RulesArguments),
     /// Continue the partitions that lost nodes of this organisation ordered. Dismiss those nodes first.
     TakeOver(take_over::Arguments),
-    /// Continue the system ledger on one node of the core, after its quorum is lost for good.
+    /// Continue the system ledger on one node of the core, after its quorum is permanently lost.
     FoundAnew(found_anew::Arguments),
 }
 
@@ -345,7 +345,7 @@ struct DevArguments {
     /// Keep the network in a temporary directory and remove it at the end.
     #[arg(long, conflicts_with = "data_dir")]
     ephemeral: bool,
-    /// Leave this organisation's node off, to see that the others go on. May be repeated.
+    /// Leave this organisation's node off, to see that the others keep working. May be repeated.
     #[arg(long, value_name = "ORG")]
     without: Vec<String>,
     /// Run only this organisation's node. Other processes with the same data directory run the others. May be repeated.
@@ -518,13 +518,13 @@ fn node_address(text: &str) -> Result<String, Reason> {
 /// For commands that ask a node.
 fn runtime() -> Result<tokio::runtime::Runtime, Reason> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| format!("the runtime does not start: {error}"))
+    runtime.map_err(|error| format!("cannot start the runtime: {error}"))
 }
 
 /// For commands that run a node.
 fn node_runtime() -> Result<tokio::runtime::Runtime, Reason> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    runtime.map_err(|error| format!("the runtime does not start: {error}"))
+    runtime.map_err(|error| format!("cannot start the runtime: {error}"))
 }
 
 /// `EX_CONFIG` of sysexits.h: starting again would not help.

@@ -239,7 +239,7 @@ fn tell(agreement: &Agreement, path: &Path) {
         println!("  {:12} {signed:15} {}{}", part.org.id.to_string(), nodes.join(", "), role.unwrap_or_default());
         if nodes.len() == 2 {
             println!(
-                "  {:12} {:15} its consumer groups stand still when one of the two is away: take one node, or three",
+                "  {:12} {:15} its consumer groups stop when one of the two is offline: use one node, or three",
                 "", ""
             );
         }

@@ -53,7 +53,7 @@ pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Fai
             }
             other => Failure::Failed(other.to_string()),
         })?;
-        tell_systemd(&[sd_notify::NotifyState::Status("waits for the other organisations")]);
+        tell_systemd(&[sd_notify::NotifyState::Status("waiting for the other organisations")]);
         let (renewal, broker) = (node.renewal(), node.broker().clone());
         let renew = async {
             while hangup.recv().await.is_some() {
@@ -76,7 +76,7 @@ pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Fai
         };
         tell_systemd(&[sd_notify::NotifyState::Stopping]);
         if tokio::time::timeout(SHUTDOWN_MAX, node.shutdown()).await.is_err() {
-            tracing::warn!("not everything came to its end in time: the next start goes on from what is on the disk");
+            tracing::warn!("shutdown timed out: the next start will recover from disk");
         }
         ended
     });
@@ -96,7 +96,7 @@ async fn start(kind: Kind, config: &Path) -> Result<Node, NodeError> {
 /// Does nothing unless systemd is listening.
 fn tell_systemd(what: &[sd_notify::NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(false, what) {
-        tracing::warn!(%error, "systemd is not told how the node is");
+        tracing::warn!(%error, "failed to notify systemd");
     }
 }
 
@@ -159,7 +159,7 @@ pub(super) fn found(org: &str, root: &Path) -> Result<(), Reason> {
 pub(super) fn dismiss(node: u32, root: &Path) -> Result<(), Reason> {
     let mut root = Root::load(root).map_err(|error| error.to_string())?;
     root.dismiss(NodeId(node)).map_err(|error| error.to_string())?;
-    println!("{} names node {node} no more: `waybill network join` tells the others", root.public_part().display());
+    println!("{} no longer lists node {node}: `waybill network join` tells the others", root.public_part().display());
     println!("`waybill network sync` refuses that change while the node has the only copy of any batch");
     Ok(())
 }
@@ -174,7 +174,7 @@ pub(super) fn admit(request: &Path, root: &Path, output: &Path) -> Result<(), Re
     println!("certificate in {}; {} names the node now", output.display(), root.public_part().display());
     let renewed = |now: &&NodeEntry| before.iter().any(|known| known.id == now.id && known.key != now.key);
     if let Some(node) = root.part().nodes.iter().find(renewed) {
-        println!("node {} had another signing key: this one counts after `waybill network join`", node.id);
+        println!("node {} had another signing key: this one takes effect after `waybill network join`", node.id);
     }
     Ok(())
 }

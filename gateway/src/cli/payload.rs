@@ -13,7 +13,7 @@ pub(super) enum PayloadCommand {
     /// Erase records everywhere: those that this organisation sent, or batches of a topic that it owns. Consumers skip
     /// them from then on.
     Erase(EraseArguments),
-    /// List the batches that this organisation has sent and lost, or give them up so that consumers go on behind them.
+    /// List the batches that this organisation has sent and lost, or give them up so that consumers skip them.
     Lost(LostArguments),
 }
 
@@ -25,7 +25,7 @@ pub(super) struct LostArguments {
     /// The topic, for --skip.
     #[arg(long)]
     topic: Option<String>,
-    /// Also give up those that a partner which is away may still have.
+    /// Also give up those that an offline partner may still have.
     #[arg(long, requires = "skip")]
     without_partners: bool,
     /// Print JSON instead of a table.

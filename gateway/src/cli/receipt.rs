@@ -30,7 +30,7 @@ pub(super) enum ReceiptCommand {
     Export(Box<ExportArguments>),
     /// Verify a receipt, offline, and list what it proves.
     Verify(VerifyArguments),
-    /// Verify a receipt, offline, and tell in plain words what happened to each batch.
+    /// Verify a receipt, offline, and explain in plain words what happened to each batch.
     Explain(VerifyArguments),
 }
 
@@ -185,7 +185,7 @@ fn print_explanation(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Ve
             "It does not show what the data says."
         };
         writeln!(out, "The receipt is genuine: every signature in it leads back to the genesis file that you gave.")?;
-        writeln!(out, "{data} What it does not mention may have happened all the same.")?;
+        writeln!(out, "{data} What it does not mention may still have happened.")?;
     }
     Ok(verdict)
 }

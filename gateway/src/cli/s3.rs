@@ -17,37 +17,37 @@ pub(super) struct S3Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum S3Command {
-    /// Create, list and revoke access keys. A key has its user's ACLs and quotas, at all of the organisation's nodes.
+    /// Create, list and revoke access keys. Each has its user's ACLs and quotas, at all of the organisation's nodes.
     #[command(subcommand)]
     Key(KeyCommand),
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum KeyCommand {
-    /// Create a key, and print it as environment variables. Its secret is shown only this once.
+    /// Create an access key, and print it as environment variables. Its secret is shown only this once.
     Create {
-        /// For this user, and not for the one who logs in.
+        /// Create it for this user instead of the logged-in one.
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
-        /// Output for programs.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
     },
-    /// List your keys.
+    /// List your access keys.
     List {
-        /// List this user's instead.
+        /// List this user's access keys instead.
         #[arg(long, value_name = "NAME", conflicts_with = "all")]
         user: Option<String>,
-        /// List everybody's.
+        /// List the access keys of all users.
         #[arg(long)]
         all: bool,
-        /// Output for programs.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Revoke a key, and with it the URLs that it has presigned.
+    /// Revoke an access key, and with it the URLs that it has presigned.
     Revoke {
-        /// The key's id.
+        /// The access key's id.
         id: String,
     },
 }
@@ -62,7 +62,7 @@ async fn ask(mut remote: Remote, command: KeyCommand) -> Result<String, Reason> 
         KeyCommand::Create { user, json: true } => as_json(&remote.ask(&Create { user }).await?),
         KeyCommand::Create { user, json: false } => {
             let Created { id, secret, user } = remote.ask(&Create { user }).await?;
-            remark(&format!("This key acts as User:{}. Its secret is not shown again.", plain(&user)));
+            remark(&format!("This access key acts as User:{}. Its secret is not shown again.", plain(&user)));
             format!("AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY={secret}")
         }
         KeyCommand::List { user, all, json: true } => as_json(&remote.ask(&List { user, all }).await?),
@@ -72,7 +72,7 @@ async fn ask(mut remote: Remote, command: KeyCommand) -> Result<String, Reason> 
             format!("{:20}  {:24}  USER{rows}", "KEY", "CREATED (UTC)")
         }
         KeyCommand::Revoke { id } => {
-            format!("The key of User:{} is revoked.", plain(&remote.ask(&Revoke { id }).await?))
+            format!("The access key of User:{} is revoked.", plain(&remote.ask(&Revoke { id }).await?))
         }
     })
 }

@@ -31,7 +31,7 @@ pub(super) fn run(Arguments { root, without, node }: &Arguments) -> Result<(), R
     let mut planned = parse(runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?)?;
     if planned.is_empty() {
         return super::say(format_args!(
-            "Nothing to take over: no partition of this organisation has lost its quorum to dismissed nodes. If nodes are lost, dismiss them first, and see that `waybill network sync` succeeds."
+            "Nothing to take over: no partition of this organisation has lost its quorum to dismissed nodes. If nodes are lost, dismiss them first, and make sure that `waybill network sync` succeeds."
         ));
     }
     if let Some(root) = &root {

@@ -115,7 +115,7 @@ impl ProcessConfig {
         let (dir, journal) = (self.data_dir.display(), data_dir::journal(&self.data_dir));
         if Journal::id_in(&journal).is_ok_and(|id| prepared.identity.check_journal(&journal, id).is_err()) {
             doubts.push(format!(
-                "these keys have run with other data than that in {dir}, and will not start there. If the service sets \
+                "these keys were used with different data from that in {dir}, and will not start there. If the service sets \
                  WAYBILL_DATA_DIR, set it for this check as well"
             ));
         }

@@ -91,7 +91,7 @@ impl<'a> Table<'a> {
                 ("move", to) => to.flatten().map(AfterDelivery::Move),
                 ("keep", _) => Some(AfterDelivery::Keep),
                 ("delete", _) => Some(AfterDelivery::Delete),
-                _ => return Err("none of keep, move, delete".into()),
+                _ => return Err("must be keep, move or delete".into()),
             };
             let clashes = |other: &SourceSettings| {
                 medium.as_ref().is_some_and(|medium| overlap(medium, &other.medium))

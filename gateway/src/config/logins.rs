@@ -25,7 +25,7 @@ const RULES: &str = "ssl.principal.mapping.rules";
 pub(super) fn read(values: &mut Values, dir: &Path) -> Option<LoginSettings> {
     let named = |name: &str| {
         Mechanism::named(name)
-            .ok_or_else(|| format!("{name} is none of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER"))
+            .ok_or_else(|| format!("{name} is not one of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER"))
     };
     let mechanisms = values.read(MECHANISMS, "", |text| list(text).map(named).collect::<Result<Vec<_>, _>>());
     let session_ms = values.read("connections.max.reauth.ms", "0", |text| number(text, 0..=52 * WEEK_MS));
@@ -141,7 +141,7 @@ impl NodeConfig {
             && let Some(ClientListener { protocol, bind, .. }) = self.listeners.iter().find(is_open)
         {
             let what = format!(
-                "super.users has User:ANONYMOUS, so whoever reaches {protocol}://{bind} may do everything without a login: name real \
+                "super.users has User:ANONYMOUS, so anyone who reaches {protocol}://{bind} may do everything without a login: name real \
                  users instead"
             );
             warnings.push(process.wrong("super.users", what).to_string());
@@ -195,7 +195,7 @@ mod tests {
             (format!("{KEYS_URL} = 'file:keys.json'"), "expected.audience is missing"),
             (format!("{KEYS_URL} = 'http://id.example/keys'"), "only for localhost"),
             (format!("{MECHANISMS} = 'OAUTHBEARER'"), "jwks.endpoint.url is missing"),
-            (format!("{MECHANISMS} = 'GSSAPI'"), "GSSAPI is none of"),
+            (format!("{MECHANISMS} = 'GSSAPI'"), "GSSAPI is not one of"),
             (format!("{ON_SSL} = 'required'"), "ssl.truststore.location is missing"),
             (format!("{ON_SSL} = true"), "write none, requested or required"),
             (format!("{RULES} = ['RULE:a/b/', 'RULE:(']"), "rule 2 is neither"),

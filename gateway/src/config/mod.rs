@@ -294,7 +294,7 @@ impl NodeConfig {
             Some(_) => {
                 Err(format!("connector.node is {connector}, but {genesis} has no connector address of that node"))
             }
-            None => Err(format!("connector.node is {connector}, which is no node of {org} in {genesis}")),
+            None => Err(format!("connector.node is {connector}, which is not a node of {org} in {genesis}")),
         }
     }
 
@@ -341,7 +341,8 @@ fn listeners(text: &str) -> Result<Vec<(SecurityProtocol, Address)>, String> {
     let one = |text: &str| {
         let (name, at) = text.split_once("://").ok_or_else(|| format!("{text:?} is not PROTOCOL://host:port"))?;
         let protocol = SecurityProtocol::named(name);
-        let protocol = protocol.ok_or_else(|| format!("{name} is none of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"))?;
+        let protocol =
+            protocol.ok_or_else(|| format!("{name} is not one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"))?;
         let at = if at.starts_with(':') { format!("0.0.0.0{at}") } else { at.to_owned() };
         Ok((protocol, address(&at)?))
     };
@@ -368,7 +369,7 @@ fn pair(
         let advertised = told.iter().find(|(known, _)| known == protocol).map(|(_, address)| address.clone());
         let advertised = advertised.filter(|address| !["0.0.0.0", "[::]", "::"].contains(&address.host.as_str()));
         let missing =
-            || format!("does not say where clients reach {protocol}: {} is no address to connect to", bind.host);
+            || format!("does not say where clients reach {protocol}: {} is not an address to connect to", bind.host);
         let advertised = advertised.ok_or_else(|| ("advertised.listeners", missing()))?;
         Ok(ClientListener { protocol: *protocol, bind: bind.clone(), advertised })
     };
@@ -416,7 +417,7 @@ mod tests {
         .unwrap_err();
         let lines: Vec<&str> = told.lines().collect();
         let expected = [
-            "/etc/waybill/node.toml:1: advertised.listeners does not say where clients reach PLAINTEXT: 0.0.0.0 is no address to connect to",
+            "/etc/waybill/node.toml:1: advertised.listeners does not say where clients reach PLAINTEXT: 0.0.0.0 is not an address to connect to",
             "/etc/waybill/node.toml:2: num.partition is not a setting: is it num.partitions?",
             "/etc/waybill/node.toml:5: auto.create.topics.enable is \"perhaps\": neither true nor false",
             "/etc/waybill/node.toml:7: connections.max.idle.ms is \"5\": not a number from 1000 to 604800000",
@@ -476,7 +477,7 @@ mod tests {
         assert_eq!(keeps("payload.keep.erased = \" \""), None);
         assert_eq!(keeps("payload.keep.erased = \"a court wants them\"").as_deref(), Some("a court wants them"));
         let told = parse("payload.bucket.wait = true").unwrap_err();
-        assert_eq!(told, "/etc/waybill/node.toml:1: payload.bucket.wait is true, but payload.store is no bucket");
+        assert_eq!(told, "/etc/waybill/node.toml:1: payload.bucket.wait is true, but payload.store is not a bucket");
     }
 
     #[test]

@@ -18,7 +18,11 @@ pub(super) fn read(values: &mut Values) -> Option<Choice> {
             options.local_bytes_limit = backlog.unsigned_abs();
         }
         Choice::Disk | Choice::Database(_) if wait => {
-            values.mistaken("payload.bucket.wait", "payload.store", "is true, but payload.store is no bucket".into());
+            values.mistaken(
+                "payload.bucket.wait",
+                "payload.store",
+                "is true, but payload.store is not a bucket".into(),
+            );
             return None;
         }
         Choice::Disk | Choice::Database(_) => {}

@@ -30,6 +30,6 @@ impl Ports {
 pub(super) fn uses_proxy(values: &mut Values) -> Option<Option<bool>> {
     values.read("peer.proxy.enable", "auto", |text| match text {
         "auto" => Ok(None),
-        text => flag(text).map(Some).map_err(|_| "none of auto, true and false".to_owned()),
+        text => flag(text).map(Some).map_err(|_| "must be auto, true or false".to_owned()),
     })
 }

@@ -192,7 +192,8 @@ impl ProcessConfig {
         identity.follow(&directory);
         if node.key != identity.public_key() {
             let (path, keys) = (self.genesis(), self.keys.display());
-            let what = format!("{path} names another key of node {id} of {org} than the one in {keys}: {ADD_NODE}");
+            let what =
+                format!("{path} lists a different key for node {id} of {org} from the one in {keys}: {ADD_NODE}");
             return Err(self.wrong("keys", what));
         }
         // Check the certificate, which every link needs, before the key is bound to a journal.

@@ -10,7 +10,7 @@ pub fn reload_trust(config_file: &Path, logins: &Logins) {
     let loaded = match NodeConfig::load(config_file) {
         Ok(config) => config.trust().map_err(|mistakes| mistakes.to_string()),
         Err(mistakes) => {
-            tracing::error!(%mistakes, "the settings for clients' certificates were not read: the old ones stay");
+            tracing::error!(%mistakes, "the settings for clients' certificates were not read: keeping the old ones");
             logins.trust().settings.load().map_err(|(_, reason)| reason)
         }
     };
@@ -20,8 +20,8 @@ pub fn reload_trust(config_file: &Path, logins: &Logins) {
                 tracing::warn!("ssl.crl.location has a list that is past its next update");
             }
             logins.replace_trust(Arc::new(trust));
-            tracing::info!("the trust in clients' certificates was loaded again");
+            tracing::info!("the trust store was reloaded");
         }
-        Err(error) => tracing::error!(error, "the trust in clients' certificates was not loaded: the old one stays"),
+        Err(error) => tracing::error!(error, "the trust store was not loaded: keeping the old one"),
     }
 }

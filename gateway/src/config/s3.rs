@@ -38,7 +38,7 @@ pub(super) fn read(values: &mut Values, lacks_keystore: bool, kafka: Option<&[Cl
     if let (Some(Address { host, .. }), true) = (&listener, admits_anonymous?)
         && !ClientListener::admit_everybody(kafka?, host)
     {
-        let what = format!("is true, but no PLAINTEXT listener lets everybody in on {host}: use access keys");
+        let what = format!("is true, but no PLAINTEXT listener accepts anonymous clients on {host}: use access keys");
         values.mistaken("s3.anonymous.enable", "s3.listener", what);
     }
     let settings = Settings {
@@ -59,7 +59,10 @@ mod tests {
     fn the_endpoint_needs_a_key_store_and_is_no_more_open_than_kafkas_listener() {
         let parse = |text| NodeConfig::parse("node.toml".as_ref(), text, |_| None).map_err(|told| told.to_string());
         let told = parse("s3.listener = '0.0.0.0:9098'\ns3.anonymous.enable = true").unwrap_err();
-        assert!(told.contains("s3.listener is HTTPS") && told.contains("lets everybody in on 0.0.0.0"), "{told}");
+        assert!(
+            told.contains("s3.listener is HTTPS") && told.contains("accepts anonymous clients on 0.0.0.0"),
+            "{told}"
+        );
         let s3 = parse("s3.listener = '127.0.0.1:9098'\ns3.anonymous.enable = true\ns3.tls.enable = false").unwrap().s3;
         assert!(s3.settings.admits_anonymous && !s3.uses_tls);
     }

@@ -57,7 +57,8 @@ pub(super) fn read(
     if let (Some(Address { host, .. }), true) = (&listener, admits_anonymous?)
         && !ClientListener::admit_everybody(kafka?, host)
     {
-        let what = format!("is true, but no PLAINTEXT listener lets everybody in on {host}: let clients log in");
+        let what =
+            format!("is true, but no PLAINTEXT listener accepts anonymous clients on {host}: let clients log in");
         values.mistaken("schema.anonymous.enable", "schema.listener", what);
     }
     let connections_max = usize::try_from(connections_max?).ok()?;
@@ -113,7 +114,10 @@ mod tests {
     #[test]
     fn the_listener_needs_a_key_store_and_is_no_more_open_than_kafkas() {
         let told = parse("schema.listener = '0.0.0.0:8081'\nschema.anonymous.enable = true").unwrap_err();
-        assert!(told.contains("schema.listener is HTTPS") && told.contains("lets everybody in on 0.0.0.0"), "{told}");
+        assert!(
+            told.contains("schema.listener is HTTPS") && told.contains("accepts anonymous clients on 0.0.0.0"),
+            "{told}"
+        );
     }
 
     #[test]

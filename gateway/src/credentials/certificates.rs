@@ -57,8 +57,8 @@ impl Certificates {
             Ok(agreement) if agreement.genesis.network_id() == self.consensus.network() => {
                 self.consensus.adopt_roster(agreement.roster().clone());
             }
-            Ok(_) => tracing::error!(file = %self.genesis.display(), "the file is of another network"),
-            Err(error) => tracing::error!(%error, "the network's file was not loaded again"),
+            Ok(_) => tracing::error!(file = %self.genesis.display(), "the file belongs to another network"),
+            Err(error) => tracing::error!(%error, "the genesis file was not reloaded"),
         }
     }
 
@@ -89,7 +89,7 @@ impl Certificates {
 
 fn tell(of: &str, reloaded: Result<(), impl Display>) {
     match reloaded {
-        Ok(()) => tracing::info!(of, "the certificate was loaded again"),
-        Err(error) => tracing::error!(of, %error, "the certificate was not loaded: the old one stays"),
+        Ok(()) => tracing::info!(of, "the certificate was reloaded"),
+        Err(error) => tracing::error!(of, %error, "the certificate was not loaded: keeping the old one"),
     }
 }

@@ -44,7 +44,7 @@ pub enum CredentialsError {
         source: io::Error,
     },
     /// Keys already exist. Overwriting them would cut off everyone who trusts them.
-    #[error("{} has keys already: nothing was changed, take an empty directory", .0.display())]
+    #[error("{} has keys already: nothing was changed, use an empty directory", .0.display())]
     Exists(PathBuf),
     /// A directory that should hold a node's keys does not.
     #[error("{} has no keys of a node: name the right directory, or make them with `waybill node init`", .0.display())]

@@ -96,7 +96,7 @@ impl Request {
             Request { node, tls_key: hex::decode_array::<65>(&json.tls_key).ok_or_else(garbled)?.to_vec().into() };
         let signature = Signature(hex::decode_array(&json.signature).ok_or_else(garbled)?);
         if !request.node.key.verifies(&request.signed(), &signature) {
-            return Err(damaged("the node has not signed this: it was altered on its way"));
+            return Err(damaged("the node has not signed this: it was altered in transit"));
         }
         Ok(request)
     }
@@ -180,7 +180,7 @@ impl Root {
     pub fn admit(&mut self, request: &Path) -> Result<Vec<u8>, CredentialsError> {
         let Request { node, tls_key } = Request::load(request)?;
         if node.org != self.part.org.id {
-            let reason = format!("it is of {}, and this is the root of {}", node.org, self.part.org.id);
+            let reason = format!("it belongs to {}, but this is the root of {}", node.org, self.part.org.id);
             return Err(CredentialsError::Request { path: request.to_owned(), reason });
         }
         let certificate = self.authority.certify((&node.org, node.id), &node.key, &TlsKey(tls_key.to_vec()))?;
@@ -220,7 +220,7 @@ impl Root {
         }
         if is_about_us && change.part.org != *ours {
             return Err(CredentialsError::Unsigned(
-                "the change replaces this root: that takes `waybill network sign --hand-over`",
+                "the change replaces this root: that requires `waybill network sign --hand-over`",
             ));
         }
         let certificate = admission.filter(|_| is_about_us).map(|admission| {
@@ -384,11 +384,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut root = Root::make(&dir.path().join("root"), OrgId::new("acme").unwrap()).unwrap();
         let foreign = root.admit(&request(dir.path(), "globex", 2)).unwrap_err().to_string();
-        assert!(foreign.contains("it is of globex, and this is the root of acme"), "{foreign}");
+        assert!(foreign.contains("it belongs to globex, but this is the root of acme"), "{foreign}");
         let path = request(dir.path(), "acme", 3);
         let altered = fs::read_to_string(&path).unwrap().replace("127.0.0.1:3", "127.0.0.1:4");
         fs::write(&path, altered).unwrap();
-        assert!(root.admit(&path).unwrap_err().to_string().contains("altered on its way"));
+        assert!(root.admit(&path).unwrap_err().to_string().contains("altered in transit"));
         assert!(load_part(&root.public_part()).unwrap().nodes.is_empty());
     }
 

@@ -160,7 +160,7 @@ pub enum DevError {
     #[error(transparent)]
     Network(#[from] NetworkError),
     /// A user of an organisation whose node this process does not run.
-    #[error("{0} has no node here at which a user could be made")]
+    #[error("{0} has no node in this process, so its users cannot be created")]
     UserWithoutNode(String),
     /// Users cannot be made.
     #[error("users of {org}: {reason}")]

@@ -38,18 +38,20 @@ pub enum JoinError {
     Dial(#[from] DialError),
     /// The connection has failed, or does not lead to a node.
     #[error(
-        "the talk with {0} has failed ({1}). The node is still starting, or that is no Waybill node, or a firewall or proxy \
+        "the handshake with {0} failed ({1}). The node is still starting, or that is not a Waybill node, or a firewall or proxy \
          in between interferes with TLS. Repeating the command does no harm"
     )]
     Talk(String, io::Error),
     /// The other end is not the node that the code pins.
     #[error(
-        "whoever answers at {0} is not the node that made this code. A proxy that inspects TLS does that: have it pass this \
+        "the server at {0} is not the node that made this code. A proxy that inspects TLS does that: have it pass this \
          address through. It has learned nothing, and the code is still good"
     )]
     Intercepted(String),
     /// The node does not know the code.
-    #[error("the node at {0} does not know this code: it expired weeks ago, or is of another node. Ask for a new one")]
+    #[error(
+        "the node at {0} does not know this code: it expired weeks ago, or was issued by another node. Ask for a new one"
+    )]
     Unknown(String),
     /// The clocks differ.
     #[error(

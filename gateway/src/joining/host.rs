@@ -53,7 +53,7 @@ impl Host {
         };
         match wire::server_config() {
             Ok(tls) => port.serve_strangers(ALPN, tasks, TALK_TIMEOUT, tls, talk),
-            Err(error) => tracing::error!(%error, "this node answers no guests"),
+            Err(error) => tracing::error!(%error, "this node does not accept requests to join"),
         }
     }
 
@@ -179,7 +179,7 @@ impl Host {
     /// Checks that a guest asks for exactly what it is invited to, since the root may sign it unseen.
     fn fit(&self, roster: &Roster, invitation: &Invitation, application: Application) -> Result<Fitting, Answer> {
         let (ledgers, org) = (&self.broker.ledgers, &invitation.org);
-        let misfit = || Answer::Refused("the application does not fit the invitation".into());
+        let misfit = || Answer::Refused("the request to join does not match the invitation".into());
         let fitting = match application {
             Application::Organisation { .. } if roster.part(org).is_some() => {
                 return Err(Answer::Refused(format!("the network has an organisation {org} already")));

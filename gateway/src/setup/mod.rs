@@ -32,7 +32,7 @@ const NUMBERS: Range<u32> = 100_000..1_000_000;
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
     /// It has a node, or parts of another one.
-    #[error("{} {what}: nothing was changed, take an empty directory", dir.display())]
+    #[error("{} {what}: nothing was changed, use an empty directory", dir.display())]
     Occupied {
         /// The directory.
         dir: PathBuf,

@@ -16,7 +16,7 @@ pub struct Listening {
     /// The address at which other organisations reach this node. Votes and payloads share its port.
     #[arg(long, value_name = "HOST:PORT", value_parser = node_address)]
     pub address: Option<String>,
-    /// Where the node listens for them, if a firewall or a load balancer translates the port.
+    /// Where the node listens for other nodes, if a firewall or a load balancer translates the port.
     #[arg(long, value_name = "HOST:PORT", value_parser = listener, requires = "address")]
     pub listen: Option<String>,
     /// The port for Kafka clients on this machine. By default 9092, or 9192 if that is taken, and so on.

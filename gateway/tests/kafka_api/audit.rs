@@ -133,7 +133,7 @@ fn a_login_leaves_its_line_without_what_may_be_a_password() {
     }
     for (user, outcome, reason) in [
         (Some("User:alice"), "done", None),
-        (Some("User:alice"), "failed", Some("the password is wrong, or does not count here")),
+        (Some("User:alice"), "failed", Some("the password is wrong, or is not accepted here")),
         (None, "failed", Some("no such user")),
     ] {
         let wanted = json!({"event": "login", "via": "kafka", "action": "SCRAM-SHA-512", "user": user, "outcome": outcome, "reason": reason});

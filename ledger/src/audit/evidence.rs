@@ -104,13 +104,13 @@ pub fn write_evidence_table(
         count += 1;
         let place = format!("{}-{}", row.topic, row.partition);
         let Equivocation { recorded, height, accused, replica, epoch, kind, view, sequence, .. } = &row;
-        write!(out, "{place:<24} {height:>17}  {recorded:<24}  {accused} signed two contents for one place: ")?;
+        write!(out, "{place:<24} {height:>17}  {recorded:<24}  {accused} signed conflicting messages: ")?;
         writeln!(out, "{kind}, view {view}, sequence {sequence}, as replica {replica} of epoch {epoch}")?;
         let [first, second] = row.votes.each_ref().map(|vote| vote.digest.get(..16).unwrap_or(&vote.digest));
         writeln!(out, "{:<24} {:>17}  {:<24}  {first} and {second}, reported by {}", "", "", "", row.reporter)?;
     }
     if count == 0 {
-        writeln!(out, "no replica is proved to have signed two contents for one place")?;
+        writeln!(out, "no replica is proved to have signed conflicting messages")?;
     }
     Ok(count)
 }

@@ -6,7 +6,7 @@ use waybill_types::merkle::{leaf_hash, verify_inclusion};
 use waybill_types::{Certificate, Codec, Digest, Leaf, Member, Signature, codec_struct};
 
 pub(crate) const NOT_IN_TREE: &str = "the entry is not in the checkpoint's tree";
-pub(crate) const NOT_IN_ENVELOPE: &str = "the transaction is not in the envelope that the actor signed";
+pub(crate) const NOT_IN_ENVELOPE: &str = "the entry is not in the envelope that the actor signed";
 pub(crate) const BAD_SIGNATURE: &str = "the actor's signature does not verify";
 
 /// A leaf with its origin's signature: what a receipt shows besides the path to the ledger's root.

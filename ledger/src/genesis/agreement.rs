@@ -37,7 +37,7 @@ pub fn load_part(path: &Path) -> Result<OrganisationNodes, GenesisError> {
         org: json.organisation.into_org().map_err(shape)?,
         nodes: json.nodes.into_iter().map(NodeJson::into_node).collect::<Result<_, _>>().map_err(shape)?,
     };
-    let signature = signature(&json.signature).ok_or_else(|| shape("the signature is not one".into()))?;
+    let signature = signature(&json.signature).ok_or_else(|| shape("the signature is malformed".into()))?;
     if !part.org.root_key.verifies(&signed(&part), &signature) {
         return Err(shape(format!("the root of {} has not signed this", part.org.id)));
     }
@@ -209,9 +209,7 @@ impl Agreement {
     pub fn propose(&mut self, change: NetworkChange) -> Result<(), GenesisError> {
         if let Some(proposed) = self.proposed.as_ref().filter(|it| (&it.part, it.role) != (&change.part, change.role)) {
             let org = &proposed.part.org.id;
-            return Err(GenesisError::Content(format!(
-                "a change of {org} waits to be signed: one comes after the other"
-            )));
+            return Err(GenesisError::Content(format!("a change of {org} waits to be signed: finish it first")));
         }
         match self.roster.check(&change) {
             Ok(()) => {
@@ -256,7 +254,7 @@ impl Agreement {
         let refused = |reason: String| Err(GenesisError::Content(reason));
         let leaves = change.part.nodes.is_empty();
         if change.part.org.id == *org && !leaves && !hands_over && change.part != *own {
-            return refused(format!("the change says something else of {org} than {org}'s own organisation.json"));
+            return refused(format!("the change describes {org} differently from {org}'s own organisation.json"));
         }
         let signature = sign(&self.roster.to_sign(&change).0);
         change.add_consent(org, signature);
@@ -272,7 +270,7 @@ impl Agreement {
         let refused = |reason: String| Err(GenesisError::Content(reason));
         let Some(member) = self.genesis.organisations.iter().find(|member| member.id == *org) else {
             return refused(match self.roster.part(org) {
-                Some(_) => format!("nothing in it waits for the signature of {org}"),
+                Some(_) => format!("nothing in it needs the signature of {org}"),
                 None => format!("{org} is not among its organisations"),
             });
         };

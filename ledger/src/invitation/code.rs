@@ -47,7 +47,7 @@ pub enum CodeError {
     #[error("this is not an invitation: its code begins with {PREFIX}{VERSION}, and `waybill invite` prints it")]
     NoCode,
     /// A later release has made it.
-    #[error("this code is of a later release of Waybill: upgrade, and try again")]
+    #[error("this code is from a later release of Waybill: upgrade, and try again")]
     Later,
     /// The checksum does not match.
     #[error("the code is incomplete or mistyped: copy all of it again, in quotes if it has several lines")]

@@ -105,7 +105,9 @@ impl KeyCommand {
         let secret = self.secret()?;
         if let Some(last) = self.last.lock().as_mut().filter(|last| !last.is_confirmed) {
             if self.run()? != secret {
-                return Err("the key command prints another secret each time: it must print one that is stored".into());
+                return Err(
+                    "the key command prints a different secret each time: it must print one that is stored".into()
+                );
             }
             last.is_confirmed = true;
         }
@@ -159,7 +161,7 @@ impl Secret {
             return Ok(Secret(line.to_vec()));
         }
         Err(format!(
-            "has printed {} bytes that are no secret: it must print one line of {} to {} characters of Base64 or hexadecimal, \
+            "has printed {} bytes that are not a valid secret: it must print one line of {} to {} characters of Base64 or hexadecimal, \
              such as a stored output of `openssl rand -base64 32`",
             output.len(),
             SECRET_CHARACTERS.start(),
@@ -238,12 +240,12 @@ mod tests {
             (&format!("sh -c 'echo {SECRET} >&2; false'"), ": [hidden]"),
             ("sh -c 'echo token=hvs.abcDEF123456789012345678 >&2; false'", ": [hidden]"),
             ("cat Cargo.toml", "It runs in /, so give it absolute paths"),
-            ("true", "has printed 0 bytes that are no secret"),
+            ("true", "has printed 0 bytes that are not a valid secret"),
             ("echo null", "has printed 5 bytes"),
-            ("echo No value was found at secret/data/waybill", "no secret"),
-            (&format!("echo secret: {SECRET}"), "no secret"),
-            ("yes", "no secret"),
-            ("head -c 32 /dev/zero", "no secret"),
+            ("echo No value was found at secret/data/waybill", "not a valid secret"),
+            (&format!("echo secret: {SECRET}"), "not a valid secret"),
+            ("yes", "not a valid secret"),
+            ("head -c 32 /dev/zero", "not a valid secret"),
         ] {
             let command = command(line);
             let error = command.secret().unwrap_err();

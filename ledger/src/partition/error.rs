@@ -111,10 +111,10 @@ pub enum VerifyError {
     #[error("the body at height {0} does not decode")]
     Undecodable(Height),
     /// There are too few or too many outcomes, or one is impossible for its transaction.
-    #[error("the outcomes at height {0} do not match its transactions")]
+    #[error("the outcomes at height {0} do not match its entries")]
     WrongOutcomes(Height),
     /// The transactions and outcomes do not produce the header's tree root.
-    #[error("the transactions and outcomes at height {0} do not match its tree root")]
+    #[error("the entries and outcomes at height {0} do not match its tree root")]
     WrongTree(Height),
     /// The header's time or offset is not what execution derives.
     #[error("the header at height {0} does not match the result of executing its body")]

@@ -64,7 +64,7 @@ fn sentences(event: &Event) -> Vec<String> {
         },
         (Transaction::Rewrite(_), _) => vec![
             format!("{org} had removed records from the batch."),
-            "Whoever fetched it later may not have got this one.".into(),
+            "Anyone who fetched it later may not have received this one.".into(),
         ],
         (Transaction::Dispute(_), _) => {
             vec![format!("{actor} had disputed that {org} got the data that it signed for."), signers_word()]
@@ -82,10 +82,10 @@ fn sentences(event: &Event) -> Vec<String> {
             vec![format!("{actor} had answered the claim of {org}: {:?}.", answer.text)]
         }
         (Transaction::Decide(decide), _) if decide.ruling == Ruling::Expire => {
-            vec!["it was rejected: the topic's contract held it, and nobody released it in time.".into()]
+            vec!["it was rejected: the topic's contract quarantined it, and nobody released it in time.".into()]
         }
         (Transaction::Decide(decide), level) => {
-            vec![format!("{org} had {level} it, after the topic's contract held it: {:?}.", decide.reason)]
+            vec![format!("{org} had {level} it, after the topic's contract quarantined it: {:?}.", decide.reason)]
         }
         (_, Level::TxnCommitted) => vec![format!("{org} had committed the batch's transaction.")],
         (_, Level::TxnAborted) => {

@@ -53,7 +53,7 @@ pub enum ExportError {
     },
     /// There is evidence, but no record that can be shown.
     #[error(
-        "there is no content to show: it is erased, deleted, held or rejected, or is a chunk of a file (see `waybill file receipt`). `waybill receipt export` without --with-content still gives the evidence"
+        "there is no content to show: it is erased, deleted, quarantined or rejected, or is a chunk of a file (see `waybill file receipt`). `waybill receipt export` without --with-content still gives the evidence"
     )]
     NoContent,
     /// This node lacks a part of the proof: it no longer has it, or does not have it yet.

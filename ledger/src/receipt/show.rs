@@ -46,7 +46,7 @@ impl Story {
             ),
             (
                 self.content.is_some() && self.lacks_countersignature(),
-                "Receivers sign for offsets. Without a countersignature, that these held this content is the orderer's word.",
+                "Receivers sign for offsets. Without a countersignature, that these contained this content is the orderer's word.",
             ),
         ];
         warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning.to_owned())

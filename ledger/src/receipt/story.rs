@@ -278,7 +278,10 @@ impl Story {
             writeln!(f, "  - failed-check: the receiver's node signed that the batch fails the contract's check.")?;
         }
         if has(Level::Released) || has(Level::Rejected) {
-            writeln!(f, "  - released, rejected: the topic's contract held the batch, and this ended the hold.")?;
+            writeln!(
+                f,
+                "  - released, rejected: the topic's contract quarantined the batch, and this was the decision."
+            )?;
         }
         if !self.countersignatures.is_empty() {
             writeln!(
@@ -419,13 +422,13 @@ impl fmt::Display for Event {
                     "by {org} (node {}): transaction {} of producer {}",
                     actor.node, marker.number, marker.producer_id
                 )?;
-                let too_late = " was committed, but the contract had ABORTED it on this partition before";
+                let too_late = " was committed, but the ledger had ABORTED it on this partition before";
                 f.write_str(if self.level == Level::TxnContradicted { too_late } else { "" })
             }
             Transaction::Expired(txn) => {
                 write!(
                     f,
-                    "by the contract: {org} left transaction {} of producer {} open for too long",
+                    "by the ledger: {org} left transaction {} of producer {} open for too long",
                     txn.number, txn.producer_id
                 )
             }

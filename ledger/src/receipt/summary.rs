@@ -103,6 +103,6 @@ impl fmt::Display for Summary {
         }
         self.warnings.iter().try_for_each(|warning| writeln!(f, "{warning}"))?;
         writeln!(f, "Not proved: that the topic has no other offsets, or that anything not listed did not happen.")?;
-        writeln!(f, "`waybill receipt explain` tells of each batch.")
+        writeln!(f, "`waybill receipt explain` describes each batch.")
     }
 }

@@ -75,7 +75,7 @@ fn a_folder_follows_its_node_and_survives_interruptions_and_damage() {
     let (_, damaged) = whole.last().expect("a piece").clone();
     let intact = fs::read(&damaged).expect("a piece");
     fs::write(&damaged, &intact[1..]).expect("a file of ours");
-    story.is_refused(story.restore("acme", ""), "is damaged: go on with another copy");
+    story.is_refused(story.restore("acme", ""), "is damaged: continue with another copy");
     fs::write(&damaged, intact).expect("a file of ours");
     let said = story.restore("acme", "").expect_success("the restore").text();
     assert!(said.contains("Restored: 20 batch(es), 1 private topic(s)") && !said.contains("Left out"), "{said}");

@@ -98,7 +98,10 @@ fn three_roots_of_four_found_the_system_ledger_anew_and_two_lost_nodes_come_back
     let mut story = Story { organisations: &organisations, nodes: organisations.start() };
     let lost = ["globex", "observer"];
     lost.into_iter().for_each(|name| drop(story.back_up(name)));
-    story.is_refused(story.at("acme", "network found-anew step.json --root acme/root"), "needs no new founding");
+    story.is_refused(
+        story.at("acme", "network found-anew step.json --root acme/root"),
+        "does not need to be founded anew",
+    );
     lost.into_iter().for_each(|name| story.lose(name));
     story.is_refused(story.restore("globex", "--wait 1"), "`waybill network found-anew`");
 
@@ -109,7 +112,7 @@ fn three_roots_of_four_found_the_system_ledger_anew_and_two_lost_nodes_come_back
     assert!(first.text().contains("More roots must sign step.json, of: globex, notary, observer"));
     assert!(sign("notary/root").text().contains("More roots must sign step.json, of: globex, observer"));
     assert!(sign("globex.root").text().contains("Enough roots have signed"));
-    assert!(sign("acme/root").text().contains("The system ledger takes changes again"));
+    assert!(sign("acme/root").text().contains("The system ledger accepts changes again"));
 
     // The Raft group has no leader until both are dismissed.
     story.restore("globex", "--wait 5").expect_success("the first restore");

@@ -45,7 +45,7 @@ fn waiting_ends_with_a_signature_or_with_the_file() {
         installed.split([' ', '\n', '`']).find(|word| word.starts_with("waybill.contract=")).expect(&installed);
     for (decision, code, saying) in [("reject", 1, "rejected"), ("release", 0, "Received by globex.")] {
         let sending = acme.start(&format!("send reviewed a --config {setting} --wait"));
-        let said = sending.says("a is held by the topic's contract");
+        let said = sending.says("a is quarantined by the topic's contract");
         let offset = said.split("at offset ").nth(1).and_then(|rest| rest.split('.').next()).unwrap();
         operator(&format!("contract {decision} --topic reviewed --partition 0 --offsets {offset} --reason seen"));
         sending.ends(code, saying);
@@ -53,7 +53,7 @@ fn waiting_ends_with_a_signature_or_with_the_file() {
 
     // The owner cannot read the name of a partner's file while that is held.
     operator("access grant globex reviewed --write");
-    let sending = || globex.run("send reviewed - --name b", b"content").text().contains("is held").then_some(());
+    let sending = || globex.run("send reviewed - --name b", b"content").text().contains("is quarantined").then_some(());
     eventually("globex to have the grant", LIMIT, sending);
     let erasing =
         || acme.run("rm reviewed b --erase --reason asked", &[]).stderr.contains("erase it again later").then_some(());

@@ -61,7 +61,7 @@ impl SingleNode {
         let mut node = Self { child, directory };
         eventually("the single node is ready", LIMIT, || {
             assert_eq!(node.child.try_wait().expect("a child of ours"), None, "the node exited before it was ready");
-            node.log().contains("Kafka clients are let in").then_some(())
+            node.log().contains("accepting Kafka clients").then_some(())
         });
         node
     }

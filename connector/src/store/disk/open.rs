@@ -80,7 +80,7 @@ fn open_index(dir: &Path, resources: &Resources, memory_limit: u64) -> Result<In
         Err(error @ TableError::Damaged { .. }) => {
             let aside = derived::put_aside(dir);
             let aside = aside.map_err(|source| TableError::Io { dir: dir.to_owned(), source })?;
-            tracing::error!(%error, aside = %aside.display(), "payload index put aside, rebuilding it");
+            tracing::error!(%error, aside = %aside.display(), "payload index moved aside, rebuilding it");
             Ok(open()?)
         }
         opened => Ok(opened?),
@@ -182,7 +182,7 @@ impl Opening<'_> {
 
     /// Opens the journal and rebuilds the index from it. Also returns how many indexed payloads are missing.
     fn rebuild(&self, index: &Index) -> Result<(Journal, u64), OpenError> {
-        tracing::warn!(store = self.name, "the payload index does not fit the segments and is rebuilt");
+        tracing::warn!(store = self.name, "the payload index does not match the segments and is rebuilt");
         index.begin_rebuild()?;
         let (journal, _) = self.open_journal(None, index, self.objects.clone())?;
         let lost = index.finish_rebuild(|key, position| match journal.stream(position) {

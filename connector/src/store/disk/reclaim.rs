@@ -333,7 +333,7 @@ impl<'a> Copies<'a> {
         match self.medium.read(record) {
             Ok(payload) => self.append(Some(found), payload),
             Err(error @ StoreError::Corrupt(_)) => {
-                tracing::error!(store = self.medium.name, %error, "a payload is damaged on its medium, and was dropped");
+                tracing::error!(store = self.medium.name, %error, "a payload is damaged in storage, and was dropped");
                 self.medium.note_removed(vec![found])
             }
             Err(error) => Err(error),

@@ -182,7 +182,7 @@ impl Moving {
             match self.move_next().await {
                 Ok(true) => {
                     if std::mem::take(&mut is_failing) {
-                        tracing::info!(store = self.name, "the bucket answers again");
+                        tracing::info!(store = self.name, "the bucket is available again");
                     }
                     backoff.reset();
                 }

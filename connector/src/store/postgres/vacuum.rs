@@ -19,9 +19,9 @@ const LOOKS: usize = 20;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 const NOT_ALLOWED: &str = "destroyed payloads stay in the database's files until a VACUUM, which this user may not run, and \
-    erasures are not confirmed before: run `VACUUM waybill_payloads`, or make the user the table's owner";
+    erasures are not confirmed until then: run `VACUUM waybill_payloads`, or make the user the table's owner";
 const STILL_SEEN: &str = "destroyed payloads stay in the database's files while an older transaction, a dump or a standby can see \
-    them, and erasures are not confirmed before: look at backend_xmin in pg_stat_activity, and at xmin in pg_replication_slots";
+    them, and erasures are not confirmed until then: look at backend_xmin in pg_stat_activity, and at xmin in pg_replication_slots";
 
 #[derive(Debug)]
 pub(super) struct Vacuum {

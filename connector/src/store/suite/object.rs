@@ -227,7 +227,7 @@ async fn object_a_bucket_that_refuses_us_or_is_not_there_is_told_at_the_start() 
     ] {
         let options = ObjectOptions::new(BucketAddress::new(address, environment).unwrap());
         let refused = try_open(dir.path(), &options).await.unwrap_err().to_string();
-        let begins = format!("payloads cannot be kept in {address}: {told}");
+        let begins = format!("payloads cannot be stored in {address}: {told}");
         assert!(refused.starts_with(&begins) && !refused.contains(['<', '\n']), "{refused}");
     }
 }

@@ -19,7 +19,7 @@ use waybill_types::{Certificate, Codec, Header, Height, LedgerId, Membership, No
 
 /// How many ledgers are asked about concurrently.
 pub(super) const LEDGERS_AT_A_TIME: usize = 32;
-const STRANDED: &str = "the partition was taken over without blocks that this node has, so it cannot follow. To read on, replace this \
+const STRANDED: &str = "the partition was taken over without blocks that this node has, so it cannot follow. To continue reading, replace this \
                         node, for example with `waybill backup` and `waybill restore`";
 
 /// Our replicas of orphans, each with its lost replicas.

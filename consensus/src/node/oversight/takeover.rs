@@ -37,7 +37,7 @@ pub enum Obstacle {
     #[error("it has enough replicas: only one whose lost nodes are dismissed can be taken over")]
     NotLost,
     /// The system ledger is not lost.
-    #[error("a quorum of the system ledger's replicas responds, so it needs no new founding")]
+    #[error("a quorum of the system ledger's replicas responds, so it does not need to be founded anew")]
     HasQuorum,
     /// Members do not order the system ledger.
     #[error("only a node of the core can found the system ledger anew")]
@@ -52,15 +52,13 @@ pub enum Obstacle {
     #[error("no node that answers has a certified copy of it: bring one back, or delete the topic and create it again")]
     NoCopy,
     /// A party's node has not said how far it is.
-    #[error("node {0} of {1} has not said how far its copy goes: wait for it, or go on --without {1}")]
+    #[error("node {0} of {1} has not reported its latest block: wait for it, or use --without {1}")]
     Unanswered(NodeId, OrgId),
     /// Another of our nodes has not.
-    #[error("node {0} has not said how far its copy goes: start it, or dismiss it if it is lost too")]
+    #[error("node {0} has not reported its latest block: start it, or dismiss it if it is lost too")]
     SiblingAway(NodeId),
     /// A node has or has countersigned more than we could fetch.
-    #[error(
-        "{0} knows of block {1}, and only {2} could be fetched: try again, or go on --without {0} and give the rest up"
-    )]
+    #[error("{0} knows of block {1}, and only {2} could be fetched: try again, or use --without {0} and lose the rest")]
     Behind(OrgId, Height, Height),
     /// All nodes have headers beyond what we could fetch.
     #[error(
@@ -72,7 +70,7 @@ pub enum Obstacle {
     #[error("the step is not signed by this organisation's root, or is not the next of this partition")]
     NotSigned,
     /// The replica has not carried it out.
-    #[error("its replica is busy or has stopped, or has got more blocks since: try again")]
+    #[error("its replica is busy or has stopped, or has received more blocks since: try again")]
     NotCarriedOut,
 }
 

@@ -28,7 +28,7 @@ impl Witness {
     pub fn open(context: Context, identity: Arc<Identity>, forks: Arc<Forks>, path: PathBuf) -> Arc<Self> {
         let memory = Memory::open(path.clone()).inspect_err(|error| {
             tracing::error!(file = %path.display(), %error,
-                "this node countersigns nothing, since it cannot read what it has signed: restore the file, or remove it to begin anew");
+                "this node countersigns nothing, since it cannot read what it has signed: restore the file, or remove it to start again");
         });
         Arc::new(Witness { context, identity, forks, memory: memory.ok().map(Mutex::new) })
     }
@@ -68,7 +68,7 @@ impl Witness {
         if count > 0
             && let Err(error) = memory.remember(new, |ledger| system.is_deleted(ledger.topic))
         {
-            tracing::error!(%error, "countersignatures are withheld, since they cannot be written down");
+            tracing::error!(%error, "countersignatures are withheld, because they cannot be stored");
             return None;
         }
         metrics::counter!("waybill_countersignatures_total").increment(count);

@@ -30,7 +30,7 @@ impl Confirming {
 
 pub(super) async fn send(mut call: Call) -> Reply {
     let order = Order::from_bytes(&call.read(ORDER_BYTES_MAX, "the destination's index is too long").await?);
-    let order = order.map_err(|error| Refused::bad_request(format!("not an order of `waybill backup`: {error}")))?;
+    let order = order.map_err(|error| Refused::bad_request(format!("not a request from `waybill backup`: {error}")))?;
     let (frames, mut body) = mpsc::channel(1);
     let begun = call.session.begin(Change::export("node", "backup", call.ledgers().node.to_string()));
     let run = begun.end(call.port.broker.backups.begin(order, frames).await.map_err(|error| error.to_string()));

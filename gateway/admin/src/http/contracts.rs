@@ -165,7 +165,7 @@ pub(super) async fn decide(mut call: Call) -> Reply {
     let (wanted, broker): (Deciding, _) = (call.order().await?, call.port.broker.clone());
     let (Some(user), address) = (&wanted.user, call.connection.address) else { return call.obey(wanted).await };
     if !call.session.is_operator() {
-        return Err(Refused::bad_request("the login says who decides: leave out --user"));
+        return Err(Refused::bad_request("the decision is made as the logged-in user: leave out --user"));
     }
     let signed_in = broker.log_in(Door::Http, address.ip(), Proof::Password(user, &wanted.password)).await;
     let user = signed_in.ok_or_else(|| Refused::conflict(format!("there is no user {user:?} with this password")))?;
@@ -196,7 +196,7 @@ pub(super) async fn holds(call: Call) -> Reply {
 
 fn table(held: &[Held]) -> String {
     if held.is_empty() {
-        return "nothing is held\n".into();
+        return "no batches are quarantined\n".into();
     }
     let mut out = format!("{:<9} {:<16} {:<16} {:<24}  REASON\n", "PARTITION", "OFFSETS", "SENDER", "DEADLINE (UTC)");
     for Held { partition, first, last, sender, deadline, reason } in held {

@@ -74,7 +74,7 @@ async fn order(broker: Arc<Broker>, wanted: Erasing) -> Result<String, String> {
     let partition = ledgers.partition(&found.topic, *index).map_err(|_| unknown())?;
     let erased = erase::erase(&partition, &ledgers.org, *first..=*last, reason, Instant::now() + TIMEOUT).await?;
     let (first, last) = erased.into_inner();
-    Ok(format!("offsets {first} to {last} are erased: nodes serve them no longer, and remove their copies"))
+    Ok(format!("offsets {first} to {last} are erased: nodes no longer serve them, and remove their copies"))
 }
 
 /// Lists a topic's erasures.
@@ -137,7 +137,7 @@ fn table(erased: &[Erased]) -> String {
                     writeln!(out, "{:34} {since:<24}  {organisation} keeps its copies: {reason}", "")
                 }
                 Copies::Silent => {
-                    writeln!(out, "{:34} {since:<24}  {organisation} has said nothing about its copies since then", "")
+                    writeln!(out, "{:34} {since:<24}  {organisation} has not reported on its copies since then", "")
                 }
             };
         }

@@ -81,7 +81,7 @@ impl Order for InvitationOrder {
 fn order(broker: &Broker, session: &Session, order: InvitationOrder) -> Result<String, String> {
     match order {
         InvitationOrder::Issue { signature: None, .. } if session.is_operator() => {
-            Err("inviting takes the node's keys, or a super user's login".into())
+            Err("inviting requires the node's keys, or a super user's login".into())
         }
         InvitationOrder::Issue { invitation, signature } => issue(broker, invitation.0, signature.map(|it| it.0)),
         InvitationOrder::Withdraw { organisation } => {
@@ -113,7 +113,7 @@ fn issue(broker: &Broker, invitation: Invitation, signature: Option<Signature>) 
 
 fn check_newcomer(broker: &Broker, roster: &Roster, Invitation { org, role, .. }: &Invitation) -> Result<(), String> {
     if roster.part(org).is_some() {
-        return Err(format!("{org} is in the network already. It invites its further nodes itself"));
+        return Err(format!("{org} is in the network already. It must invite its own additional nodes"));
     }
     if broker.proposals.pending().iter().any(|pending| pending.filed.proposal.subject() == org) {
         return Err(format!("{org} has asked to join already, and waits for approval: see `waybill status`"));
@@ -140,7 +140,7 @@ fn withdraw(broker: &Broker, org: &OrgId) -> Result<String, String> {
     applied.iter().try_for_each(|pending| proposals.decline(&pending.filed.id))?;
     match (withdrawn.is_empty(), applied.is_empty()) {
         (true, _) if roster.part(org).is_some() && *org != ledgers.org => {
-            Err(format!("{org} has joined already: `waybill remove {org}` takes it out again"))
+            Err(format!("{org} has joined already: `waybill remove {org}` removes it"))
         }
         (true, _) => Err(format!("this node has no open invitation for {org}")),
         (false, true) => Ok(format!("The invitation of {org} is withdrawn.")),

@@ -76,7 +76,7 @@ async fn order(broker: Arc<Broker>, GivingUp { topic: name, without_partners }: 
     };
     let losses = reconciler.losses();
     for (lack, advice) in [
-        (Lack::AtPartners, "may come back from a partner that is away: --without-partners gives those up too"),
+        (Lack::AtPartners, "may come back from a partner that is offline: --without-partners gives those up too"),
         (
             Lack::Unavailable,
             "wait for a store or another of our nodes: bring it back, or dismiss a node that is gone for good",
@@ -128,11 +128,11 @@ fn table(lost: &[Lost]) -> String {
     let mut out = format!("{:<width$}  {:<9} {:<24} {:<8} STATE\n", "TOPIC", "PARTITION", "OFFSETS", "BATCHES");
     for Lost { topic, partition, first, last, batches, state } in lost {
         let state = match state {
-            State::AtPartners => "a partner that is away may have them",
+            State::AtPartners => "a partner that is offline may have them",
             State::Awaited => "they wait for a store, or for another of our nodes",
             State::Lost => "lost",
         };
         let _ = writeln!(out, "{topic:<width$}  {partition:<9} {:<24} {batches:<8} {state}", format!("{first}-{last}"));
     }
-    out + "Restore a backup (for a sealed topic, of its keys too), or let consumers go on: waybill payload lost --skip --topic TOPIC\n"
+    out + "Restore a backup (for a sealed topic, of its keys too), or let consumers skip them: waybill payload lost --skip --topic TOPIC\n"
 }

@@ -26,7 +26,7 @@ struct Row {
 pub(super) async fn tell(call: Call) -> Reply {
     let format = pairs(call.query()).try_fold(false, |_, (name, value)| match name {
         "format" => is_json(&value),
-        _ => Err(format!("{name}: only format is known")),
+        _ => Err(format!("{name}: unknown parameter; use format")),
     });
     let (is_json, ledgers) = (format.map_err(Refused::bad_request)?, call.ledgers().clone());
     let rows = spawn_blocking("http-request", move || rows(&ledgers)).await?.map_err(Refused::internal)?;
@@ -50,7 +50,7 @@ fn rows(ledgers: &Ledgers) -> Result<Vec<Row>, String> {
 
 fn table(rows: &[Row]) -> String {
     if rows.is_empty() {
-        return "no partner is held\n".into();
+        return "no partner is on hold\n".into();
     }
     let mut out = format!("{:<24} {:<16} {:<6}  {:<24}  REASON\n", "TOPIC", "PARTNER", "PAUSED", "SINCE (UTC)");
     for Row { topic, owner, partner, paused, since, reason, partitions } in rows {

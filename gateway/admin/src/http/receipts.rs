@@ -97,7 +97,7 @@ async fn bundle(ledgers: &Ledgers, selection: Selection) -> Reply {
     }
     let (sender, mut pieces) = mpsc::channel(SECTIONS_WAITING);
     spawn_blocking("http-request", move || {
-        let send = |piece| sender.blocking_send(Ok(Bytes::from(piece))).map_err(|_| "the reader has gone".into());
+        let send = |piece| sender.blocking_send(Ok(Bytes::from(piece))).map_err(|_| "the client disconnected".into());
         if let Err(error) = receipt::export_bundle(&global, &selection, send) {
             let _ = sender.blocking_send(Err(error));
         }

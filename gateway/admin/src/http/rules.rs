@@ -86,7 +86,7 @@ fn table(status: &RulesStatus) -> String {
             (false, false, true) => "is away, and may have to be upgraded",
             (false, ..) => "is away",
             (true, _, true) => "has to be upgraded",
-            (true, ..) if release.is_none() => "has not said its release yet",
+            (true, ..) if release.is_none() => "has not reported its release yet",
             (true, ..) => "",
         };
         let said = |word: &Option<String>| word.clone().unwrap_or_else(|| "-".into());

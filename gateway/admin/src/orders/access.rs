@@ -224,7 +224,7 @@ fn offer(ledgers: &Ledgers, written: String, description: String) -> Result<Prop
 
 fn withdraw(ledgers: &Ledgers, topics: TopicPattern) -> Proposal {
     Proposal {
-        done: format!("{}.{topics} is offered no longer; who has access keeps it", ledgers.org),
+        done: format!("{}.{topics} is no longer offered; partners that have access keep it", ledgers.org),
         rejected: AccessError::NotOffered(topics.clone()),
         change: SystemChange::OfferTopics(OfferTopics { topics, description: None }),
     }
@@ -240,7 +240,7 @@ fn ask(ledgers: &Ledgers, request: AccessRequest, purpose: String) -> Result<Pro
         return Err(AccessError::InvalidRule(Failure::new(Refusal::InvalidRequest, reason)));
     }
     Ok(Proposal {
-        done: format!("{} has been asked: `waybill access` shows what comes of it", request.owner),
+        done: format!("{} has been asked: `waybill access` shows the status of the request", request.owner),
         rejected: AccessError::NoSuchOffer(request.owner.clone()),
         change: SystemChange::AskAccess(AskAccess { request, purpose: Some(purpose) }),
     })
@@ -289,7 +289,9 @@ fn grant(
     let may = format!("{partner} may {} {}.{}", verb(operation), ledgers.org, rule.topics);
     let exists = system.topics().any(|topic| topic.owner == ledgers.org && rule.topics.matches(&topic.name));
     let done = match (denied, exists) {
-        (true, _) => format!("{partner} is allowed it, but another rule still denies it: see `waybill access`"),
+        (true, _) => {
+            format!("{partner} was granted access, but another permission still denies it: see `waybill access`")
+        }
         (false, true) => may,
         (false, false) => format!("{may}, once there is such a topic"),
     };
@@ -340,7 +342,7 @@ pub(crate) fn describe(rule: &PartnerRule) -> String {
 fn decline(partner: OrgId, topics: TopicPattern, operation: PartnerOperation, reason: String) -> Proposal {
     let verb = verb(operation);
     Proposal {
-        done: format!("{partner} is told so"),
+        done: format!("declined the request from {partner}"),
         rejected: AccessError::NothingToDecline { partner: partner.clone(), verb, topics: topics.clone() },
         change: SystemChange::DeclineAccess(DeclineAccess { partner, topics, operation, reason }),
     }

@@ -36,29 +36,29 @@ pub(crate) enum AccessError {
     #[error("{partner} has no such access to {topics}: `waybill access` lists what is granted")]
     NothingToRevoke { partner: OrgId, topics: TopicPattern },
     #[error(
-        "nothing was changed, since {partner} would still have access by a wider rule: {rule}. Revoke that one, or pause {partner} \
+        "nothing was changed, since {partner} would still have access through a wider grant: {rule}. Revoke that one, or pause {partner} \
          with `waybill hold`"
     )]
     WiderRule { partner: OrgId, rule: String },
     /// `kafka-acls` would be refused this rule too.
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     InvalidRule(Failure),
-    #[error("the system ledger refused it, because that is no topic name, or there are too many rules for partners")]
+    #[error("the system ledger refused it, because the topic name is invalid, or there are too many grants")]
     RuleRejected,
     #[error("{} has our consent to order {} alone already", .0.owner, .0.name)]
     ConsentGiven(PartnerTopic),
-    #[error("{} has no consent of ours for {}. If it has used one, only it can change the ordering back", .0.owner, .0.name)]
+    #[error("{} does not have our consent for {}. If it has used one, only it can change the ordering back", .0.owner, .0.name)]
     NoConsent(PartnerTopic),
 
     #[error("{0} is not bound to a partner's topic")]
     NameNotBound(String),
-    #[error("{} is a topic of {}'s own, and has a name", .0.name, .0.owner)]
+    #[error("{} is {}'s own topic, and already has a name", .0.name, .0.owner)]
     OwnTopic(PartnerTopic),
-    #[error("{0} means something already: choose a name without an organisation in front")]
+    #[error("{0} is already in use: choose a name without an organisation prefix")]
     NameReserved(String),
-    #[error("{name} stands for {}.{}: `waybill access free {name}` takes it away", .topic.owner, .topic.name)]
+    #[error("{name} stands for {}.{}: `waybill access free {name}` frees the name", .topic.owner, .topic.name)]
     NameBound { name: String, topic: PartnerTopic },
-    #[error("{org} has a topic {topic} of its own, which comes first")]
+    #[error("{org} has a topic {topic} of its own, which takes precedence")]
     NameCollides { org: OrgId, topic: String },
     #[error("{} shares no topic {} with {org}", .topic.owner, .topic.name)]
     NotShared { topic: PartnerTopic, org: OrgId },

@@ -66,7 +66,8 @@ impl Call {
 
     /// Takes the body, which must have a `Content-Length`.
     pub async fn read(&mut self, bytes_max: usize) -> Result<Bytes, Refused> {
-        let too_long = || Refused(StatusCode::PAYLOAD_TOO_LARGE, format!("this request can have {bytes_max} bytes"));
+        let too_long =
+            || Refused(StatusCode::PAYLOAD_TOO_LARGE, format!("this request is limited to {bytes_max} bytes"));
         let length = self.body.size_hint().exact().filter(|it| *it <= bytes_max as u64).ok_or_else(too_long)? as usize;
         let (share, idle_max) = (&self.connection.share, self.broker.settings.connection_idle_max);
         if length > JSON_BYTES_MAX {

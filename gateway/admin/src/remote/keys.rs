@@ -79,7 +79,7 @@ pub(super) async fn create(Call { broker, session, .. }: Call, Create { user }: 
     if matches!(by, Principal::User(it) if !it.mechanism().uses_password())
         && session.cluster(AclOperation::Alter).is_err()
     {
-        let reason = "a key would outlast your token or certificate, so making one needs Alter on the cluster";
+        let reason = "an access key would outlast your token or certificate, so making one needs Alter on the cluster";
         return Err(Refused(StatusCode::FORBIDDEN, reason.into()));
     }
     let mut begun = session.begin(Change::new("user", "create-key", format!("User:{user}")));
@@ -120,7 +120,7 @@ fn check_may_alter(session: &Session, user: &str) -> Result<(), Refused> {
         return Ok(());
     }
     session.cluster(AclOperation::Alter).map_err(Refused::denied)?;
-    let reason = format!("only super users manage the keys of User:{user}");
+    let reason = format!("only super users manage the access keys of User:{user}");
     if user == ANONYMOUS {
         session.note_refusal("user", &format!("User:{user}"), &reason);
         return Err(Refused::forbidden(reason));

@@ -222,7 +222,7 @@ impl Session {
             let change = AlterAccess { removed, added: added_rules };
             match registry::order(ledgers, SystemChange::AlterAccess(change.clone()), deadline).await? {
                 Outcome::Rejected(_) => {
-                    let reason = "the system ledger refused it: the topic name is invalid, or the organisation has too many rules";
+                    let reason = "the system ledger refused it: the topic name is invalid, or the organisation has too many grants";
                     return Err(Failure::new(Refusal::InvalidRequest, reason));
                 }
                 _ => {

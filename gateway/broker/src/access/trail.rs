@@ -71,7 +71,7 @@ impl Gate {
         let (user, outcome, reason) = match login {
             Login::Done(user) => (Some(user), Outcome::Done, ""),
             Login::WrongPassword(user) if exists(user) => {
-                (Some(user), Outcome::Failed, "the password is wrong, or does not count here")
+                (Some(user), Outcome::Failed, "the password is wrong, or is not accepted here")
             }
             Login::WrongPassword(_) => (None, Outcome::Failed, "no such user"),
             Login::Refused { user, reason } => (user, Outcome::Failed, reason),

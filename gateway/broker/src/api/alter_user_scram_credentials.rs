@@ -60,7 +60,7 @@ pub async fn handle(
             Ok(_)
                 if is_providers(&user) && session.super_user("give a password to a user of the provider").is_err() =>
             {
-                let reason = "this name is the provider's, so only super users give it a password";
+                let reason = "this name belongs to the identity provider, so only super users can give it a password";
                 outcomes.insert(user, Err((Refusal::ClusterDenied, reason)));
             }
             Ok(changes) => accepted.push(changes),
@@ -154,7 +154,7 @@ fn check(user: &str, mechanism: i8) -> Result<ScramMechanism, Refused> {
     }
     // Such a user could never log in with PLAIN or SCRAM.
     if user.len() > USER_NAME_BYTES_MAX || user.contains('\0') {
-        return Err((Refusal::UnacceptableCredential, "Username is too long or holds a NUL"));
+        return Err((Refusal::UnacceptableCredential, "Username is too long or contains a NUL"));
     }
     ScramMechanism::from_number(mechanism).ok_or((Refusal::UnsupportedMechanism, "Unknown SCRAM mechanism"))
 }

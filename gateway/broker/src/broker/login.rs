@@ -36,7 +36,9 @@ impl Broker {
                     let Checked { claimed, outcome } = provider.check(token).await;
                     (Mechanism::OAuthBearer, claimed, outcome.map_err(|error| error.to_string()))
                 }
-                (Proof::Token(_), None) => (Mechanism::OAuthBearer, None, Err("this node takes no tokens".into())),
+                (Proof::Token(_), None) => {
+                    (Mechanism::OAuthBearer, None, Err("this node does not accept tokens".into()))
+                }
             };
             let login = Login::of(mechanism, claimed.as_deref(), outcome.as_ref().map_err(String::as_str));
             gate.note_login(door, address, mechanism.name(), login);

@@ -231,7 +231,7 @@ fn refusal(ledger: LedgerId, error: KeepError, not_stored: &NotStored) -> Refusa
         KeepError::TooLate => Refusal::NotLeader,
         KeepError::NoRandomness | KeepError::Store(_) => {
             if let Some(count) = not_stored.due((), Instant::now()) {
-                tracing::error!(%ledger, %error, count, "batches cannot be kept now (showing the latest failure)");
+                tracing::error!(%ledger, %error, count, "batches cannot be stored now (showing the latest failure)");
             }
             Refusal::StoreUnavailable
         }

@@ -28,7 +28,7 @@ pub enum FileError {
     #[error("{0}")]
     Invalid(String),
     /// The name is not as the [`Condition`](super::Condition) demands.
-    #[error("the file is not as the condition demands")]
+    #[error("the file does not meet the request's precondition")]
     ConditionFailed,
     /// A partner's file is not what its manifest says.
     #[error("the file does not match its manifest: ask its sender to send it again")]
@@ -54,12 +54,12 @@ impl From<Failure> for FileError {
             | Refusal::InvalidConfig
             | Refusal::InvalidPartitions
             | Refusal::InvalidReplicationFactor
-            | Refusal::InvalidRequest => (Invalid, "the topic cannot be created so"),
-            Refusal::BatchTooLarge => (Invalid, "the connector's store does not take chunks of 1 MiB"),
+            | Refusal::InvalidRequest => (Invalid, "the topic cannot be created with these settings"),
+            Refusal::BatchTooLarge => (Invalid, "the connector's store does not accept chunks of 1 MiB"),
             Refusal::PartnerHeld => (Unavailable, "the topic's owner has placed a hold: see `waybill hold`"),
             Refusal::PayloadUnreachable => (Unavailable, "the file's sender does not serve it now"),
             Refusal::PayloadDamaged | Refusal::KeyLost => (Unavailable, "a piece of the file, or its key, is damaged"),
-            Refusal::StoreUnavailable => (Unavailable, "the connector's store fails: see the node's log"),
+            Refusal::StoreUnavailable => (Unavailable, "the connector's store is failing: see the node's log"),
             Refusal::QuorumUnavailable | Refusal::RequestTimedOut => {
                 (Unavailable, "too few nodes answer: see `waybill status`")
             }

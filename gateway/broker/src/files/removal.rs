@@ -48,7 +48,7 @@ impl FileTopic {
                 _ => return Ok(()),
             }
         }
-        Err(FileError::Unavailable("too many others are changing the topic's files".into()))
+        Err(FileError::Unavailable("too many concurrent changes to the topic's files".into()))
     }
 
     /// Whether deleting the topic would lose no file, also none that is held or unread, and no partner's upload.

@@ -212,7 +212,9 @@ impl FileTopic {
             matches!(kind, Some(PieceKind::Manifest { guard, .. }) if guard.slot == slot)
         };
         if is_conditional && log.entries(&log.unread.failed(log.org()))?.iter().any(is_in_slot) {
-            return Err(FileError::Unavailable("a file that may have this name is held, or cannot be read now".into()));
+            return Err(FileError::Unavailable(
+                "a file that may have this name is quarantined, or cannot be read now".into(),
+            ));
         }
         let catalogue = log.catalogue.read();
         let current = catalogue.history(name).current;

@@ -109,7 +109,7 @@ impl FileTopic {
         let sha256 = if let Some(hasher) = hasher { hasher } else { self.read_back(&found).await? }.finish();
         if commit.sha256.is_some_and(|expected| expected != sha256) {
             self.log.drop_files(Vec::from_iter(file), DropReason::Abandoned, None).await?;
-            return Err(FileError::Invalid("the file has changed while it was sent: send it again".into()));
+            return Err(FileError::Invalid("the file has changed while it was being sent: send it again".into()));
         }
         let layout = match runs[..] {
             [] | [Run { writer: 0, first: 0, .. }] => None,
@@ -133,7 +133,7 @@ impl FileTopic {
                 }
             }
         }
-        Err(FileError::Unavailable("too many others are changing the topic's files".into()))
+        Err(FileError::Unavailable("too many concurrent changes to the topic's files".into()))
     }
 
     async fn read_back(&self, layout: &Layout) -> Result<Hasher, FileError> {

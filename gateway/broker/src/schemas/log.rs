@@ -237,7 +237,7 @@ impl Log {
         let reason = match refusal {
             Refusal::TopicDenied => "the topic is no longer shared".into(),
             Refusal::PartnerHeld => "the topic's owner has placed a hold: see `waybill hold`".into(),
-            _ => format!("schemas of {} cannot be had now: see this node's log", self.registry),
+            _ => format!("schemas of {} are unavailable: see this node's log", self.registry),
         };
         Failure::new(refusal, reason)
     }

@@ -170,7 +170,7 @@ impl AccessKeys {
         let (recipient, opener) = self.own().await?;
         let opened = key.secrets.get(recipient).and_then(|closed| opener.open::<(String, String)>(closed.clone()));
         let (id, secret) = opened.filter(|(of, _)| of == id).ok_or(KeyError::Unavailable(
-            "this node cannot decrypt the key's secret: start a node that has it, or create another key",
+            "this node cannot decrypt the access key's secret: start a node that has it, or create another access key",
         ))?;
         self.opened.lock().insert(id, secret.clone());
         Ok(secret)

@@ -26,10 +26,10 @@ const SERVER_NONCE_BYTES: usize = 24;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum AuthenticationError {
     /// A mechanism that is not offered.
-    #[error("the mechanism asked for is not offered")]
+    #[error("the requested mechanism is not enabled")]
     UnsupportedMechanism,
     /// A handshake within an exchange, a token without a handshake.
-    #[error("a step of SASL came out of turn")]
+    #[error("a SASL message arrived out of order")]
     OutOfTurn,
     /// The user, password, proof or token is wrong. The client is deliberately not told which.
     #[error("invalid credentials with {0}")]

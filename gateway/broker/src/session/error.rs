@@ -24,7 +24,7 @@ pub enum ConnectionError {
     #[error("TLS handshake: {0}")]
     Tls(std::io::Error),
     /// The client asked for something before it logged in.
-    #[error("API key {0} was asked for before the client logged in")]
+    #[error("API key {0} was requested before the client logged in")]
     NotLoggedIn(i16),
     /// The client failed to log in.
     #[error("not authenticated: {0}")]
@@ -50,7 +50,7 @@ pub enum ConnectionError {
     #[error("the client was idle for too long")]
     Idle,
     /// The client stalled in the middle of a large request while others waited for the memory.
-    #[error("the client did not finish its request, and others waited for room")]
+    #[error("the client did not finish its request, and others were waiting for memory")]
     Stalled,
     /// A Produce with acks=0 failed. Closing the connection is Kafka's only way to report that.
     #[error("a Produce request with acks=0 failed: {0}")]
@@ -74,7 +74,7 @@ impl ConnectionError {
             }
             // Probably just a port check.
             Self::Tls(reason) if reason.kind() == std::io::ErrorKind::UnexpectedEof => {
-                return tracing::debug!(%client, "connection left during its TLS handshake");
+                return tracing::debug!(%client, "the client disconnected during the TLS handshake");
             }
             Self::Frame(_) | Self::Header(_) | Self::Request(_) => {
                 metrics::counter!("waybill_kafka_malformed_frames_total").increment(1);

@@ -144,7 +144,7 @@ impl Topics {
                 return Err(Failure::new(Refusal::RequestTimedOut, "the network is changing: try again"));
             }
             Outcome::Rejected(_) => {
-                let reason = "the system ledger's contract refused it: the topic has changed meanwhile, or the \
+                let reason = "the system ledger refused it: the topic has changed meanwhile, or the \
                           organisation has too many partitions";
                 return Err(Failure::new(Refusal::InvalidPartitions, reason));
             }
@@ -230,7 +230,7 @@ impl Topics {
     pub fn check_schemas(&self, topic: Option<&Topic>, settings: &[(String, String)]) -> Result<(), Failure> {
         let has_pattern = |(name, list): &&(String, String)| name.starts_with(SCHEMAS) && list.contains('*');
         if let Some((name, _)) = settings.iter().find(has_pattern) {
-            return Err(Failure::new(Refusal::InvalidConfig, format!("{name} takes whole names, and no patterns")));
+            return Err(Failure::new(Refusal::InvalidConfig, format!("{name} takes full names, not patterns")));
         }
         let Some((_, value)) = settings.iter().find(|(name, value)| name == SCHEMAS && !value.is_empty()) else {
             return Ok(());
@@ -241,7 +241,7 @@ impl Topics {
             (Some(registry), Some(before)) if registry == before => return Ok(()),
             (_, Some(before)) => {
                 format!(
-                    "cannot be: the registry of {before} has served this topic, and records may have its ids. Create another topic"
+                    "is not possible: the registry of {before} has served this topic, and records may have its ids. Create another topic"
                 )
             }
             _ if has_files(settings) || topic.is_some_and(Topic::has_files) => "is not for a topic of files".into(),
@@ -289,7 +289,7 @@ impl Topics {
                 return Err(Failure { refusal: Refusal::InvalidConfig, ..self.not_authorised(topic.id) });
             }
             Outcome::Rejected(_) => {
-                let reason = "the system ledger's contract refused it: waybill.visibility is decided when a topic is created, and the settings of all topics together have a limit";
+                let reason = "the system ledger refused it: waybill.visibility is decided when a topic is created, and the settings of all topics together have a limit";
                 return Err(Failure::new(Refusal::InvalidConfig, reason));
             }
             _ => {}

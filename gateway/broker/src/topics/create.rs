@@ -205,8 +205,7 @@ impl Topics {
                 // Its name may collide with one that was ordered a moment before.
                 self.ledgers.system_loaded(deadline).await?;
                 self.check_new_name(&new.name)?;
-                let reason =
-                    "the system ledger's contract refused it: see the topic's settings and the limits of partitions";
+                let reason = "the system ledger refused it: see the topic's settings and the limits of partitions";
                 return Err(Failure::new(Refusal::InvalidConfig, reason));
             }
             _ => {}

@@ -192,7 +192,7 @@ impl TxnCoordinator {
         let write = |ledger| markers::write(&self.ledgers, ledger, marker, since_ms);
         stream::iter(partitions).for_each_concurrent(MARKERS_AT_ONCE, write).await;
         if let Err(refusal) = self.write(id, TxnStep::Complete(marker)).await {
-            return tracing::warn!(id, ?refusal, "a transaction stays prepared, and will be finished again");
+            return tracing::warn!(id, ?refusal, "a prepared transaction could not be completed, and will be retried");
         }
         let is_commit = marker.ending == Ending::Commit;
         metrics::counter!("waybill_txns_total", "ending" => if is_commit { "commit" } else { "abort" }).increment(1);

@@ -108,6 +108,6 @@ async fn record_expiry(replica: ReplicaHandle, txn: TxnId) {
     };
     if outcome == Some(Outcome::Recorded) {
         tracing::warn!(ledger = %replica.ledger, organisation = %txn.org, producer = txn.producer_id,
-            "the contract has aborted a partner's transaction that was open for too long");
+            "the ledger has aborted a partner's transaction that was open for too long");
     }
 }

@@ -44,7 +44,9 @@ impl Bucket {
     pub(crate) fn key(&self, name: &str) -> io::Result<Path> {
         check_name(name)?;
         let key = Path::parse(format!("{}/{name}", self.prefix)).ok().filter(|key| key.as_ref().len() <= KEY_BYTES_MAX);
-        key.ok_or_else(|| io::Error::new(ErrorKind::InvalidFilename, "its name is too long for a key, or not valid"))
+        key.ok_or_else(|| {
+            io::Error::new(ErrorKind::InvalidFilename, "its name is too long for an object, or not valid")
+        })
     }
 
     /// Makes a request when its turn has come.
@@ -122,7 +124,7 @@ fn without_key(error: Error) -> io::Error {
             "the bucket denies access: check the credentials and its policy",
         ),
         Error::InvalidPath { .. } => {
-            io::Error::other("a key has `//`, `..` or a control character: rename that object")
+            io::Error::other("a name has `//`, `..` or a control character: rename that object")
         }
         error => {
             match error.to_string().split_once("status code: ").and_then(|it| it.1.get(..3)?.parse::<u16>().ok()) {

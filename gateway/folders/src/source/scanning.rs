@@ -49,7 +49,11 @@ impl Source {
                 Ok(skipped) => {
                     status.resume();
                     if let Some(error) = skipped.filter(|_| began >= alert_at) {
-                        status.alert(Check::SourceSkipped, &format!("a folder cannot be read whole: {error}"), None);
+                        status.alert(
+                            Check::SourceSkipped,
+                            &format!("a folder cannot be read completely: {error}"),
+                            None,
+                        );
                         alert_at = began + ALERT_EVERY;
                     }
                     let took = began.elapsed();

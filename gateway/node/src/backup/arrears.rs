@@ -159,7 +159,7 @@ impl Arrears {
         if !over.is_empty()
             && let Err(error) = self.change(move |debts| debts.behind.retain(|ledger| !over.contains(ledger))).await
         {
-            tracing::warn!(%error, dir = %shared.dir.display(), "cannot note that this node has caught up");
+            tracing::warn!(%error, dir = %shared.dir.display(), "cannot record that this node has caught up");
         }
         let debts = shared.debts.read().clone();
         let is_current = !node.has_unstarted() && self.behind(node).is_empty();

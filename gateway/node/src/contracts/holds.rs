@@ -18,7 +18,7 @@ pub async fn decide(
     reason: &str,
 ) -> Result<Vec<(RangeInclusive<Offset>, Result<(), String>)>, String> {
     if reason.len() > DECISION_REASON_BYTES_MAX {
-        return Err(format!("the reason has {} bytes, and may have {DECISION_REASON_BYTES_MAX}", reason.len()));
+        return Err(format!("the reason has {} bytes, and the limit is {DECISION_REASON_BYTES_MAX}", reason.len()));
     }
     let principal = super::pseudonym(ledgers, partition, user).ok_or("the node is still starting: try again")?;
     let mut decisions = Vec::new();
@@ -30,7 +30,7 @@ pub async fn decide(
         }
     }
     if decisions.is_empty() {
-        return Err("no batch with these offsets is held: `waybill contract holds` lists those that are".into());
+        return Err("no batch with these offsets is quarantined: `waybill contract holds` lists those that are".into());
     }
     Ok(join_all(decisions).await)
 }
@@ -49,7 +49,7 @@ async fn submit(partition: &Partition, decide: Decide) -> Result<(), String> {
             format!("the contract denies it: {}", reason.unwrap_or_default())
         }
         Some(Outcome::Rejected(Rejection::NotAuthorised)) => format!("only {} can decide this", partition.topic.owner),
-        Some(Outcome::Rejected(Rejection::NotHeld)) => "somebody else was first, or the deadline has passed".into(),
+        Some(Outcome::Rejected(Rejection::NotHeld)) => "it has already been decided, or the deadline has passed".into(),
         Some(_) => "the topic's contract is being replaced: try again".into(),
         None => "the partition's cluster does not answer: see `waybill contract holds`, and try again".into(),
     })

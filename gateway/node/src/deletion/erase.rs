@@ -124,7 +124,7 @@ async fn order_all(partition: &Partition, transactions: Vec<Transaction>, deadli
             Outcome::Rejected(Rejection::AlreadyRecorded) => {
                 return Err("somebody else has just erased some of them".into());
             }
-            refused => return Err(format!("the partition's contract refused it: {refused:?}")),
+            refused => return Err(format!("the partition's ledger refused it: {refused:?}")),
         }
     }
     Ok(())

@@ -205,7 +205,7 @@ impl Monitor {
                 known.insert(problem.kind, (due, is_logged));
             }
             for (kind, _) in before.into_iter().filter(|(_, (_, is_logged))| *is_logged) {
-                tracing::info!(%node, problem = <&str>::from(kind), ready = health.is_ready(), "the problem is over");
+                tracing::info!(%node, problem = <&str>::from(kind), ready = health.is_ready(), "the problem is resolved");
             }
         }
     }

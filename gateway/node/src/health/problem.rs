@@ -117,7 +117,7 @@ impl Problem {
 
     pub(super) fn clock(offset_ms: i64) -> Self {
         let text = format!(
-            "this node's clock is {} the median of the organisations, and from 60 s on it cannot vote: set the machine's clock, \
+            "this node's clock is {} the median of the organisations, and at 60 s or more it cannot vote: set the machine's clock, \
              then restart the node, which reads it only when it starts",
             offset(offset_ms)
         );
@@ -141,7 +141,7 @@ impl Problem {
 
     pub(super) fn copying(Copying { batches, offsets_left }: Copying) -> Self {
         let progress = match offsets_left {
-            Some(left) => format!("it has got {batches} batch(es), and has {left} offset(s) left to go through"),
+            Some(left) => format!("it has copied {batches} batch(es), and has {left} offset(s) left to check"),
             None => "it is fetching the ledgers first".into(),
         };
         Self::new(Kind::Copying, format!("this node is new, and is copying its organisation's payloads: {progress}"))
@@ -185,7 +185,7 @@ impl Problem {
     pub(super) fn payloads_lost(batches: u64) -> Self {
         let text = format!(
             "{batches} batch(es) that this organisation has sent are lost, and consumers stop at them: `waybill payload lost` lists \
-             them, and lets consumers go on"
+             them, and lets consumers skip them"
         );
         Self::new(Kind::PayloadsLost, text)
     }
@@ -231,7 +231,7 @@ impl Problem {
         let clocks: Vec<_> = peers.iter().map(describe).collect();
         Self::new(
             Kind::PeerClock,
-            format!("{}: from 60 s on such a node counts as failed, so tell its operators", clocks.join(", ")),
+            format!("{}: at 60 s or more such a node counts as failed, so tell its operators", clocks.join(", ")),
         )
     }
 

@@ -40,7 +40,7 @@ pub async fn place(
     }
     if scope.pauses(PartnerOperation::Read) && !topic.is_lazy() {
         return Err(format!(
-            "{partner} pulls every batch of {name} ahead, so pulls can be held only after \
+            "{partner} pulls every batch of {name} ahead, so pulls can be put on hold only after \
              `kafka-configs --alter --topic {name} --add-config waybill.pull=lazy`"
         ));
     }
@@ -48,7 +48,7 @@ pub async fn place(
     match order(ledgers, SystemChange::HoldPartner(hold), Instant::now() + TIMEOUT).await? {
         None => {}
         Some(Rejection::AlreadyRecorded) => {
-            return Err(format!("{partner}'s {} in {name} are held already", scope.in_words()));
+            return Err(format!("{partner}'s {} in {name} are already on hold", scope.in_words()));
         }
         Some(_) => {
             return Err(format!(
@@ -58,7 +58,7 @@ pub async fn place(
     }
     metrics::counter!("waybill_partner_holds_placed_total").increment(1);
     tracing::warn!(topic = %name, %partner, %scope, reason, by, "a hold is placed on a partner");
-    Ok(format!("{partner}'s {} in {name} are held{}", scope.in_words(), if_queued(ledgers)))
+    Ok(format!("{partner}'s {} in {name} are on hold{}", scope.in_words(), if_queued(ledgers)))
 }
 
 /// What a result must add while the system ledger has not taken the change.
@@ -97,13 +97,16 @@ pub async fn revoke(
         && order(ledgers, SystemChange::AlterAccess(change), deadline).await?.is_some()
     {
         return Err(format!(
-            "the system ledger takes no further rule about {partner}, which stays held: see `kafka-acls --list`"
+            "the system ledger accepts no more permissions for {partner}, which stays on hold: see `kafka-acls --list`"
         ));
     }
     let ending = EndPartnerHold { topic: topic.id, partner: partner.clone(), revoked: true, reason };
     end(ledgers, &topic, ending, by, deadline).await?;
-    let how =
-        if denies { "; a wider rule allows them, so a rule now denies them: see `kafka-acls --list`" } else { "" };
+    let how = if denies {
+        "; a wider grant allows them, so they are now explicitly denied: see `kafka-acls --list`"
+    } else {
+        ""
+    };
     Ok(format!("{partner}'s {} in {} are revoked{}{how}", scope.in_words(), topic.name, if_queued(ledgers)))
 }
 
@@ -143,12 +146,12 @@ async fn end(
             Ok(())
         }
         Some(Rejection::NotHeld) => Err(not_held(topic, partner)),
-        Some(_) => Err(format!("the topic or its rules have just changed, and {partner} stays held: try again")),
+        Some(_) => Err(format!("the topic or its grants have just changed, and {partner} stays on hold: try again")),
     }
 }
 
 fn not_held(topic: &Topic, partner: &OrgId) -> String {
-    format!("{partner} is not held in {}: `waybill hold` lists who is", topic.name)
+    format!("{partner} is not on hold in {}: `waybill hold` lists who is", topic.name)
 }
 
 /// Our topic, and the reason as it goes on the ledger.
@@ -163,7 +166,7 @@ fn checked(ledgers: &Ledgers, topic: TopicId, reason: &str) -> Result<(Arc<Topic
     }
     if !(1..=HOLD_REASON_BYTES_MAX).contains(&reason.len()) {
         return Err(format!(
-            "a reason of 1 to {HOLD_REASON_BYTES_MAX} bytes is needed: every organisation can read it, so name no person"
+            "a reason of 1 to {HOLD_REASON_BYTES_MAX} bytes is needed: every organisation can read it, so do not include personal data"
         ));
     }
     Ok((topic.clone(), reason.to_owned()))

@@ -64,7 +64,7 @@ impl Proposals {
         let taking = proposals.clone();
         node.services().register_blocking(Service::NetworkChange, move |from, request| {
             let merged = taking.merge(Proposal::from_bytes(&request).ok()?, false);
-            merged.inspect_err(|reason| tracing::debug!(%from, reason, "a proposal is not taken")).ok()?;
+            merged.inspect_err(|reason| tracing::debug!(%from, reason, "a proposal was not accepted")).ok()?;
             Some(true.to_bytes())
         });
         proposals

@@ -47,7 +47,7 @@ pub async fn order(ledgers: &Ledgers, change: NetworkChange) -> Result<(), Order
     match outcome.map_err(|failure| OrderError::Unavailable(failure.into_parts().1))? {
         Outcome::Recorded => {
             let in_force = || (ledgers.system().roster().revision() > before).then_some(());
-            let late = |_| OrderError::Unavailable("the system ledger did not take it in time: try again".into());
+            let late = |_| OrderError::Unavailable("the system ledger did not accept it in time: try again".into());
             ledgers.wait_for(deadline, in_force).await.map_err(late)
         }
         Outcome::Rejected(Rejection::StaleVersion) => Err(OrderError::Overtaken),

@@ -13,7 +13,7 @@ pub fn read_only(refusal: Refusal) -> Failure {
     Failure::new(
         refusal,
         format!(
-            "{NAME} holds the organisation's events: it can only be read, and only by the organisation's own clients"
+            "{NAME} contains the organisation's events: it can only be read, and only by the organisation's own clients"
         ),
     )
 }

@@ -238,7 +238,7 @@ pub fn assigned_to(
     let own = system.roster().nodes_of(&ledgers.org);
     if nodes.len() == 1 && !organisations.contains(&ledgers.org) && !own.is_empty() {
         let (named, instead) = (nodes[0], own[partition % own.len()].id);
-        tracing::warn!(partition, %named, %instead, "a single replica always lies on a node of the topic's owner");
+        tracing::warn!(partition, %named, %instead, "a single replica must be on a node of the topic's owner");
         return Ok(vec![instead]);
     }
     if let Some(org) = organisations.iter().find(|org| !system.is_willing(org, &ledgers.org)) {

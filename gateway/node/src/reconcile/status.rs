@@ -218,7 +218,7 @@ pub(super) async fn await_payloads(all: Arc<Reconciler>) {
         await_copies(&all).await;
     }
     if let Err(error) = fs::remove_file(all.dir.join(NEW_FILE)) {
-        tracing::warn!(%error, dir = %all.dir.display(), "the next start will take this node for a new one again");
+        tracing::warn!(%error, dir = %all.dir.display(), "the next start will treat this node as new again");
     }
     all.status.lock().copying = None;
 }

@@ -178,7 +178,7 @@ fn describe(system: &SystemState, change: &SystemChange) -> String {
             Vec::from_iter(removed.map(|it| rule(it, false)).chain(added.map(|it| rule(it, true)))).join("; ")
         }
         SystemChange::HoldPartner(hold) => {
-            format!("{}'s {} in {} are held", hold.partner, hold.scope.in_words(), name(hold.topic))
+            format!("{}'s {} in {} are on hold", hold.partner, hold.scope.in_words(), name(hold.topic))
         }
         SystemChange::EndPartnerHold(end) => format!("the hold on {} in {} ends", end.partner, name(end.topic)),
         _ => "a change of access".into(),

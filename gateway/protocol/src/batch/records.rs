@@ -207,7 +207,7 @@ fn read_zigzag(from: &mut impl BufRead, bits: u32) -> io::Result<i64> {
         }
         shift += 7;
     }
-    Err(io::Error::other("variable-length integer without an end"))
+    Err(io::Error::other("unterminated variable-length integer"))
 }
 
 #[inline(always)]

@@ -19,7 +19,7 @@ pub fn compile(pattern: &str) -> Result<Regex, Failure> {
     let invalid =
         |reason: &str| Failure::new(Refusal::InvalidPattern, format!("the regular expression is not valid: {reason}"));
     if pattern.len() > TEXT_BYTES_MAX {
-        return Err(invalid(&format!("it has {} bytes, and may have {TEXT_BYTES_MAX}", pattern.len())));
+        return Err(invalid(&format!("it has {} bytes, and the limit is {TEXT_BYTES_MAX}", pattern.len())));
     }
     let build = |pattern: &str, nesting: u32| {
         // Compile it alone first, since `a)|(b` would be valid inside the brackets.

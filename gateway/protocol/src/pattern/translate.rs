@@ -137,7 +137,7 @@ impl<'a> Translator<'a> {
         if self.eat("?P<") || self.eat("?<") {
             let name = self.until(">").ok_or("a group's name is not closed")?;
             if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
-                return Err("a group's name may have letters, digits and _; there is no looking behind");
+                return Err("a group's name may have letters, digits and _; lookbehind is not supported");
             }
         } else if self.eat("?") && !self.flags()? {
             return Ok(());
@@ -162,7 +162,7 @@ impl<'a> Translator<'a> {
                 Some('U') => {}
                 Some('-') if is_set && !self.rest.starts_with([':', ')']) => is_set = false,
                 Some(end @ (':' | ')')) => return Ok(end == ':'),
-                _ => return Err("after (? come the flags i, m, s and U; there is no looking ahead"),
+                _ => return Err("after (? come the flags i, m, s and U; lookahead is not supported"),
             }
         }
     }
@@ -188,7 +188,7 @@ impl<'a> Translator<'a> {
                 let first = self.member()?;
                 let last = if !self.rest.starts_with("-]") && self.eat("-") { self.member()? } else { first };
                 if last < first {
-                    return Err("a range of characters descends");
+                    return Err("a character range is out of order");
                 }
                 class.union(&self.signed(range(first, last), false));
             }

@@ -85,7 +85,7 @@ pub async fn delete(call: &Call, request: S3Request<DeleteBucketInput>) -> S3Res
         return Err(s3_error!(AccessDenied, "'{name}' belongs to {}", named.topic.owner));
     }
     if !bucket.is_empty().await.map_err(refused)? {
-        return Err(s3_error!(BucketNotEmpty, "'{name}' has files, perhaps held ones, or a partner's uploads"));
+        return Err(s3_error!(BucketNotEmpty, "'{name}' has files, perhaps quarantined ones, or a partner's uploads"));
     }
     broker.topics.delete(&call.session, &named, DELETE_TIMEOUT).await.map_err(|failure| refused(failure.into()))?;
     Ok(Default::default())

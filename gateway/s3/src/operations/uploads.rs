@@ -153,7 +153,7 @@ async fn checksum_of(upload: &Upload, headers: &HeaderMap, parts: &[Part]) -> S3
     let kind = kind(algorithm, text(headers, TYPE).or(upload.description.attributes.get(TYPE).map(String::as_str)))?;
     let (name, parts) = (algorithm.header(), Vec::from_iter(parts.iter().map(|part| (&part.attributes, part.size))));
     let found = algorithm.of_parts(kind == ChecksumType::FULL_OBJECT, &parts).await;
-    let found = found.ok_or_else(|| s3_error!(InvalidRequest, "the upload was not begun with {algorithm}"))?;
+    let found = found.ok_or_else(|| s3_error!(InvalidRequest, "the upload was not started with {algorithm}"))?;
     // Clients may leave out the number of parts.
     if text(headers, &name).is_some_and(|sent| sent != found && Some(sent) != found.split('-').next()) {
         return Err(s3_error!(BadDigest, "the parts do not match {name}"));

@@ -34,7 +34,7 @@ enum Example {
     Schema,
     /// A daily volume and business hours.
     Volume,
-    /// Holds each batch until a second person releases it.
+    /// Quarantines each batch until a second person releases it.
     SecondPerson,
 }
 

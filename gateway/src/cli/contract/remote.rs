@@ -41,7 +41,7 @@ pub(in crate::cli) enum RemoteCommand {
         #[command(flatten)]
         node: NodeArguments,
     },
-    /// List the batches that a topic's contract holds.
+    /// List the batches that a topic's contract has quarantined.
     Holds {
         /// The topic.
         #[arg(long)]
@@ -52,9 +52,9 @@ pub(in crate::cli) enum RemoteCommand {
         #[command(flatten)]
         node: NodeArguments,
     },
-    /// Release held batches to consumers.
+    /// Release quarantined batches to consumers.
     Release(Decision),
-    /// Reject held batches: no consumer ever gets them.
+    /// Reject quarantined batches: no consumer ever gets them.
     Reject(Decision),
 }
 
@@ -66,7 +66,7 @@ pub(in crate::cli) struct Decision {
     /// The partition.
     #[arg(long)]
     partition: i32,
-    /// An offset, or a range like 5-9. Applies to every held batch that contains one of them.
+    /// An offset, or a range like 5-9. Applies to every quarantined batch that contains one of them.
     #[arg(long, value_parser = offsets)]
     offsets: (i64, i64),
     /// The reason. It stays on the ledger, where partners can read it.

@@ -103,7 +103,9 @@ impl Folder<'_> {
                 return Ok(false);
             }
             Ok(old) if self.taken.contains(&(old.dev(), old.ino())) => {
-                return Err(Refused("on this disk it is one file with another of the topic: fetch it alone".into()));
+                return Err(Refused(
+                    "on this disk its name collides with another file of the topic: fetch it separately".into(),
+                ));
             }
             Ok(old) => Some(old),
         };

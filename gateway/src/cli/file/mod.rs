@@ -25,16 +25,16 @@ pub(super) struct FileArguments {
     command: FileCommand,
     #[command(flatten)]
     login: UserArguments,
-    /// How long to keep trying after the node has gone, or while it cannot serve the topic.
+    /// How long to keep trying after the connection to the node is lost, or while it cannot serve the topic.
     #[arg(long, value_name = "SECONDS", default_value_t = 120, global = true)]
     retry_for: u64,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum FileCommand {
-    /// Send files and folders. Run it again to go on where it stopped.
+    /// Send files and folders. Run it again to resume.
     Send(send::Arguments),
-    /// Fetch a file or a folder. Run it again to go on where it stopped.
+    /// Fetch a file or a folder. Run it again to resume.
     Get(get::Arguments),
     /// List files, and who has received each.
     Ls(names::ListArguments),

@@ -13,7 +13,7 @@ use waybill_protocol::text::{grouped, plain};
 pub(super) struct ListArguments {
     /// The topic.
     topic: String,
-    /// Only names that begin so.
+    /// Only names with this prefix.
     prefix: Option<String>,
     /// Print a line of JSON for each file.
     #[arg(long)]
@@ -30,7 +30,7 @@ pub(super) struct RemoveArguments {
     /// Also destroy the name, and every version, upload and copy. Partners sign that they have.
     #[arg(long, requires = "reason")]
     erase: bool,
-    /// Why. This stays on the ledger, so it should name neither the file nor a person.
+    /// The reason. It stays on the ledger, so it should name neither the file nor a person.
     #[arg(long, value_name = "TEXT", requires = "erase")]
     reason: Option<String>,
 }
@@ -95,7 +95,7 @@ pub(super) async fn remove(
             Some(Removed { versions, unknown }) => {
                 println!("Erased {versions} version(s) of {}.", plain(&name));
                 if unknown > 0 {
-                    let advice = "cannot be read now, being held or at a sender that is away, and may have this name: erase it again later";
+                    let advice = "cannot be read now, being quarantined or at a sender that is offline, and may have this name: erase it again later";
                     progress.fail(&name, &format!("{} {advice}", files(unknown)));
                 }
             }

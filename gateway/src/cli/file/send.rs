@@ -21,7 +21,7 @@ const CONNECTIONS: usize = 4;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
-    /// The topic. It is created if need be.
+    /// The topic. It is created if necessary.
     topic: String,
     /// Files, folders, or - for standard input. A folder's files are called FOLDER/PATH.
     #[arg(required = true, value_name = "PATH")]
@@ -29,13 +29,13 @@ pub(super) struct Arguments {
     /// Another name for the one file or folder.
     #[arg(long)]
     name: Option<String>,
-    /// Put this before every name, such as 2026/.
+    /// A prefix for every name, such as 2026/.
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
     /// A setting for the topic, if it is created. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     config: Vec<(String, String)>,
-    /// Send this with every file. May be repeated.
+    /// Metadata to send with every file. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     metadata: Vec<(String, String)>,
     /// Return when every partner that may read the topic has signed for the files.
@@ -111,7 +111,7 @@ fn report(topic: &str, done: &[Done]) {
         println!("Skipped {}, which {topic} has already.", named(&unchanged));
     }
     for file in new.iter().filter(|file| file.sent.is_held) {
-        println!("{} is held by the topic's contract, at offset {}.", plain(file.name), file.sent.offset);
+        println!("{} is quarantined by the topic's contract, at offset {}.", plain(file.name), file.sent.offset);
     }
 }
 

@@ -19,7 +19,7 @@ use waybill_types::digest::Hasher;
 
 /// While we wait for input, empty writes keep the connection from being closed as idle.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_millis(500);
-const CHANGED: &str = "it has changed while it was sent: send it again";
+const CHANGED: &str = "it has changed while it was being sent: send it again";
 
 pub(super) struct Uploader<'a> {
     pub topic: &'a str,

@@ -42,7 +42,7 @@ pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArgument
     } else if exported.checks == 0 {
         remark("It shows no receiver's signature for the file. `waybill file ls` says who has signed so far.");
     }
-    remark("It has the file's name, size, hash and metadata, and no erasure reaches it.");
+    remark("It has the file's name, size, hash and metadata, and erasure does not affect it.");
     Ok(())
 }
 
@@ -70,7 +70,7 @@ pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), Reason
         ));
     }
     remark(&format!(
-        "WARNING: anybody who has {} can read these records, and no erasure reaches it.",
+        "WARNING: anybody who has {} can read these records, and erasure does not affect it.",
         output.display()
     ));
     Ok(())

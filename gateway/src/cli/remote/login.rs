@@ -42,7 +42,8 @@ pub(super) async fn connect(config: &Config, server: &Address) -> Result<Box<dyn
         match ask(&mut socket, handover::API_KEY, handover::VERSION, &[]).await {
             Ok((0, _)) => Ok(socket),
             Ok((handover::NOT_LOGGED_IN, _)) => Err(Refused(
-                "wants a login: give --command-config a file with security.protocol=SASL_SSL or SASL_PLAINTEXT".into(),
+                "requires a login: give --command-config a file with security.protocol=SASL_SSL or SASL_PLAINTEXT"
+                    .into(),
             )),
             _ => Err(Unavailable(
                 "speaks Kafka's protocol, but this command needs a node of Waybill 0.3 or later".into(),
@@ -67,8 +68,8 @@ async fn greet(config: &Config, server: &Address) -> Result<Box<dyn Socket>, Rem
     let mut socket: Box<dyn Socket> = match &config.tls {
         None => Box::new(stream),
         Some(tls) => {
-            let name =
-                ServerName::try_from(server.host.clone()).map_err(|_| Refused("is not a name for TLS".into()))?;
+            let name = ServerName::try_from(server.host.clone())
+                .map_err(|_| Refused("is not a valid TLS server name".into()))?;
             let advice = "does not answer with TLS: check the port and security.protocol";
             Box::new(tls.connect(name, stream).await.map_err(|error| explain(&error, advice))?)
         }
@@ -85,7 +86,7 @@ fn explain(error: &io::Error, otherwise: &str) -> RemoteError {
             "has a certificate that is not trusted ({reason}): check the address and ssl.truststore.location"
         )),
         Some(rustls::Error::AlertReceived(CertificateRequired)) => {
-            Refused("wants a client certificate: set ssl.keystore.location in --command-config".into())
+            Refused("requires a client certificate: set ssl.keystore.location in --command-config".into())
         }
         Some(rustls::Error::AlertReceived(
             alert @ (BadCertificate
@@ -102,7 +103,8 @@ fn explain(error: &io::Error, otherwise: &str) -> RemoteError {
 
 async fn log_in(socket: &mut dyn Socket, mechanism: Mechanism, user: &str, password: &str) -> Result<(), RemoteError> {
     choose(socket, mechanism).await?;
-    let refused = || Refused(format!("does not let {user:?} in with {mechanism}: check the name and the password"));
+    let refused =
+        || Refused(format!("rejects the login of {user:?} with {mechanism}: check the name and the password"));
     let mut exchange = async |message: String| exchange(socket, &message).await?.ok_or_else(refused);
     let Mechanism::Scram(scram) = mechanism else { return exchange(format!("\0{user}\0{password}")).await.map(drop) };
     let impostor = || Refused("does not prove that it knows the user: check the address".into());
@@ -128,7 +130,7 @@ async fn present(socket: &mut dyn Socket, token: &str) -> Result<(), RemoteError
 async fn choose(socket: &mut dyn Socket, mechanism: Mechanism) -> Result<(), RemoteError> {
     match ask(socket, Api::SaslHandshake.key(), 1, &string(mechanism.name())).await.map_err(broken)? {
         (0, _) => Ok(()),
-        _ => Err(Refused(format!("takes no login with {mechanism}: check the port and security.protocol"))),
+        _ => Err(Refused(format!("does not accept logins with {mechanism}: check the port and security.protocol"))),
     }
 }
 

@@ -40,7 +40,7 @@ fn queries_are_answered() {
         ("/v1/access?format=json", 200, JSON, r#""organisation": "acme""#),
         ("/v1/alerts?format=json", 200, "application/x-ndjson", ""),
         ("/v1/alerts?x", 400, TEXT, "the only parameter is format=json"),
-        ("/v1/holds/http-queries", 200, TEXT, "nothing is held"),
+        ("/v1/holds/http-queries", 200, TEXT, "no batches are quarantined"),
         ("/v1/holds/", 404, TEXT, "there is no topic "),
         ("/v1/holds/http%2Dqueries", 404, TEXT, "there is no topic http%2Dqueries"),
         ("/v1/partner-holds?format=json", 200, JSON, "["),
@@ -149,16 +149,16 @@ fn access_is_offered_asked_and_approved(acme: SocketAddr, globex: SocketAddr, no
     order(acme, approve("2200-01-01"), 409, unasked);
     shows(globex, "blood counts");
     order(globex, request("other"), 409, "acme offers no such topics: `waybill access` lists what is offered");
-    order(globex, request("lab-*"), 200, "acme has been asked: `waybill access` shows what comes of it");
+    order(globex, request("lab-*"), 200, "acme has been asked: `waybill access` shows the status of the request");
     shows(acme, "study 17");
     order(acme, decline, 409, "globex has not asked to read lab-*");
     order(acme, approve("soon"), 409, "soon is not a time: write it like 2027-01-31");
     order(acme, approve("2001-01-01"), 409, "that time has passed: nothing was changed");
     order(acme, approve("2200-01-01"), 200, "globex may write acme.lab-*, once there is such a topic");
     access_is_granted_and_revoked(acme);
-    order(acme, withdraw.clone(), 200, "acme.lab-* is offered no longer; who has access keeps it");
+    order(acme, withdraw.clone(), 200, "acme.lab-* is no longer offered; partners that have access keep it");
     order(acme, withdraw, 409, "lab-* is not offered");
-    order(acme, name("acme", "ours"), 409, "none is a topic of acme's own, and has a name");
+    order(acme, name("acme", "ours"), 409, "none is acme's own topic, and already has a name");
     order(acme, name("globex", "ours"), 409, "globex shares no topic none with acme");
     order(acme, json!({ "free": { "name": "ours" } }), 409, "ours is not bound to a partner's topic");
 }
@@ -173,10 +173,10 @@ fn access_is_granted_and_revoked(acme: SocketAddr) {
     let revoke =
         |topics, write| json!({ "revoke": { "partner": "globex", "topics": topics, "read": true, "write": write } });
     order(grant("initech", "lab-1"), 409, "there is no organisation initech in the network");
-    order(grant("globex", "no name"), 409, "that is no topic name");
+    order(grant("globex", "no name"), 409, "the topic name is invalid");
     order(grant("globex", "lab-1"), 200, "globex may read acme.lab-1, once there is such a topic");
     assert!(ask(acme, "GET /v1/access", "").body.contains("globex may read lab-1\nglobex may write lab-* until 2200"));
-    order(revoke("lab-1", true), 409, "would still have access by a wider rule: globex may write lab-*");
+    order(revoke("lab-1", true), 409, "would still have access through a wider grant: globex may write lab-*");
     order(revoke("lab-2", false), 409, "globex has no such access to lab-2");
     order(revoke("lab-*", true), 200, "globex may no longer read or write acme.lab-*");
     assert!(!ask(acme, "GET /v1/access", "").body.contains("globex may"));

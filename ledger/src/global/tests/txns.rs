@@ -14,7 +14,7 @@ const ENDS: [(Offset, &[Level], &str); 7] = [
     (16, &[TxnCommitted], "transaction is committed"),
     (17, &[TxnAborted], "transaction is aborted"),
     (18, &[TxnAborted], "open for too long"),
-    (19, &[TxnAborted, TxnContradicted], "the contract had ABORTED it"),
+    (19, &[TxnAborted, TxnContradicted], "the ledger had ABORTED it"),
     (20, &[TxnContradicted], "transaction is aborted"),
     (21, &[TxnAborted], "transaction is aborted"),
     (22, &[], "does not show its end"),

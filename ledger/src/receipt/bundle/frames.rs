@@ -85,7 +85,7 @@ impl<R: Read> FrameReader<R> {
             return Err(ParseError::Altered.into());
         }
         if length == 0 && !read_up_to(&mut self.input, 1)?.is_empty() {
-            return Err(ParseError::Encoding(DecodeError::Invalid("the file goes on after its end")).into());
+            return Err(ParseError::Encoding(DecodeError::Invalid("the file has trailing data")).into());
         }
         Ok((length > 0).then_some(body))
     }

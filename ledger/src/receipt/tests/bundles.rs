@@ -152,7 +152,7 @@ fn stories_explanations_summaries_and_audits_tell_of_claims_holds_and_contracts(
         r#"to globex, by acme (node 1): "our disk\nwas full""#,
         "globex had claimed that it was not served in time.",
         "globex had refused it, because it fails the check",
-        r#"acme had rejected it, after the topic's contract held it: "wrong price"."#,
+        r#"acme had rejected it, after the topic's contract quarantined it: "wrong price"."#,
         "partition 0: offsets 0 to 13, WITHOUT 1 of them",
         "received                     4  globex",
         "22:13:23.000Z  retrieved by globex",

@@ -38,7 +38,7 @@ pub(in crate::remote) async fn prepare(
 }
 
 pub(in crate::remote) async fn put(mut call: Call) -> Reply {
-    let malformed = || Refused::bad_request("the files are too many, or do not have the sizes that were given");
+    let malformed = || Refused::bad_request("there are too many files, or their sizes differ from those declared");
     let body = call.read(HEAD_BYTES_MAX + BYTES_AT_ONCE).await?;
     let (Put { topic, metadata, files }, rest) =
         unpack(&body.slice(..body.len().min(HEAD_BYTES_MAX))).ok_or_else(malformed)?;

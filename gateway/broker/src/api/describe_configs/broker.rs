@@ -202,7 +202,7 @@ fn of_node(ledgers: &Ledgers, settings: &Settings, (id, org): (NodeId, OrgId)) -
             "producer.id.expiration.ms",
             Kind::Int,
             &PRODUCER_EXPIRATION_MS,
-            "A producer silent for so long is forgotten.",
+            "How long an inactive producer id is kept.",
         ),
         set(
             "group.consumer.session.timeout.ms",
@@ -245,7 +245,7 @@ fn of_node(ledgers: &Ledgers, settings: &Settings, (id, org): (NodeId, OrgId)) -
             "transactional.id.expiration.ms",
             Kind::Int,
             &TRANSACTIONAL_ID_EXPIRATION_MS,
-            "A transactional id unused for so long is forgotten.",
+            "How long an unused transactional id is kept.",
         ),
         fixed(KERBEROS_RELOGIN, Kind::Long, &60_000, "No effect here: there is no Kerberos."),
         fixed("socket.request.max.bytes", Kind::Int, &FRAME_BYTES_LIMIT, "The largest request."),

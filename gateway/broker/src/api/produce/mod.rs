@@ -107,7 +107,10 @@ pub async fn begin(
                         (&mut start, arrived_at),
                     );
                     timeout_at(deadline.max(arrived_at + TAKE_TIMEOUT_MIN), taking).await.unwrap_or_else(|_| {
-                        Err(Refused::because(Refusal::QuorumUnavailable, "the batch was not taken within the time-out"))
+                        Err(Refused::because(
+                            Refusal::QuorumUnavailable,
+                            "the batch was not accepted within the time-out",
+                        ))
                     })
                 }
                 Err(refused) => Err(refused.clone()),

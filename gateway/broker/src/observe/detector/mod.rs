@@ -127,7 +127,7 @@ pub fn start(detection: Arc<Detection>, tasks: &Tasks) {
     tasks.graceful_job("detector-saving", async move {
         stop.stopping().await;
         if let Err(error) = last.step_down().await {
-            failed("the detector has failed while it stopped", error);
+            failed("the detector failed during shutdown", error);
         }
     });
 }
@@ -136,7 +136,7 @@ async fn run(mut rounds: Rounds) {
     loop {
         waybill_tasks::tick(ROUND_EVERY).await;
         if let Err(error) = rounds.run().await {
-            failed("the detector has failed, and starts again", error);
+            failed("the detector failed, and is restarting", error);
             sleep(RETRY_PAUSE).await;
         }
     }

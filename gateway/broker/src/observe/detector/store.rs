@@ -52,7 +52,7 @@ impl Store {
         let loaded = self.read().and_then(|state| self.decode(&state));
         *known = Some(loaded.as_ref().map_or(Stamp::default(), |(stamp, _)| *stamp));
         if let Some(error) = loaded.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-            let what = "the detector's stored state cannot be used: it takes another node's, or learns anew";
+            let what = "the detector's stored state cannot be used: it will copy another node's, or learn from scratch";
             failed(what, format_args!("{}: {error}", self.path().display()));
             // If this fails too, the next save replaces the file.
             let _ = std::fs::rename(self.path(), self.dir.join("state.damaged"));

@@ -146,7 +146,7 @@ pub(super) fn reason(error: &Error) -> String {
             UnknownIssuer => "the certificate's issuer is not in ssl.truststore.location",
             UnknownRevocationStatus => "ssl.crl.location has no list from the certificate's issuer",
             InvalidPurpose | InvalidPurposeContext { .. } => "the certificate's extended key usage lacks clientAuth",
-            ApplicationVerificationFailure => "ssl.principal.mapping.rules make no user's name of the subject",
+            ApplicationVerificationFailure => "ssl.principal.mapping.rules do not map the subject to a user name",
             Other(other) => {
                 return format!("the certificate must be of X.509 version 3, and not an authority's: {other}");
             }
@@ -230,8 +230,8 @@ mod tests {
             (Authority::new("other", None).issue(parameters("alice", 1)), "issuer is not in"),
             (root.issue(expired), "has expired"),
             (root.issue(of_server), "lacks clientAuth"),
-            (root.issue(parameters("a b", 1)), "make no user's name"),
-            (root.issue(parameters("ANONYMOUS", 1)), "make no user's name"),
+            (root.issue(parameters("a b", 1)), "do not map the subject"),
+            (root.issue(parameters("ANONYMOUS", 1)), "do not map the subject"),
             (Vec::new(), "has no certificate"),
         ] {
             assert!(verdict(&trust, &chain).contains(expected), "{expected}: {}", verdict(&trust, &chain));

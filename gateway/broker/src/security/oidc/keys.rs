@@ -119,7 +119,7 @@ impl Keys {
                 _ if last.as_ref() == Some(&outcome) => {}
                 Ok(0) => tracing::warn!("the provider has no public key for signatures, so no token is accepted"),
                 Ok(keys) => tracing::info!(keys, "the provider's keys were fetched"),
-                Err(reason) => tracing::warn!(reason, "the provider's keys cannot be fetched: the known ones stay"),
+                Err(reason) => tracing::warn!(reason, "the provider's keys cannot be fetched: keeping the known ones"),
             }
             if outcome.is_ok() {
                 backoff.reset();

@@ -52,7 +52,7 @@ pub struct Settings {
 pub enum TokenError {
     #[error("the token is not a signed JWT: have the provider issue access tokens in that format")]
     Malformed,
-    #[error("the token's algorithm is none of RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 and EdDSA")]
+    #[error("the token's algorithm is not one of RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 and EdDSA")]
     Algorithm,
     #[error("the token's issuer is not sasl.oauthbearer.expected.issuer")]
     Issuer,
@@ -64,7 +64,7 @@ pub enum TokenError {
     Early,
     #[error("the token belongs to another sign-in")]
     Nonce,
-    #[error("the token lacks the claim with the user's name, or that is no name for a user")]
+    #[error("the token lacks the claim with the user's name, or that name is invalid")]
     Name,
     #[error("the token's key is not among those of sasl.oauthbearer.jwks.endpoint.url")]
     UnknownKey,

@@ -68,7 +68,7 @@ pub(crate) enum CleanError {
     Erased,
     #[error("the partition's cluster does not answer")]
     NoQuorum,
-    #[error("the partition's contract refuses a rewrite: {0:?}")]
+    #[error("the partition's ledger refuses a rewrite: {0:?}")]
     Refused(Outcome),
     #[error(transparent)]
     Interrupted(#[from] waybill_tasks::Failed),

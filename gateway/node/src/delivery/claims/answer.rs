@@ -27,7 +27,7 @@ pub async fn answer(replica: &ReplicaHandle, org: &OrgId, answer: Answer) -> Res
     }
     match super::order(replica, Transaction::Answer(answer)).await {
         Ok(Outcome::Recorded) => Ok(()),
-        Ok(refused) => Err(format!("the partition's contract refused it: {refused:?}")),
+        Ok(refused) => Err(format!("the partition's ledger refused it: {refused:?}")),
         Err(error) => Err(format!("{error}: try again")),
     }
 }

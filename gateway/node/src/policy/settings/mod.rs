@@ -126,7 +126,7 @@ pub fn warn_of_no_effect(topic: &str, before: &[(String, String)], settings: &[(
             tracing::warn!(topic, setting = name, value, reason, "a topic's setting has no effect here");
         }
         if let Some(limit) = limit(settings, name, rules).filter(|_| is_new) {
-            tracing::warn!(topic, setting = name, value, limit, %rules, "a topic's setting counts only up to a limit");
+            tracing::warn!(topic, setting = name, value, limit, %rules, "a topic's setting is capped");
         }
     }
 }
@@ -143,7 +143,7 @@ pub fn check<'a>(
         let value = value.ok_or_else(|| format!("{name} has no value"))?;
         let value = setting.parse(value).map_err(|expected| format!("{name}={value} is not {expected}"))?;
         if value.len() > setting_bytes_max(rules) {
-            return Err(format!("{name} has {} bytes, and may have {}", value.len(), setting_bytes_max(rules)));
+            return Err(format!("{name} has {} bytes, and the limit is {}", value.len(), setting_bytes_max(rules)));
         }
         if name == ORDERING && value != Ordering::Network.name() && !rules.know_owner_ordering() {
             return Err(format!("{name}={value} {NEEDS_THIRD_RULES}"));
@@ -173,7 +173,7 @@ fn check_together(settings: &[(String, String)]) -> Result<(), String> {
         ));
     }
     if has_files(settings) && has_policy(value("cleanup.policy"), "compact") {
-        return Err("a topic of files cannot be compacted: replaced versions go by themselves".into());
+        return Err("a topic of files cannot be compacted: replaced versions are deleted automatically".into());
     }
     let lag = |name: &str| value(name).parse::<i64>().ok();
     let (min, max) = (lag("min.compaction.lag.ms"), lag("max.compaction.lag.ms"));

@@ -77,7 +77,7 @@ impl<R: AsyncRead + Unpin> Copy<R> {
                 return Ok(value);
             }
         }
-        Err(io::Error::other("variable-length integer without an end"))
+        Err(io::Error::other("unterminated variable-length integer"))
     }
 
     /// A length, which takes `count` bytes unless it is compact. Null counts as 0.
