@@ -125,9 +125,9 @@ fn it_is_installed_and_upgraded_while_its_node_runs() {
 fn expect_manual(machine: &Machine, prefix: &str, of_zsh: &str) {
     machine.run(&format!(
         "cd {prefix}/share
-        waybill completions bash | cmp - bash-completion/completions/waybill
-        waybill completions zsh | cmp - zsh/{of_zsh}/_waybill
-        waybill completions fish | cmp - fish/vendor_completions.d/waybill.fish
+        ../bin/waybill completions bash | cmp - bash-completion/completions/waybill
+        ../bin/waybill completions zsh | cmp - zsh/{of_zsh}/_waybill
+        ../bin/waybill completions fish | cmp - fish/vendor_completions.d/waybill.fish
         zgrep Kafka man/man1/waybill.1.gz
         zgrep wait man/man1/waybill-file-send.1.gz"
     ));
