@@ -13,6 +13,15 @@ use waybill_compat_tests::wire::{self, Producer, Wire};
 use waybill_compat_tests::{binary, contracts, http, transactions, turn};
 
 const CARD: &str = "4111 1111 1111 1111";
+const WITH_FLOATS: &str = r#"
+    mod waybill;
+    waybill::export!(check);
+    fn check(record: &waybill::Record) -> Result<(), String> {
+        record.key().filter(|key| is_cheap(key)).map(drop).ok_or("too dear".into())
+    }
+    fn is_cheap(price: &[u8]) -> bool {
+        String::from_utf8_lossy(price).parse::<f64>().unwrap_or(0.0) < 9.99
+    }"#;
 const POLICY_VIOLATION: i16 = 44;
 /// Noon in UTC on a Monday that is still to come, since 1970: nodes refuse records that are dated ahead of their clock.
 static MONDAY_NOON: LazyLock<Duration> = LazyLock::new(|| {
@@ -43,6 +52,7 @@ fn a_new_contract_passes_its_cases_and_mistakes_are_explained() {
     fails(&["test", "règles 1/src/lib.rs"], "not a WebAssembly module");
     for (case, words) in [
         ("hook = 'check'; expect = 'allow'", "expected allow"),
+        ("hook = 'check'; expect = 'allow'; time = 2030-01-07T12:00:00+00:00", "expected allow"),
         ("hook = 'check'; expect = 'deny'; expect_reason = 'late'", "expected a reason with \"late\""),
         ("hook = 'check'; expect = 'allow'; key = [97]; expect_key = 'b'", "got b\"a\""),
         ("hook = 'on_fetch'; expect = 'allow'", "does not export `on_fetch`"),
@@ -54,6 +64,8 @@ fn a_new_contract_passes_its_cases_and_mistakes_are_explained() {
         write("cases.toml", &format!("\u{feff}[[case]]; {case}; ").replace("; ", "\r\n"));
         fails(&["test", "règles 1/règles 1.wasm"], words);
     }
+    write("src/lib.rs", WITH_FLOATS);
+    fails(&["test", "règles 1"], "`contract::is_cheap");
     write("src/lib.rs", "fn broken(");
     fails(&["test", "règles 1"], "unclosed delimiter");
 }
@@ -106,6 +118,7 @@ fn the_sender_masks_and_refuses(data: &Data, network: &Network) {
         expected.extend(orders("****").map(|order| order + " trace=7"));
     }
     expect_denial(network, &[&order(1, "4111"), r#"{"item": "book"}"#], "record 1 of the batch: `quantity` is missing");
+    assert!(network.log().contains("`quantity` is missing"), "the log has the reason");
     let refused = try_kcat(&["-b", acme, "-P", "-t", "orders"], b"no JSON");
     assert!(refused.stderr.contains("Policy violation"), "{}", refused.stderr);
 

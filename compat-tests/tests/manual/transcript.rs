@@ -49,7 +49,7 @@ pub fn run(page: &str, shell: impl Fn(&str, &str) -> Command) -> String {
             servers.remove(machine);
             let mut server = shell(machine, &format!("{exports}exec {}", line.trim_end_matches(" &")));
             let server = Running::start(&mut server, logs.path().join(format!("{machine}.log")));
-            server.prints(if is_dev { "Ctrl-C" } else { "Kafka clients are let in" });
+            server.prints(if is_dev { "Ctrl-C" } else { "accepting Kafka clients" });
             servers.insert(machine, server);
         } else {
             let mut attempt = line.clone();

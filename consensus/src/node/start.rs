@@ -59,6 +59,8 @@ pub struct NodeParts {
     /// How many bytes of the global ledger's Raft log accumulate before a snapshot replaces them. A quarter of this is
     /// kept after the snapshot.
     pub metadata_log_bytes: u64,
+    /// See [`preallocate`](waybill_ledger::journal::Options::preallocate).
+    pub preallocate: bool,
 }
 
 /// The default for [`NodeParts::metadata_log_bytes`].
@@ -127,8 +129,19 @@ pub(super) async fn start(parts: NodeParts, segment_bytes: Option<u64>) -> Resul
 }
 
 async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<Node, NodeError> {
-    let NodeParts { identity, genesis, roster, directory, dir, listener, limits, timing, metadata_log_bytes } = parts;
-    let (storage, global, recovery) = Storage::open(&dir, &genesis, &identity, segment_bytes)?;
+    let NodeParts {
+        identity,
+        genesis,
+        roster,
+        directory,
+        dir,
+        listener,
+        limits,
+        timing,
+        metadata_log_bytes,
+        preallocate,
+    } = parts;
+    let (storage, global, recovery) = Storage::open(&dir, &genesis, &identity, segment_bytes, preallocate)?;
     let organisation = Arc::new(open_organisation(&genesis, &roster, &identity.org)?);
     let (findings, events, load) = (Findings::default(), EventSender::default(), Arc::<Load>::default());
     let (replicas, work) = (Arc::new(Replicas::new(events.clone())), tasks.group());
@@ -157,7 +170,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         liveness: liveness.clone(),
         upgrades: upgrades.clone(),
     };
-    let peers = Peers::start(identity.clone(), directory, listener.clone(), limits, Arc::new(router), &tasks)?;
+    let peers = Peers::start(identity.clone(), directory.clone(), listener.clone(), limits, Arc::new(router), &tasks)?;
     let logs = (storage.journal.clone(), recovery.global, recovery.organisation);
     let groups = Groups::start(&network, &organisation, &dir, logs, metadata_log_bytes, &peers, &tasks).await?;
     groups.register(&services);
@@ -233,6 +246,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         oversight,
         load,
         events,
+        directory,
         findings,
         tasks,
         work,
@@ -253,5 +267,5 @@ async fn watch_group(group: Group, upgrades: Arc<Upgrades>) {
     if upgrades.outdated().is_some() {
         std::future::pending::<()>().await;
     }
-    tracing::error!(%reason, "a Raft group of this node has stopped: so does the node");
+    tracing::error!(%reason, "a Raft group of this node has stopped, so the node is shutting down");
 }

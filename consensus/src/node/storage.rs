@@ -28,12 +28,14 @@ impl Storage {
         genesis: &Arc<Genesis>,
         identity: &Identity,
         segment_bytes: u64,
+        preallocate: bool,
     ) -> Result<(Self, GlobalLedger, Recovery), NodeError> {
         let (archive, global) = open_archive(&dir.join("archive"), genesis)?;
         remove_old_state(&dir.join("state"));
         let failed = |reason| NodeError::State { dir: dir.join("archive"), reason };
         let applied = applied_by_stream(applied_heights(&archive).map_err(|error| failed(error.to_string()))?);
-        let (journal, recovery) = recovery::open_journal(&dir.join("journal"), identity, &applied, segment_bytes)?;
+        let (journal, recovery) =
+            recovery::open_journal(&dir.join("journal"), identity, &applied, segment_bytes, preallocate)?;
         Ok((Storage { journal, archive }, global, recovery))
     }
 
@@ -64,7 +66,7 @@ fn open_archive(dir: &Path, genesis: &Arc<Genesis>) -> Result<(Archive, GlobalLe
         Err(StoreError::NewerRules(rules)) => Err(NodeError::Outdated(rules)),
         Err(error @ (StoreError::Archive(TableError::Damaged { .. }) | StoreError::Corrupt { .. })) => {
             let aside = derived::put_aside(dir).map_err(|error| failed(error.to_string()))?;
-            tracing::error!(%error, dir = %dir.display(), aside = %aside.display(), "derived state put aside, rebuilding it");
+            tracing::error!(%error, dir = %dir.display(), aside = %aside.display(), "derived state moved aside, rebuilding it");
             open().map_err(|error| failed(error.to_string()))
         }
         Err(error) => Err(failed(error.to_string())),

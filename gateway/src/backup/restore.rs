@@ -173,6 +173,7 @@ async fn start(directory: &Directory, prepared: Prepared, port: Port) -> Result<
         limits: Default::default(),
         timing: Default::default(),
         metadata_log_bytes: directory.settings().metadata_log_bytes,
+        preallocate: true,
     });
     Ok((node.await?, identity))
 }
@@ -377,7 +378,7 @@ impl Running<'_> {
             }
             if let Some((first, last)) = offsets.clone().map(|offsets| offsets.into_inner()) {
                 lines.insert(format!(
-                    "{name}: {lost} batch(es) within offsets {first} to {last} are LOST. `waybill payload lost` lets consumers pass them."
+                    "{name}: {lost} batch(es) within offsets {first} to {last} are LOST. `waybill payload lost` lets consumers skip them."
                 ));
             }
         }

@@ -48,7 +48,7 @@ impl Inviter {
         let Inviter { network: Hex(network), node: Hex(entry) } = self;
         let (is_ours, is_core) = (org == entry.org, role == Role::Core);
         if is_ours && is_core {
-            return Err(format!("a further node has the role of {org}: leave out --core, or see `waybill role`"));
+            return Err(format!("an additional node has the role of {org}: leave out --core, or see `waybill role`"));
         }
         let pin = Pin::new(NetworkId(*network), &entry.key);
         let code = Code::generate(pin, dialled(entry, &org)?).ok_or("the system's random number generator failed")?;
@@ -108,7 +108,7 @@ impl Order for InvitationOrder {
 fn order(broker: &Broker, session: &Session, order: InvitationOrder) -> Result<String, String> {
     match order {
         InvitationOrder::Issue { signature: None, .. } if session.is_operator() => {
-            Err("inviting takes the node's keys, or a super user's login".into())
+            Err("inviting requires the node's keys, or a super user's login".into())
         }
         InvitationOrder::Issue { invitation, signature } => issue(broker, invitation.0, signature.map(|it| it.0)),
         InvitationOrder::Withdraw { organisation } => {
@@ -140,7 +140,7 @@ fn issue(broker: &Broker, invitation: Invitation, signature: Option<Signature>) 
 
 fn check_newcomer(broker: &Broker, roster: &Roster, Invitation { org, role, .. }: &Invitation) -> Result<(), String> {
     if roster.part(org).is_some() {
-        return Err(format!("{org} is in the network already. It invites its further nodes itself"));
+        return Err(format!("{org} is in the network already. It must invite its own additional nodes"));
     }
     if broker.proposals.pending().iter().any(|pending| pending.filed.proposal.subject() == org) {
         return Err(format!("{org} has asked to join already, and waits for approval: see `waybill status`"));
@@ -167,7 +167,7 @@ fn withdraw(broker: &Broker, org: &OrgId) -> Result<String, String> {
     applied.iter().try_for_each(|pending| proposals.decline(&pending.filed.id))?;
     match (withdrawn.is_empty(), applied.is_empty()) {
         (true, _) if roster.part(org).is_some() && *org != ledgers.org => {
-            Err(format!("{org} has joined already: `waybill remove {org}` takes it out again"))
+            Err(format!("{org} has joined already: `waybill remove {org}` removes it"))
         }
         (true, _) => Err(format!("this node has no open invitation for {org}")),
         (false, true) => Ok(format!("The invitation of {org} is withdrawn.")),

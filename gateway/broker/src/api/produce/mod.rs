@@ -107,7 +107,10 @@ pub async fn begin(
                         (&mut start, arrived_at),
                     );
                     timeout_at(deadline.max(arrived_at + TAKE_TIMEOUT_MIN), taking).await.unwrap_or_else(|_| {
-                        Err(Refused::because(Refusal::QuorumUnavailable, "the batch was not taken within the time-out"))
+                        Err(Refused::because(
+                            Refusal::QuorumUnavailable,
+                            "the batch was not accepted within the time-out",
+                        ))
                     })
                 }
                 Err(refused) => Err(refused.clone()),
@@ -250,8 +253,15 @@ async fn take(
         Some(module) => {
             let (user, count) =
                 (session.context.principal.logged_in(), |series, tally| session.detection().add(series, tally));
-            let preparing =
-                contracts::payloads::prepare(&exchange.ledgers, &partition, module, user, canonical, &count);
+            let preparing = contracts::payloads::prepare(
+                &exchange.ledgers,
+                &exchange.denials,
+                &partition,
+                module,
+                user,
+                canonical,
+                &count,
+            );
             let (canonical, declared) = Box::pin(preparing).await?;
             (canonical, Some(declared))
         }
