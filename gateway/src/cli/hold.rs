@@ -24,7 +24,7 @@ enum HoldCommand {
     Place {
         #[command(flatten)]
         target: Target,
-        /// What to pause: pulls, writes or both. Pulls can be held only on a topic with waybill.pull=lazy.
+        /// What to pause: pulls, writes or both. Pulls can be put on hold only on a topic with waybill.pull=lazy.
         #[arg(long, value_name = "WHAT", default_value = "pulls")]
         pause: HoldScope,
     },

@@ -27,6 +27,7 @@ mod manual;
 mod network;
 mod node;
 mod output;
+mod password;
 mod payload;
 mod receipt;
 #[cfg(test)]
@@ -94,6 +95,10 @@ enum Command {
     File(file::FileArguments),
     /// Manage the access keys of the S3 endpoint.
     S3(s3::S3Arguments),
+    /// Create a user or change their password, for Kafka clients and the web page.
+    ///
+    /// The password is asked for, or read from standard input. It is sent to the node, so use TLS from another machine.
+    Password(password::Arguments),
     /// Grant and revoke access to topics; list, offer, request, approve and decline it.
     Access(access::AccessArguments),
     /// List failed checks and unusual behaviour; mark an alert as expected.
@@ -496,6 +501,7 @@ pub fn run() -> ExitCode {
         Command::Keys(command) => keys::run(command),
         Command::Alerts(arguments) => alerts::run(arguments),
         Command::File(arguments) => file::run(arguments),
+        Command::Password(arguments) => password::run(arguments),
         Command::S3(arguments) => s3::run(arguments),
         Command::Hold(arguments) => hold::run(arguments),
         Command::Contract(command) => contract::run(command),

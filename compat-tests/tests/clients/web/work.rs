@@ -8,7 +8,7 @@ use waybill_compat_tests::browser::Browser;
 use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{self, commit, committed, create_topic, produce_texts, read_all, topic_setting};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{turn, wire};
+use waybill_compat_tests::{command, turn};
 
 use super::PASSWORD;
 use super::client::Door;
@@ -21,7 +21,10 @@ fn an_operator_runs_an_exchange_from_the_page() {
     acme.kill();
     let web = Door::add_to(&acme.path("node/node.toml")).address;
     acme.start();
-    wire::set_password(&acme.kafka(), "root", Some(PASSWORD));
+    let set = |typed: &str| command::run(&mut acme.command("password root"), typed.as_bytes(), LIMIT);
+    assert!(set("\n").stderr.contains("the password is empty"));
+    acme.refuses("password root --delete", "no such user");
+    set(&format!("\u{feff}{PASSWORD}\r\n")).expect_success("the first password");
     let browser = Browser::start();
     browser.sign_in(&web, "root", PASSWORD);
 

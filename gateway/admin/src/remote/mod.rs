@@ -9,6 +9,7 @@
 mod call;
 pub mod files;
 pub mod keys;
+pub mod passwords;
 pub mod receipts;
 mod stall;
 
@@ -54,6 +55,7 @@ fn route(head: Parts, call: Call, operators: &UserRoutes) -> BoxFuture<'static, 
         keys::Create::PATH => call.answer(keys::create),
         keys::List::PATH => call.answer(keys::list),
         keys::Revoke::PATH => call.answer(keys::revoke),
+        passwords::SetPassword::PATH => call.answer(passwords::set),
         files::Prepare::PATH => call.answer(files::sending::prepare),
         files::Put::PATH => Box::pin(files::sending::put(call)),
         files::Begin::PATH => call.answer(files::sending::begin),

@@ -1,4 +1,4 @@
-//! What Kafka's admin tools do, for the web page. Each change runs the code of its Kafka request, and so has the same
+//! What Kafka's admin tools do, for the web page and commands. Each change runs the code of its Kafka request, and so has the same
 //! permissions, checks and line in the audit log.
 
 use super::create_acls::TIMEOUT;
@@ -169,6 +169,9 @@ async fn set_password(
 ) -> Result<(), Failure> {
     session.count(None, Signal::KeyChanges, 1);
     session.cluster(AclOperation::Alter)?;
+    if password.as_ref().is_some_and(String::is_empty) {
+        return Err(Failure::new(Refusal::UnacceptableCredential, "the password is empty"));
+    }
     let mut request = AlterUserScramCredentialsRequest::default();
     for mechanism in ScramMechanism::ALL {
         let (name, number) = (user.clone().into(), mechanism as i8);

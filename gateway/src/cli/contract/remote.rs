@@ -96,17 +96,9 @@ pub(in crate::cli) fn run(command: RemoteCommand) -> Result<(), Reason> {
 
 fn decide(decision: Decision, release: bool) -> Result<(), Reason> {
     let Decision { topic, partition, offsets: (first, last), reason, user, node } = decision;
-    let password = user.as_ref().map(|_| password()).transpose()?.unwrap_or_default();
+    let password = user.as_ref().map(|_| crate::cli::password::read("Password")).transpose()?.unwrap_or_default();
     let reason = reason.unwrap_or_default();
     order(&node, Deciding::PATH, &Deciding { topic, partition, first, last, release, reason, user, password })
-}
-
-fn password() -> Result<String, Reason> {
-    let input = std::io::stdin();
-    // Refuse a terminal, which would echo the password.
-    let line = if std::io::IsTerminal::is_terminal(&input) { None } else { input.lines().next() };
-    let line = line.ok_or("--user needs the password on standard input: pipe it in, or add `< FILE`")?;
-    Ok(line.map_err(|error| format!("the password cannot be read: {error}"))?.trim_start_matches('\u{feff}').to_owned())
 }
 
 fn show(node: &NodeArguments, path: &str, json: bool) -> Result<(), Reason> {

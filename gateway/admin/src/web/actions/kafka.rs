@@ -56,7 +56,6 @@ fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), String> {
             (AdminChange::ResetOffsets(group.into(), place, to), format!("Reset the offsets of {group} in {topic}."))
         }
         DELETE_GROUP => (AdminChange::DeleteGroup(group.into()), format!("Deleted the group {group}.")),
-        SET_PASSWORD if form.text("password").is_empty() => return Err("The password is empty.".into()),
         SET_PASSWORD => {
             let (user, password) = (user.trim().trim_start_matches("User:"), form.text("password").to_owned());
             (AdminChange::SetPassword(user.into(), Some(password)), format!("Set the password of {user}."))

@@ -1,0 +1,31 @@
+//! `waybill password`, with the permissions of Kafka's AlterUserScramCredentials.
+
+use super::Question;
+use super::call::Call;
+use crate::reply::Refused;
+use serde::{Deserialize, Serialize};
+use waybill_broker::api::direct::{AdminChange, apply};
+use waybill_ledger::organisation::AclOperation;
+
+/// Creates, changes or deletes a user.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetPassword {
+    /// Without `User:`.
+    pub user: String,
+    /// None deletes the user.
+    pub password: Option<String>,
+}
+
+impl Question for SetPassword {
+    const PATH: &'static str = "/v1/passwords";
+    type Answer = ();
+}
+
+pub(super) async fn set(
+    Call { broker, session, .. }: Call,
+    SetPassword { user, password }: SetPassword,
+) -> Result<(), Refused> {
+    session.cluster(AclOperation::Alter).map_err(Refused::denied)?;
+    apply(&broker, &session, AdminChange::SetPassword(user, password)).await.map_err(Refused::conflict)
+}

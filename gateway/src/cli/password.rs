@@ -1,0 +1,43 @@
+//! `waybill password`, and how commands ask for one.
+
+use super::remote::UserArguments;
+use super::{Reason, runtime, say};
+use console::Term;
+use std::io::{IsTerminal, stdin};
+use waybill_admin::remote::passwords::SetPassword;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// The user's name.
+    user: String,
+    /// Delete the user instead. Their ACLs remain.
+    #[arg(long)]
+    delete: bool,
+    #[command(flatten)]
+    login: UserArguments,
+}
+
+pub(super) fn run(Arguments { user, delete, login }: Arguments) -> Result<(), Reason> {
+    let user = user.strip_prefix("User:").unwrap_or(&user);
+    let password = (!delete).then(|| read(&format!("New password of {user}"))).transpose()?;
+    if !delete && stdin().is_terminal() && password != Some(read("Again")?) {
+        return Err("the passwords differ: nothing was changed".into());
+    }
+    let (question, runtime) = (SetPassword { user: user.to_owned(), password }, runtime()?);
+    let mut remote = runtime.block_on(login.connect())?;
+    runtime.block_on(remote.ask(&question))?;
+    say(format_args!("{} {user}.", if delete { "Deleted the user" } else { "Set the password of" }))
+}
+
+/// Asks at a terminal, without an echo. Otherwise it is the first line of standard input.
+pub(super) fn read(prompt: &str) -> Result<String, Reason> {
+    let terminal = Term::stderr();
+    let line = match stdin().is_terminal() {
+        true => terminal
+            .is_term()
+            .then(|| terminal.write_str(&format!("{prompt}: ")).and_then(|()| terminal.read_secure_line())),
+        false => stdin().lines().next(),
+    };
+    let line = line.ok_or("this needs the password on standard input: pipe it in, or add `< FILE`")?;
+    Ok(line.map_err(|error| format!("the password cannot be read: {error}"))?.trim_start_matches('\u{feff}').to_owned())
+}
