@@ -367,7 +367,9 @@ fn pair(
     }
     let one = |(protocol, bind): &(SecurityProtocol, Address)| {
         let advertised = told.iter().find(|(known, _)| known == protocol).map(|(_, address)| address.clone());
-        let advertised = advertised.filter(|address| !["0.0.0.0", "[::]", "::"].contains(&address.host.as_str()));
+        let lacking = || ("advertised.listeners", format!("lacks {protocol}: list every listener there"));
+        let advertised = Some(advertised.ok_or_else(lacking)?)
+            .filter(|address| !["0.0.0.0", "[::]", "::"].contains(&address.host.as_str()));
         let missing =
             || format!("does not say where clients reach {protocol}: {} is not an address to connect to", bind.host);
         let advertised = advertised.ok_or_else(|| ("advertised.listeners", missing()))?;

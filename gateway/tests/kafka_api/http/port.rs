@@ -16,6 +16,14 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 
 #[test]
+fn the_manual_has_every_route() {
+    let manual = include_str!("../../../../docs/reference/http-api.md");
+    for route in routes() {
+        assert!(manual.contains(&format!("| `{} {}` |", route.method, route.path)), "{} {}", route.method, route.path);
+    }
+}
+
+#[test]
 fn queries_are_answered() {
     let (port, mut client) = (network().acme.http, Client::connect(acme()));
     assert_eq!(create(&mut client, creatable("http-queries")).error_code, 0);

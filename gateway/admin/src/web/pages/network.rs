@@ -84,15 +84,15 @@ fn nodes(visit: &Visit) -> Markup {
             (false, true) => badge(Tone::Good, "connected"),
             (false, false) => badge(Tone::Bad, "not connected"),
         };
-        let entry = visit.system.roster().node(peer.node);
+        let entry = visit.ledgers().consensus.directory().node(peer.node);
         let cells = [
             html! { "Node " (peer.node.0) },
             text(&peer.org),
             link,
             text(peer.release.as_deref().unwrap_or("unknown")),
             text(peer.clock_offset_ms.map_or("unknown".into(), |offset| format!("{offset:+} ms"))),
-            text(entry.map_or("", |entry| shown(&entry.peer_address))),
-            text(entry.and_then(|entry| entry.connector_address.as_deref()).map_or("none", shown)),
+            text(entry.as_ref().map_or("", |entry| shown(&entry.peer_address))),
+            text(entry.as_ref().and_then(|entry| entry.connector_address.as_deref()).map_or("none", shown)),
         ];
         (peer.node.0.to_string(), cells)
     })

@@ -76,7 +76,7 @@ fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
             Ok(())
         })
     };
-    exported.map_err(|error| format!("There is no receipt: {error}."))?;
+    exported.map_err(|error| format!("There is no receipt: {error}.").replace(&id.to_string(), &named.name))?;
     // The ledger allows only letters, digits and `._-` in its names of topics.
     Ok((format!("{}-{partition}-{offset}.receipt", named.topic.name), bytes))
 }
