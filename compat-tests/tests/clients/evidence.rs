@@ -148,7 +148,7 @@ fn a_witness_without_the_payload_tells_the_same_story() {
         }
     }
     let caught = |arguments: &[&str]| network.ask(&[&["audit", "--evidence"], arguments].concat());
-    let none = "no replica is proved to have signed conflicting messages\n";
+    let none = "no replica is proved to have signed two contents for one place\n";
     for of in [&[][..], &["--topic", "orders", "--partition", "0"], &["--topic", "__system"]] {
         assert_eq!(caught(of).expect_success("audit --evidence").text(), none, "{of:?}");
     }

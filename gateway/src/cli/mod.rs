@@ -374,7 +374,7 @@ struct DevArguments {
     #[arg(long)]
     secure: bool,
     /// Create a user, or set a user's password. May be repeated. The password is visible in the process list, so set
-    /// real ones with kafka-configs.
+    /// real ones with `waybill password`.
     #[arg(long, value_name = "ORG:NAME:PASSWORD", requires = "secure")]
     user: Vec<String>,
     /// Send an organisation's events to this URL, signed with the secret in DATA_DIR/ORG/webhook.secret. May be repeated for other

@@ -41,7 +41,7 @@ pub(super) fn create(arguments: super::CreateArguments) -> Result<(), Reason> {
     if let [only] = &system.members[..] {
         println!(
             "Node {} of {} alone orders the network's topics, permissions and members. While it is off nothing new can be shared, and if \
-             its disk is lost the network must be founded again. Two nodes at each organisation avoid that. With `default.ordering = \"auto\"` \
+             its disk is lost the system ledger must be founded anew. Two nodes at each organisation avoid that. With `default.ordering = \"auto\"` \
              in node.toml, private topics do not need it.",
             only.node, only.org
         );

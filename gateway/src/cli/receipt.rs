@@ -48,7 +48,7 @@ pub(super) struct ExportArguments {
     /// Up to and including this offset.
     #[arg(long, value_name = "OFFSET")]
     to: Option<u64>,
-    /// For one offset: 1 is text, 2 is binary and smaller. The default is 2, or 1 while the network follows rules 0.1.
+    /// For one offset: 1 is text, 2 is binary and smaller. The default is the newest that every node can read.
     #[arg(long, requires = "offset", conflicts_with_all = ["from", "to"], value_parser = ["1", "2"])]
     format: Option<String>,
     /// Show only the deliveries to this organisation, and leave out those to other readers.

@@ -110,7 +110,8 @@ pub fn write_evidence_table(
         writeln!(out, "{:<24} {:>17}  {:<24}  {first} and {second}, reported by {}", "", "", "", row.reporter)?;
     }
     if count == 0 {
-        writeln!(out, "no replica is proved to have signed conflicting messages")?;
+        // Scripts take this exact line for the all-clear.
+        writeln!(out, "no replica is proved to have signed two contents for one place")?;
     }
     Ok(count)
 }

@@ -264,7 +264,7 @@ fn evidence_is_told_by_topic_and_partition_and_there_may_be_none() {
     assert!(matches!(evidence(&global, &beyond).err(), Some(AuditError::UnknownPartition { .. })));
     let (system, orders) = story(&four());
     let (count, table) = evidence_table(&self::global(&[&system, &orders]), &EvidenceQuery::default());
-    assert_eq!((count, table.as_str()), (0, "no replica is proved to have signed conflicting messages\n"));
+    assert_eq!((count, table.as_str()), (0, "no replica is proved to have signed two contents for one place\n"));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use waybill_compat_tests::librdkafka::{
-    COMPACTED_AT_ONCE, create_shared_topic, group_consumer, keyed, produce_texts, produce_together, text,
+    COMPACTED_AT_ONCE, Record, create_shared_topic, group_consumer, keyed, produce_texts, produce_together, text,
 };
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -47,7 +47,7 @@ fn a_user_browses_what_a_consumer_would_get() {
     let organisations = Organisations::with_three_nodes_at_acme();
     let door = Door::add_to(&organisations.config("acme-2"));
     let mut nodes = organisations.start();
-    let (acme, globex) = (&organisations.kafka("acme-2"), &organisations.kafka("globex"));
+    let acme = &organisations.kafka("acme-2");
     wire::set_password(acme, "bob", Some(PASSWORD));
     let bob = Reader { cookie: door.sign_in("bob").0, door };
 
@@ -56,7 +56,6 @@ fn a_user_browses_what_a_consumer_would_get() {
     a_lazy_topic_is_pulled_only_after_a_warning(&organisations, &bob);
     every_node_knows_the_members_of_a_group(&organisations);
 
-    produce_texts(globex, "lazy", &["second"]);
     let agreed = consent(&bob.reads("lazy&from=1", "Pull and show"));
     take(&mut nodes, "globex").kill();
     assert!(bob.page(&agreed).contains("their sender does not serve them now"));
@@ -75,10 +74,11 @@ fn a_sealed_batch_comes_a_page_at_a_time(organisations: &Organisations, bob: &Re
         globex,
         "sealed",
         &[("compression.type", "lz4")],
-        &Vec::from_iter(values.iter().map(|it| text(it))),
+        &Vec::from_iter(values.iter().zip(1..).map(|(it, second)| Record { timestamp_ms: 1000 * second, ..text(it) })),
     );
     bob.sees("sealed", &values[25..]);
-    bob.sees("sealed&from=2001-01-01", &values[..20]);
+    bob.sees("sealed&before=25", &values[5..25]);
+    bob.sees("sealed&from=1970-01-01T00:00:31Z", &values[30..]);
     bob.sees("sealed&from=7", &values[7..27]);
     assert!(bob.page("sealed&from=7").contains("from=27\">Newer"));
     for (query, answer) in
@@ -107,10 +107,22 @@ fn removed_and_uncommitted_records_are_left_out(organisations: &Organisations, b
     transactions::commit(&producer);
     transactions::begin_with(&producer, &["payments"], "open");
     bob.sees("payments", &["erased", "committed"]);
-    let erase = "payload erase --topic payments --partition 0 --offsets 0 --reason asked --node".split(' ');
-    organisations.waybill(&Vec::from_iter(erase.chain([&*organisations.http("globex")])));
+    let erase = |what: &str| {
+        let line = format!(
+            "payload erase --topic {what} --partition 0 --reason asked --node {}",
+            organisations.http("globex")
+        );
+        organisations.waybill(&Vec::from_iter(line.split(' ')));
+    };
+    erase("payments --offsets 0");
     bob.sees("payments", &["committed"]);
     bob.sees("compacted", &["k", "new"]);
+
+    create_shared_topic(globex, "gap", 1, &[]);
+    produce_texts(globex, "gap", &["kept"]);
+    produce_texts(globex, "gap", &["erased"; 50]);
+    erase("gap --offsets 1-50");
+    bob.sees("gap", &["kept"]);
 }
 
 fn a_lazy_topic_is_pulled_only_after_a_warning(organisations: &Organisations, bob: &Reader) {
@@ -121,10 +133,16 @@ fn a_lazy_topic_is_pulled_only_after_a_warning(organisations: &Organisations, bo
     let elsewhere = bob.door.get(&format!("/ui/records?topic={agreed}"), &bob.door.sign_in("bob").0);
     assert!(elsewhere.contains("Pull and show") && !elsewhere.contains("<pre>"), "{elsewhere}");
     let story = || http::get(&organisations.http("globex"), "/v1/audit/lazy").unwrap().1;
-    assert!(!story().contains("retrieved"));
+    let (cookie, token) = bob.door.sign_in("bob");
+    bob.door.post("/ui/groups/reset", &cookie, &format!("group=late&topic=lazy&to=2001-01-01&token={token}"));
+    let reset = bob.door.get("/", &cookie);
+    assert!(reset.contains("Reset the offsets") || reset.contains("coordinates the groups"), "{reset}");
+    assert!(!story().contains("retrieved") && bob.page("lazy").contains("pulls 1 batch"));
     bob.sees(&agreed, &["first"]);
     eventually("the delivery is on the ledger", LIMIT, || story().contains("retrieved").then_some(()));
     bob.sees("lazy", &["first"]);
+    produce_texts(globex, "lazy", &["second"]);
+    bob.reads(&agreed, "pulls 1 batch");
 }
 
 fn every_node_knows_the_members_of_a_group(organisations: &Organisations) {

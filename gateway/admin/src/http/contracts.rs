@@ -196,7 +196,8 @@ pub(super) async fn holds(call: Call) -> Reply {
 
 fn table(held: &[Held]) -> String {
     if held.is_empty() {
-        return "no batches are quarantined\n".into();
+        // Scripts take this exact line for the all-clear.
+        return "nothing is held\n".into();
     }
     let mut out = format!("{:<9} {:<16} {:<16} {:<24}  REASON\n", "PARTITION", "OFFSETS", "SENDER", "DEADLINE (UTC)");
     for Held { partition, first, last, sender, deadline, reason } in held {

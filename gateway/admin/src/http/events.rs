@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::http::header::CACHE_CONTROL;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use futures_util::{StreamExt, stream};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -55,7 +55,7 @@ impl Asked {
 pub(super) async fn stream(call: Call) -> Reply {
     let asked = Asked::parse(call.query(), &call.head.headers);
     let Asked { filter, from_start, after } = asked.map_err(Refused::bad_request)?;
-    let (naming, connection) = (call.port.broker.naming.clone(), call.connection);
+    let (is_insider, naming, connection) = (call.is_insider(), call.port.broker.naming.clone(), call.connection);
     let Ok(slot) = call.port.streams.clone().try_acquire_owned() else {
         let reason = format!(
             "this node serves {STREAMS_MAX} streams already: try later, or read the topic {}",
@@ -78,7 +78,7 @@ pub(super) async fn stream(call: Call) -> Reply {
         let (_slot, mut chunk) = (slot, keep_alive(last));
         while chunks.send_timeout(chunk, STALLED_AFTER).await.is_ok() {
             let next = tokio::select! {
-                next = tokio::time::timeout(KEEP_ALIVE_EVERY, next_chunk(&naming, &filter, &mut last)) => next,
+                next = tokio::time::timeout(KEEP_ALIVE_EVERY, next_chunk(&naming, &filter, is_insider, &mut last)) => next,
                 () = chunks.closed() => return,
             };
             chunk = next.unwrap_or_else(|_| keep_alive(last));
@@ -98,12 +98,12 @@ fn keep_alive(last: EventId) -> String {
 }
 
 /// Waits for events after `last` that match the filter. Cancel-safe.
-async fn next_chunk(naming: &Naming, filter: &Filter, last: &mut EventId) -> String {
+async fn next_chunk(naming: &Naming, filter: &Filter, is_insider: bool, last: &mut EventId) -> String {
     let ledgers = &naming.ledgers;
     loop {
         events::wait_for(ledgers, |log| (*last != EventId::new(log, log.end() - 1)).then_some(())).await;
         let filter = filter.resolved(&naming.names());
-        let chunk = ledgers.organisation().events(|log| read(log, &filter, last, ledgers.now_ms()));
+        let chunk = ledgers.organisation().events(|log| read(log, &filter, is_insider, last, ledgers.now_ms()));
         if !chunk.is_empty() {
             return chunk;
         }
@@ -111,7 +111,7 @@ async fn next_chunk(naming: &Naming, filter: &Filter, last: &mut EventId) -> Str
     }
 }
 
-fn read(log: &EventLog, filter: &Filter, last: &mut EventId, now_ms: u64) -> String {
+fn read(log: &EventLog, filter: &Filter, is_insider: bool, last: &mut EventId, now_ms: u64) -> String {
     let message = |id, event: &Event| format!("id: {id}\ndata: {}\n\n", to_json(id, event));
     let next = last.offset + 1;
     let gap = if Some(last.started_ms) != log.started_ms() || next > log.end() {
@@ -128,8 +128,30 @@ fn read(log: &EventLog, filter: &Filter, last: &mut EventId, now_ms: u64) -> Str
     for (offset, event) in log.read(last.offset + 1).take(EVENTS_PER_CHUNK) {
         last.offset = offset;
         if filter.matches(event) {
-            chunk += &message(*last, event);
+            let redacted = if is_insider { None } else { redact(event) };
+            chunk += &message(*last, redacted.as_ref().unwrap_or(event));
         }
     }
     chunk
+}
+
+/// A hook that sees records may quote them in its reason, and other machines reach this port without a login.
+fn redact(event: &Event) -> Option<Event> {
+    let mut data: Value = (event.kind == "denied").then(|| serde_json::from_str(&event.data).ok())??;
+    data.get("hook")?;
+    data["reason"] = "see the node's log".into();
+    Some(Event { data: data.to_string(), ..event.clone() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_reasons_that_may_quote_a_record_are_redacted() {
+        let denied = |data: Value| redact(&Event { kind: "denied".into(), data: data.to_string(), ..Event::default() });
+        let redacted = denied(json!({"reason": "card 4111", "hook": "check", "count": 2})).unwrap().data;
+        assert!(!redacted.contains("4111") && redacted.contains(r#""count":2"#), "{redacted}");
+        assert_eq!(denied(json!({"reason": "outside office hours"})), None);
+    }
 }

@@ -50,7 +50,8 @@ fn rows(ledgers: &Ledgers) -> Result<Vec<Row>, String> {
 
 fn table(rows: &[Row]) -> String {
     if rows.is_empty() {
-        return "no partner is on hold\n".into();
+        // Scripts take this exact line for the all-clear.
+        return "no partner is held\n".into();
     }
     let mut out = format!("{:<24} {:<16} {:<6}  {:<24}  REASON\n", "TOPIC", "PARTNER", "PAUSED", "SINCE (UTC)");
     for Row { topic, owner, partner, paused, since, reason, partitions } in rows {

@@ -123,10 +123,7 @@ impl Site {
         let loaded = match uri.path() {
             "/ui/topic" => Loaded::Files(Box::pin(files::load(&self.broker, &viewer, &query)).await),
             "/ui/groups" | "/ui/group" => Loaded::Groups(Box::pin(groups::load(&self.broker)).await),
-            records::PATH => {
-                let _turn = self.browsing.acquire().await;
-                Loaded::Records(Box::pin(records::load(&self.broker, &viewer, &query)).await)
-            }
+            records::PATH => Loaded::Records(Box::pin(records::load(self, &viewer, &query)).await),
             files::RECEIPT => {
                 let download = Box::pin(files::receipt(&self.broker, &viewer, &query)).await;
                 return download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason));

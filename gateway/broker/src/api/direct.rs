@@ -8,6 +8,7 @@ use crate::access::Session;
 use crate::access::rules::Rule;
 use crate::audit::Change;
 use crate::broker::Broker;
+use crate::exchange::deliver::internal;
 use crate::observe::detector::Signal;
 use crate::security::salt_anew;
 use kafka_protocol::ResponseError;
@@ -56,7 +57,8 @@ pub enum AdminChange {
 pub enum Position {
     /// At this offset, or the nearest that exists.
     Offset(Offset),
-    /// At the first record of this time or later, in milliseconds since 1970; otherwise at the end.
+    /// At the first record of this time or later, in milliseconds since 1970; otherwise at the end. On a lazy topic, at
+    /// the start of its batch.
     Time(i64),
 }
 
@@ -120,7 +122,8 @@ async fn reset_offsets(
     to: Position,
 ) -> Result<(), Failure> {
     session.known_group(&group, AclOperation::Read)?;
-    let count = session.topic(&topic, AclOperation::Read)?.topic.partitions.len() as i32;
+    let named = session.topic(&topic, AclOperation::Read)?;
+    let count = named.topic.partitions.len() as i32;
     let (indices, name) = (only.map_or(0..=count - 1, |only| only..=only), TopicName(topic.clone().into()));
     let list = |timestamp| list(broker, session, &name, indices.clone(), timestamp);
     let ends = list(list_offsets::LATEST).await?;
@@ -128,6 +131,15 @@ async fn reset_offsets(
         Position::Offset(offset) => {
             let starts = list(list_offsets::EARLIEST).await?.into_iter();
             starts.zip(ends).map(|(start, end)| offset.min(end).max(start)).collect()
+        }
+        // Finding the record would pull its batch, and sign for it.
+        Position::Time(ms) if named.topic.is_lazy() => {
+            let batch_start = |(index, end): (i32, Offset)| {
+                let reader = broker.exchange.partition(&named, index)?.replica.reader.clone();
+                let found = reader.entry_for_timestamp(ms).map_err(internal)?;
+                Ok(found.map_or(end, |entry| entry.base_offset.max(reader.log_start_offset()).min(end)))
+            };
+            indices.clone().zip(ends).map(batch_start).collect::<Result<_, Refusal>>()?
         }
         Position::Time(ms) => {
             list(ms).await?.into_iter().zip(ends).map(|(found, end)| if found < 0 { end } else { found }).collect()

@@ -56,12 +56,13 @@ fn end_of_epoch(
 ) -> Result<(i32, i64), Refusal> {
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     let reader = &partition.replica.reader;
+    let may_trail = exchange.may_trail(partition) || exchange.redirects.is_led_elsewhere(partition);
     Ok(match wanted.leader_epoch.cmp(&partition.leader_epoch()) {
         _ if wanted.leader_epoch < 0 => UNDEFINED,
         Ordering::Less => (wanted.leader_epoch, end_of_earlier(reader, wanted.leader_epoch as u32)?),
         // This node may be behind another of ours that the client has read from. Reporting our log end would look like
         // truncation, so report no end.
-        Ordering::Equal if exchange.ledgers.consensus.organisation_size() > 1 && exchange.may_trail(partition) => {
+        Ordering::Equal if exchange.ledgers.consensus.organisation_size() > 1 && may_trail => {
             (wanted.leader_epoch, i64::MAX)
         }
         Ordering::Equal => (wanted.leader_epoch, reader.log_end_offset()),

@@ -8,18 +8,19 @@ use crate::observe::detector::Signal;
 use crate::quotas::Quotas;
 use std::ops::Range;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
+use waybill_ledger::partition::Entry;
 use waybill_ledger::receipt::Record;
 use waybill_node::ledgers::Partition;
 use waybill_node::payloads::with_records;
-use waybill_protocol::batch::{Canonical, HEADER_BYTES, Stamped, read_some};
+use waybill_protocol::batch::{Canonical, HEADER_BYTES, Stamped, first_at_or_after, read_some};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::BoxFuture;
 use waybill_types::Offset;
 
 /// The most records of one window.
-pub const RECORDS_MAX: usize = 20;
+const RECORDS_MAX: usize = 20;
 /// A window ends after so many batches, even if they have no records.
 const ENTRIES_MAX: usize = 2048;
 /// It also ends with the batch that passes this size.
@@ -29,11 +30,11 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 /// Where a window begins.
 #[derive(Clone, Copy, Debug)]
 pub enum Start {
-    /// Shortly before the end of the log.
-    Newest,
+    /// So that it reaches up to this offset, or to the end of the log.
+    Before(Offset),
     /// At this offset, or the nearest that exists.
     Offset(Offset),
-    /// At the first batch that has a record of this time or later, in milliseconds since 1970.
+    /// At the first record of this time or later, in milliseconds since 1970.
     Time(i64),
 }
 
@@ -45,8 +46,19 @@ pub struct Window {
     pub offsets: Range<Offset>,
     /// How many of its batches a lazy topic has left at their senders. Reading pulls them, and signs for them.
     pub unpulled: usize,
+    start: Start,
     topic_name: String,
     partition: Partition,
+}
+
+/// The records of a window.
+pub struct Shown<T> {
+    /// In order.
+    pub records: Vec<T>,
+    /// The offsets that they cover.
+    pub offsets: Range<Offset>,
+    /// For how long the user's quota delays the answer.
+    pub throttle_time: Duration,
 }
 
 impl Window {
@@ -62,7 +74,7 @@ impl Window {
         let (reader, org) = (&partition.replica.reader, &exchange.ledgers.org);
         let log = reader.log_start_offset()..Isolation::ReadCommitted.end(reader);
         let first = match start {
-            Start::Newest => log.end - RECORDS_MAX as Offset,
+            Start::Before(offset) => start_before(&partition, offset.min(log.end))?,
             Start::Offset(offset) => offset,
             Start::Time(ms) => reader.entry_for_timestamp(ms).map_err(internal)?.map_or(log.end, |it| it.base_offset),
         };
@@ -74,7 +86,7 @@ impl Window {
             }
             let size = served_bytes(&entry, &erasures);
             (end, bytes) = (entry.last_offset() + 1, bytes + size);
-            if entry.is_marker() || entry.is_aborted() || size <= HEADER_BYTES {
+            if !shows_records(&entry, size) {
                 continue;
             }
             records += end - entry.base_offset.max(first);
@@ -82,29 +94,38 @@ impl Window {
                 unpulled += usize::from(!reader.receives(entry.base_offset).map_err(internal)?.contains_key(org));
             }
         }
-        Ok(Window { log, offsets: first..end, unpulled, topic_name: topic.to_owned(), partition })
+        Ok(Window { log, offsets: first..end, unpulled, start, topic_name: topic.to_owned(), partition })
     }
 
-    /// What `keep` makes of each record, and the offset at which to go on. Leaves a line in the audit log.
+    /// What `keep` makes of each record. Leaves a line in the audit log.
     pub fn read<'a, T: Send + 'static>(
         &'a self,
         (exchange, quotas): (&'a Exchange, &'a Quotas),
         session: &'a Session,
         keep: fn(Record) -> T,
-    ) -> BoxFuture<'a, Result<(Vec<T>, Offset), Failure>> {
+    ) -> BoxFuture<'a, Result<Shown<T>, Failure>> {
         Box::pin(async move {
             if self.offsets.is_empty() {
-                return Ok((Vec::new(), self.offsets.end));
+                return Ok(Shown { records: Vec::new(), offsets: self.offsets.clone(), throttle_time: Duration::ZERO });
             }
             let change = Change::export("topic", "browse", &self.topic_name).with("first", self.offsets.start);
             let mut begun = session.begin(change.with("partition", self.partition.replica.ledger.partition));
-            let read = async { self.decode(self.fetch(exchange, quotas, session).await?, keep).await }.await;
-            begun.add("last", read.as_ref().ok().map(|(_, next)| next - 1));
-            begun.end(read)
+            let reading = async {
+                let batches = self.fetch(exchange).await?;
+                let bytes = batches.iter().map(Stamped::size_bytes).sum();
+                session.count(Some(self.partition.topic.id), Signal::ReadBytes, bytes as u64);
+                let throttle_time = quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes);
+                let (records, offsets) = self.decode(batches, keep).await?;
+                begun.add("first", offsets.start);
+                begun.add("last", offsets.end - 1);
+                Ok(Shown { records, offsets, throttle_time })
+            };
+            let shown = reading.await;
+            begun.end(shown)
         })
     }
 
-    async fn fetch(&self, exchange: &Exchange, quotas: &Quotas, session: &Session) -> Result<Vec<Stamped>, Refusal> {
+    async fn fetch(&self, exchange: &Exchange) -> Result<Vec<Stamped>, Refusal> {
         let wanted = Wanted {
             offsets: self.offsets.clone(),
             isolation: Isolation::ReadCommitted,
@@ -112,23 +133,18 @@ impl Window {
             batch_count: RECORDS_MAX,
             first_whole: true,
         };
-        let batches = deliver::read(exchange, &self.partition, wanted, Instant::now() + TIMEOUT).await?;
-        let bytes = batches.iter().map(Stamped::size_bytes).sum();
-        session.count(Some(self.partition.topic.id), Signal::ReadBytes, bytes as u64);
-        sleep(quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes)).await;
-        Ok(batches)
+        deliver::read(exchange, &self.partition, wanted, Instant::now() + TIMEOUT).await
     }
 
     async fn decode<T: Send + 'static>(
         &self,
         batches: Vec<Stamped>,
         keep: fn(Record) -> T,
-    ) -> Result<(Vec<T>, Offset), Failure> {
-        let (mut kept, mut next) = (Vec::new(), self.offsets.start);
+    ) -> Result<(Vec<T>, Range<Offset>), Failure> {
+        let (mut kept, mut first, mut next) = (Vec::new(), self.offsets.start, self.offsets.start);
         for batch in batches {
             let header = batch.header();
             if batch.has_records() && !header.is_control() && batch.aborted_from.is_none() {
-                let (from, count) = (next - header.base_offset, RECORDS_MAX - kept.len());
                 let place = move |mut record: Record| {
                     record.offset += header.base_offset;
                     if header.is_log_append_time() {
@@ -138,6 +154,12 @@ impl Window {
                 };
                 let (head, records) = batch.into_parts();
                 let batch = Canonical::from_parts(&head, records).map_err(Refusal::from)?;
+                if let (Start::Time(ms), true, false) = (self.start, kept.is_empty(), header.is_log_append_time())
+                    && let Ok(Some(found)) = with_records(&batch, move |batch| first_at_or_after(batch, ms, 0)).await?
+                {
+                    first = next.max(header.base_offset + Offset::from(found.offset_delta));
+                }
+                let (from, count) = (first - header.base_offset, RECORDS_MAX - kept.len());
                 let read = with_records(&batch, move |batch| read_some(batch, from, count, place)).await?;
                 let unreadable = |error| format!("the batch at offset {} cannot be shown: {error}", header.base_offset);
                 for (offset, record) in read.map_err(|error| Failure::new(Refusal::InvalidRecord, unreadable(error)))? {
@@ -150,6 +172,32 @@ impl Window {
             }
             next = header.base_offset + Offset::from(header.last_offset_delta) + 1;
         }
-        Ok((kept, next))
+        Ok((kept, first..next))
     }
+}
+
+/// Goes back from `end` as far as the limits of one window allow.
+fn start_before(partition: &Partition, end: Offset) -> Result<Offset, Refusal> {
+    let reader = &partition.replica.reader;
+    let (mut first, mut wanted, mut bytes, erasures) = (end, RECORDS_MAX as Offset, 0, reader.erasures());
+    for _ in 0..ENTRIES_MAX {
+        if wanted == 0 || first <= reader.log_start_offset() {
+            break;
+        }
+        let Some(entry) = reader.entry_at(first - 1).map_err(internal)?.filter(|it| it.base_offset < first) else {
+            break;
+        };
+        let size = served_bytes(&entry, &erasures);
+        bytes += size;
+        if bytes > BYTES_MAX && wanted < RECORDS_MAX as Offset {
+            break;
+        }
+        let taken = if shows_records(&entry, size) { wanted.min(first - entry.base_offset) } else { 0 };
+        (first, wanted) = (if taken > 0 { first - taken } else { entry.base_offset }, wanted - taken);
+    }
+    Ok(first)
+}
+
+fn shows_records(entry: &Entry, served_bytes: usize) -> bool {
+    !entry.is_marker() && !entry.is_aborted() && served_bytes > HEADER_BYTES
 }

@@ -63,15 +63,22 @@ impl Redirects {
     /// Whether clients may come from a gateway that is further than this one. For a learner that stays so: they can come much later.
     pub fn may_trail(&self, partition: &Partition) -> bool {
         let (node, ledger) = (&self.ledgers.consensus, partition.replica.ledger);
-        // Clients can hear that this node leads before it does.
-        node.organisation().assignment(ledger).is_some_and(|assignment| assignment.leader != node.id())
-            || has_just_moved(node, ledger)
+        has_just_moved(node, ledger)
             || last_move(node, ledger).is_some() && !partition.replica.progress().borrow().member
+    }
+
+    /// Whether another gateway leads, as far as this one knows. Clients can hear of a move to this node before it does.
+    pub fn is_led_elsewhere(&self, partition: &Partition) -> bool {
+        self.ledgers
+            .organisation()
+            .assignment(partition.replica.ledger)
+            .is_some_and(|it| it.leader != self.ledgers.node)
     }
 
     /// Whether an offset beyond the end has been asked for so long that no other gateway can have shown it.
     pub fn is_out_of_range(&self, partition: &Partition, offset: Offset) -> bool {
-        let patience = if self.may_trail(partition) { TRAILING_CATCH_UP_WITHIN } else { CATCH_UP_WITHIN };
+        let may_trail = self.may_trail(partition) || self.is_led_elsewhere(partition);
+        let patience = if may_trail { TRAILING_CATCH_UP_WITHIN } else { CATCH_UP_WITHIN };
         self.ledgers.consensus.organisation_size() == 1
             || self.beyond_end.elapsed((partition.replica.ledger, offset)) > patience
     }

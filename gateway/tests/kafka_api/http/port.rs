@@ -48,7 +48,7 @@ fn queries_are_answered() {
         ("/v1/access?format=json", 200, JSON, r#""organisation": "acme""#),
         ("/v1/alerts?format=json", 200, "application/x-ndjson", ""),
         ("/v1/alerts?x", 400, TEXT, "the only parameter is format=json"),
-        ("/v1/holds/http-queries", 200, TEXT, "no batches are quarantined"),
+        ("/v1/holds/http-queries", 200, TEXT, "nothing is held"),
         ("/v1/holds/", 404, TEXT, "there is no topic "),
         ("/v1/holds/http%2Dqueries", 404, TEXT, "there is no topic http%2Dqueries"),
         ("/v1/partner-holds?format=json", 200, JSON, "["),

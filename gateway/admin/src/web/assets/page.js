@@ -69,7 +69,8 @@ function show(request, ids) {
   // A change may lead to another page, such as that of a new topic.
   if (new URL(request.responseURL).pathname !== location.pathname) {
     history.pushState(null, "", request.responseURL);
-    addEventListener("popstate", () => location.reload());
+    const { pathname } = location;
+    window.onpopstate = () => location.pathname === pathname || location.reload();
     document.title = request.response.title;
     document.getElementById("content").replaceChildren();
     scrollTo(0, 0);

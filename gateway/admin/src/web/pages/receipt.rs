@@ -94,7 +94,7 @@ fn verify(ledgers: &Ledgers, bytes: &[u8]) -> Result<Markup, VerifyError> {
     let (mut summary, mut cards, mut count) = (Summary::default(), Vec::new(), 0);
     for story in receipt::stories_with(bytes, global.genesis(), &changes)?.reading(read_for_receipt) {
         let mut story = story?;
-        let content = story.show_content().filter(|_| count < STORIES_SHOWN);
+        let content = if count < STORIES_SHOWN { story.show_content() } else { None };
         story.content = None;
         cards.extend((count < STORIES_SHOWN).then(|| explained(&story, content)));
         summary.add(story);

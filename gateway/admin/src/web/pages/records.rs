@@ -1,6 +1,7 @@
 //! A partition's records, for signed-in users with `Read`.
 
 use super::{Page, Unavailable, Visit};
+use crate::web::Site;
 use crate::web::lists::table;
 use crate::web::request::{Fields, link};
 use crate::web::viewer::Viewer;
@@ -11,8 +12,7 @@ use maud::{Markup, html};
 use ring::hmac;
 use std::ops::Range;
 use subtle::ConstantTimeEq;
-use waybill_broker::broker::Broker;
-use waybill_broker::exchange::browse::{RECORDS_MAX, Start, Window};
+use waybill_broker::exchange::browse::{Shown, Start, Window};
 use waybill_ledger::receipt::{Record, parse_utc, utc};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::Offset;
@@ -35,34 +35,39 @@ pub(in crate::web) struct Browsed {
 enum Found {
     /// Each record's offset, and its time, key, value and headers.
     Records(Vec<(Offset, [Markup; 4])>),
-    /// So many batches would be pulled. The text agrees to that.
+    /// So many batches would be pulled. The link agrees to that.
     Unpulled(usize, String),
 }
 
-pub(in crate::web) async fn load(broker: &Broker, viewer: &Viewer, query: &Fields) -> Result<Browsed, String> {
+pub(in crate::web) async fn load(
+    Site { broker, browsing, .. }: &Site,
+    viewer: &Viewer,
+    query: &Fields,
+) -> Result<Browsed, String> {
     let (session, topic, from) = (viewer.session()?, query.text("topic"), query.text("from").trim());
     let partition: u32 = query.optional("partition")?.unwrap_or(0);
     let start = match (from.parse(), parse_utc(from)) {
-        _ if from.is_empty() => Start::Newest,
+        _ if from.is_empty() => Start::Before(query.optional("before")?.unwrap_or(Offset::MAX)),
         (Ok(offset @ 0..), _) => Start::Offset(offset),
         (_, Some(time_ms)) => Start::Time(time_ms as i64),
         _ => return Err(format!("“{from}” is neither an offset, nor a time such as 2027-01-31T12:00Z.")),
     };
+    let turn = browsing.acquire().await;
     let window = Window::plan(&broker.exchange, session, (topic, partition as i32), start).map_err(in_words)?;
-    let (log, first) = (window.log.clone(), window.offsets.start);
-    // Only this session can agree, and only for this place, so a link from somebody else pulls nothing.
+    let (log, offsets) = (window.log.clone(), window.offsets.clone());
+    // Only this session can agree, and only to these offsets, so neither somebody else's link nor a reload pulls more.
     let key = hmac::Key::new(hmac::HMAC_SHA256, viewer.token().as_bytes());
-    let consent = URL_SAFE_NO_PAD.encode(hmac::sign(&key, format!("{topic} {partition} {first}").as_bytes()));
+    let consent = URL_SAFE_NO_PAD.encode(hmac::sign(&key, format!("{topic} {partition} {offsets:?}").as_bytes()));
     if window.unpulled > 0 && bool::from(consent.as_bytes().ct_ne(query.text("pull").as_bytes())) {
-        return Ok(Browsed {
-            partition,
-            log,
-            offsets: window.offsets,
-            found: Found::Unpulled(window.unpulled, consent),
-        });
+        let from = if from.is_empty() { &offsets.start.to_string() } else { from };
+        let found = Found::Unpulled(window.unpulled, query.link_with(PATH, &[("from", from), ("pull", &consent)]));
+        return Ok(Browsed { partition, log, offsets, found });
     }
-    let (records, next) = window.read((&broker.exchange, &broker.quotas), session, cells).await.map_err(in_words)?;
-    Ok(Browsed { partition, log, offsets: first..next, found: Found::Records(records) })
+    let Shown { records, offsets, throttle_time } =
+        window.read((&broker.exchange, &broker.quotas), session, cells).await.map_err(in_words)?;
+    drop(turn);
+    tokio::time::sleep(throttle_time).await;
+    Ok(Browsed { partition, log, offsets, found: Found::Records(records) })
 }
 
 pub(super) fn page(visit: &Visit, browsed: Result<Browsed, String>) -> Result<Page, Unavailable> {
@@ -104,14 +109,14 @@ fn list(topic: &str, Browsed { partition, log, offsets: shown, found }: Browsed)
                     "This topic is lazy. Showing these records pulls " (batches) (if batches == 1 { " batch" } else { " batches" })
                     " from a partner, and your organisation signs for the delivery. The sender sees that, and it cannot be undone."
                 }
-                a.button.primary href={ (from(shown.start)) "&pull=" (consent) } { "Pull and show" }
+                a.button.primary href=(consent) { "Pull and show" }
             },
         }
         p.pager {
             @if !shown.is_empty() { span { "Offsets " (offsets(shown.start, shown.end - 1)) " of " (offsets(log.start, log.end - 1)) } }
             @if shown.start > log.start {
                 a href=(from(0)) { "Oldest" }
-                a href=(from(shown.start - RECORDS_MAX as Offset)) { "Older" }
+                a href={ (newest) "&before=" (shown.start) } { "Older" }
             }
             @if shown.end < log.end { a href=(from(shown.end)) { "Newer" } }
             a href=(newest) { "Newest" }
