@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tracing::Level;
+use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
 
@@ -26,7 +26,9 @@ pub fn log(format: LogFormat) {
     });
     // At every level it would log files' names.
     let filter = "s3s=off".parse().into_iter().fold(filter, EnvFilter::add_directive);
-    let writer = std::io::stderr.with_filter(|line| *line.level() <= Level::WARN || !IS_QUIET.load(Ordering::Relaxed));
+    // openraft logs an error for each vote that it asks of a node that is not up yet.
+    let is_urgent = |line: &Metadata| *line.level() <= Level::WARN && !line.target().starts_with("openraft");
+    let writer = std::io::stderr.with_filter(move |line| is_urgent(line) || !IS_QUIET.load(Ordering::Relaxed));
     let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
     // It would report a closed standard error there, and panic.
     let logs = logs.log_internal_errors(false);

@@ -25,7 +25,11 @@ pub fn parse_utc(text: &str) -> Option<u64> {
     let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00Z"));
     let mut date = date.split('-');
     let (year, month, day) = (digits(date.next()?, 4)?, digits(date.next()?, 2)?, digits(date.next()?, 2)?);
-    let (clock, offset) = time.split_at(time.find(['Z', 'z', '+', '-'])?);
+    let (clock, offset) = match time.strip_suffix(" UTC") {
+        // As the web page shows times.
+        Some(clock) => (clock, "Z"),
+        None => time.split_at(time.find(['Z', 'z', '+', '-'])?),
+    };
     let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
     let mut clock = clock.split(':');
     let (hours, minutes) = (digits(clock.next()?, 2)?, digits(clock.next()?, 2)?);
@@ -67,6 +71,11 @@ fn is_number(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_can_be_copied_from_the_web_page() {
+        assert_eq!(parse_utc("2023-11-14 22:13 UTC"), Some(1_699_999_980_000));
+    }
 
     #[test]
     fn known_instants() {

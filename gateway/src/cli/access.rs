@@ -35,7 +35,7 @@ enum AccessCommand {
         #[arg(long, value_name = "TIME")]
         until: Option<String>,
     },
-    /// End a partner's access. It keeps what it has received.
+    /// End a partner's access. For a prefix, narrower grants end too. The partner keeps what it has received.
     Revoke {
         /// The partner.
         partner: String,

@@ -89,6 +89,12 @@ impl NodeArguments {
 
     /// The configuration of the node, and the address to ask, for commands that need its files.
     pub(super) fn configured(&self) -> Result<(NodeConfig, Target), Reason> {
+        // Other commands would ask `waybill dev` here, so this one must not silently act on a real node.
+        if self.dir.is_none() && self.node.is_none() && Endpoints::load(&self.data_dir).is_ok() {
+            return Err(
+                "the network of `waybill dev` cannot be changed: name the directory of a real node with --dir".into()
+            );
+        }
         let config = find_dir(self.dir.as_deref())?.ok_or("name the node's directory with --dir")?.load();
         let config = config.map_err(|error| error.to_string())?;
         let mut address = config.process.http_listener.clone();

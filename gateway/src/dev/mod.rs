@@ -402,7 +402,9 @@ impl Dev {
         text.push_str(&self.schemas_banner());
         text.push_str(&self.secured_banner());
         let at = |name: &str| {
-            let found = self.endpoints.organisations.iter().find(|endpoint| endpoint.name == name);
+            // If one trader is off, the other both writes and reads.
+            let traders = self.endpoints.organisations.iter().filter(|endpoint| endpoint.trades);
+            let found = traders.max_by_key(|endpoint| endpoint.name == name);
             found.map_or_else(|| format!("({name} is off)"), |endpoint| endpoint.kafka.to_string())
         };
         let _ = write!(

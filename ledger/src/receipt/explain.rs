@@ -20,7 +20,7 @@ impl Story {
             lines.push("The batch is part of a transaction. This receipt does not show that it was committed.".into());
         }
         lines.push(self.who_ordered());
-        lines.push(format!("That all this is on record is confirmed by {}.", self.witnesses));
+        lines.push(format!("The ledger that records this is signed by {}.", self.witnesses));
         lines.extend(self.who_countersigned());
         lines.extend(self.warnings());
         lines.join("\n")
@@ -102,7 +102,7 @@ fn sending(event: &Event, send: &Send) -> Vec<String> {
     let (org, count, size) = (&event.org, send.record_count, send.size_bytes);
     let mut sentences = vec![
         format!("{org} had sent it, in a batch of {count} record(s) and {size} bytes."),
-        format!("{org} signed the batch's fingerprint, {}.", send.commitment),
+        format!("{org} signed the batch's commitment (a salted hash), {}.", send.commitment),
     ];
     if let Some((piece, file)) = send.piece.as_ref().zip(send.file(*event.offsets.start())) {
         sentences.push(format!("It is a {} of the file that begins at offset {file}.", piece.kind));
@@ -113,7 +113,7 @@ fn sending(event: &Event, send: &Send) -> Vec<String> {
     if let Some(declared) = &send.declaration {
         sentences.push(format!("It was sent under the contract {}.", declared.module));
         sentences.extend(
-            declared.input.map(|input| format!("Before the contract transformed it, its fingerprint was {input}.")),
+            declared.input.map(|input| format!("Before the contract transformed it, its commitment was {input}.")),
         );
     }
     sentences

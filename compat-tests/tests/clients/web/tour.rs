@@ -38,6 +38,7 @@ fn an_operator_clicks_through_the_page() {
     a_partner_is_held_released_and_revoked(&browser);
     an_alert_is_marked_as_expected(&data, &network, &browser);
     held_batches_are_released_and_rejected(&data, &network, &browser);
+    dev_takes_no_guests(&data, &browser);
     the_keyboard_is_enough(&browser);
     it_fits_a_phone_in_light_and_dark(web, &browser);
     assert_eq!(browser.errors(), Vec::<String>::new());
@@ -137,6 +138,16 @@ fn held_batches_are_released_and_rejected(data: &Data, network: &Network<'_>, br
     browser.press_in("offsets 1", "Release");
     browser.wait_for("No contract has quarantined a batch.");
     assert_eq!(texts(&read_all(network.kafka("acme"), "payments", &[0], 1)), ["right"]);
+}
+
+fn dev_takes_no_guests(data: &Data, browser: &Browser) {
+    browser.follow("Network");
+    browser.press("Invite");
+    browser.fill("Organisation", "initech");
+    browser.press("Create a code");
+    browser.wait_for("takes no guests");
+    let refused = binary::command(&["invite", "initech", "--data-dir"]).arg(data.path()).output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("`waybill dev` cannot be changed"), "{refused:?}");
 }
 
 fn the_keyboard_is_enough(browser: &Browser) {

@@ -183,6 +183,16 @@ fn groups_show_members_and_lag_and_are_reset(kafka: &str, browser: &Browser) {
 
 fn access_is_revoked_and_a_topic_deleted(acme: &Machine, browser: &Browser) {
     browser.follow("Access");
+    browser.press("Share");
+    for wider in ["*", "or*"] {
+        browser.choose("Partner", "globex");
+        browser.fill("Topic, or", wider);
+        browser.press("Grant access");
+        browser.wait_for("Granted");
+        browser.press_in(wider, "Remove");
+        browser.press("Yes, remove");
+        browser.wait_for("Other grants still apply");
+    }
     browser.press_in("orders", "Revoke");
     browser.press("Yes, revoke");
     browser.wait_for("Nothing is shared");
@@ -226,6 +236,9 @@ fn a_user_gets_a_password_and_an_acl(web: &str, browser: &Browser) {
     browser.press_in("carol", "Delete");
     browser.press("Yes, delete");
     browser.wait_for("Deleted the user carol");
+    browser.press_in("root", "Delete");
+    browser.press("Yes, delete");
+    browser.wait_for("you would lock yourself out");
     browser.press("Add an ACL");
     for name in ["topic-a", "topic-b*"] {
         browser.fill("User", "dave");

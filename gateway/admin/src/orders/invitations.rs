@@ -7,7 +7,7 @@ use std::sync::Arc;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_ledger::address::to_dial;
+use waybill_ledger::address::{CHOSEN_AT_START, to_dial};
 use waybill_ledger::calendar::utc;
 use waybill_ledger::invitation::{Code, Invitation, Pin};
 use waybill_ledger::roster::{CORE_MAX, Roster};
@@ -178,6 +178,9 @@ fn withdraw(broker: &Broker, org: &OrgId) -> Result<String, String> {
 /// Where a guest dials the node.
 fn dialled(node: &NodeEntry, guest: &OrgId) -> Result<String, String> {
     match (to_dial(&node.peer_address, *guest == node.org), *guest == node.org) {
+        (Some(CHOSEN_AT_START), _) => {
+            Err("the network of `waybill dev` takes no guests: found one with `waybill init`".into())
+        }
         (Some(address), false) => Ok(address.to_owned()),
         (Some(address), true) => Ok(format!("internal:{address}")),
         (None, true) => Err("this node has no address, so a new one cannot reach it: give it one that only your own \

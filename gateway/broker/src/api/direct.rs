@@ -181,6 +181,12 @@ async fn set_password(
 ) -> Result<(), Failure> {
     session.count(None, Signal::KeyChanges, 1);
     session.cluster(AclOperation::Alter)?;
+    if password.is_none() && session.is_super_user() && session.context.principal.user() == user {
+        return Err(Failure::new(
+            Refusal::InvalidRequest,
+            "you would lock yourself out: another super user can delete you",
+        ));
+    }
     if password.as_ref().is_some_and(String::is_empty) {
         return Err(Failure::new(Refusal::UnacceptableCredential, "the password is empty"));
     }

@@ -13,11 +13,17 @@ use waybill_broker::broker::Broker;
 use waybill_ledger::calendar::parse_utc;
 use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind};
 use waybill_node::policy::NewTopic;
-use waybill_node::policy::settings::topic_setting;
+use waybill_node::policy::settings::known_setting;
 use waybill_types::Offset;
 
 pub(super) async fn perform(broker: &Broker, viewer: &Viewer, form: &Fields, path: &str) -> Result<Done, String> {
-    let (change, sentence) = parse(form, path)?;
+    let (change, mut sentence) = parse(form, path)?;
+    if let AdminChange::CreateAcl(acl) = &change
+        && let Some(user) = acl.principal.strip_prefix("User:").filter(|user| *user != "*")
+        && broker.ledgers.organisation().users().iter().all(|(known, _)| known != user)
+    {
+        sentence += &format!(" Note that no user with a password is called “{user}”.");
+    }
     let next = match &change {
         AdminChange::CreateTopic(new) => Some(link("/ui/topic", &[("name", &new.name)])),
         AdminChange::DeleteTopic(_) => Some("/ui/topics".into()),
@@ -39,7 +45,7 @@ fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), String> {
             let (name, value) =
                 (form.text("setting").trim(), Some(form.text("value").trim()).filter(|it| !it.is_empty()));
             // Kafka lets an unknown setting be deleted, and the page would report that as a change.
-            topic_setting(name).ok_or_else(|| format!("Topics have no setting “{name}”."))?;
+            known_setting(name)?;
             let done = format!("{name} of {topic} is now {}.", value.unwrap_or("the default"));
             (AdminChange::ConfigureTopic(topic.into(), name.into(), value.map(Into::into)), done)
         }
@@ -53,7 +59,10 @@ fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), String> {
         DELETE_TOPIC => (AdminChange::DeleteTopic(topic.into()), format!("Deleted the topic {topic}.")),
         RESET_OFFSETS => {
             let (place, to) = ((topic.into(), form.optional("partition")?), position(form.text("to").trim())?);
-            (AdminChange::ResetOffsets(group.into(), place, to), format!("Reset the offsets of {group} in {topic}."))
+            (
+                AdminChange::ResetOffsets(group.into(), place, to),
+                format!("Reset the offsets of {group} in {topic}, to those shown below."),
+            )
         }
         DELETE_GROUP => (AdminChange::DeleteGroup(group.into()), format!("Deleted the group {group}.")),
         SET_PASSWORD => {
@@ -64,6 +73,9 @@ fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), String> {
             (AdminChange::SetPassword(user.into(), None), format!("Deleted the user {user}. Their ACLs remain."))
         }
         CREATE_ACL => (AdminChange::CreateAcl(as_typed(acl(form)?)?), "Added the ACL.".into()),
+        DELETE_ACL if form.text("principal").starts_with("Org:") => {
+            (AdminChange::DeleteAcl(acl(form)?), "Removed that permission. Other grants still apply.".into())
+        }
         DELETE_ACL => (AdminChange::DeleteAcl(acl(form)?), "Removed the ACL.".into()),
         _ => return Err("There is no such action. Reload the page.".into()),
     })

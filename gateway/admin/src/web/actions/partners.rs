@@ -68,13 +68,16 @@ pub(super) async fn change_hold(
 pub(super) async fn invite(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields) -> Result<Done, String> {
     let name = form.text("partner").trim();
     let org = OrgId::new(name).map_err(|error| format!("“{name}”: {error}"))?;
+    if org == broker.ledgers.org {
+        return Err(format!("{org} is our own organisation. To add a node to it, run “waybill invite {org}”."));
+    }
     let role = if form.text("joins-as") == "core" { Role::Core } else { Role::Member };
     let Draft { code, invitation, words, command } =
         Inviter::of(broker)?.draft(org, role, broker.ledgers.now_ms() + VALID_MS_MAX)?;
     let note = obey(broker, viewer, InvitationOrder::Issue { invitation: Hex(invitation), signature: None }).await?;
     let sentence = format!(
         "{name} is invited. {note} Send it the command below, which is shown only now, and works once within a week. \
-         It must print the words “{words}”. Then run “waybill approve {name}” with your root key."
+         It must print the words “{words}”. Its request then appears here for approval, with six new words."
     );
     Ok(Done { secret: Some(command.replace("CODE", &code.to_string())), ..sentence.into() })
 }

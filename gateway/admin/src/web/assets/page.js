@@ -120,6 +120,7 @@ async function change(event) {
     const action = event.submitter?.getAttribute("formaction") ?? form.getAttribute("action");
     show(await load(action, new URLSearchParams(new FormData(form))), ["menu", "content", "notice"]);
     if (notice.querySelector(".good")) form.reset();
+    notice.querySelector(".secret")?.scrollIntoView({ block: "nearest" });
   } catch (error) {
     const message = `The change is not confirmed: ${error.message}. Reload the page to see where things stand.`;
     notice.replaceChildren(paragraph("bad", message));

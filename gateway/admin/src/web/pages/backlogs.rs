@@ -18,8 +18,8 @@ pub(super) fn page(visit: &Visit) -> Page {
         visible(visit, |_| true).into_iter().partition(|backlog| matches!(backlog.reader, Reader::Partner(_)));
     let body = html! {
         (search(visit, "Partner, group or topic"))
-        (section("Not fetched by partners", list(visit, "partners", &partners, "No partner may read a topic that we write to.")))
-        (section("Not read by our consumer groups", list(visit, "groups", &groups, "No consumer group has committed an offset.")))
+        (section("Not pulled by partners", list(visit, "partners", &partners, "There is no such backlog that you may see.")))
+        (section("Not read by our consumer groups", list(visit, "groups", &groups, "There is no such backlog that you may see.")))
     };
     Page::new("Backlogs", body)
 }

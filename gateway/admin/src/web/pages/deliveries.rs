@@ -74,7 +74,7 @@ fn receivers(visit: &Visit, named: &NamedTopic, batch: &Row) -> Markup {
         let reads = org.as_str() != batch.sender && named.topic.allows(org, PartnerOperation::Read, visit.now_ms);
         match batch.organisations.get(org.as_str()) {
             Some(delivery) => Some(html! { (text(org)) (steps(delivery)) }),
-            None => reads.then(|| html! { (text(org)) " " (badge(Tone::Neutral, "not fetched")) }),
+            None => reads.then(|| html! { (text(org)) " " (badge(Tone::Neutral, "not pulled")) }),
         }
     });
     let (lines, received) = (Vec::from_iter(lines), batch.organisations.values().filter(|it| it.received.is_some()));

@@ -10,7 +10,7 @@ use crate::web::widgets::{choice, confirmed, date, end_date, form, panel, sectio
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 use waybill_broker::access::rules::Rule;
-use waybill_types::access::PartnerRule;
+use waybill_types::access::{PartnerRule, TopicPattern};
 
 /// Those that are in force and pass the filter.
 pub(super) fn list(visit: &Visit, filter: impl Fn(&PartnerRule) -> bool) -> Markup {
@@ -88,8 +88,12 @@ fn revocation(visit: &Visit, rule: &PartnerRule) -> Markup {
     if visit.viewer.may_decide_for_partners().is_err() {
         return html! {};
     }
-    // Only ACLs make denials, and grants to every partner.
-    if !rule.allow || rule.partner.is_none() {
+    // A revocation is for one partner, and that of a prefix would also end the narrower grants in other rows.
+    if !rule.allow
+        || rule.partner.is_none()
+        || matches!(rule.topics, TopicPattern::Prefixed(_))
+        || rule.topics.text() == "*"
+    {
         return removal(visit, &Rule::Partner(rule.clone()).to_acl());
     }
     let topics = rule.topics.to_string();

@@ -74,8 +74,10 @@ pub(super) fn page(visit: &Visit, states: &States) -> Page {
         .text("Topics", |group| group.backlogs.iter().flat_map(|backlog| [&backlog.topic_name, " "]).collect())
         .number("Lag", Group::lag)
         .number("Behind by", |group| group.age_ms(visit));
-    let list =
-        list.table(["Group", "State", "Members", "Topics", "Lag", "Behind by"], "There are no groups yet.", |group| {
+    let list = list.table(
+        ["Group", "State", "Members", "Topics", "Lag", "Behind by"],
+        "There are no groups that you may see.",
+        |group| {
             let topics = group.backlogs.iter().map(|backlog| topic_link(&backlog.topic_name));
             let cells = [
                 group_link(group.name),
@@ -86,6 +88,7 @@ pub(super) fn page(visit: &Visit, states: &States) -> Page {
                 text(span(group.age_ms(visit))),
             ];
             (group.name.to_owned(), cells)
-        });
+        },
+    );
     Page::new("Groups", html! { (search) (list) })
 }

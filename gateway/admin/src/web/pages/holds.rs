@@ -48,7 +48,7 @@ fn card(visit: &Visit, named: &NamedTopic, held: &Held) -> Markup {
         } @else {
             @if named.topic.allows(&held.partner, PartnerOperation::Read, visit.now_ms) {
                 (reach(visit, named, &held.partner))
-                p.quiet { "Neither a hold nor a revocation takes that data back." }
+                p.quiet { "Neither a hold nor a revocation takes back data that was delivered." }
             }
             @if visit.viewer.may_decide_for_partners().is_ok() {
                 (form(visit, RELEASE, &[("topic", &named.name), ("partner", held.partner.as_str())], html! {
@@ -74,7 +74,7 @@ pub(super) fn partners(visit: &Visit, named: &NamedTopic) -> Markup {
     html! {
         (list)
         @if !topic.is_lazy() && !partners.is_empty() {
-            p.quiet { "Partners pull every batch ahead. To be able to hold their pulls, set " code { "waybill.pull=lazy" } "." }
+            p.quiet { "Partners pull every batch at once. To be able to put their pulls on hold, set " code { "waybill.pull=lazy" } "." }
         }
     }
 }
@@ -119,7 +119,7 @@ fn reach(visit: &Visit, named: &NamedTopic, partner: &OrgId) -> Markup {
             (text(partner))
             @match visit.ledgers().consensus.global().last_obtained(**ledger, partner) {
                 Ok(Some(last)) => { " already has partition " (ledger.partition) " up to " strong { "offset " (last) } "." },
-                Ok(None) => { " has nothing of partition " (ledger.partition) "." },
+                Ok(None) => { " has no records of partition " (ledger.partition) "." },
                 Err(error) => { ": the ledger cannot be read: " (text(error)) },
             }
         }

@@ -31,7 +31,7 @@ pub(super) fn page(visit: &Visit) -> Page {
         @if sees_cluster { (joining::pending(visit, true)) }
         @if !visit.unwritable().is_empty() { (section("Cannot be written", unwritable::list(visit, visit.unwritable()))) }
         @if !open.is_empty() { (section("Newest alerts", alerts::few(visit, &open))) }
-        (section("Furthest behind", backlogs::list(visit, "behind", &behind, "Every partner and consumer group is up to date.")))
+        (section("Furthest behind", backlogs::list(visit, "behind", &behind, "There is no backlog that you may see.")))
         @if sees_cluster { (section("Organisations", network::organisations(visit, &topics))) }
     };
     Page::new("Overview", body)

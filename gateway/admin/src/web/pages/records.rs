@@ -88,7 +88,7 @@ pub(super) fn page(visit: &Visit, browsed: Result<Browsed, String>) -> Result<Pa
         }
         p.quiet {
             "This is what a " code { "read_committed" } " consumer gets of " (topic_link(&named.name))
-            ". No offset is committed. The audit log records which offsets you view."
+            ", up to the first open transaction or quarantined batch. No offset is committed. The audit log records which offsets you view."
         }
     };
     Ok(Page::new(&format!("Records of {}", named.name), body))
@@ -113,7 +113,7 @@ fn list(topic: &str, Browsed { partition, log, offsets: shown, found }: Browsed)
             },
         }
         p.pager {
-            @if !shown.is_empty() { span { "Offsets " (offsets(shown.start, shown.end - 1)) " of " (offsets(log.start, log.end - 1)) } }
+            @if !shown.is_empty() && shown != log { span { "Offsets " (offsets(shown.start, shown.end - 1)) " of " (offsets(log.start, log.end - 1)) } }
             @if shown.start > log.start {
                 a href=(from(0)) { "Oldest" }
                 a href={ (newest) "&before=" (shown.start) } { "Older" }

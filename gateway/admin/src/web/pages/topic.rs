@@ -43,7 +43,7 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
         @if !held.is_empty() { (batches::list(visit, &held)) }
         @if let Some(files) = &files { (files::list(visit, &named.name, files)) }
         (section("Partitions", partitions::list(visit, &named)))
-        (section("Backlogs", backlogs::list(visit, "backlogs", &readers, "Nobody reads it yet.")))
+        (section("Backlogs", backlogs::list(visit, "backlogs", &readers, "It has no reader that you may see.")))
         div #deliveries { (section(&format!("Deliveries in partition {}", shown.partition), deliveries::list(visit, &named, shown))) }
         @if is_ours { (section("Partners", holds::partners(visit, &named))) }
         @if is_ours && visit.viewer.sees_cluster().is_ok() { (grants::list(visit, |rule| rule.topics.matches(&topic.name))) }

@@ -21,7 +21,7 @@ pub(super) fn page(visit: &Visit) -> Page {
         .number("Partitions", |named| named.topic.partitions.len() as u64)
         .number("Stored", |named| usage(named).stored_bytes)
         .number("Throughput", |named| usage(named).recent_bytes);
-    let empty = "There are no topics yet. Create one, or ask a partner for access.";
+    let empty = "There are no topics that you may see.";
     let list =
         list.table(["Topic", "Owner", "Partitions", "Stored", "Throughput", "Readers", "Writers"], empty, |named| {
             let usage = usage(named);
@@ -62,6 +62,10 @@ fn creating(visit: &Visit) -> Markup {
         (choice("Sealing", "waybill.sealing", &[("", "none"), ("key-on-pull", "key on pull"), ("key-on-receipt", "key on receipt")]))
         (choice("Batch metadata goes to", "waybill.visibility", &[("", "the whole network"), ("parties", "the parties only")]))
         label { "Other settings, one a line" textarea name="settings" placeholder="retention.ms=604800000" autocapitalize="none" {} }
+        p.quiet {
+            "Several organisations order a network topic, and only ours an owner topic. An auto topic is ours until it is shared. \
+             Sealing encrypts the stored batches."
+        }
         @if !readers.is_empty() { p.quiet { "By this node's default.readers, " (text(readers.join(", "))) " may read it." } }
         button.primary { "Create" }
     };

@@ -139,7 +139,7 @@ pub fn check<'a>(
 ) -> Result<Vec<(String, String)>, String> {
     let mut checked: Vec<(String, String)> = Vec::new();
     for (name, value) in settings {
-        let setting = topic_setting(name).ok_or_else(|| format!("unknown topic setting: {name}"))?;
+        let setting = known_setting(name)?;
         let value = value.ok_or_else(|| format!("{name} has no value"))?;
         let value = setting.parse(value).map_err(|expected| format!("{name}={value} is not {expected}"))?;
         if value.len() > setting_bytes_max(rules) {
@@ -158,6 +158,16 @@ pub fn check<'a>(
         checked.push((name.to_owned(), value));
     }
     check_together(&checked).map(|()| checked)
+}
+
+/// The setting of this name. For a broker's setting, the error says what it is called on a topic.
+pub fn known_setting(name: &str) -> Result<&'static TopicSetting, String> {
+    topic_setting(name).ok_or_else(|| {
+        let in_ms = name.replace(".hours", ".ms").replace(".minutes", ".ms");
+        let meant = TOPIC_SETTINGS.iter().find(|setting| setting.broker_name == Some(&in_ms));
+        let advice = meant.map(|meant| format!("; on a topic, use {}", meant.name));
+        format!("unknown topic setting: {name}{}", advice.unwrap_or_default())
+    })
 }
 
 /// Checks for settings that are valid alone but contradict each other.
@@ -290,6 +300,12 @@ mod tests {
 
     fn check<const N: usize>(settings: [(&str, Option<&str>); N]) -> Result<(), String> {
         super::check(settings, Rules::NEWEST).map(drop)
+    }
+
+    #[test]
+    fn a_brokers_setting_leads_to_that_of_a_topic() {
+        assert!(known_setting("log.retention.hours").unwrap_err().ends_with("use retention.ms"));
+        assert_eq!(known_setting("colour").unwrap_err(), "unknown topic setting: colour");
     }
 
     #[test]
