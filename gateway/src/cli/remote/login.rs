@@ -74,7 +74,7 @@ async fn greet(config: &Config, server: &Address) -> Result<Box<dyn Socket>, Rem
             Box::new(tls.connect(name, stream).await.map_err(|error| explain(&error, advice))?)
         }
     };
-    let advice = "does not answer as a Kafka listener: if it needs TLS or a login, give those with --command-config; otherwise check the port";
+    let advice = "does not answer as a Kafka listener: check the port. For TLS or a login, give --command-config a file with security.protocol";
     // With TLS 1.3, only the first read tells that our certificate was refused.
     ask(&mut socket, Api::ApiVersions.key(), 0, &[]).await.map(|_| socket).map_err(|error| explain(&error, advice))
 }
