@@ -9,6 +9,7 @@
 //! | 0.1 | the baseline that every release supports |
 //! | 0.2 | topic names per organisation; changes to a topic's access rules and settings, after which a former reader can still confirm earlier deliveries; retention, erasure and compaction; cutting ledgers; throttling of origins whose transactions are rejected; delayed checkpoints; Kafka transactions and KIP-848 groups; contracts, events, sealing and delivery deadlines; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block names its initial rules |
 //! | 0.3 | takeovers; an erasure can be confirmed after the log start has passed it; every node takes copies of its organisation's batches; batches of 100 MiB, topics' own codecs, and timestamps more than an hour ahead; quotas without effect; settings of up to 32,767 bytes; throttling of origins whose accepted transactions append nothing; owners order their own topics, on one node or three, and keep private ones at home; numbered changes of access; keys count only with their root's certificate; countersignatures; pushed blocks and open pulls; core and members; nodes without an address; origins change without an epoch; topics of files, and access keys for S3; schema topics; unsigned votes among one owner's replicas; rarer checkpoints on crowded nodes |
+//! | 0.4 | organisations accept and decline what partners share, and reserve names; limits on what one organisation adds to the system ledger |
 //!
 //! # How a ledger switches to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of members, and
@@ -37,12 +38,14 @@ impl Rules {
     pub const FIRST: Rules = Rules { major: 0, minor: 1 };
     /// The rules of release 0.2. Golden vectors and the fuzzing corpus name these, so that new rules leave them unchanged.
     pub const SECOND: Rules = Rules { major: 0, minor: 2 };
+    /// The rules of release 0.3.
+    pub const THIRD: Rules = Rules { major: 0, minor: 3 };
     /// The newest rules that this build supports.
-    pub const NEWEST: Rules = Rules::THIRD;
+    pub const NEWEST: Rules = Rules::FOURTH;
     /// All rules that this build supports, in ascending order.
-    const KNOWN: [Rules; 3] = [Rules::FIRST, Rules::SECOND, Rules::THIRD];
+    const KNOWN: [Rules; 4] = [Rules::FIRST, Rules::SECOND, Rules::THIRD, Rules::FOURTH];
 
-    pub(crate) const THIRD: Rules = Rules { major: 0, minor: 3 };
+    pub(crate) const FOURTH: Rules = Rules { major: 0, minor: 4 };
 
     /// Two organisations may own topics of the same name.
     pub fn names_belong_to_organisations(self) -> bool {
@@ -230,6 +233,16 @@ impl Rules {
         self >= Rules::THIRD
     }
 
+    /// A grant is an offer until its receiver accepts it, and organisations' ledgers record why they have a name.
+    pub fn know_acceptance(self) -> bool {
+        self >= Rules::FOURTH
+    }
+
+    /// The system ledger limits what one organisation can make the others store.
+    pub fn bound_organisations(self) -> bool {
+        self >= Rules::FOURTH
+    }
+
     /// Whether this build can execute a ledger that follows these rules.
     pub fn are_known(self) -> bool {
         Rules::KNOWN.contains(&self)
@@ -342,7 +355,7 @@ mod tests {
 
     #[test]
     fn rules_are_written_as_releases_are() {
-        assert_eq!(["0.1", "0.2", "0.3"].map(str::parse), Rules::KNOWN.map(Ok));
+        assert_eq!(["0.1", "0.2", "0.3", "0.4"].map(str::parse), Rules::KNOWN.map(Ok));
         for text in ["", "0", "0.2.0", "0.02", "+0.2", "0.256", " 0.2"] {
             let refused = text.parse::<Rules>().unwrap_err();
             assert!(refused.contains("named after a release"), "{refused}");
