@@ -17,7 +17,7 @@ use crate::failures::organisations::MISCONFIGURED;
 use waybill_compat_tests::records::Record;
 
 /// The rules of the program under test.
-const NEWEST: &str = "0.3";
+const NEWEST: &str = "0.4";
 
 /// Settings that take effect with rules 0.3.
 const LOOSENED: [(&str, &str); 3] = [
