@@ -178,6 +178,11 @@ impl Roster {
         self.parts.keys()
     }
 
+    /// Whether an organisation is in the network, or ever was.
+    pub fn has_known(&self, org: &OrgId) -> bool {
+        self.parts.contains_key(org)
+    }
+
     /// An organisation with its nodes.
     pub fn part(&self, org: &OrgId) -> Option<&OrganisationNodes> {
         self.parts.get(org).map(Arc::as_ref).filter(|part| !part.nodes.is_empty())

@@ -95,7 +95,7 @@ impl Access {
     }
 
     /// An owner's rules that match a topic: those that name it, found by lookup, and matching patterns.
-    fn rules_about<'a>(&'a self, owner: &OrgId, name: &'a str) -> impl Iterator<Item = (&'a PartnerRule, Height)> {
+    pub fn rules_about<'a>(&'a self, owner: &OrgId, name: &'a str) -> impl Iterator<Item = (&'a PartnerRule, Height)> {
         let rules = self.rules.get(owner);
         let first = PartnerRule {
             topics: TopicPattern::Literal(name.to_owned()),

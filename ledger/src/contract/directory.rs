@@ -33,6 +33,7 @@ impl SystemState {
         if !Arc::ptr_eq(self, &later) {
             // The rules are listed as they will be, so that a queued one can be found and removed.
             directory.access = later.access.clone();
+            directory.responses = later.responses.clone();
             for (now, later) in self.topics().zip(later.topics()).filter(|(now, later)| !Arc::ptr_eq(now, later)) {
                 Arc::make_mut(&mut directory.topics).replace(Arc::new(now.restricted_by(later)));
             }
@@ -81,7 +82,9 @@ impl SystemState {
         let unknown = self.home().into_iter().flat_map(|home| {
             home.queue().iter().filter(|queued| queued.numbered.number > home.informed() && queued.refused.is_none())
         });
-        unknown.filter(|queued| queued.numbered.change.only_restricts())
+        // What we decline is no concern of our topics' writers.
+        let of_our_topics = unknown.filter(|queued| !matches!(*queued.numbered.change, SystemChange::Respond(_)));
+        of_our_topics.filter(|queued| queued.numbered.change.only_restricts())
     }
 
     fn unforwarded<'a>(&self, home: &'a Home) -> impl Iterator<Item = &'a Queued> + use<'a> {
@@ -108,8 +111,8 @@ impl SystemState {
         if self.is_schema_topic(topic) {
             return self.described_topic(topic).is_some_and(|described| !described.is_at_home());
         }
-        topic.is_shared()
+        topic.grantees().next().is_some()
             || self.offers().any(|(owner, topics, _)| *owner == topic.owner && topics.matches(&topic.name))
-            || self.access.has_rules(&topic.owner) && self.as_ruled(topic.clone()).is_shared()
+            || self.access.has_rules(&topic.owner) && self.as_ruled(topic.clone()).grantees().next().is_some()
     }
 }

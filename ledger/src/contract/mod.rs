@@ -13,6 +13,7 @@
 //! Two kinds of transaction work the same on every ledger and are handled first: proofs of equivocation (`evidence`)
 //! and votes for the next epoch or on who may submit (`epochs`, `admissions`).
 
+mod acceptance;
 mod access;
 mod admissions;
 mod append_times;
@@ -49,6 +50,7 @@ mod topics;
 mod txns;
 mod uploads;
 
+pub use acceptance::TOPIC_RESPONSES_MAX;
 pub use access::{EXPLANATION_BYTES_MAX, PARTNER_RULES_MAX, Request};
 pub use admissions::Submitters;
 pub(crate) use custom::Custom;

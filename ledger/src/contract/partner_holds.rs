@@ -44,13 +44,13 @@ impl PartnerHolds {
             Some(_) => true,
             None => self.all_of(&topic.owner).filter(|(.., it)| it.ended_ms.is_none()).count() < PARTNER_HOLDS_MAX,
         };
-        let is_partner = hold.partner != topic.owner && topic.parties().any(|party| *party == hold.partner);
+        let is_partner = hold.partner != topic.owner && topic.grantees().any(|party| *party == hold.partner);
         if has_room && is_partner && is_reason(&hold.reason) { Ok(()) } else { Err(Rejection::Invalid) }
     }
 
     pub fn check_end(topic: &Topic, end: &EndPartnerHold, now_ms: u64) -> Result<(), Rejection> {
         let held = topic.hold_on(&end.partner).ok_or(Rejection::NotHeld)?;
-        let keeps_access = held.scope.operations().iter().any(|held| topic.allows(&end.partner, *held, now_ms));
+        let keeps_access = held.scope.operations().iter().any(|held| topic.grants(&end.partner, *held, now_ms));
         if is_reason(&end.reason) && !(end.revoked && keeps_access) { Ok(()) } else { Err(Rejection::Invalid) }
     }
 

@@ -53,7 +53,7 @@ impl SystemState {
     pub(super) fn apply_policy(&self, topic: &mut Topic) {
         self.access.apply(topic, self.roster().organisations());
         if !self.is_schema_topic(topic) {
-            return;
+            return self.withhold_unaccepted(topic);
         }
         let (described, registry) = (self.described_topic(topic), registry_in(&topic.created_with.settings));
         let mut policy = Policy { settings: topic.policy.settings.clone(), ..Policy::default() };

@@ -5,6 +5,7 @@
 //! ([`Partition`](crate::partition::Partition)), and in every node's global ledger, which
 //! [replays](SystemState::replay) certified blocks.
 
+use super::acceptance::Responses;
 use super::access::{Access, Request};
 use super::directory::Local;
 use super::modules::Modules;
@@ -22,7 +23,7 @@ use crate::placement::BFT_FACTOR_MIN;
 use crate::roster::{ChangeError, Roster};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use waybill_types::access::{AccessRequest, AlterSettings, PartnerRule, TopicPattern};
+use waybill_types::access::{AccessRequest, AlterSettings, PartnerOperation, PartnerRule, TopicPattern};
 use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
 use waybill_types::digest::Hasher;
 use waybill_types::membership::Member;
@@ -112,12 +113,23 @@ pub struct SystemState {
     pub(super) access: Arc<Access>,
     pub(super) modules: Arc<Modules>,
     pub(super) consents: Arc<Consents>,
+    pub(super) responses: Arc<Responses>,
     /// Each organisation's last numbered change, and the height of its block.
     numbers: Arc<BTreeMap<OrgId, (u64, Height)>>,
+    history: Arc<History>,
     /// Set in a [directory](Self::with_home), and never in the state of a ledger.
     pub(super) local: Option<Arc<Local>>,
     /// The cached digest of the state. Cleared by any change.
     root: Option<Digest>,
+}
+
+/// What only [replaying](SystemState::replay) the ledger tells. It is neither encoded nor in the state root.
+#[derive(Clone, Debug, Default)]
+struct History {
+    /// When each organisation first joined, in milliseconds since 1970.
+    joined_ms: BTreeMap<OrgId, u64>,
+    /// The last block that began an epoch, and the rules under which it was executed.
+    reconfigured: Option<(Height, Rules)>,
 }
 
 impl SystemState {
@@ -137,6 +149,8 @@ impl SystemState {
             moves: Arc::default(),
             access: Arc::default(),
             consents: Arc::default(),
+            responses: Arc::default(),
+            history: Arc::default(),
             numbers: Arc::default(),
             local: None,
             root: None,
@@ -161,6 +175,16 @@ impl SystemState {
     /// The rules that the system ledger follows. The ledgers of topics adopt them, too.
     pub fn rules(&self) -> Rules {
         self.rules
+    }
+
+    /// The rules of the block that is being executed or replayed.
+    pub(super) fn rules_of(&self, call: &Call) -> Rules {
+        self.history.reconfigured.filter(|(height, _)| *height == call.height).map_or(self.rules, |(_, rules)| rules)
+    }
+
+    /// When an organisation first joined, in milliseconds since 1970. `None` for a founder, and unless the state was replayed.
+    pub fn joined_ms(&self, org: &OrgId) -> Option<u64> {
+        self.history.joined_ms.get(org).copied()
     }
 
     /// Switches to these rules from the next block on.
@@ -254,6 +278,19 @@ impl SystemState {
     /// The height of the system block since which an organisation has had access to another's topic, if it has access.
     pub fn shared_since(&self, topic: &Topic, org: &OrgId) -> Option<Height> {
         self.access.since(topic, org)
+    }
+
+    /// The rules that apply to an owner's topic of this name, whether or not that exists.
+    pub fn rules_about<'a>(&'a self, owner: &OrgId, name: &'a str) -> impl Iterator<Item = &'a PartnerRule> {
+        self.access.rules_about(owner, name).map(|(rule, _)| rule)
+    }
+
+    /// Whether an owner has granted an operation to this very organisation, and not only to `Org:*`.
+    pub fn is_granted_by_name(&self, topic: &Topic, org: &OrgId, operation: PartnerOperation) -> bool {
+        let names_it =
+            |rule: &PartnerRule| rule.allow && rule.operation == operation && rule.partner.as_ref() == Some(org);
+        self.access.first_partners(topic).any(|first| first == (org, operation))
+            || self.rules_about(&topic.owner, &topic.name).any(names_it)
     }
 
     /// An owner's access rules, including implicit ones for the partners that each topic was created with.
@@ -360,6 +397,7 @@ impl SystemState {
             _ if !self.rules.know_owner_ordering() => Err(Rejection::Invalid),
             SystemChange::PublishTopic(publish) => self.check_publish(org, publish),
             SystemChange::Consent(consent) => self.check_consent(org, *consent),
+            SystemChange::Respond(respond) => self.check_response(org, respond),
             SystemChange::Numbered(numbered) if numbered.number <= self.last_numbered(org).0 => {
                 Err(Rejection::StaleVersion)
             }
@@ -379,10 +417,16 @@ impl SystemState {
                 (Some(state), Some((header, _)), Transaction::System(change), Outcome::Recorded) => {
                     let call =
                         Call { origin: header.origin, height: leaf.height, time_ms: leaf.time_ms, next_offset: 0 };
+                    if let SystemChange::ChangeNetwork(change) = change
+                        && !state.roster.has_known(&change.part.org.id)
+                    {
+                        Arc::make_mut(&mut state.history).joined_ms.insert(change.part.org.id.clone(), leaf.time_ms);
+                    }
                     events.extend(state.change(&call, change));
                 }
-                // New rules only start after this block, but switching early is safe: replay does not depend on them.
+                // New rules only start after this block, so a change that depends on them asks `rules_of`.
                 (Some(state), Some(_), Transaction::Reconfigure(next), Outcome::Reconfigured) => {
+                    Arc::make_mut(&mut state.history).reconfigured = Some((leaf.height, state.rules));
                     state.follow(wanted_rules(&next.left).map_or(state.rules, |wanted| wanted.max(state.rules)));
                 }
                 _ => {}
@@ -446,6 +490,9 @@ impl SystemState {
         }
         if let Some(third) = self.encode_third() {
             root.update(&Hasher::digest(b"waybill-ordering-v1", &third).0);
+        }
+        if let Some(responses) = Responses::root(&mut self.responses) {
+            root.update(&responses.0);
         }
         if self.roster.revision() > 0 {
             let roster_root = self.roster_root.get_or_insert_with(|| {
@@ -541,6 +588,7 @@ impl SystemState {
                 beginnings: topic.beginnings.clone(),
                 policy: topic.policy.clone(),
                 ends: topic.ends.clone(),
+                unaccepted: topic.unaccepted.clone(),
                 partner_holds: topic.partner_holds.clone(),
                 ..enlarged
             } == **topic;
@@ -614,6 +662,9 @@ impl SystemState {
 
     pub(super) fn change_by(&mut self, owner: OrgId, call: &Call, change: &SystemChange) -> Option<SystemEvent> {
         self.root = None;
+        if self.rules_of(call).know_acceptance() {
+            self.imply_responses(&owner, change);
+        }
         match change {
             SystemChange::CreateTopic(create) => {
                 let mut topic = Topic::new(owner, create, call.time_ms, call.height);
@@ -648,11 +699,15 @@ impl SystemState {
                 Some(SystemEvent::PartitionsAdded(topic))
             }
             SystemChange::ChangeNetwork(change) => {
+                let was_core = self.roster.is_core(&owner);
                 Arc::make_mut(&mut self.roster).apply(change);
+                if was_core {
+                    self.keep_accepting(&owner);
+                }
                 self.roster_root = None;
                 Arc::make_mut(&mut self.sealing_keys).retain(|node, _| self.roster.member(*node).is_some());
-                // An access rule may name an organisation that joins or leaves.
-                self.renew_policies(|access, topic| access.has_rules(&topic.owner));
+                // An access rule may name an organisation that joins or leaves, and one that joins the core is accepted.
+                self.renew_policies(|access, topic| access.has_rules(&topic.owner) || topic.owner == owner);
                 Some(SystemEvent::NetworkChanged)
             }
             SystemChange::AlterAccess(change) => {
@@ -714,6 +769,10 @@ impl SystemState {
                 Arc::make_mut(&mut self.consents).note(owner, *consent);
                 Some(SystemEvent::AccessChanged)
             }
+            SystemChange::Respond(respond) => {
+                self.respond(&owner, respond);
+                Some(SystemEvent::AccessChanged)
+            }
             SystemChange::Numbered(numbered) => {
                 Arc::make_mut(&mut self.numbers).insert(owner.clone(), (numbered.number, call.height));
                 self.change_by(owner, call, &numbered.change)
@@ -722,8 +781,11 @@ impl SystemState {
     }
 
     /// Recomputes the policies of the topics for which `may_differ` is true.
-    fn renew_policies(&mut self, may_differ: impl Fn(&Access, &Topic) -> bool) {
-        if self.access.is_empty() && self.topics().all(|topic| Arc::ptr_eq(&topic.policy, &topic.created_with)) {
+    pub(super) fn renew_policies(&mut self, may_differ: impl Fn(&Access, &Topic) -> bool) {
+        if !self.needs_acceptance()
+            && self.access.is_empty()
+            && self.topics().all(|topic| Arc::ptr_eq(&topic.policy, &topic.created_with))
+        {
             return;
         }
         let differing = self.topics().filter(|topic| may_differ(&self.access, topic));
@@ -771,6 +833,7 @@ impl PartialEq for SystemState {
             && self.moves == other.moves
             && self.access == other.access
             && self.consents == other.consents
+            && self.responses == other.responses
             && self.numbers == other.numbers
     }
 }
@@ -781,6 +844,8 @@ impl Eq for SystemState {}
 const MODULES_FOLLOW: u32 = 0x8000_0000;
 /// Another flag there: consents and numbers follow.
 const THIRD_FOLLOWS: u32 = 0x4000_0000;
+/// Another flag there: the responses to grants follow.
+const RESPONSES_FOLLOW: u32 = 0x2000_0000;
 
 impl Codec for SystemState {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -793,6 +858,7 @@ impl Codec for SystemState {
         }
         self.topics().for_each(|topic| topic.encode(out));
         let (third, mark) = (self.encode_third(), if self.modules.is_empty() { 0 } else { MODULES_FOLLOW });
+        let mark = if self.responses.is_empty() { mark } else { mark | RESPONSES_FOLLOW };
         (self.topics.deleted.len() as u32 | mark | if third.is_some() { THIRD_FOLLOWS } else { 0 }).encode(out);
         for (id, owner) in self.topics.deleted.iter() {
             id.encode(out);
@@ -802,6 +868,9 @@ impl Codec for SystemState {
             self.modules.encode(out);
         }
         out.extend_from_slice(&third.unwrap_or_default());
+        if !self.responses.is_empty() {
+            self.responses.encode(out);
+        }
         self.moves.encode_before(!self.access.is_empty(), out);
         if !self.access.is_empty() {
             self.access.encode(out);
@@ -820,13 +889,16 @@ impl Codec for SystemState {
         let topics = decode_items(input, length & !SEALING_KEYS_FOLLOW, Topic::decode)?;
         let deleted_count = u32::decode(input)?;
         let deleted: Vec<(TopicId, OrgId)> =
-            decode_items(input, deleted_count & !(MODULES_FOLLOW | THIRD_FOLLOWS), Codec::decode)?;
+            decode_items(input, deleted_count & !(MODULES_FOLLOW | THIRD_FOLLOWS | RESPONSES_FOLLOW), Codec::decode)?;
         if deleted_count & MODULES_FOLLOW != 0 {
             state.modules = Arc::new(Modules::decode(input)?);
         }
         if deleted_count & THIRD_FOLLOWS != 0 {
             (state.consents, state.numbers) = Codec::decode(input)?;
             state.encode_third().ok_or(DecodeError::Invalid("empty consents and numbers must be left out"))?;
+        }
+        if deleted_count & RESPONSES_FOLLOW != 0 {
+            state.responses = Codec::decode(input)?;
         }
         if !topics.is_sorted_by(|left, right| left.id < right.id)
             || !deleted.is_sorted_by(|left, right| left.0 < right.0)
@@ -848,8 +920,8 @@ impl Codec for SystemState {
             let mut access = Access::decode(input)?;
             access.count_settings(|id| state.topic(id).map(|topic| topic.owner.clone()));
             state.access = Arc::new(access);
-            state.renew_policies(|_, _| true);
         }
+        state.renew_policies(|_, _| true);
         state.renew_schema_topics();
         Ok(state)
     }

@@ -1,7 +1,7 @@
 //! A topic: its creation data, which never changes, and its policy, which its owner can change.
 
 use super::{PartnerHold, Settings, Visibility, conditions, has_files};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::access::PartnerOperation;
 use waybill_types::codec::{Codec, DecodeError, Reader};
@@ -30,8 +30,10 @@ pub struct Topic {
     /// The policy that it was created with. This never changes: it is in the partitions' first blocks, from which their
     /// cluster ids derive.
     pub created_with: Arc<Policy>,
-    /// The policy in force. Derived from the owner's rules and changes.
+    /// The policy in force. Derived from the owner's rules and changes, and from its partners' responses.
     pub policy: Arc<Policy>,
+    /// The grants that the policy lacks because their receivers have not accepted them, or have declined.
+    pub unaccepted: Arc<BTreeSet<(OrgId, PartnerOperation)>>,
     /// The expiry times of access granted for a limited time, in milliseconds since 1970.
     pub(super) ends: Arc<BTreeMap<(OrgId, PartnerOperation), u64>>,
     /// The latest hold on each partner, ended ones included.
@@ -56,6 +58,7 @@ impl Topic {
             beginnings: create.beginnings.clone(),
             policy: created_with.clone(),
             created_with,
+            unaccepted: Arc::default(),
             ends: Arc::default(),
             partner_holds: Arc::default(),
         }
@@ -105,6 +108,23 @@ impl Topic {
         };
         let goes_on = || self.ends.is_empty() || self.end(org, operation).is_none_or(|end_ms| now_ms < end_ms);
         *org == self.owner || allowed.contains(org) && goes_on()
+    }
+
+    /// Whether the owner grants an operation at the given time, whether or not the organisation accepts that.
+    pub fn grants(&self, org: &OrgId, operation: PartnerOperation, now_ms: u64) -> bool {
+        self.allows(org, operation, now_ms)
+            || self.unaccepted.contains(&(org.clone(), operation))
+                && self.end(org, operation).is_none_or(|end_ms| now_ms < end_ms)
+    }
+
+    /// Whether it [grants](Self::grants) reading or writing.
+    pub fn grants_anything(&self, org: &OrgId, now_ms: u64) -> bool {
+        self.grants(org, PartnerOperation::Read, now_ms) || self.grants(org, PartnerOperation::Write, now_ms)
+    }
+
+    /// Its readers and writers, and those that would be if they accepted. An organisation may appear twice.
+    pub fn grantees(&self) -> impl Iterator<Item = &OrgId> {
+        self.parties().skip(1).chain(self.unaccepted.iter().map(|(org, _)| org))
     }
 
     /// When an organisation's access expires, in milliseconds since 1970. `None` if it has unlimited access or none at
@@ -161,7 +181,10 @@ impl Topic {
             holds.insert(partner.clone(), PartnerHold { scope, ..hold.clone() });
         }
         let policy = if policy == *self.policy { self.policy.clone() } else { Arc::new(policy) };
-        Topic { policy, ends: Arc::new(ends), partner_holds: Arc::new(holds), ..self.clone() }
+        // A queued acceptance is not in force yet.
+        let still_granted = self.unaccepted.iter().filter(|(org, operation)| later.grants(org, *operation, 0));
+        let unaccepted = Arc::new(still_granted.chain(&*later.unaccepted).cloned().collect());
+        Topic { policy, unaccepted, ends: Arc::new(ends), partner_holds: Arc::new(holds), ..self.clone() }
     }
 
     /// The configuration that the owner should submit to a partition under these rules, or `None` if the partition is

@@ -417,6 +417,11 @@ pub fn sample_transactions() -> Vec<Transaction> {
             placements: vec![(0, vec![NodeId(2)])],
         })),
         Transaction::System(SystemChange::Consent(crate::transaction::Consent { topic: topic.id, given: true })),
+        Transaction::System(SystemChange::Respond(crate::acceptance::Respond {
+            owner: org("acme"),
+            topic: Some(topic.name.clone()),
+            response: crate::acceptance::Response::Declined,
+        })),
         Transaction::System(SystemChange::Numbered(crate::transaction::Numbered {
             number: 9,
             change: Box::new(SystemChange::AlterAccess(AlterAccess {

@@ -22,6 +22,7 @@
 //! | [`takeover`] | the step to a successor of lost replicas, which their organisation's root signs |
 //! | [`network`] | the organisations and nodes of a network, and changes to them |
 //! | [`access`] | access rules between organisations |
+//! | [`acceptance`] | accepting and declining what others grant |
 //! | [`conditions`] | contracts, sealing and deadlines of a topic |
 //! | [`holds`] | holds on partners |
 //! | `system` | the changes of the system ledger, which [`transaction`] exports |
@@ -47,6 +48,7 @@
 
 extern crate alloc;
 
+pub mod acceptance;
 pub mod access;
 pub mod block;
 pub mod checkpoint;

@@ -9,6 +9,9 @@ impl Rules {
     /// The oldest rules under which this transaction can be decoded.
     pub fn of(transaction: &Transaction) -> Rules {
         let is_new = match transaction {
+            Transaction::System(change) if matches!(change.unnumbered(), SystemChange::Respond(_)) => {
+                return Rules::FOURTH;
+            }
             Transaction::System(SystemChange::CreateTopic(topic)) => topic.says_rules(),
             Transaction::System(SystemChange::AddPartitions(add)) => add.topic.says_rules(),
             Transaction::System(

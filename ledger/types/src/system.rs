@@ -2,6 +2,7 @@
 
 mod ordering;
 
+use crate::acceptance::Respond;
 use crate::access::{AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTopics};
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::conditions::InstallContract;
@@ -53,6 +54,8 @@ pub enum SystemChange {
     Consent(Consent),
     /// A change of access, in its owner's order.
     Numbered(Numbered),
+    /// An organisation accepts or declines what an owner grants it.
+    Respond(Respond),
 }
 codec_enum!(SystemChange {
     1 => CreateTopic(it),
@@ -72,6 +75,7 @@ codec_enum!(SystemChange {
     15 => PublishTopic(it),
     16 => Consent(it),
     17 => Numbered(it),
+    18 => Respond(it),
 });
 
 /// A new topic: its name, settings and placement.

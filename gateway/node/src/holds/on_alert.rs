@@ -70,7 +70,7 @@ fn due<'a>(ledgers: &Ledgers, alert: &'a Alert) -> Option<(TopicId, &'a OrgId, H
         system.topic(alert.finding.topic?).filter(|topic| topic.owner == ledgers.org && topic.owner != *partner)?;
     let scope = hold_on_alert(&topic.policy.settings)?;
     let goes_on =
-        |operation: &_| topic.allows(partner, *operation, ledgers.now_ms()) && !topic.is_held(partner, *operation);
+        |operation: &_| topic.grants(partner, *operation, ledgers.now_ms()) && !topic.is_held(partner, *operation);
     let is_due = scope.operations().iter().any(goes_on) && !is_answered(alert, topic.hold_ended_ms(partner));
     is_due.then_some((topic.id, partner, scope))
 }

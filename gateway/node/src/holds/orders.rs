@@ -32,7 +32,7 @@ pub async fn place(
     if *partner == topic.owner {
         return Err(format!("{partner} owns {name}: a hold is for partners, and never touches the owner's clients"));
     }
-    if !scope.operations().iter().any(|operation| topic.allows(partner, *operation, ledgers.now_ms())) {
+    if !scope.operations().iter().any(|operation| topic.grants(partner, *operation, ledgers.now_ms())) {
         return Err(format!(
             "{partner} is allowed no {} in {name}: `waybill audit --permissions` shows who is",
             scope.in_words()

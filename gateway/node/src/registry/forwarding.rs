@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use waybill_ledger::contract::SystemState;
 use waybill_ledger::contract::home::{HomeAnswer, HomeStep, QUEUED_MAX, Queued};
 use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::acceptance::Respond;
 use waybill_types::access::{PartnerOperation, PartnerRule};
 use waybill_types::transaction::SystemChange;
 use waybill_types::{LedgerId, NodeId, OrgId, Outcome, Rejection, Transaction};
@@ -109,11 +110,11 @@ async fn forward(ledgers: &Ledgers, Queued { numbered, node, .. }: Queued) {
         && !matches!(executed.outcome, Outcome::Recorded | Outcome::Rejected(Rejection::StaleVersion))
     {
         let (number, outcome) = (numbered.number, executed.outcome);
-        tracing::warn!(
-            change = describe(&ledgers.system(), &numbered.change),
-            ?outcome,
-            "the system ledger has refused a queued change"
-        );
+        // Two of our nodes may have queued the same change.
+        if outcome != Outcome::Rejected(Rejection::AlreadyRecorded) {
+            let change = describe(&ledgers.system(), &numbered.change);
+            tracing::warn!(change, ?outcome, "the system ledger has refused a queued change");
+        }
         let _ = write(ledgers, HomeStep::Refused { number, outcome }).await;
     }
     // Usually the change shows meanwhile.
@@ -181,6 +182,10 @@ fn describe(system: &SystemState, change: &SystemChange) -> String {
             format!("{}'s {} in {} are on hold", hold.partner, hold.scope.in_words(), name(hold.topic))
         }
         SystemChange::EndPartnerHold(end) => format!("the hold on {} in {} ends", end.partner, name(end.topic)),
+        SystemChange::Respond(Respond { owner, topic, response }) => {
+            let verb = if response.accepts() { "accepted" } else { "declined" };
+            format!("{owner}.{} is {verb}", topic.as_deref().unwrap_or("*"))
+        }
         _ => "a change of access".into(),
     }
 }

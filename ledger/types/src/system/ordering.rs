@@ -52,6 +52,7 @@ impl Codec for Numbered {
             6 => SystemChange::AlterAccess(Codec::decode(input)?),
             13 => SystemChange::HoldPartner(Codec::decode(input)?),
             14 => SystemChange::EndPartnerHold(Codec::decode(input)?),
+            18 => SystemChange::Respond(Codec::decode(input)?),
             tag => return Err(DecodeError::UnknownTag(tag)),
         };
         Ok(Numbered { number, change: Box::new(change) })
@@ -59,9 +60,15 @@ impl Codec for Numbered {
 }
 
 impl SystemChange {
-    /// Whether it grants, revokes, holds or releases, and so travels as [`Numbered`] under rules 0.3.
+    /// Whether it grants, revokes, holds, releases or responds to grants, and so travels as [`Numbered`] under rules 0.3.
     pub fn is_numbered(&self) -> bool {
-        matches!(self, SystemChange::AlterAccess(_) | SystemChange::HoldPartner(_) | SystemChange::EndPartnerHold(_))
+        matches!(
+            self,
+            SystemChange::AlterAccess(_)
+                | SystemChange::HoldPartner(_)
+                | SystemChange::EndPartnerHold(_)
+                | SystemChange::Respond(_)
+        )
     }
 
     /// The change without its number, if it has one.
@@ -77,6 +84,7 @@ impl SystemChange {
             }
             SystemChange::HoldPartner(_) => true,
             SystemChange::EndPartnerHold(end) => end.revoked,
+            SystemChange::Respond(respond) => !respond.response.accepts(),
             _ => false,
         }
     }
