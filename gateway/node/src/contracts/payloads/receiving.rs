@@ -1,6 +1,7 @@
 //! The receiver's side: runs the `check` that a partner declared, and ledgers a refusal if the batch fails it.
 
-use super::{Violation, check, in_turn};
+use super::turns::{Share, in_turn};
+use super::{Violation, check};
 use crate::log_limiter::LogLimiter;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -58,7 +59,7 @@ impl Checker {
             Some(passes) => passes,
             None => {
                 let (this, entry, batch) = (self.clone(), entry.clone(), batch.clone());
-                in_turn(entry.ledger.topic, move || this.judge(&module, &entry, payload, &batch)).await?
+                in_turn(self.share(&entry), move || this.judge(&module, &entry, payload, &batch)).await?
             }
         };
         if !passes {
@@ -81,13 +82,18 @@ impl Checker {
                     self.node.global().system().modules().get(&hash).cloned().ok_or(Refusal::PayloadUnreachable)?;
                 let this = self.clone();
                 let load = move || Module::load(runtime, &bytes).inspect(|module| this.keep(module));
-                in_turn(entry.ledger.topic, load).await?.map_err(|error| {
+                in_turn(self.share(entry), load).await?.map_err(|error| {
                     tracing::error!(%hash, %error, "an installed contract does not load");
                     Refusal::Internal
                 })?
             }
         };
         Ok(module.has(Hook::Check).then_some(module))
+    }
+
+    fn share(&self, entry: &Entry) -> Share {
+        let system = self.node.global().system();
+        Share::of(entry.ledger.topic, system.owner_of(entry.ledger.topic).unwrap_or(&entry.sender), self.node.org())
     }
 
     fn keep(&self, module: &Module) {

@@ -1,6 +1,7 @@
 //! The sender's side. What `transform` removes exists only in the request's memory.
 
-use super::{Violation, check, in_turn, step};
+use super::turns::{Share, in_turn};
+use super::{Violation, check, step};
 use crate::contracts::declare;
 use crate::contracts::denials::Denials;
 use crate::ledgers::{Ledgers, Partition};
@@ -49,7 +50,7 @@ pub async fn prepare(
         apply(&module, batch, &mut fuel.sum).map(|output| (output, Declared { declaration, input }, fuel))
     };
     let refused = |refusal, reason| Failure { refusal, reason: Some(reason) };
-    let prepared = in_turn(partition.topic.id, work).await?;
+    let prepared = in_turn(Share::of(partition.topic.id, &partition.topic.owner, &ledgers.org), work).await?;
     let series = |signal| Series { subject: Subject::Topic, topic: Some(partition.topic.id), signal };
     let (output, declared, fuel) = prepared.map_err(|(hook, violation)| {
         // `transform` sees what it is meant to mask, so only the producer gets its reason.
