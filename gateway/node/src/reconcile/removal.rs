@@ -10,10 +10,13 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::store::{Disposal, Label, Labelled, Origin};
-use waybill_types::Offset;
+use waybill_ledger::contract::Topic;
+use waybill_types::{Offset, OrgId};
 
 /// Payloads that are listed together.
 pub(super) const LISTED_AT_ONCE: usize = 16_384;
+/// The longest that a partner's setting makes us keep what is deleted.
+const PARTNERS_DELAY_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 pub(super) struct State {
@@ -109,7 +112,37 @@ impl Work<'_> {
     /// The topic's current deletion delay or, once the topic is deleted, the one that it was created with.
     fn delay(self) -> Duration {
         let (global, id) = (self.node.global(), self.ledger.topic);
-        let current = global.system().topic(id).map(|topic| delete_delay(&topic.policy.settings));
-        current.or_else(|| Some(delete_delay(&global.topic_by_id(id)?.topic.policy.settings))).unwrap_or_default()
+        let current = global.system().topic(id).map(|topic| delay_at(self.node.org(), topic));
+        current.or_else(|| Some(delay_at(self.node.org(), &global.topic_by_id(id)?.topic))).unwrap_or_default()
+    }
+}
+
+fn delay_at(us: &OrgId, topic: &Topic) -> Duration {
+    let delay = delete_delay(&topic.policy.settings);
+    if topic.owner == *us { delay } else { delay.min(PARTNERS_DELAY_MAX) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use waybill_types::TopicId;
+    use waybill_types::transaction::CreateTopic;
+
+    #[test]
+    fn only_its_owner_keeps_a_topics_deleted_payloads_for_longer_than_an_hour() {
+        let [owner, reader] = ["initech", "acme"].map(|name| OrgId::new(name).unwrap());
+        for (set_ms, at_reader_ms) in [(5, 5), (i64::MAX as u128, 3_600_000)] {
+            let create = CreateTopic {
+                name: "orders".into(),
+                id: TopicId([1; 16]),
+                partitions: Vec::new(),
+                readers: vec![reader.clone()],
+                writers: Vec::new(),
+                settings: vec![("file.delete.delay.ms".into(), set_ms.to_string())],
+                beginnings: Vec::new(),
+            };
+            let topic = Topic::new(owner.clone(), &create, 0, 1);
+            assert_eq!([&owner, &reader].map(|org| delay_at(org, &topic).as_millis()), [set_ms, at_reader_ms]);
+        }
     }
 }
