@@ -6,6 +6,7 @@
 //!
 //! A member may have been off for weeks. If it reaches the core when it starts, it serves neither clients nor partners until it has caught up.
 
+use super::Peer;
 use crate::ledgers::Ledgers;
 use crate::newest::{self, PROGRESS_INTERVAL, STALL_MAX};
 use futures_util::stream::{self, StreamExt};
@@ -70,19 +71,27 @@ pub(super) async fn follow(ledgers: &Ledgers, stage: &watch::Sender<Stage>) {
     catch_up(node, contact_by.saturating_duration_since(Instant::now()).max(PEERS_INTERVAL)).await;
     loop {
         stage.send_replace(Stage::Current);
-        loop {
+        let returned = loop {
             waybill_tasks::tick(PEERS_INTERVAL).await;
             let before = std::mem::replace(&mut peers, online(node));
-            if peers.iter().any(|peer| !before.contains(peer)) {
-                break;
+            let returned: Vec<NodeId> = peers.iter().copied().filter(|peer| !before.contains(peer)).collect();
+            if !returned.is_empty() {
+                break returned;
             }
-        }
+        };
         let mut catching_up = pin!(catch_up(node, CONTACT_TIME));
         if timeout(TOLERATED, &mut catching_up).await.is_err() {
-            stage.send_replace(Stage::CatchingUp);
+            if may_have_been_cut_off(&super::peers(node), &returned) {
+                stage.send_replace(Stage::CatchingUp);
+            }
             catching_up.await;
         }
     }
+}
+
+/// A member that returns with a backlog leaves all our nodes behind alike, and a load balancer would drop them all.
+fn may_have_been_cut_off(peers: &[Peer], returned: &[NodeId]) -> bool {
+    peers.iter().any(|peer| peer.counts && returned.contains(&peer.node))
 }
 
 /// See [`Monitor::has_joined`](super::Monitor::has_joined).
@@ -163,4 +172,25 @@ fn can_get_more(node: &Node, ledger: LedgerId, height: Height, peers: &[NodeId])
             true => node.sources(ledger).iter().any(|source| peers.contains(source)),
             false => replica.membership().members.iter().any(|member| peers.contains(&member.node)),
         }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use waybill_types::OrgId;
+
+    #[test]
+    fn a_returning_member_alone_does_not_make_a_node_unready() {
+        let peers = [(1, "core", true), (2, "member", false)].map(|(node, org, counts)| Peer {
+            node: NodeId(node),
+            org: OrgId::new(org).unwrap(),
+            is_self: false,
+            counts,
+            connected: true,
+            clock_offset_ms: None,
+            release: None,
+        });
+        assert!(!may_have_been_cut_off(&peers, &[NodeId(2)]));
+        assert!(may_have_been_cut_off(&peers, &[NodeId(1), NodeId(2)]));
+    }
 }
