@@ -63,6 +63,8 @@ checks! {
     SourcePaused, "source-paused", "A source cannot read its folder or bucket, or cannot write to its topic.";
     SinkRefused, "sink-refused", "A sink has left out a file whose name is unsafe, or is taken by another file.";
     SinkPaused, "sink-paused", "A sink is full or cannot write, and will resume when it can.";
+    MemberNearLimit, "member-near-limit", "A member uses most of what the core allows it: see `waybill network limit`.";
+    MemberOverLimit, "member-over-limit", "A member needs more than the core allows it, and is refused: see `waybill network limit`.";
     InvalidMessage, "invalid-message", "A replica sent a message that is forged or breaks the protocol.";
     Equivocation, "equivocation", "A replica signed two different votes for the same position.";
     ForgedBlocks, "forged-blocks", "The global ledger was offered blocks that no quorum has certified.";

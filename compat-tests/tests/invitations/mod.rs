@@ -5,4 +5,5 @@ mod encrypted_keys;
 mod from_afar;
 mod further_nodes;
 mod inspected;
+mod member_limits;
 mod two_companies;

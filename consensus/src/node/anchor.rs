@@ -10,7 +10,7 @@
 use super::feed::next_range;
 use super::network::Network;
 use super::replicas::Replicas;
-use super::sharing::Sharing;
+use super::sharing::{Sharing, has_room};
 use crate::replica::ReplicaHandle;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeMap;
@@ -158,7 +158,8 @@ impl Anchoring {
         })
         .await;
         let stands_still = known.since.elapsed() >= known.replica.crowd.stretch(STEP_IN_AFTER);
-        if !progress.primary && !stands_still || !self.sharing.is_open() {
+        let is_refused = self.network.is_member() && !has_room(&self.global.system(), ledger);
+        if !progress.primary && !stands_still || !self.sharing.is_open() || is_refused {
             return Next::Later;
         }
         let from = if stands_still { shared } else { shared.max(known.told) };

@@ -8,8 +8,10 @@ use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use waybill_ledger::contract::SystemState;
 use waybill_ledger::global::{ANCHOR_BYTES_MAX, Answer, Command};
-use waybill_types::{Codec, NodeId};
+use waybill_types::limits::Measure;
+use waybill_types::{Codec, LedgerId, NodeId};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -34,6 +36,7 @@ impl Sharing {
                 let known = network.global().topic_by_id(ledger.topic)?;
                 let system = network.system();
                 system.topic(ledger.topic).map_or(&known.topic, Arc::as_ref).parties().find(|org| **org == from.org)?;
+                has_room(&system, ledger).then_some(())?;
                 group.write(command, WRITE_TIMEOUT).await.ok()
             }
         });
@@ -68,4 +71,11 @@ impl Sharing {
         nodes.retain(|node| roster.owner(*node).is_some_and(|org| roster.is_core(org)));
         nodes
     }
+}
+
+/// Whether the core takes more blocks of this ledger from a member. Gateways stop writing much earlier, but a private topic brings its
+/// whole history when it is published.
+pub(super) fn has_room(system: &SystemState, ledger: LedgerId) -> bool {
+    let usage = system.owner_of(ledger.topic).and_then(|owner| system.usage(owner, Measure::LedgerBytes));
+    usage.is_none_or(|usage| !usage.is_far_over())
 }

@@ -24,6 +24,7 @@ mod init;
 mod invite;
 mod keys;
 mod manual;
+mod member_limits;
 mod network;
 mod node;
 mod output;
@@ -276,6 +277,8 @@ enum NetworkCommand {
     },
     /// Show which rules are in force, and which nodes have to be upgraded before newer ones are.
     Rules(RulesArguments),
+    /// Show how much each member may make the core hold or, in the core, change that.
+    Limit(member_limits::Arguments),
     /// Continue the partitions that lost nodes of this organisation ordered. Dismiss those nodes first.
     TakeOver(take_over::Arguments),
     /// Continue the system ledger on one node of the core, after its quorum is permanently lost.
@@ -485,6 +488,7 @@ pub fn run() -> ExitCode {
         Command::Network(NetworkCommand::Leave { genesis, organisation }) => network::leave(&genesis, &organisation),
         Command::Network(NetworkCommand::Sync { genesis, force, node }) => network::sync(&genesis, force, &node),
         Command::Network(NetworkCommand::Rules(arguments)) => network::rules(&arguments),
+        Command::Network(NetworkCommand::Limit(arguments)) => member_limits::run(arguments),
         Command::Network(NetworkCommand::TakeOver(arguments)) => take_over::run(&arguments),
         Command::Init(arguments) => init::init(arguments),
         Command::Invite(arguments) => invite::run(arguments),

@@ -27,6 +27,7 @@ pub mod exchange;
 mod grant;
 mod holds;
 pub mod home;
+mod member_limits;
 mod modules;
 mod moves;
 mod notice;
@@ -62,6 +63,7 @@ pub use exchange::{
 };
 pub use grant::{Denied, Grant, RefuseReason, authorise, authorise_sender};
 pub use holds::{DECISION_REASON_BYTES_MAX, HOLD_MAX_MS, HOLDS_PER_ORGANISATION_MAX, Hold, Holds};
+pub use member_limits::Usage;
 pub use modules::{MODULE_BYTES_PER_ORGANISATION_MAX, Modules};
 pub use notice::{Notice, NoticeKind};
 pub use ordering::{DEFAULT_ORDERING, ORDERING, Orderer, Ordering};
@@ -148,7 +150,7 @@ pub(crate) struct Contract {
 #[derive(Debug)]
 enum State {
     Exchange(Box<Exchange>),
-    System(SystemState),
+    System(Box<SystemState>),
 }
 
 /// A transaction's effects beyond its outcome.
@@ -187,7 +189,7 @@ impl Contract {
         let (config, epochs) = (Arc::new(config), Epochs::new(cluster.membership.clone()));
         let submitters = Arc::new(epochs.submitters(&config.origins));
         let state = if ledger == LedgerId::SYSTEM {
-            State::System(SystemState::new(config))
+            State::System(Box::new(SystemState::new(config)))
         } else {
             State::Exchange(Box::new(Exchange::new(config)))
         };
@@ -245,6 +247,9 @@ impl Contract {
                 (outcome, Effects { config_changed, system: None })
             }
             State::System(system) => {
+                if let Err(rejection) = system.charge(call, transaction) {
+                    return (Outcome::Rejected(rejection), Effects::default());
+                }
                 let replicas = &self.epochs.terms().current().membership;
                 if let ([successor], Transaction::System(change @ SystemChange::ChangeNetwork(_))) =
                     (&replicas.members[..], transaction)
@@ -456,6 +461,6 @@ impl Snapshot {
 #[derive(Clone, Debug)]
 enum StateSnapshot {
     Exchange(Box<exchange::Snapshot>),
-    System(SystemState),
+    System(Box<SystemState>),
 }
 codec_enum!(StateSnapshot { 1 => Exchange(it), 2 => System(it) });

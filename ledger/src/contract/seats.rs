@@ -3,7 +3,7 @@
 //! | ledger | its seats go to |
 //! |---|---|
 //! | system | the core: seven organisations of it, or four, or else one |
-//! | partition | the topic's owner, the core, and voters |
+//! | partition | the topic's owner, the core, and the voters among its parties |
 
 use super::system::REPLICAS_MAX;
 use super::{SystemState, Topic};
@@ -55,10 +55,23 @@ impl SystemState {
         org == owner || self.roster().role(org) != Some(Role::Member)
     }
 
+    /// Whether an organisation takes a seat of this topic. From rules 0.4 on, a voter must be a party, and so have accepted it.
+    pub fn takes_seat(&self, org: &OrgId, topic: &Topic) -> bool {
+        if self.roster().role(org) != Some(Role::Voter) || !self.rules().bound_organisations() {
+            return self.is_willing(org, &topic.owner);
+        }
+        self.described_topic(topic).map_or(topic, |described| described).parties().any(|party| party == org)
+    }
+
+    /// An organisation with one of these nodes that takes no seat of this topic.
+    pub fn unasked<'a>(&self, topic: &Topic, nodes: impl IntoIterator<Item = &'a NodeId>) -> Option<&OrgId> {
+        nodes.into_iter().filter_map(|node| self.org_of(*node)).find(|org| !self.takes_seat(org, topic))
+    }
+
     /// The replicas that should follow `now`: the nodes that the owner wants, with their current keys.
     ///
     /// A node that has left is replaced by another node of its organisation, otherwise by a node of an organisation
-    /// without a replica, otherwise by nobody. An organisation that has become a member keeps its seat only if no other can take it.
+    /// without a replica, otherwise by nobody. An organisation that no longer [takes a seat](Self::takes_seat) keeps it only if no other can take it.
     /// A topic with `waybill.visibility=parties` gets a replica outside its parties only if its owner asks for it, and one that its
     /// owner orders gets none outside that.
     pub fn successors(&self, ledger: LedgerId, now: &Membership) -> Option<Vec<Member>> {
@@ -68,7 +81,7 @@ impl SystemState {
         let wanted = of_core.as_deref().or(self.wanted(ledger)).unwrap_or(&ordering);
         let topic = self.topic(ledger.topic);
         let may_stay = |member: &Member| match topic {
-            Some(topic) => self.is_willing(&member.org, &topic.owner),
+            Some(topic) => self.takes_seat(&member.org, topic),
             None => self.roster().is_core(&member.org),
         };
         let may_come = |member: &Member| match topic {

@@ -8,6 +8,7 @@
 use super::acceptance::Responses;
 use super::access::{Access, Request};
 use super::directory::Local;
+use super::member_limits::Account;
 use super::modules::Modules;
 use super::moves::Moves;
 use super::ordering::Consents;
@@ -60,6 +61,8 @@ pub fn setting_bytes_max(rules: Rules) -> usize {
 
 /// Set in the encoded number of topics if sealing keys follow it. Without any, the state is encoded as under rules 0.1.
 const SEALING_KEYS_FOLLOW: u32 = 0x8000_0000;
+/// The same for members' accounts.
+const ACCOUNTS_FOLLOW: u32 = 0x4000_0000;
 
 /// What a block of the system ledger has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,8 +122,10 @@ pub struct SystemState {
     history: Arc<History>,
     /// Set in a [directory](Self::with_home), and never in the state of a ledger.
     pub(super) local: Option<Arc<Local>>,
+    /// What each member uses and is allowed.
+    pub(super) accounts: Arc<BTreeMap<OrgId, Account>>,
     /// The cached digest of the state. Cleared by any change.
-    root: Option<Digest>,
+    pub(super) root: Option<Digest>,
 }
 
 /// What only [replaying](SystemState::replay) the ledger tells. It is neither encoded nor in the state root.
@@ -153,6 +158,7 @@ impl SystemState {
             history: Arc::default(),
             numbers: Arc::default(),
             local: None,
+            accounts: Arc::default(),
             root: None,
         }
     }
@@ -233,6 +239,11 @@ impl SystemState {
     /// The topic with this id.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics.by_id.get(&id).map(|living| &living.topic)
+    }
+
+    /// The owner of a topic, even of a deleted one.
+    pub fn owner_of(&self, id: TopicId) -> Option<&OrgId> {
+        self.topic(id).map(|topic| &topic.owner).or_else(|| self.topics.deleted.get(&id))
     }
 
     /// The topics that were deleted after an earlier state, or all.
@@ -395,6 +406,8 @@ impl SystemState {
                 PartnerHolds::check_end(self.owned(org, end.topic)?, end, call.time_ms)
             }
             _ if !self.rules.know_owner_ordering() => Err(Rejection::Invalid),
+            SystemChange::LimitMember(limit) => self.check_statement(org, &limit.member),
+            SystemChange::MeasureMember(measured) => self.check_statement(org, &measured.member),
             SystemChange::PublishTopic(publish) => self.check_publish(org, publish),
             SystemChange::Consent(consent) => self.check_consent(org, *consent),
             SystemChange::Respond(respond) => self.check_response(org, respond),
@@ -410,6 +423,9 @@ impl SystemState {
     pub fn replay(state: &mut Option<SystemState>, leaves: &[Leaf]) -> Vec<SystemEvent> {
         let mut events = Vec::new();
         for leaf in leaves {
+            if let Some(state) = state {
+                state.replay_charge(leaf);
+            }
             match (state.as_mut(), &leaf.origin, &leaf.transaction, leaf.outcome) {
                 (None, None, Transaction::Config(config), Outcome::Recorded) => {
                     *state = Some(SystemState::new(Arc::new(config.clone())));
@@ -502,6 +518,9 @@ impl SystemState {
             });
             root.update(&roster_root.0);
         }
+        if !self.accounts.is_empty() {
+            root.update(&Hasher::digest(b"waybill-accounts-v1", &self.accounts.to_bytes()).0);
+        }
         *self.root.insert(root.finish())
     }
 
@@ -518,6 +537,9 @@ impl SystemState {
         }
         let valid = self.is_valid_topic(org, create)
             && self.has_contract_of(org, &create.settings)
+            && self
+                .unasked(&self.as_ruled(Topic::new(org.clone(), create, 0, 0)), create.partitions.iter().flatten())
+                .is_none()
             && create.partitions.iter().all(|placement| self.check_placement(org, placement));
         if valid { Ok(()) } else { Err(Rejection::Invalid) }
     }
@@ -580,6 +602,7 @@ impl SystemState {
         }
         let valid = !further.is_empty()
             && count <= PARTITIONS_PER_TOPIC_MAX
+            && self.unasked(topic, further.iter().flatten()).is_none()
             && further.iter().all(|placement| self.check_placement(org, placement))
             && self.totals(org).partitions + further.len() <= PARTITIONS_PER_ORGANISATION_MAX
             && self.totals(org).bytes - bytes + enlarged_bytes <= TOPIC_BYTES_PER_ORGANISATION_MAX
@@ -603,6 +626,7 @@ impl SystemState {
         let partitions: BTreeSet<u32> = moves.placements.iter().map(|(partition, _)| *partition).collect();
         let valid = !partitions.is_empty()
             && partitions.len() == moves.placements.len()
+            && self.unasked(topic, moves.placements.iter().flat_map(|(_, nodes)| nodes)).is_none()
             && partitions.last().is_some_and(|last| (*last as usize) < topic.partitions.len())
             && moves.placements.iter().all(|(_, placement)| self.check_placement(org, placement));
         if !valid {
@@ -736,6 +760,14 @@ impl SystemState {
                 Arc::make_mut(&mut self.sealing_keys).insert(call.origin, *key);
                 None
             }
+            SystemChange::LimitMember(limit) => {
+                self.note_limit(owner, limit);
+                None
+            }
+            SystemChange::MeasureMember(measured) => {
+                self.note_measured(owner, measured);
+                None
+            }
             SystemChange::OfferTopics(offer) => {
                 Arc::make_mut(&mut self.access).offer(&owner, offer);
                 Some(SystemEvent::AccessChanged)
@@ -830,6 +862,7 @@ impl PartialEq for SystemState {
             && self.sealing_keys == other.sealing_keys
             && self.topics == other.topics
             && self.modules == other.modules
+            && self.accounts == other.accounts
             && self.moves == other.moves
             && self.access == other.access
             && self.consents == other.consents
@@ -852,7 +885,11 @@ impl Codec for SystemState {
         self.config.encode(out);
         self.roster.encode_changes(out);
         let mark = if self.sealing_keys.is_empty() { 0 } else { SEALING_KEYS_FOLLOW };
-        (self.topics.by_id.len() as u32 | mark).encode(out);
+        let accounts_mark = if self.accounts.is_empty() { 0 } else { ACCOUNTS_FOLLOW };
+        (self.topics.by_id.len() as u32 | mark | accounts_mark).encode(out);
+        if accounts_mark != 0 {
+            self.accounts.encode(out);
+        }
         if mark != 0 {
             self.sealing_keys.encode(out);
         }
@@ -880,13 +917,19 @@ impl Codec for SystemState {
         let mut state = SystemState::new(Arc::new(Config::decode(input)?));
         state.roster = Arc::new(Roster::restore(&founding_of(&state.config), input)?);
         let length = u32::decode(input)?;
+        if length & ACCOUNTS_FOLLOW != 0 {
+            state.accounts = Codec::decode(input)?;
+            if state.accounts.is_empty() {
+                return Err(DecodeError::Invalid("an empty list of accounts must be left out"));
+            }
+        }
         if length & SEALING_KEYS_FOLLOW != 0 {
             state.sealing_keys = Arc::new(Codec::decode(input)?);
             if state.sealing_keys.is_empty() {
                 return Err(DecodeError::Invalid("an empty list of sealing keys must be left out"));
             }
         }
-        let topics = decode_items(input, length & !SEALING_KEYS_FOLLOW, Topic::decode)?;
+        let topics = decode_items(input, length & !(SEALING_KEYS_FOLLOW | ACCOUNTS_FOLLOW), Topic::decode)?;
         let deleted_count = u32::decode(input)?;
         let deleted: Vec<(TopicId, OrgId)> =
             decode_items(input, deleted_count & !(MODULES_FOLLOW | THIRD_FOLLOWS | RESPONSES_FOLLOW), Codec::decode)?;

@@ -7,6 +7,7 @@ use super::equivocations::stage_equivocation;
 use super::hashes::stage_hashes;
 use super::keys::Key;
 use super::rows::{KnownTopic, LedgerRow};
+use super::sizes::stage_excess;
 use super::stage::Stage;
 use super::{CutError, GlobalLedger, StoreError, check_rules};
 use crate::contract::{SystemEvent, SystemState, Visibility};
@@ -368,6 +369,7 @@ impl GlobalLedger {
             if !stage.has(&key)? {
                 stage.put(&key, &BlockRow { block: block.clone(), skipped: verified.skipped.clone() });
             }
+            stage_excess(stage, ledger, block, verified.leaves.len());
             let first_leaf = header.tree_size - verified.leaves.len() as u64;
             if !verified.leaves.is_empty() {
                 stage.put(&Key::BlockOfLeaf(ledger, first_leaf), &header.height);

@@ -236,6 +236,7 @@ impl GlobalLedger {
         let (ledger, cut) = (row.tip.ledger, row.cut);
         let remove = |first: Key, end: Key| self.archive.remove(first.encode()..end.encode());
         remove(Key::Block(ledger, 0), Key::Block(ledger, cut.height + 1))?;
+        remove(Key::Excess(ledger, 0), Key::Excess(ledger, cut.height + 1))?;
         remove(Key::Countersigned(ledger, 0), Key::Countersigned(ledger, cut.height))?;
         remove(Key::BlockOfLeaf(ledger, 0), Key::BlockOfLeaf(ledger, cut.tree_size))?;
         remove(Key::Rewritten(ledger, 0, 0), Key::Rewritten(ledger, cut.next_offset, 0))?;

@@ -28,6 +28,7 @@ const TXN_END: u8 = GLOBAL + 20;
 const OWN_TXN: u8 = GLOBAL + 21;
 pub(super) const HOME_TOPIC: u8 = GLOBAL + 22;
 const COUNTERSIGNED: u8 = GLOBAL + 27;
+pub(super) const EXCESS: u8 = GLOBAL + 28;
 
 /// A key of the global ledger. Except for the first four kinds, a row is written once and stays unchanged until its
 /// ledger is cut.
@@ -82,6 +83,8 @@ pub(super) enum Key<'a> {
     HomeTopic(TopicId),
     /// A checkpoint with its countersignatures. Rewritten when more of them arrive.
     Countersigned(LedgerId, Height),
+    /// A block that is [unusually large](super::sizes). The value is its ledger, and by how many bytes.
+    Excess(LedgerId, Height),
 }
 
 /// One organisation's evidence of one level on a ledger.
@@ -117,6 +120,7 @@ impl Key<'_> {
             Key::Hashes(_, _, number) | Key::BlockOfLeaf(_, number) | Key::Equivocation(_, number) => {
                 number.encode(&mut key);
             }
+            Key::Excess(_, height) => height.encode(&mut key),
             Key::Epoch(_, epoch) => u64::from(*epoch).encode(&mut key),
             // Offsets of batches are never negative.
             Key::Sent(_, offset) | Key::Delivered(_, _, offset) | Key::Own(_, offset) => offset.encode(&mut key),
@@ -134,6 +138,7 @@ impl Key<'_> {
             Key::Block(ledger, _) => of(BLOCK, ledger),
             Key::Certificate(ledger, _) => of(CERTIFICATE, ledger),
             Key::Countersigned(ledger, _) => of(COUNTERSIGNED, ledger),
+            Key::Excess(ledger, _) => of(EXCESS, ledger),
             Key::Hashes(ledger, level, _) => of(HASHES, &(*ledger, *level)),
             Key::BlockOfLeaf(ledger, _) => of(BLOCK_OF_LEAF, ledger),
             Key::Topic(topic) => of(TOPIC, topic),

@@ -36,6 +36,7 @@ mod parties;
 mod rows;
 mod sharing;
 mod sift;
+mod sizes;
 mod snapshot;
 mod spans;
 mod stage;

@@ -163,6 +163,8 @@ pub enum Rejection {
     TooManyUploads = 26,
     /// The name may have changed since the block that the [guard](crate::files::Guard) names.
     NameChanged = 27,
+    /// A member has reached one of its [limits](crate::limits).
+    OverLimit = 28,
 }
 
 impl Codec for Rejection {

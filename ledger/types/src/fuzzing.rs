@@ -430,6 +430,16 @@ pub fn sample_transactions() -> Vec<Transaction> {
             })),
         })),
         Transaction::System(SystemChange::AddPartitions(AddPartitions { topic, created_ms: 9, created_height: 2 })),
+        Transaction::System(SystemChange::LimitMember(crate::limits::LimitMember {
+            member: sample_change().part.org.id,
+            measure: crate::limits::Measure::Partitions,
+            limit: Some(9),
+        })),
+        Transaction::System(SystemChange::MeasureMember(crate::limits::MeasureMember {
+            member: sample_change().part.org.id,
+            held_bytes: 1,
+            room_bytes: 2,
+        })),
         Transaction::TakeOver(Box::new(sample_takeover())),
         Transaction::Equivocation(Box::new(sample_equivocation())),
         Transaction::Reconfigure(Reconfiguration {

@@ -25,6 +25,7 @@
 //! | [`acceptance`] | accepting and declining what others grant |
 //! | [`conditions`] | contracts, sealing and deadlines of a topic |
 //! | [`holds`] | holds on partners |
+//! | [`limits`] | how much a member may make the core hold |
 //! | `system` | the changes of the system ledger, which [`transaction`] exports |
 //! | [`rules`] | the rules that a ledger follows, and what each version of them adds |
 //! | [`transaction`] | the transactions that an organisation can submit |
@@ -66,6 +67,7 @@ pub mod hex;
 pub mod holds;
 pub mod ids;
 pub mod keys;
+pub mod limits;
 pub mod membership;
 pub mod merkle;
 mod needs;

@@ -30,6 +30,7 @@ impl Rules {
             Transaction::System(SystemChange::InstallContract(_))
             | Transaction::LoadContract(_)
             | Transaction::Decide(_) => true,
+            Transaction::System(SystemChange::LimitMember(_) | SystemChange::MeasureMember(_)) => return Rules::FOURTH,
             Transaction::TakeOver(_) | Transaction::Admit(_) => return Rules::THIRD,
             Transaction::DropFiles(_) | Transaction::FilesChecked(_) => return Rules::THIRD,
             Transaction::Send(send) if send.piece.is_some() => return Rules::THIRD,

@@ -9,6 +9,7 @@ use crate::conditions::InstallContract;
 use crate::holds::{EndPartnerHold, HoldPartner};
 use crate::ids::{Height, NodeId, OrgId, TopicId};
 use crate::keys::SealingKey;
+use crate::limits::{LimitMember, MeasureMember};
 use crate::membership::Member;
 use crate::network::NetworkChange;
 use crate::rules::{Rules, decode_with_rules, encode_with_rules};
@@ -56,6 +57,10 @@ pub enum SystemChange {
     Numbered(Numbered),
     /// An organisation accepts or declines what an owner grants it.
     Respond(Respond),
+    /// An organisation of the core says what it allows a member.
+    LimitMember(LimitMember),
+    /// It says what it holds of a member's ledgers.
+    MeasureMember(MeasureMember),
 }
 codec_enum!(SystemChange {
     1 => CreateTopic(it),
@@ -76,6 +81,8 @@ codec_enum!(SystemChange {
     16 => Consent(it),
     17 => Numbered(it),
     18 => Respond(it),
+    20 => LimitMember(it),
+    21 => MeasureMember(it),
 });
 
 /// A new topic: its name, settings and placement.

@@ -1,6 +1,7 @@
 //! The table of the operators' routes, and what a user needs for each.
 
 use super::call::Call;
+use super::member_limits::{self, Limiting};
 use super::{
     AccessChange, BACKUP_PATH, Confirming, Deciding, DeliveryOrder, Erasing, Expecting, Founding, GivingUp, HoldOrder,
     Installing, InvitationOrder, Planned, ProposalOrder, Unbinding, access, alerts, audit, backups, contracts,
@@ -16,7 +17,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_tasks::BoxFuture;
 
 /// The body of a 404.
-pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/partner-holds, /v1/network, /v1/proposals, /v1/rules, /v1/status, /v1/takeovers";
+pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/network, /v1/proposals, /v1/rules, /v1/status, /v1/takeovers";
 
 /// One method at one path.
 pub struct Route {
@@ -100,6 +101,8 @@ pub fn routes() -> Vec<Route> {
         post(BACKUP_PATH, SuperUser("take a backup"), backups::send),
         order::<Confirming>(Confirming::PATH),
         get("/v1/detector", HttpPort, detector::tell),
+        get(Limiting::PATH, Cluster, member_limits::tell),
+        order::<Limiting>(Limiting::PATH),
         get("/v1/rules", Cluster, rules::tell),
         post("/v1/rules", SuperUser("leave nodes out of a vote"), rules::leave_out),
         get(Status::PATH, Cluster, health::status),

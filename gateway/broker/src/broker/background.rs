@@ -58,6 +58,9 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.restarting("holds", ledgers.clone(), holds::follow);
     tasks.restarting("lag", (broker.lag.clone(), broker.naming.clone()), |(lag, naming)| lag.follow(naming));
     tasks.restarting("health", broker.health.clone(), |health| health.follow());
+    tasks.restarting("member-limits", broker.clone(), |it| {
+        waybill_node::registry::member_limits::follow(it.ledgers.clone(), it.dir.clone())
+    });
     tasks.restarting("disk", broker.dir.clone(), disk::watch);
     detector::start(broker.detection.clone(), tasks);
     alerts::start(broker.naming.clone(), tasks);

@@ -148,6 +148,7 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
             | Rejection::NotHeld
             | Rejection::UploadNotOpen
             | Rejection::NameChanged
+            | Rejection::OverLimit
             | Rejection::TopicExists
             | Rejection::NotRequested
             | Rejection::NotOverdue

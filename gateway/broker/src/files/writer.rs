@@ -16,6 +16,7 @@ use waybill_node::contracts;
 use waybill_node::ledgers::Partition;
 use waybill_node::policy::ordering;
 use waybill_node::policy::settings::min_insync;
+use waybill_node::registry::member_limits;
 use waybill_protocol::batch::Canonical;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::Job;
@@ -176,6 +177,7 @@ impl FileTopic {
         let (exchange, size_bytes) = (self.log.exchange.clone(), canonical.facts().size_bytes);
         self.charge(PartnerOperation::Write, size_bytes as usize).await;
         let (partition, mut declaration) = (self.writable().await?, None);
+        member_limits::check_room(&exchange.ledgers, &partition.topic)?;
         if let (PieceKind::Manifest { .. }, Some(module)) = (piece.kind, partition.replica.reader.contract()) {
             check_for_files(&module)?;
             let user = self.session.as_ref().and_then(|session| session.context.principal.logged_in());

@@ -18,7 +18,7 @@ use waybill_ledger::contract::{Orderer, Ordering, SystemState, Topic};
 use waybill_ledger::placement::BFT_FACTOR_MIN;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::transaction::{MovePartitions, SystemChange};
-use waybill_types::{LedgerId, NodeId, Outcome};
+use waybill_types::{LedgerId, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// How often to try again, and to see whether the node whose turn it is has done it.
@@ -79,9 +79,8 @@ fn misplaced(system: &SystemState, topic: &Topic, ledger: LedgerId) -> Option<Or
     let nodes = system.planned(topic, ledger.partition);
     let is_own = || system.are_own(&topic.owner, nodes);
     // The replicas replace an organisation that has become a member, but cannot do with fewer seats than the owner has asked for.
-    let is_unwilling = |node: &NodeId| system.org_of(*node).is_some_and(|org| !system.is_willing(org, &topic.owner));
     let are_too_many = nodes.len() > BFT_FACTOR_MIN
-        && nodes.iter().any(is_unwilling)
+        && system.unasked(topic, nodes).is_some()
         && (BFT_FACTOR_MIN..nodes.len()).contains(&system.orderers(topic).count());
     match system.due_orderer(topic) {
         Some(Orderer::Network) | None if are_too_many => Some(Orderer::Network),

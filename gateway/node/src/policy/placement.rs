@@ -173,8 +173,13 @@ pub fn like_the_first(ledgers: &Ledgers, topic: &Topic, partition: u32) -> Vec<N
     nodes
 }
 
-/// Refuses a client's assignment that the topic's ordering would undo.
+/// Refuses a client's assignment that the topic's ordering would undo, or that names a member without a part in the topic.
 pub fn check_ordering(system: &SystemState, topic: &Topic, nodes: &[NodeId]) -> Result<(), Failure> {
+    if let Some(org) = system.unasked(topic, nodes) {
+        let reason =
+            format!("{org} is a member, and votes only on topics that are shared with it and that it has accepted");
+        return Err(Failure::new(Refusal::InvalidReplicaAssignment, reason));
+    }
     let reason = match system.due_orderer(topic) {
         Some(Orderer::Owner) if !system.are_own(&topic.owner, nodes) => {
             "its owner orders this topic: name one or three of its nodes, or change waybill.ordering"

@@ -6,7 +6,7 @@
 //! ```
 //! Other writers serve the batches that they have sent, so a restriction is only complete once they know it.
 
-use super::{change_at_home, reaches_system, write};
+use super::{change_at_home, member_limits, reaches_system, write};
 use crate::ledgers::{Ledgers, submit_when_ready};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -30,6 +30,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Queues a change. A restriction succeeds without the system ledger. Anything else waits for it, and stays queued after a time-out.
 pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
+    member_limits::check_change(ledgers, &change)?;
     let only_restricts = change.only_restricts();
     let number = match change_at_home(ledgers, change).await? {
         HomeAnswer::Queued(number) => number,

@@ -4,12 +4,14 @@
 //! |---|---|
 //! | this one | decides where a change goes |
 //! | `system` | submits a change to the system ledger, if that can be reached |
+//! | [`member_limits`] | keeps members within what the core allows them |
 //! | [`publishing`] | makes a private topic known to the network |
 //! | [`forwarding`] | queues changes of access, and takes them to the system ledger in their order |
 //!
 //! Readers need none of this: [`Ledgers::system`] answers for both ledgers.
 
 pub mod forwarding;
+pub mod member_limits;
 pub mod publishing;
 mod system;
 

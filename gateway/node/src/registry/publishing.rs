@@ -6,7 +6,7 @@
 //! Any of our nodes can go on from any step. The first is only taken while the system ledger is within reach, since the topic cannot be
 //! altered or deleted until the last.
 
-use super::{reaches_system, write};
+use super::{member_limits, reaches_system, write};
 use crate::ledgers::Ledgers;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -41,17 +41,25 @@ pub(crate) async fn publish(ledgers: &Ledgers, id: TopicId, deadline: Instant) -
         return stay(ledgers, id, Failure::new(Refusal::TopicExists, reason)).await;
     }
     if !ledgers.organisation().home().is_leaving(id) {
+        let publication = ledgers.organisation().home().publication(id).ok_or(Refusal::UnknownTopicOrPartition)?;
+        member_limits::check_change(ledgers, &SystemChange::PublishTopic(publication))?;
         write(ledgers, HomeStep::Leave(id)).await?;
     }
     let home = ledgers.organisation().home();
     let publication = home.publication(id).ok_or(Refusal::UnknownTopicOrPartition)?;
     for (name, module) in home.contracts_of(id) {
         match publish_contract(ledgers, name, *module, deadline).await {
-            Err(failure) if failure.refusal == Refusal::InvalidConfig => return stay(ledgers, id, failure).await,
+            Err(failure) if matches!(failure.refusal, Refusal::InvalidConfig | Refusal::LimitReached) => {
+                return stay(ledgers, id, failure).await;
+            }
             published => published?,
         }
     }
-    match super::system::order(ledgers, SystemChange::PublishTopic(publication), deadline).await? {
+    let outcome = match super::system::order(ledgers, SystemChange::PublishTopic(publication), deadline).await {
+        Err(failure) if failure.refusal == Refusal::LimitReached => return stay(ledgers, id, failure).await,
+        outcome => outcome?,
+    };
+    match outcome {
         Outcome::Recorded => tracing::info!(topic = %name, %id, "a private topic is now known to the network"),
         Outcome::Rejected(Rejection::AlreadyRecorded) => {}
         refused => {

@@ -1,12 +1,15 @@
 //! Submits changes to the system ledger.
 
+use super::member_limits;
 use crate::ledgers::Ledgers;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use waybill_consensus::replica::SubmitError;
+use waybill_ledger::contract::Call;
 use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::limits::Measure;
 use waybill_types::transaction::SystemChange;
-use waybill_types::{LedgerId, Member, Outcome, Transaction};
+use waybill_types::{LedgerId, Member, Outcome, Rejection, Transaction};
 
 /// How long a change waits for a quorum to be connected. Clients then still wait for the reason.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,6 +29,10 @@ fn awaited(ledgers: &Ledgers) -> Option<Vec<Member>> {
 
 /// Returns the contract's outcome. Nothing is submitted without a quorum, since it would be carried out whenever that is back.
 pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
+    member_limits::check_change(ledgers, &change)?;
+    if let Some(rejection) = foreseen_beyond_limit(ledgers, &change) {
+        return Ok(Outcome::Rejected(rejection));
+    }
     let give_up_at = deadline.min(Instant::now() + CONNECT_TIMEOUT);
     while let Some(awaited) = awaited(ledgers).filter(|awaited| !awaited.is_empty()) {
         if Instant::now() + LOOK_EVERY >= give_up_at {
@@ -46,6 +53,9 @@ pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Ins
         _ => unavailable(),
     })?;
     match timeout_at(deadline, executed).await {
+        Ok(Ok(executed)) if executed.outcome == Outcome::Rejected(Rejection::OverLimit) => {
+            Err(member_limits::overtaken())
+        }
         Ok(Ok(executed)) => Ok(executed.outcome),
         Ok(Err(_)) => Err(unavailable()),
         Err(_) => {
@@ -53,4 +63,13 @@ pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Ins
             Err(Failure::new(Refusal::RequestTimedOut, reason))
         }
     }
+}
+
+/// A member beyond its limit may still take things away, but must not fill the ledger with attempts that fail. Others let the ledger
+/// decide, since their copy may be behind.
+fn foreseen_beyond_limit(ledgers: &Ledgers, change: &SystemChange) -> Option<Rejection> {
+    let system = ledgers.system();
+    system.usage(&ledgers.org, Measure::SystemBytes).filter(|usage| usage.is_over())?;
+    let call = Call { origin: ledgers.node, height: 0, time_ms: ledgers.now_ms(), next_offset: 0 };
+    system.on_ledger().check_change(&ledgers.org, &call, change).err()
 }

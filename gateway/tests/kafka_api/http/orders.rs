@@ -50,6 +50,7 @@ fn every_order_leaves_its_line() {
         ("/v1/erasures", in_range(json!({"reason": "a \"request\"\n{\"event\":\"forged\"}"})), ("topic", "erase")),
         ("/v1/losses", json!({"topic": TOPIC, "without_partners": false}), ("topic", "give-up-lost")),
         ("/v1/restored", json!({}), ("node", "confirm-restore")),
+        ("/v1/member-limits", json!({"member": "nobody", "measure": "partitions", "limit": 1}), ("network", "limit")),
         ("/v1/rules", json!(987), ("rules", "leave-out")),
         ("/v1/invitations", json!({"withdraw": {"organisation": "nobody"}}), ("invitation", "withdraw")),
         ("/v1/proposals", json!({"decline": {"id": "00".repeat(32)}}), ("network", "decline")),

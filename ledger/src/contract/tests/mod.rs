@@ -7,6 +7,7 @@ mod epochs;
 mod evidence;
 mod exchange;
 mod idempotence;
+mod member_limits;
 mod modules;
 mod network;
 mod ordering;

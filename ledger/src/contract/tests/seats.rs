@@ -5,7 +5,7 @@ use crate::contract::{ORDERING, Orderer, SystemState};
 use crate::epochs::may_follow;
 use crate::roster::tests::{part, signed};
 use waybill_types::network::Role;
-use waybill_types::transaction::{CreateTopic, SystemChange};
+use waybill_types::transaction::{CreateTopic, MovePartitions, SystemChange};
 
 /// A network that org-1 has founded alone. The first node of org-N is node N.
 struct Network {
@@ -86,6 +86,34 @@ fn the_system_ledger_grows_and_shrinks_with_the_core_and_never_goes_to_a_member(
     assert_eq!(network.set(9, &[9], Role::Member), [1, 5, 6, 4]);
     assert_eq!(network.set(6, &[6], Role::Member), [1, 5, 6, 4], "nobody can take its seat");
     assert_eq!(network.set(2, &[2], Role::Core), [1, 5, 2, 4]);
+}
+
+#[test]
+fn a_voter_has_a_seat_only_while_it_is_a_party_that_accepts_the_topic() {
+    use waybill_types::acceptance::{Respond, Response};
+    let mut network = Network::new();
+    for (number, role) in [(2, Role::Core), (3, Role::Core), (4, Role::Member), (5, Role::Voter)] {
+        network.set(number, &[number], role);
+    }
+    let respond = |response| SystemChange::Respond(Respond { owner: org("org-4"), topic: None, response });
+    let seats = [4, 1, 2, 5];
+    let [private, shared] = [&[][..], &[5]].map(|readers| SystemChange::CreateTopic(network.topic(4, &seats, readers)));
+    let refused = Outcome::Rejected(Rejection::Invalid);
+    assert_eq!(network.execute(4, shared.clone()), refused, "it has not accepted");
+    assert_eq!(network.execute(5, respond(Response::Accepted)), Outcome::Recorded);
+    assert_eq!(network.execute(4, private), refused, "it is no party");
+    assert_eq!(network.execute(4, shared), Outcome::Recorded);
+    let first = network.state.membership(LEDGER).unwrap();
+    assert_eq!(nodes_of(&network.next(LEDGER, &first)), seats);
+
+    assert_eq!(network.execute(5, respond(Response::Declined)), Outcome::Recorded);
+    assert_eq!(nodes_of(&network.next(LEDGER, &first)), [4, 1, 2, 3]);
+    let topic = network.state.topic(LEDGER.topic).unwrap().clone();
+    let beginnings = network.state.beginnings(&topic.owner, Some(&topic), &topic.partitions);
+    let add = topic.with_added_partitions(topic.partitions.clone(), beginnings);
+    assert_eq!(network.execute(4, SystemChange::AddPartitions(add)), refused);
+    let moves = MovePartitions { topic: topic.id, placements: vec![(0, topic.partitions[0].clone())] };
+    assert_eq!(network.execute(4, SystemChange::MovePartitions(moves)), refused);
 }
 
 #[test]

@@ -304,3 +304,17 @@ fn the_cut_of_a_ledger_for_its_parties_goes_to_them_alone() {
     feed(&new, &orders, 7);
     assert_eq!(proved(&new, 16), proved(&party, 16));
 }
+
+#[test]
+fn an_owners_bytes_count_batches_and_large_entries_until_they_are_cut() {
+    let mut story = Story::new();
+    let bytes = |global: &GlobalLedger| global.bytes_by_owner().unwrap()[&org("acme")];
+    let of_batches = bytes(&story.node());
+    assert!((300_000..400_000).contains(&of_batches), "{of_batches} for a thousand");
+    story.orders.execute(START_MS + 900_000, vec![(1, vec![Transaction::LoadContract(vec![0; 200_000].into())])]);
+    story.block(vec![(1, vec![advance(1020)])]);
+    let global = story.node();
+    assert!((200_000..205_000).contains(&(bytes(&global) - of_batches)));
+    cut(&global, "notary", ALL);
+    assert!(bytes(&global) < 10_000);
+}

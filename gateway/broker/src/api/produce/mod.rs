@@ -39,6 +39,7 @@ use waybill_node::contracts;
 use waybill_node::ledgers::Partition;
 use waybill_node::names::NamedTopic;
 use waybill_node::policy::settings::min_insync;
+use waybill_node::registry::member_limits;
 use waybill_protocol::batch::{self, Codec, Header};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
@@ -231,6 +232,7 @@ async fn take(
         return Err(Refused::because(Refusal::InvalidRecord, reason));
     }
     exchange.check_writable(&partition, &config, arrived_at).await?;
+    member_limits::check_room(&exchange.ledgers, &partition.topic)?;
     let canonical = batch::produced(data.records.unwrap_or_default())?;
     let (facts, admission) = (*canonical.facts(), records::Admission::of(&exchange.ledgers, &partition)?);
     admission.check_size(facts.size_bytes)?;

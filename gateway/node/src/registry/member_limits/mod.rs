@@ -1,0 +1,101 @@
+//! Keeps members within what the core allows them. The system ledger has the limits, and refuses changes beyond them.
+//!
+//! A gateway checks first, since a refused entry stays on the ledger too. The core measures what only it can know, and both sides get an
+//! alert before a limit is reached.
+
+mod measuring;
+
+use crate::ledgers::Ledgers;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_ledger::contract::{SystemState, Topic, Usage};
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_protocol::text::grouped;
+use waybill_types::OrgId;
+use waybill_types::limits::Measure;
+use waybill_types::transaction::SystemChange;
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Often enough to count as a repeat of the same alert.
+const ALERT_AGAIN_AFTER: Duration = Duration::from_secs(3600);
+
+/// Refuses a change that the system ledger would refuse for a member's limit.
+pub(crate) fn check_change(ledgers: &Ledgers, change: &SystemChange) -> Result<(), Failure> {
+    let Some(usage) = ledgers.system().exceeded_by(&ledgers.org, change) else { return Ok(()) };
+    // Topics are also published in the background, where nobody gets the error.
+    alert(ledgers, &usage);
+    Err(Failure::new(Refusal::LimitReached, explain(&usage)))
+}
+
+/// The error for a change that passed [`check_change`] together with others, and came after them.
+pub(crate) fn overtaken() -> Failure {
+    Failure::new(Refusal::LimitReached, "this member has just reached a limit of the core: see `waybill network limit`")
+}
+
+/// Refuses new batches for a topic whose owner's ledgers take more than the core allows. Producers retry, as on a full disk.
+pub fn check_room(ledgers: &Ledgers, topic: &Topic) -> Result<(), Failure> {
+    if topic.is_at_home() {
+        return Ok(());
+    }
+    let exceeded = ledgers.system().usage(&topic.owner, Measure::LedgerBytes).filter(Usage::is_over);
+    exceeded.map_or(Ok(()), |usage| {
+        alert(ledgers, &usage);
+        Err(Failure::new(Refusal::StoreUnavailable, explain(&usage)))
+    })
+}
+
+/// The limits that concern an organisation: all members' in the core, and otherwise its own.
+pub fn concerning(system: &SystemState, org: &OrgId) -> Vec<Usage> {
+    let is_core = system.roster().is_core(org);
+    let members = system.roster().organisations().filter(|member| is_core || *member == org);
+    members.flat_map(|member| Measure::ALL.into_iter().filter_map(|measure| system.usage(member, measure))).collect()
+}
+
+/// Measures and raises alerts, until the node stops. `dir` is on the disk of its ledgers.
+pub async fn follow(ledgers: Ledgers, dir: PathBuf) {
+    tokio::join!(measuring::follow(&ledgers, &dir), raise_alerts(&ledgers));
+}
+
+async fn raise_alerts(ledgers: &Ledgers) {
+    let mut changes = ledgers.consensus.system_changed();
+    let mut alerted = BTreeMap::new();
+    loop {
+        changes.borrow_and_update();
+        let before = std::mem::take(&mut alerted);
+        for usage in concerning(&ledgers.system(), &ledgers.org).into_iter().filter(Usage::is_near) {
+            let key = (usage.member.clone(), usage.measure, usage.is_over());
+            let recent = before.get(&key).copied().filter(|at: &Instant| at.elapsed() < ALERT_AGAIN_AFTER);
+            if recent.is_none() {
+                alert(ledgers, &usage);
+            }
+            alerted.insert(key, recent.unwrap_or_else(Instant::now));
+        }
+        waybill_tasks::tick(LOOK_EVERY).await;
+        if let Ok(Err(_)) = tokio::time::timeout(ALERT_AGAIN_AFTER, changes.changed()).await {
+            return;
+        }
+    }
+}
+
+fn alert(ledgers: &Ledgers, usage: &Usage) {
+    let check = if usage.is_over() { Check::MemberOverLimit } else { Check::MemberNearLimit };
+    let finding = Finding::failed(check, Subject::Partner(usage.member.clone()));
+    let finding = finding.with("measure", usage.measure).with("needed", usage.used).with("limit", usage.limit);
+    ledgers.consensus.findings().raise(finding);
+}
+
+fn explain(Usage { member, measure, used, limit }: &Usage) -> String {
+    let (what, remedy) = match measure {
+        Measure::Partitions => ("partitions in shared topics", "delete some, or ask"),
+        Measure::SystemBytes => ("bytes on the system ledger", "ask"),
+        Measure::LedgerBytes => ("bytes at the core for the ledgers of its topics", "ask"),
+    };
+    format!(
+        "{member} needs {} {what}, and the core allows it {}: {remedy} the core to run `waybill network limit {member} {measure} AMOUNT`",
+        grouped(*used),
+        grouped(*limit)
+    )
+}

@@ -1,0 +1,35 @@
+//! `waybill network limit`: how much a member may make the core hold.
+
+use super::client::{Preferred, get_text, post_json};
+use super::{NodeArguments, Reason, runtime, say};
+use waybill_admin::http::Limiting;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// The member. Without one: list the limits, and how much of them is used.
+    #[arg(requires = "amount")]
+    member: Option<String>,
+    /// partitions, system-bytes or ledger-bytes.
+    measure: Option<String>,
+    /// What this organisation allows: a number, or `default`. What most of the core allows is in force.
+    amount: Option<String>,
+    /// Print JSON instead of a table.
+    #[arg(long, conflicts_with = "member")]
+    json: bool,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+pub(super) fn run(Arguments { member, measure, amount, json, node }: Arguments) -> Result<(), Reason> {
+    let address = node.address(Preferred::Trader)?;
+    let runtime = runtime()?;
+    let (Some(member), Some(measure), Some(amount)) = (member, measure, amount) else {
+        let path = format!("{}?format={}", Limiting::PATH, if json { "json" } else { "table" });
+        let listed = runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?;
+        return say(format_args!("{}", listed.trim_end()));
+    };
+    let limit = (amount != "default").then(|| amount.parse()).transpose();
+    let limit = limit.map_err(|_| format!("{amount:?} is neither a number nor `default`"))?;
+    let told = runtime.block_on(post_json(&address, Limiting::PATH, &Limiting { member, measure, limit }))?;
+    say(format_args!("{}", told.trim_end()))
+}
