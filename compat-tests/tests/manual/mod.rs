@@ -2,6 +2,7 @@
 
 mod commands;
 mod links;
+mod partner_effects;
 mod transcript;
 
 use std::path::{Path, PathBuf};
