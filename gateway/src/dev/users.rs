@@ -39,6 +39,9 @@ impl std::str::FromStr for User {
 pub(super) async fn write(ledgers: &Ledgers, users: &[User]) -> Result<(), DevError> {
     let failed = |reason: String| DevError::Users { org: ledgers.org.clone(), reason };
     let own: Vec<User> = users.iter().filter(|user| user.organisation == ledgers.org.as_str()).cloned().collect();
+    if own.iter().any(|user| security::is_anonymous(&user.name)) {
+        return Err(failed(security::NO_LOGIN.into()));
+    }
     let derived = spawn_blocking("log-in", move || own.iter().flat_map(changes).collect::<Result<Vec<_>, _>>());
     let changes = derived.await.map_err(|error| failed(error.to_string()))?;
     let changes = changes.map_err(|error| failed(error.to_string()))?;

@@ -361,6 +361,7 @@ impl Session {
         let super_users = &self.gate.permissions.super_users;
         let is_super_user = super_users.iter().any(|user| user.strip_prefix("User:") == Some(name));
         // The first password may be exempt, so that the operator who sets up the node can create it.
+        let is_first_free = is_first_free && self.context.is_own_machine();
         let has_password = || self.gate.ledgers.organisation().users().iter().any(|(user, _)| user == name);
         if self.is_super_user() || !is_super_user || is_first_free && !has_password() {
             return Ok(());

@@ -7,8 +7,7 @@
 use crate::access::Session;
 use crate::audit::Change;
 use crate::broker::Broker;
-use crate::security::Mechanism;
-use crate::security::from_salted_password;
+use crate::security::{Mechanism, NO_LOGIN, from_salted_password, is_anonymous};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -133,6 +132,9 @@ fn deletion(wanted: &ScramCredentialDeletion) -> Result<UserChange, Refused> {
 fn upsertion(wanted: ScramCredentialUpsertion) -> Result<UserChange, Refused> {
     let mechanism = check(&wanted.name, wanted.mechanism)?;
     let unacceptable = |reason| Err((Refusal::UnacceptableCredential, reason));
+    if is_anonymous(&wanted.name) {
+        return unacceptable(NO_LOGIN);
+    }
     let iterations = match u32::try_from(wanted.iterations).unwrap_or_default() {
         ..SCRAM_ITERATIONS_MIN => return unacceptable("Too few iterations"),
         iterations if iterations > SCRAM_ITERATIONS_MAX => return unacceptable("Too many iterations"),

@@ -181,7 +181,7 @@ async fn set_password(
 ) -> Result<(), Failure> {
     session.count(None, Signal::KeyChanges, 1);
     session.cluster(AclOperation::Alter)?;
-    if password.is_none() && session.is_super_user() && session.context.principal.user() == user {
+    if password.is_none() && session.is_super_user() && session.context.principal.logged_in() == Some(&user) {
         return Err(Failure::new(
             Refusal::InvalidRequest,
             "you would lock yourself out: another super user can delete you",

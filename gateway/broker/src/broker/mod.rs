@@ -161,7 +161,8 @@ pub struct Broker {
     pub arrears: Arrears,
     /// The memory for requests with many elements, while they are answered.
     pub(crate) decoding: Arc<Budget>,
-    audit: Arc<Audit>,
+    /// The audit log.
+    pub audit: Arc<Audit>,
     group_key: GroupKey,
     tasks: Tasks,
 }

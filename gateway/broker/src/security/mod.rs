@@ -10,6 +10,7 @@
 //!
 //! # Invariants
 //! - Only this module creates an [`Authenticated`], and only from a password, token, certificate or access key that it has checked.
+//! - No [`Authenticated`] is called `ANONYMOUS`, whatever the ledger holds.
 //! - Every login at a Kafka listener, failed or not, passes [`Logins::conclude`].
 //! - Passwords are neither stored nor logged: users are SCRAM credentials on the organisation's ledger. PLAIN derives
 //!   the SCRAM keys from the password, on blocking threads and only a few at a time ([`Users`]). A successful check is
@@ -63,11 +64,18 @@ pub fn host_of(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Whether a token or a certificate may give this name. `ANONYMOUS` is often a super user, for a listener on loopback.
+/// Why [`is_anonymous`] names get no password.
+pub const NO_LOGIN: &str =
+    "ANONYMOUS stands for clients that do not log in, so it cannot have a password: choose another name";
+
+/// Whether this is the name of clients that do not log in. No login has it: it is often a super user, for a listener on loopback.
+pub fn is_anonymous(name: &str) -> bool {
+    name == Principal::Anonymous.user()
+}
+
+/// Whether a token or a certificate may give this name.
 fn is_borrowable(name: &str) -> bool {
-    (1..=USER_NAME_BYTES_MAX).contains(&name.len())
-        && !name.contains(char::is_control)
-        && name != Principal::Anonymous.user()
+    (1..=USER_NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control) && !is_anonymous(name)
 }
 
 /// How a user proves who they are.

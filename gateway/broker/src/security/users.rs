@@ -16,7 +16,7 @@
 use super::credential::{SALT_SEED_BYTES, from_salted_password, keyed, salt, salted_password};
 use super::remembered::Remembered;
 use super::turns::Turns;
-use super::{Authenticated, Mechanism, plain};
+use super::{Authenticated, Mechanism, is_anonymous, plain};
 use bytes::Bytes;
 use ring::hmac;
 use std::net::IpAddr;
@@ -70,7 +70,8 @@ impl Users {
     pub(super) fn lookup(&self, user: &str, mechanism: ScramMechanism) -> Lookup {
         // Computed for real users too, to keep the timing equal. It takes microseconds.
         let decoy = self.decoy(user, mechanism);
-        let found = self.organisation.credential(user, mechanism);
+        // A node of release 0.3, or its backup, can put a password of `ANONYMOUS` on the ledger.
+        let found = self.organisation.credential(user, mechanism).filter(|_| !is_anonymous(user));
         Lookup { exists: found.is_some(), credential: found.unwrap_or(decoy) }
     }
 

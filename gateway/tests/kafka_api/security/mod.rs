@@ -4,6 +4,7 @@ mod login;
 mod restart;
 mod scram;
 mod strangers;
+mod super_users;
 mod tls;
 
 pub use scram::{Exchange, Hash};
