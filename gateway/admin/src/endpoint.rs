@@ -10,8 +10,10 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::convert::Infallible;
 use std::error::Error;
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -28,6 +30,9 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const LINGER: Duration = Duration::from_secs(5);
 /// A connection's buffer, which also limits a request's head.
 const BUFFER_BYTES: usize = 128 << 10;
+
+/// The most fields of a query or a form. Each takes far more memory than its text.
+pub const FIELDS_MAX: usize = 256;
 
 /// Answers one request of the client at this address.
 pub type Handler<B> = Arc<dyn Fn(SocketAddr, Request<Incoming>) -> BoxFuture<'static, Response<B>> + Send + Sync>;
@@ -85,6 +90,20 @@ impl Endpoint {
             open.push((host, job));
         }
     }
+}
+
+/// Reads a whole body, or none if it is too long or cut off. Its pieces are copied as they come: kept apart, small ones would
+/// take many times their size.
+pub async fn read_body(mut body: impl Body<Data = Bytes> + Unpin, bytes_max: usize) -> Option<Bytes> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
+        let piece = frame.ok()?.into_data().unwrap_or_default();
+        if bytes.len() + piece.len() > bytes_max {
+            return None;
+        }
+        bytes.extend_from_slice(&piece);
+    }
+    Some(bytes.into())
 }
 
 type Drive = Box<dyn Fn(TcpStream, SocketAddr) -> BoxFuture<'static, io::Result<()>> + Send>;

@@ -4,6 +4,7 @@ use crate::checksum::{Algorithm, Hashes, Hashing};
 use crate::chunked::Decoder;
 use crate::error::{refused, unlisted};
 use crate::headers::text;
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body as _, Incoming};
@@ -12,13 +13,19 @@ use parking_lot::Mutex;
 use s3s::dto::StreamingBlob;
 use s3s::{Body, S3Error, S3Request, S3Result, StdError, s3_error};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::time::timeout;
 use waybill_broker::files::Writer;
 
 /// The most that `s3s` may hold back: a signed chunk, or XML such as a list of 10,000 parts.
 pub const HELD_BYTES_MAX: usize = 4 << 20;
+/// A piece of a body counts as at least this much, for its place in a list.
+const PIECE_BYTES_MIN: usize = 128;
+/// Ten elements for each of 10,000 parts. An empty element takes over 20 times its size once it is parsed.
+const TAGS_MAX: usize = 200_000;
+/// A smaller piece is copied, so that it does not keep one of the connection's buffers.
+const SHARED_BYTES_MIN: usize = 16 << 10;
 const DECODED_LENGTH: &str = "x-amz-decoded-content-length";
 
 /// What is known of a body below `s3s`.
@@ -26,6 +33,9 @@ const DECODED_LENGTH: &str = "x-amz-decoded-content-length";
 pub struct Intake {
     /// Read from the connection since a writer last got any.
     held_bytes: AtomicUsize,
+    /// Whether a writer gets it. Any other body is XML.
+    is_file: AtomicBool,
+    tags: AtomicUsize,
     /// Why reading has stopped, which `s3s` does not pass on.
     pub failure: Mutex<Option<S3Error>>,
     /// A body that we decode ourselves.
@@ -41,16 +51,10 @@ impl Intake {
         let frames = stream::try_unfold((body, self.clone()), move |(mut body, intake)| async move {
             let failure = match timeout(idle_max, body.frame()).await {
                 Ok(None) => return Ok(None),
-                Ok(Some(Ok(frame))) => {
-                    let size = frame.data_ref().map_or(0, |data| data.len());
-                    if intake.held_bytes.fetch_add(size, Ordering::Relaxed) + size <= HELD_BYTES_MAX {
-                        return Ok(Some((frame, (body, intake))));
-                    }
-                    s3_error!(
-                        MaxMessageLengthExceeded,
-                        "XML, or a signed chunk, can have at most {HELD_BYTES_MAX} bytes"
-                    )
-                }
+                Ok(Some(Ok(frame))) => match frame.data_ref().map_or(Ok(()), |piece| intake.hold(piece)) {
+                    Ok(()) => return Ok(Some((frame.map_data(detached), (body, intake)))),
+                    Err(failure) => failure,
+                },
                 Ok(Some(Err(_))) => incomplete(),
                 Err(_) => s3_error!(RequestTimeout, "no more of the body arrived within {idle_max:?}"),
             };
@@ -67,6 +71,27 @@ impl Intake {
         Body::empty()
     }
 
+    /// Counts a piece against the limits.
+    fn hold(&self, piece: &[u8]) -> S3Result {
+        let size = piece.len().max(PIECE_BYTES_MIN);
+        if self.held_bytes.fetch_add(size, Ordering::Relaxed) + size > HELD_BYTES_MAX {
+            return Err(s3_error!(
+                MaxMessageLengthExceeded,
+                "XML, or a signed chunk, can have at most {HELD_BYTES_MAX} bytes"
+            ));
+        }
+        if self.is_file.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        // `<Part/>` stands for two tags.
+        let tags =
+            piece.iter().filter(|byte| **byte == b'<').count() + piece.windows(2).filter(|it| it == b"/>").count();
+        if self.tags.fetch_add(tags, Ordering::Relaxed) + tags > TAGS_MAX {
+            return Err(s3_error!(MaxMessageLengthExceeded, "XML can have at most {} elements", TAGS_MAX / 2));
+        }
+        Ok(())
+    }
+
     /// Writes the whole body, and checks all that the request says of it. `wanted` is computed even if the client sends none.
     pub async fn pour(
         &self,
@@ -74,6 +99,7 @@ impl Intake {
         wanted: Option<Algorithm>,
         writer: &mut Writer,
     ) -> S3Result<Hashes> {
+        self.is_file.store(true, Ordering::Relaxed);
         let (headers, chunked) = (&request.headers, self.chunked.lock().take());
         let length = text(headers, DECODED_LENGTH).or(text(headers, "content-length"));
         if length.is_none() && !headers.contains_key("transfer-encoding") {
@@ -112,6 +138,10 @@ impl Intake {
         let hashes = hashing.finish();
         hashes.check(headers, &trailers).map(|()| hashes)
     }
+}
+
+fn detached(piece: Bytes) -> Bytes {
+    if piece.len() < SHARED_BYTES_MIN { Bytes::copy_from_slice(&piece) } else { piece }
 }
 
 fn incomplete() -> S3Error {

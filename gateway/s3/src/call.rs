@@ -47,12 +47,14 @@ impl Default for Settings {
 pub struct Endpoint {
     pub broker: Arc<Broker>,
     pub settings: Settings,
+    /// Whether there is a handler for the operation of this name.
+    pub is_served: fn(&str) -> bool,
     room: Arc<Semaphore>,
 }
 
 impl Endpoint {
-    pub fn new(broker: Arc<Broker>, settings: Settings) -> Arc<Self> {
-        Arc::new(Endpoint { broker, room: Arc::new(Semaphore::new(settings.buffer_bytes)), settings })
+    pub fn new(broker: Arc<Broker>, settings: Settings, is_served: fn(&str) -> bool) -> Arc<Self> {
+        Arc::new(Endpoint { broker, room: Arc::new(Semaphore::new(settings.buffer_bytes)), settings, is_served })
     }
 
     /// Waits for memory. A request must ask only once, or requests could wait for each other.

@@ -148,6 +148,11 @@ fn check_access<'a>(door: &'a Door, request: &'a mut S3AccessContext<'_>) -> Ans
         let visit = attached(request.extensions_mut())?;
         let asked = (request.method(), request.s3_op().name());
         let call = door.admit(visit, request.credentials(), asked, request.headers()).await?;
+        // `s3s` would parse its XML first.
+        let operation = request.s3_op().name();
+        if !(door.0.is_served)(operation) {
+            return Err(s3_error!(NotImplemented, "{operation} is not supported"));
+        }
         request.extensions_mut().insert(Arc::new(call));
         Ok(())
     })

@@ -17,6 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
+use waybill_admin::endpoint::FIELDS_MAX;
 use waybill_broker::security::FAILURE_DELAY;
 
 /// After this long, an answer that may take minutes begins, and then gets a space at each beat.
@@ -42,7 +43,8 @@ impl Front {
 
     pub async fn answer(self, address: SocketAddr, request: Request<Incoming>) -> Response<Body> {
         let (mut head, body) = request.into_parts();
-        let query = url::form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
+        let query = url::form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
+        let query = query.into_owned().take(FIELDS_MAX + 1).collect();
         let visit = Arc::new(Visit { address, query, intake: Arc::default(), operation: Default::default() });
         head.extensions.insert(visit.clone());
         let may_be_slow = match head.method {
@@ -82,6 +84,8 @@ impl Front {
         let response =
             if request.method() == Method::POST && request.headers().get_all("content-type").iter().any(is_form) {
                 failed(s3_error!(NotImplemented, "forms are not supported: upload with a presigned PUT"))
+            } else if visit.query.len() > FIELDS_MAX {
+                failed(s3_error!(InvalidArgument, "a query can have at most {FIELDS_MAX} parameters"))
             } else {
                 self.service.call(request).await.unwrap_or_else(|_| failed(s3_error!(InternalError)))
             };

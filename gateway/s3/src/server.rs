@@ -2,6 +2,7 @@
 
 use crate::call::{Endpoint, Settings};
 use crate::front::Front;
+use crate::operations::is_served;
 use futures_util::FutureExt;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -30,6 +31,6 @@ pub fn serve(broker: Arc<Broker>, S3Listener { sockets, keystore, settings }: S3
         idle_max: settings.idle_max,
         on_refused: || metrics::counter!("waybill_s3_connections_refused_total").increment(1),
     };
-    let front = Front::new(Endpoint::new(broker, settings));
+    let front = Front::new(Endpoint::new(broker, settings, is_served));
     listener.serve(Arc::new(move |address, request| front.clone().answer(address, request).boxed()), tasks);
 }

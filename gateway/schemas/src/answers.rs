@@ -1,15 +1,16 @@
 //! The answer to each route.
 
 use crate::error::{Code, Error};
+use crate::fingerprint::Fingerprint;
 use crate::route::{Asked, OfId, OfVersion, Route, split_context};
 use crate::scope::{Call, Found, Scope, no_subject, the_one};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use waybill_broker::schemas::Schema;
+use waybill_broker::schemas::{REFERENCES_MAX, Schema};
 use waybill_protocol::batch::SchemaId;
 
-/// The texts in one answer to `/schemas`.
-const LISTED_BYTES_MAX: usize = 16 << 20;
+/// One answer to `/schemas`.
+pub const LISTED_BYTES_MAX: usize = 16 << 20;
 
 /// Returns the body of the response.
 pub async fn answer(call: &Call, asked: &Asked, body: &[u8]) -> Result<String, Error> {
@@ -30,7 +31,7 @@ pub async fn answer(call: &Call, asked: &Asked, body: &[u8]) -> Result<String, E
             let scope = call.all();
             json!(page(asked, by_subject(call, asked, caught_up(&scope).await).into_keys()))
         }
-        Route::Schemas => schemas(call, asked).await?,
+        Route::Schemas => return schemas(call, asked).await,
         Route::Id(id, of) => return by_id(call, asked, *id, *of).await,
         Route::Versions(subject) => {
             let scope = call.scope_of_subject(subject).await?;
@@ -106,9 +107,16 @@ async fn by_version(
 
 /// Java's deserialisers ask this for the version of a schema that they have got by its id.
 async fn look_up(call: &Call, asked: &Asked, subject: &str, body: &[u8]) -> Result<Value, Error> {
-    let wanted: Schema = serde_json::from_slice(body)
-        .map_err(|error| Code::InvalidSchema.because(format!("the body is not a schema: {error}")))?;
-    let (scope, as_json) = (call.scope_of_subject(subject).await?, serde_json::from_str::<Value>(&wanted.schema).ok());
+    // The parser's own message may quote the whole body.
+    let wanted: Schema = serde_json::from_slice(body).map_err(|error| {
+        Code::InvalidSchema.because(format!(
+            "the body is not a schema, at line {} column {}: send JSON with the text in `schema`, and up to {REFERENCES_MAX} `references`",
+            error.line(),
+            error.column()
+        ))
+    })?;
+    let scope = call.scope_of_subject(subject).await?;
+    let as_json = Fingerprint::of(&wanted.schema);
     let references = |schema: &Schema, registry: &str| {
         let unqualified = |subject: &str| match split_context(subject) {
             (Some(context), name) if context == registry => name.to_owned(),
@@ -122,7 +130,7 @@ async fn look_up(call: &Call, asked: &Asked, subject: &str, body: &[u8]) -> Resu
         let (schema, registry) = (call.read(found).await?, found.topic.registry.as_str());
         let has_text = schema.schema == wanted.schema
             || schema.serialized.as_ref() == Some(&wanted.schema)
-            || as_json.is_some() && serde_json::from_str(&schema.schema).ok() == as_json;
+            || as_json.is_some() && Fingerprint::of(&schema.schema) == as_json;
         if has_text && references(&schema, registry) == references(&wanted, registry) {
             return versioned(asked, subject, found, &schema);
         }
@@ -130,24 +138,26 @@ async fn look_up(call: &Call, asked: &Asked, subject: &str, body: &[u8]) -> Resu
     Err(Code::NoSchema.because("Schema not found"))
 }
 
-async fn schemas(call: &Call, asked: &Asked) -> Result<Value, Error> {
+async fn schemas(call: &Call, asked: &Asked) -> Result<String, Error> {
     let (scope, mut listed) = (call.all(), Vec::new());
     for (subject, versions) in by_subject(call, asked, caught_up(&scope).await) {
         let older = if asked.parameter("latestOnly") == Some("true") { versions.len() - 1 } else { 0 };
         listed.extend(versions.into_values().skip(older).map(|found| (subject.clone(), found)));
     }
-    let (mut answers, mut bytes) = (Vec::new(), 0);
+    let mut answer = String::from("[");
     for (subject, found) in page(asked, listed) {
         let schema = call.read(&found).await?;
-        bytes += schema.schema.len();
-        if bytes > LISTED_BYTES_MAX {
+        if answer.len() > 1 {
+            answer.push(',');
+        }
+        answer += &versioned(asked, &subject, &found, &schema)?.to_string();
+        if answer.len() > LISTED_BYTES_MAX {
             return Err(
                 Code::BadRequest.because("the answer would be too large: use subjectPrefix, or offset and limit")
             );
         }
-        answers.push(versioned(asked, &subject, &found, &schema)?);
     }
-    Ok(answers.into())
+    Ok(answer + "]")
 }
 
 /// For listings, which have what can be read now.

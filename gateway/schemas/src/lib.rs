@@ -20,12 +20,14 @@
 //! | `answers` | the answer to each route |
 //! | `scope` | which schemas a context and a subject mean |
 //! | `route` | paths and queries |
+//! | `fingerprint` | whether two texts are the same JSON |
 //! | `error` | Confluent's codes for our errors |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 mod answers;
 mod error;
+mod fingerprint;
 mod login;
 mod route;
 mod scope;

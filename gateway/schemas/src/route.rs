@@ -3,6 +3,7 @@
 use crate::error::{Code, Error};
 use hyper::{Method, Uri};
 use percent_encoding::percent_decode_str;
+use waybill_admin::endpoint::FIELDS_MAX;
 use waybill_protocol::batch::SchemaId;
 
 /// A request, without its body.
@@ -65,7 +66,8 @@ impl Asked {
                 return Err(Code::ReadOnly.because(message));
             }
         };
-        let query = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
+        let query = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+        let query = query.into_owned().take(FIELDS_MAX).collect();
         Ok(Asked { context: context.map(str::to_owned), route, query })
     }
 

@@ -1,23 +1,23 @@
 //! The listener, and what happens to every request.
 
-use crate::answers::answer;
+use crate::answers::{LISTED_BYTES_MAX, answer};
 use crate::error::{Code, Error};
 use crate::login::{self, Settings};
-use crate::route::Asked;
+use crate::route::{Asked, Route};
 use crate::scope::Call;
 use bytes::Bytes;
 use futures_util::FutureExt;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
+use http_body_util::Full;
+use hyper::body::{Body, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use hyper::{Request, Response, StatusCode};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
-use waybill_admin::endpoint::Endpoint;
+use waybill_admin::endpoint::{Endpoint, read_body};
 use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
 use waybill_tasks::Tasks;
@@ -30,6 +30,12 @@ const TIMEOUT: Duration = Duration::from_secs(9);
 const BODY_BYTES_MAX: usize = 4 << 20;
 /// Requests that are answered at a time. Each may hold a few schemas in memory.
 const REQUESTS_AT_ONCE: usize = 64;
+/// For the large bodies and the listings that are being answered. Further ones wait.
+const WORKING_BYTES_MAX: usize = 32 << 20;
+/// For the large answers that clients have not read yet. Further ones are refused.
+const UNREAD_BYTES_MAX: usize = 64 << 20;
+/// A smaller body or answer is not counted, so that large ones do not hold up deserialisers.
+const LARGE_BYTES_MIN: usize = 64 << 10;
 
 /// A bound `schema.listener`.
 pub struct SchemaListener {
@@ -45,6 +51,20 @@ struct Server {
     broker: Arc<Broker>,
     settings: Settings,
     requests: Semaphore,
+    working_bytes: Semaphore,
+    unread_bytes: Arc<Semaphore>,
+}
+
+/// An answer, which counts until its connection has sent it.
+struct UnreadAnswer {
+    text: String,
+    _room: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for UnreadAnswer {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
 }
 
 /// Serves the registry's clients until `tasks` stop.
@@ -57,7 +77,13 @@ pub fn serve(broker: Arc<Broker>, SchemaListener { sockets, keystore, settings }
         idle_max: IDLE_MAX,
         on_refused: || metrics::counter!("waybill_schema_connections_refused_total").increment(1),
     };
-    let server = Arc::new(Server { broker, settings, requests: Semaphore::new(REQUESTS_AT_ONCE) });
+    let server = Arc::new(Server {
+        broker,
+        settings,
+        requests: Semaphore::new(REQUESTS_AT_ONCE),
+        working_bytes: Semaphore::new(WORKING_BYTES_MAX),
+        unread_bytes: Arc::new(Semaphore::new(UNREAD_BYTES_MAX)),
+    });
     endpoint.serve(Arc::new(move |address, request| respond(server.clone(), address, request).boxed()), tasks);
 }
 
@@ -67,12 +93,12 @@ async fn respond(server: Arc<Server>, address: SocketAddr, request: Request<Inco
         match answered.unwrap_or_else(|_| Err(Code::Unavailable.because("it took too long: try again"))) {
             Ok(body) => (StatusCode::OK, body),
             Err(Error { code, message }) => {
-                (code.status(), serde_json::json!({ "error_code": code as u16, "message": message }).to_string())
+                (code.status(), serde_json::json!({ "error_code": code as u16, "message": message }).to_string().into())
             }
         };
     tracing::debug!(client = %address, status = status.as_u16(), "schema registry request");
     metrics::counter!("waybill_schema_requests_total", "status" => status.as_u16().to_string()).increment(1);
-    let mut response = Response::new(Full::from(body));
+    let mut response = Response::new(Full::new(body));
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/vnd.schemaregistry.v1+json"));
@@ -84,14 +110,25 @@ async fn respond(server: Arc<Server>, address: SocketAddr, request: Request<Inco
     response
 }
 
-async fn handle(server: &Server, address: SocketAddr, request: Request<Incoming>) -> Result<String, Error> {
+async fn handle(server: &Server, address: SocketAddr, request: Request<Incoming>) -> Result<Bytes, Error> {
     let (head, body) = request.into_parts();
     let session = login::session(&server.broker, &server.settings, address, &head).await?;
     let asked = Asked::parse(&head.method, &head.uri)?;
+    let body_bytes = body.size_hint().exact().unwrap_or(u64::MAX).min(BODY_BYTES_MAX as u64) as usize;
+    let listed_bytes = if asked.route == Route::Schemas { LISTED_BYTES_MAX } else { 0 };
+    let room = server.working_bytes.acquire_many(counted(body_bytes + listed_bytes)).await;
+    let _room = room.map_err(|error| Code::Unavailable.because(error))?;
     let _turn = server.requests.acquire().await.map_err(|error| Code::Unavailable.because(error))?;
     let too_large =
-        |_| Code::TooLarge.because(format!("the body is incomplete, or has more than {BODY_BYTES_MAX} bytes"));
-    let body = Limited::new(body, BODY_BYTES_MAX).collect().map(|body| body.map_err(too_large)).boxed().await?;
+        || Code::TooLarge.because(format!("the body is incomplete, or has more than {BODY_BYTES_MAX} bytes"));
+    let body = read_body(body, BODY_BYTES_MAX).await.ok_or_else(too_large)?;
     let call = Call { broker: server.broker.clone(), session, context: asked.context.clone() };
-    answer(&call, &asked, &body.to_bytes()).await
+    let text = answer(&call, &asked, &body).await?;
+    let room = server.unread_bytes.clone().try_acquire_many_owned(counted(text.len().min(UNREAD_BYTES_MAX)));
+    let room = room.map_err(|_| Code::Unavailable.because("other clients are reading large answers: try again"))?;
+    Ok(Bytes::from_owner(UnreadAnswer { text, _room: room }))
+}
+
+fn counted(size_bytes: usize) -> u32 {
+    if size_bytes < LARGE_BYTES_MIN { 0 } else { size_bytes as u32 }
 }

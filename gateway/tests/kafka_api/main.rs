@@ -68,6 +68,7 @@ mod offset_delete;
 mod permissions;
 mod produce;
 mod quotas;
+mod registry;
 mod requests;
 mod restart;
 mod retention;

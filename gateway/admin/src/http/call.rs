@@ -1,10 +1,11 @@
 //! A request to one of the routes, as its handler gets it.
 
 use super::Port;
+use crate::endpoint::read_body;
 use crate::orders::{self, Order, OrderError};
 use crate::reply::{Refused, Reply, text};
 use crate::web::Connection;
-use axum::body::{Body, to_bytes};
+use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use bytes::Bytes;
@@ -69,7 +70,7 @@ impl Call {
 
     /// Takes the body. One that is too long, or cut off, is refused with `too_long`.
     pub async fn read(&mut self, bytes_max: usize, too_long: &str) -> Result<Bytes, Refused> {
-        let body = to_bytes(std::mem::take(&mut self.body), bytes_max).await;
-        body.map_err(|_| Refused(StatusCode::PAYLOAD_TOO_LARGE, too_long.into()))
+        let body = read_body(std::mem::take(&mut self.body), bytes_max).await;
+        body.ok_or_else(|| Refused(StatusCode::PAYLOAD_TOO_LARGE, too_long.into()))
     }
 }

@@ -2,7 +2,8 @@
 
 use super::pages::receipt::verdict;
 use super::{Site, response};
-use axum::body::{Body, to_bytes};
+use crate::endpoint::read_body;
+use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
@@ -34,10 +35,10 @@ async fn read_and_verify(site: Arc<Site>, body: Body) -> Result<Markup, (StatusC
     let turn = site.uploads.clone().try_acquire_owned();
     let turn =
         turn.map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, "the node is busy with other receipts. Try again"))?;
-    let bytes = timeout(UPLOAD_TIMEOUT, to_bytes(body, BYTES_MAX))
+    let bytes = timeout(UPLOAD_TIMEOUT, read_body(body, BYTES_MAX))
         .await
         .map_err(|_| (StatusCode::REQUEST_TIMEOUT, "the file did not arrive in time"))?
-        .map_err(|_| (StatusCode::PAYLOAD_TOO_LARGE, "the file is too large. Use `waybill receipt verify`"))?;
+        .ok_or((StatusCode::PAYLOAD_TOO_LARGE, "the file is too large. Use `waybill receipt verify`"))?;
     let verified = spawn_blocking("web-page", move || {
         let _turn = turn;
         verdict(&site.broker.ledgers, &bytes)

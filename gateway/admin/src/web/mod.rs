@@ -67,6 +67,8 @@ use waybill_tasks::{Tasks, spawn_blocking};
 const RENDERING_MAX: usize = 2;
 /// Each dropped receipt and each page of records takes megabytes while it is read.
 const READING_MAX: usize = 4;
+/// Each link and form of a page may repeat its query.
+const QUERY_BYTES_MAX: usize = 8 << 10;
 
 /// A bound `web.listener`.
 #[derive(Debug)]
@@ -119,7 +121,11 @@ impl Site {
 
     /// Renders on a blocking thread: pages read ledgers from disk, and verify receipts.
     async fn render(self: &Arc<Self>, viewer: Viewer, uri: Uri, notice: Option<Notice>) -> Response {
-        let query = Fields::parse(uri.query().unwrap_or_default().as_bytes());
+        let query = uri.query().unwrap_or_default();
+        if query.len() > QUERY_BYTES_MAX {
+            return response::text(StatusCode::URI_TOO_LONG, "The address is too long: search for a shorter text.");
+        }
+        let query = Fields::parse(query.as_bytes());
         let loaded = match uri.path() {
             "/ui/topic" => Loaded::Files(Box::pin(files::load(&self.broker, &viewer, &query)).await),
             "/ui/groups" | "/ui/group" => Loaded::Groups(Box::pin(groups::load(&self.broker)).await),

@@ -1,5 +1,6 @@
 //! What a browser sends: host, cookies, queries and forms.
 
+use crate::endpoint::FIELDS_MAX;
 use axum::http::HeaderMap;
 use axum::http::header::{COOKIE, HOST, ORIGIN};
 use axum::http::uri::Authority;
@@ -46,7 +47,7 @@ pub(super) struct Fields(Vec<(String, String)>);
 
 impl Fields {
     pub fn parse(encoded: &[u8]) -> Self {
-        Fields(form_urlencoded::parse(encoded).into_owned().collect())
+        Fields(form_urlencoded::parse(encoded).into_owned().take(FIELDS_MAX).collect())
     }
 
     /// Empty if the field is missing.

@@ -5,7 +5,8 @@ use super::request::{self, Fields, Host};
 use super::sessions::{Notice, Sessions, SignedIn};
 use super::viewer::Viewer;
 use super::{Connection, Site, actions, dropped, response, sign_in};
-use axum::body::{Body, to_bytes};
+use crate::endpoint::read_body;
+use axum::body::Body;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::header::{ALLOW, SET_COOKIE};
 use axum::http::request::Parts;
@@ -176,9 +177,9 @@ impl FromRequest<Arc<SecureDoor>> for Posted {
 
     async fn from_request(request: Request, _: &Arc<SecureDoor>) -> Result<Self, Response> {
         let (head, body) = request.into_parts();
-        match timeout(FORM_TIMEOUT, to_bytes(body, FORM_BYTES_MAX)).await {
-            Ok(Ok(form)) => Ok(Posted { head, form: Fields::parse(&form) }),
-            Ok(Err(_)) => Err(response::text(StatusCode::PAYLOAD_TOO_LARGE, "The form is too large, or was cut off.")),
+        match timeout(FORM_TIMEOUT, read_body(body, FORM_BYTES_MAX)).await {
+            Ok(Some(form)) => Ok(Posted { head, form: Fields::parse(&form) }),
+            Ok(None) => Err(response::text(StatusCode::PAYLOAD_TOO_LARGE, "The form is too large, or was cut off.")),
             Err(_) => Err(response::text(StatusCode::REQUEST_TIMEOUT, "The form did not arrive in time.")),
         }
     }

@@ -29,7 +29,7 @@ mod source;
 mod subjects;
 
 pub use log::Listed;
-pub use schema::{Reference, Schema};
+pub use schema::{REFERENCES_MAX, Reference, Schema};
 pub use source::{Credentials, Source, SourceSettings};
 
 use crate::access::Authorised;

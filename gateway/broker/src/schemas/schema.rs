@@ -1,10 +1,14 @@
 //! One version of a subject, as the value of one record of a schema topic: JSON with the field names of Confluent's API.
 
 use ring::digest::{SHA256, digest};
-use serde::{Deserialize, Serialize};
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::fmt;
 
 /// The longest subject, in bytes. Confluent's registry takes 255 characters by default.
 pub(super) const SUBJECT_BYTES_MAX: usize = 1024;
+/// The most schemas that one needs, directly or through others.
+pub const REFERENCES_MAX: usize = 1000;
 
 /// A schema. Its metadata and rules stay behind: deserialisers execute rules, and a partner must not choose what they run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +35,7 @@ pub struct Schema {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serialized: Option<String>,
     /// The schemas that it needs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "few_references")]
     pub references: Option<Vec<Reference>>,
 }
 
@@ -70,4 +74,34 @@ impl Schema {
         bytes.copy_from_slice(digest(&SHA256, &serde_json::to_vec(&content).unwrap_or_default()).as_ref());
         bytes
     }
+}
+
+/// Stops at the limit, since a reference takes many times the memory of its text.
+fn few_references<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<Reference>>, D::Error> {
+    struct References;
+
+    impl<'de> Visitor<'de> for References {
+        type Value = Option<Vec<Reference>>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(f, "up to {REFERENCES_MAX} references")
+        }
+
+        fn visit_unit<E>(self) -> Result<Self::Value, E> {
+            Ok(None)
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
+            let mut references = Vec::new();
+            while let Some(reference) = items.next_element()? {
+                references.push(reference);
+                if references.len() > REFERENCES_MAX {
+                    return Err(Error::invalid_length(references.len(), &self));
+                }
+            }
+            Ok(Some(references))
+        }
+    }
+
+    input.deserialize_any(References)
 }

@@ -4,7 +4,7 @@
 //! can make the node ask, without remembering a refusal that the next registration would outdate.
 
 use super::log::{Log, SCHEMAS_MAX};
-use super::schema::Schema;
+use super::schema::{REFERENCES_MAX, Schema};
 use super::source::{Source, unavailable};
 use super::{Schemas, no_schema_topic, subjects};
 use crate::access::Authorised;
@@ -25,8 +25,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(200);
 /// How long it counts that the registry has no subject for a topic's keys.
 const PLAIN_KEYS_FOR: Duration = Duration::from_secs(10);
-/// The references of one schema, at any depth.
-const REFERENCES_MAX: usize = 1000;
 
 type Named = (RecordPart, SchemaId);
 

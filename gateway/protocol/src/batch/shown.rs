@@ -10,10 +10,28 @@ use waybill_ledger::receipt::Record;
 
 /// The most records and headers of one batch, together. Each takes far more memory than its encoding.
 const ITEMS_MAX: usize = 1 << 21;
+/// The same for the web page, which works in the node's memory.
+const PAGE_ITEMS_MAX: usize = 100_000;
+/// Of a receipt's batch after decompression.
+const PAGE_BYTES_MAX: u64 = 32 << 20;
+/// The error of [`read_for_page`] for a batch that may well be valid.
+pub const TOO_LARGE_FOR_PAGE: &str = "a batch is too large for this page. Use `waybill receipt verify`";
 
 /// The [`ReadBatch`](waybill_ledger::receipt::ReadBatch) for Kafka's batches, in any codec.
 pub fn read_for_receipt(batch: &Bytes) -> Result<Vec<Record>, String> {
-    read(batch).map_err(|error| error.to_string())
+    read(batch, ITEMS_MAX).map_err(|error| error.to_string())
+}
+
+/// Like [`read_for_receipt`], within the web page's limits: a small receipt can hold a batch that takes a gigabyte.
+pub fn read_for_page(batch: &Bytes) -> Result<Vec<Record>, String> {
+    let is_too_large = Canonical::from_stored(batch.clone()).is_ok_and(|batch| {
+        batch.header.record_count as usize > PAGE_ITEMS_MAX
+            || WholeRecords::of(&batch).is_ok_and(|records| records.exceed(PAGE_BYTES_MAX))
+    });
+    if is_too_large {
+        return Err(TOO_LARGE_FOR_PAGE.into());
+    }
+    read(batch, PAGE_ITEMS_MAX).map_err(|error| error.to_string())
 }
 
 /// At most `count` records from an offset on. Offsets are relative to the batch, and only one record is in memory at a time.
@@ -24,7 +42,7 @@ pub fn read_some<T>(
     keep: impl Fn(Record) -> T,
 ) -> Result<Vec<T>, Box<dyn Error + Send + Sync>> {
     let wanted = WholeRecords::of(batch)?.filter(|it| !it.as_ref().is_ok_and(|it| i64::from(it.offset_delta) < from));
-    wanted.take(count).map(|whole| record(batch, whole?, ITEMS_MAX).map(&keep)).collect()
+    wanted.take(count).map(|whole| record(batch, whole?, PAGE_ITEMS_MAX).map(&keep)).collect()
 }
 
 fn record(batch: &Canonical, whole: WholeRecord, headers_max: usize) -> Result<Record, Box<dyn Error + Send + Sync>> {
@@ -34,12 +52,12 @@ fn record(batch: &Canonical, whole: WholeRecord, headers_max: usize) -> Result<R
     Ok(Record { offset, timestamp_ms, key, value, headers })
 }
 
-fn read(batch: &Bytes) -> Result<Vec<Record>, Box<dyn Error + Send + Sync>> {
+fn read(batch: &Bytes, items_max: usize) -> Result<Vec<Record>, Box<dyn Error + Send + Sync>> {
     let batch = Canonical::from_stored(batch.clone())?;
     // Consumers refuse such a batch.
     batch.check_crc()?;
-    let too_many = || format!("a receipt shows batches of up to {ITEMS_MAX} records");
-    let mut headers_left = ITEMS_MAX.checked_sub(batch.header.record_count as usize).ok_or_else(too_many)?;
+    let too_many = || format!("a receipt shows batches of up to {items_max} records");
+    let mut headers_left = items_max.checked_sub(batch.header.record_count as usize).ok_or_else(too_many)?;
     let (mut all, mut records) = (WholeRecords::of(&batch)?, Vec::new());
     for whole in &mut all {
         let record = record(&batch, whole?, headers_left)?;

@@ -71,6 +71,11 @@ impl<'a> WholeRecords<'a> {
         matches!(self.from.read(&mut [0]), Ok(0))
     }
 
+    /// Whether more than this many bytes can be read. None of them is kept.
+    pub(super) fn exceed(self, bytes: u64) -> bool {
+        io::copy(&mut self.from.take(bytes + 1), &mut io::sink()).is_ok_and(|read| read > bytes)
+    }
+
     fn read(&mut self) -> io::Result<WholeRecord> {
         let length = read_varlong(&mut self.from)?;
         let length = u64::try_from(length).map_err(io::Error::other)?;

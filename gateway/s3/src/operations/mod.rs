@@ -1,4 +1,4 @@
-//! The operations that are served. `s3s` answers all others with `NotImplemented`.
+//! The operations that are served. All others get `NotImplemented`.
 
 mod buckets;
 mod copy;
@@ -16,6 +16,11 @@ pub struct Operations;
 
 macro_rules! operations {
     ($($name:ident($input:ident) -> $output:ident = $handler:path;)*) => {
+        /// Whether [`Operations`] has the one that S3 calls so.
+        pub fn is_served(operation: &str) -> bool {
+            [$(stringify!($input)),*].iter().any(|input| input.strip_suffix("Input") == Some(operation))
+        }
+
         impl S3 for Operations {
             $(fn $name<'a: 'all, 'all>(&'a self, request: S3Request<dto::$input>) -> Answer<'all, S3Response<dto::$output>> {
                 fn handle(request: S3Request<dto::$input>) -> Answer<'static, S3Response<dto::$output>> {

@@ -40,10 +40,11 @@ pub async fn delete(
 }
 
 pub async fn delete_many(call: &Call, request: S3Request<DeleteObjectsInput>) -> S3Result<DeleteObjectsOutput> {
-    let (bucket, Delete { objects, quiet }) = (&call.bucket(&request.input.bucket).await?, request.input.delete);
+    let Delete { objects, quiet } = request.input.delete;
     if objects.len() > DELETIONS_MAX {
         return Err(s3_error!(MalformedXML, "one request can delete {DELETIONS_MAX} files"));
     }
+    let bucket = &call.bucket(&request.input.bucket).await?;
     let deletions =
         stream::iter(objects).map(|object| async move { (remove_listed(bucket, &object).await, object.key) });
     let (mut outcomes, mut deleted, mut errors) = (deletions.buffered(DELETIONS_AT_ONCE), Vec::new(), Vec::new());

@@ -6,16 +6,18 @@ mod orders;
 mod port;
 mod web;
 
+pub use web::Page;
+
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// A response as it came over the wire.
 #[derive(Debug)]
-struct Response {
-    status: u16,
+pub struct Response {
+    pub status: u16,
     head: String,
-    body: String,
+    pub body: String,
 }
 
 impl Response {
@@ -28,7 +30,7 @@ impl Response {
     }
 }
 
-fn connect(address: SocketAddr) -> TcpStream {
+pub fn connect(address: SocketAddr) -> TcpStream {
     let socket = TcpStream::connect(address).expect("a connection");
     socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
     socket
@@ -47,12 +49,12 @@ fn exchange(mut stream: impl Read + Write, request: &str, headers: &str, body: &
 }
 
 /// Asks an HTTP port.
-fn ask(port: SocketAddr, request: &str, body: &str) -> Response {
+pub fn ask(port: SocketAddr, request: &str, body: &str) -> Response {
     exchange(connect(port), request, &format!("Host: {port}\r\n"), body)
 }
 
 /// Reads until `end` has come.
-fn read_until(stream: &mut impl Read, end: &str) -> String {
+pub fn read_until(stream: &mut impl Read, end: &str) -> String {
     let mut bytes = Vec::new();
     while !bytes.ends_with(end.as_bytes()) {
         let mut byte = [0];

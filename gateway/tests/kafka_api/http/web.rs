@@ -14,6 +14,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use waybill_admin::http::routes;
+use waybill_gateway::dev::Secured;
 
 #[test]
 fn no_route_of_the_http_port_is_reachable() {
@@ -126,23 +127,27 @@ fn one_host_gets_64_connections() {
 }
 
 /// acme's page. One test at a time has it, since some take or end all its connections.
-struct Page {
-    address: SocketAddr,
+pub struct Page {
+    pub address: SocketAddr,
     tls: Arc<ClientConfig>,
     _turn: MutexGuard<'static, ()>,
 }
 
 impl Page {
     fn of_acme() -> Self {
-        static TURN: Mutex<()> = Mutex::new(());
-        let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_file(&secured().ca).expect("a certificate")).expect("an authority");
-        let tls = ClientConfig::builder_with_provider(waybill_ledger::identity::tls_provider());
-        let tls = tls.with_safe_default_protocol_versions().expect("versions").with_root_certificates(roots);
-        Page { address: secured().web.expect("a web page"), tls: tls.with_no_client_auth().into(), _turn: TURN.lock() }
+        Self::at(secured())
     }
 
-    fn connect(&self) -> StreamOwned<ClientConnection, TcpStream> {
+    pub fn at(secured: &Secured) -> Self {
+        static TURN: Mutex<()> = Mutex::new(());
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(&secured.ca).expect("a certificate")).expect("an authority");
+        let tls = ClientConfig::builder_with_provider(waybill_ledger::identity::tls_provider());
+        let tls = tls.with_safe_default_protocol_versions().expect("versions").with_root_certificates(roots);
+        Page { address: secured.web.expect("a web page"), tls: tls.with_no_client_auth().into(), _turn: TURN.lock() }
+    }
+
+    pub fn connect(&self) -> StreamOwned<ClientConnection, TcpStream> {
         let connection = ClientConnection::new(self.tls.clone(), self.address.ip().into()).expect("a TLS client");
         StreamOwned::new(connection, connect(self.address))
     }
@@ -156,7 +161,7 @@ impl Page {
     }
 
     /// The cookie and the token of a new session. In `waybill dev`, every user is a super user.
-    fn sign_in(&self) -> (String, String) {
+    pub fn sign_in(&self) -> (String, String) {
         let (user, password) = USERS[0];
         let welcome = self.ask("POST /ui/sign-in", "", &format!("user={user}&password={password}"));
         let (cookie, attributes) = welcome.header("set-cookie").and_then(|set| set.split_once("; ")).expect("a cookie");

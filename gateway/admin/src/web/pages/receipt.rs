@@ -7,9 +7,9 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_DISPOSITION;
 use axum::response::Response;
 use maud::{Markup, html};
-use waybill_ledger::receipt::{self, Selection, Story, Summary, VerifyError};
+use waybill_ledger::receipt::{self, Content, Record, Selection, Story, Summary, VerifyError};
 use waybill_node::ledgers::Ledgers;
-use waybill_protocol::batch::read_for_receipt;
+use waybill_protocol::batch::{TOO_LARGE_FOR_PAGE, read_for_page};
 use waybill_types::{LedgerId, Offset, Rules};
 
 pub(super) const FILE: &str = "/ui/receipt/file";
@@ -83,8 +83,11 @@ fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
 
 /// The check of `waybill receipt verify`. Nothing of a receipt is shown unless all of it verifies.
 pub(in crate::web) fn verdict(ledgers: &Ledgers, bytes: &[u8]) -> Markup {
-    verify(ledgers, bytes).unwrap_or_else(|error| {
-        html! { p.bad { "This proves nothing: " (text(error)) (receipt::remedy_if_converted(bytes)) "." } }
+    verify(ledgers, bytes).unwrap_or_else(|error| match error {
+        VerifyError::Content { reason, .. } if reason == TOO_LARGE_FOR_PAGE => {
+            html! { p.bad { "Not checked: " (reason) "." } }
+        }
+        error => html! { p.bad { "This proves nothing: " (text(error)) (receipt::remedy_if_converted(bytes)) "." } },
     })
 }
 
@@ -92,9 +95,9 @@ fn verify(ledgers: &Ledgers, bytes: &[u8]) -> Result<Markup, VerifyError> {
     let global = ledgers.consensus.global();
     let changes = global.scrutiny().keyring().changes().to_vec();
     let (mut summary, mut cards, mut count) = (Summary::default(), Vec::new(), 0);
-    for story in receipt::stories_with(bytes, global.genesis(), &changes)?.reading(read_for_receipt) {
+    for story in receipt::stories_with(bytes, global.genesis(), &changes)?.reading(read_for_page) {
         let mut story = story?;
-        let content = if count < STORIES_SHOWN { story.show_content() } else { None };
+        let content = if count < STORIES_SHOWN { shown_content(&story) } else { Markup::default() };
         story.content = None;
         cards.extend((count < STORIES_SHOWN).then(|| explained(&story, content)));
         summary.add(story);
@@ -113,8 +116,30 @@ fn verify(ledgers: &Ledgers, bytes: &[u8]) -> Result<Markup, VerifyError> {
     })
 }
 
+fn shown_content(story: &Story) -> Markup {
+    let too_long = html! { p { "Its content is what was signed, and too long for this page." } };
+    // As text, records take several times their size.
+    if let Some(Content::Sent(records) | Content::Rewritten(records)) = &story.content
+        && records.iter().map(size_bytes).sum::<usize>() > CONTENT_BYTES_SHOWN
+    {
+        return too_long;
+    }
+    match story.show_content() {
+        Some(content) if content.len() <= CONTENT_BYTES_SHOWN => html! { blockquote { (lines(&content)) } },
+        Some(_) => too_long,
+        None => html! { p { "The receipt does not show what the data says." } },
+    }
+}
+
+/// Each part counts one byte more, since an empty one is shown too.
+fn size_bytes(record: &Record) -> usize {
+    let headers = record.headers.iter().flat_map(|(name, value)| [Some(name), value.as_ref()]);
+    let parts = headers.chain([record.key.as_ref(), record.value.as_ref()]);
+    parts.map(|part| 1 + part.map_or(0, |bytes| bytes.len())).sum()
+}
+
 /// `Story::explain` gives a title, then events that begin with "- " and go on in indented lines, then closing lines.
-fn explained(story: &Story, content: Option<String>) -> Markup {
+fn explained(story: &Story, content: Markup) -> Markup {
     let explanation = story.explain().replace("\n  ", " ");
     let (title, rest) = explanation.split_once(":\n").unwrap_or_default();
     let (events, closing): (Vec<_>, Vec<_>) = rest.lines().partition(|line| line.starts_with("- "));
@@ -122,11 +147,7 @@ fn explained(story: &Story, content: Option<String>) -> Markup {
         article.card {
             header { h2 { (text(title)) } (badge(Tone::Good, "Verified")) }
             ol.timeline { @for event in events { li { (text(&event[2..])) } } }
-            @match content {
-                Some(content) if content.len() <= CONTENT_BYTES_SHOWN => blockquote { (lines(&content)) },
-                Some(_) => p { "Its content is what was signed, and too long for this page." },
-                None => p { "The receipt does not show what the data says." },
-            }
+            (content)
             @for line in closing { p { (text(line)) } }
         }
     }

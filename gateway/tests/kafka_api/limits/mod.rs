@@ -1,5 +1,7 @@
 //! No request costs much more than its size. The network here is a process of its own, so that its memory can be measured.
 
+mod listeners;
+
 use crate::client::Client;
 use crate::requests::{code, creatable, create, create_request, eventually, group, text, topic};
 use bytes::{Bytes, BytesMut};
@@ -12,8 +14,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Encodable;
 use std::fs;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use waybill_gateway::dev::Endpoints;
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
 use waybill_protocol::wire::request::swollen::{self, Filling};
 use waybill_protocol::wire::request::{ELEMENTS_MAX, TEXT_BYTES_MAX};
@@ -45,7 +48,7 @@ mod full_run {
 
 /// The requests and the cap are those at the limits, divided by `divisor`.
 fn send_to_every_api(divisor: usize) {
-    let node = Node::start(divisor);
+    let node = Node::start("kafka", divisor, &[]);
     let id = prepare(&mut Client::connect(node.kafka));
     let long = "n".repeat(TEXT_BYTES_MAX - 10);
     // The other arrays have an element each. 2 is a topic, and 32 a group.
@@ -112,17 +115,18 @@ fn encoded(request: &impl Encodable, version: i16) -> Bytes {
 /// `waybill dev`, until this is dropped.
 struct Node {
     process: Child,
+    dir: PathBuf,
     kafka: SocketAddr,
     bytes_besides: usize,
 }
 
 impl Node {
-    fn start(divisor: usize) -> Self {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("limits-{divisor}"));
+    fn start(name: &str, divisor: usize, options: &[&str]) -> Self {
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("limits-{name}-{divisor}"));
         // A remnant of an earlier run, if there is one.
         let _ = fs::remove_dir_all(&dir);
         let mut command = Command::new(env!("CARGO_BIN_EXE_waybill"));
-        command.args(["dev", "--port", "0", "--no-auto-create-topics", "--data-dir"]).arg(&dir);
+        command.args(["dev", "--port", "0", "--no-auto-create-topics", "--data-dir"]).arg(&dir).args(options);
         // Freed memory goes back to the system, so that no request hides in what the last one has left.
         command.envs([
             ("MALLOC_ARENA_MAX", "1"),
@@ -131,27 +135,32 @@ impl Node {
         ]);
         let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("waybill starts");
         let bytes_besides = (BYTES_BESIDES / divisor).max(BYTES_BESIDES_MIN);
-        let mut node = Node { process, kafka: ([127, 0, 0, 1], 0).into(), bytes_besides };
+        let mut node = Node { process, dir, kafka: ([127, 0, 0, 1], 0).into(), bytes_besides };
         eventually("the network is ready", || {
-            let described = fs::read(dir.join("dev.json")).ok().and_then(|json| serde_json::from_slice(&json).ok());
-            let kafka =
-                described.and_then(|it: serde_json::Value| it["organisations"][0]["kafka"].as_str()?.parse().ok());
-            kafka.map(|kafka| node.kafka = kafka).is_some()
+            Endpoints::load(&node.dir).map(|all| node.kafka = all.organisations[0].kafka).is_ok()
         });
         node
     }
 
     /// Sends a request, and says so if it takes more memory than it may.
     fn excess(&self, api: Api, version: i16, body: &[u8], what: &str) -> Option<String> {
+        self.excess_of(&format!("{api:?} ({what})"), body.len(), || {
+            let mut client = Client::connect_patiently(self.kafka);
+            client.send_body(api.key(), version, 1 + i16::from(versions::is_flexible(api, version)), body);
+            assert!(client.frame().is_some(), "{api:?} is not answered: {what}");
+        })
+    }
+
+    /// The same for any request of this size.
+    fn excess_of(&self, what: &str, size_bytes: usize, ask: impl FnOnce()) -> Option<String> {
         fs::write(format!("/proc/{}/clear_refs", self.process.id()), "5").expect("Linux resets the peak");
-        let (before, mut client) = (self.bytes("VmRSS:"), Client::connect_patiently(self.kafka));
-        client.send_body(api.key(), version, 1 + i16::from(versions::is_flexible(api, version)), body);
-        assert!(client.frame().is_some(), "{api:?} is not answered: {what}");
+        let before = self.bytes("VmRSS:");
+        ask();
         let taken = self.bytes("VmHWM:").saturating_sub(before);
         assert_eq!(Client::connect(self.kafka).ask(0, &ApiVersionsRequest::default()).error_code, 0);
-        let told = format!("{api:?} of {} kB takes {} MB ({what})", body.len() >> 10, taken >> 20);
+        let told = format!("{what} of {} kB takes {} MB", size_bytes >> 10, taken >> 20);
         println!("{told}");
-        (taken > self.bytes_besides + BYTES_PER_BYTE * body.len()).then_some(told)
+        (taken > self.bytes_besides + BYTES_PER_BYTE * size_bytes).then_some(told)
     }
 
     fn bytes(&self, field: &str) -> usize {
