@@ -140,7 +140,7 @@ async def next_records(consumer, timeout_ms):
 
 
 async def group(task):
-    topic, partitions, count = task["topic"], task["partitions"], task["count"]
+    topic, partitions, count = task["produce_topic"], task["partitions"], task["count"]
     producer = new_producer(task, task["produce_bootstrap"])
     await producer.start()
 

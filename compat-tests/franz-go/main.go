@@ -25,6 +25,9 @@ type task struct {
 	Do               string            `json:"do"`
 	Bootstrap        string            `json:"bootstrap"`
 	ProduceBootstrap string            `json:"produce_bootstrap"`
+	ProduceTopic     string            `json:"produce_topic"`
+	ProduceTopic     string            `json:"produce_topic"`
+	ProduceTopic     string            `json:"produce_topic"`
 	Security         security          `json:"security"`
 	Topic            string            `json:"topic"`
 	Codec            string            `json:"codec"`

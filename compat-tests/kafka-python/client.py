@@ -117,7 +117,7 @@ def next_records(consumer, timeout_ms):
 
 
 def group(task):
-    topic, partitions, count = task["topic"], task["partitions"], task["count"]
+    topic, partitions, count = task["produce_topic"], task["partitions"], task["count"]
     producer = new_producer(task, task["produce_bootstrap"])
 
     def produce_numbers(numbers):

@@ -157,7 +157,7 @@ function newConsumer(kafka, groupId) {
 // Group
 
 async function group(task) {
-  const { topic, partitions, count } = task
+  const { produce_topic: topic, partitions, count } = task
   const producer = newProducer(connect(task, task.produce_bootstrap))
   await producer.connect()
   const produceNumbers = async (from, to) => {

@@ -127,5 +127,5 @@ fn produce(producer: &Producing, job: &Group, numbers: std::ops::Range<u64>) -> 
             headers: Vec::new(),
         })
         .collect();
-    records::send(producer, &job.topic, &records).map(drop)
+    records::send(producer, &job.produce_topic, &records).map(drop)
 }

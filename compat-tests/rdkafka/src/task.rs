@@ -73,6 +73,7 @@ pub struct Consume {
 #[derive(Debug, Deserialize)]
 pub struct Group {
     pub produce_bootstrap: String,
+    pub produce_topic: String,
     pub topic: String,
     pub partitions: i32,
     pub group: String,

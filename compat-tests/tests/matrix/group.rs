@@ -1,12 +1,15 @@
 //! A consumer group of the client's own: it reads, is joined, shares, and takes over.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::{fs, thread};
 
+use rdkafka::consumer::{BaseConsumer, Consumer};
 use serde_json::{Value, json};
 use waybill_compat_tests::client::Client;
-use waybill_compat_tests::librdkafka::{committed, create_topic};
+use waybill_compat_tests::librdkafka::{committed, config, create_topic};
 use waybill_compat_tests::network::Network;
+use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::wire::{Wire, metadata_request, set_read_acl};
 
 const PARTITIONS: i64 = 4;
 const COUNT: i64 = 40;
@@ -14,11 +17,40 @@ const COUNT: i64 = 40;
 pub fn two_members_share_and_one_takes_over(client: &Client, network: &Network<'_>) {
     let (topic, group) = (format!("{}-shared", client.name), format!("{}-members", client.name));
     create_topic(network.kafka("acme"), &topic, 4, &[]).expect("a new topic");
+    run_group(client, network, (&topic, &topic), &group);
+}
+
+/// The placeholder that it sees first has one partition. The topic has four, and another id.
+pub fn a_group_that_starts_before_the_grant_gets_every_record(client: &Client, network: &Network<'_>) {
+    let acme = network.kafka("acme");
+    let globex = network.kafka("globex");
+    let observer: BaseConsumer = config(globex, &[]).create().expect("a client");
+    let is_stable = |group: &str| {
+        let listed = observer.fetch_group_list(Some(group), LIMIT).ok()?;
+        listed.groups().iter().any(|group| group.state() == "Stable").then_some(())
+    };
+    thread::scope(|scope| {
+        for (kind, prefix) in [("plain", ""), ("full", "acme.")] {
+            // `default.readers` leaves out a name with this ending.
+            let topic = format!("{}-{kind}-repartition", client.name);
+            let name = format!("{prefix}{topic}");
+            create_topic(acme, &topic, 4, &[]).expect("a new topic");
+            // Not every consumer asks for a missing topic to be created, but any other client may have.
+            Wire::ask(globex, &metadata_request(1, &name));
+            let at_acme = topic.clone();
+            scope.spawn(move || run_group(client, network, (&at_acme, &name), &at_acme));
+            eventually("the group has the placeholder", LIMIT, || is_stable(&topic));
+            set_read_acl(acme, "Org:globex", &topic, true);
+        }
+    });
+}
+
+fn run_group(client: &Client, network: &Network<'_>, (at_acme, topic): (&str, &str), group: &str) {
     let files = tempfile::tempdir().expect("a temporary directory");
     let out = files.path().join("out");
     client.task(&json!({
         "do": "group", "bootstrap": network.kafka("globex"), "produce_bootstrap": network.kafka("acme"), "topic": topic,
-        "partitions": PARTITIONS, "group": group, "count": COUNT, "out": out,
+        "produce_topic": at_acme, "partitions": PARTITIONS, "group": group, "count": COUNT, "out": out,
     }));
     let told: Value = serde_json::from_slice(&fs::read(&out).expect("what the program wrote")).expect("JSON");
 
@@ -47,7 +79,7 @@ pub fn two_members_share_and_one_takes_over(client: &Client, network: &Network<'
         }
     }
     let end = 3 * COUNT / PARTITIONS;
-    assert_eq!(committed(network.kafka("globex"), &group, &topic, 4), vec![Some(end); 4], "commits of all members");
+    assert_eq!(committed(network.kafka("globex"), group, topic, 4), vec![Some(end); 4], "commits of all members");
 }
 
 fn partitions(told: &Value) -> BTreeSet<i64> {

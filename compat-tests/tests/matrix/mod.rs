@@ -45,17 +45,17 @@ macro_rules! clients {
 }
 
 clients! {
-    rdkafka: "rdkafka", "needs libssl-dev, and builds a client", [group::two_members_share_and_one_takes_over];
+    rdkafka: "rdkafka", "needs libssl-dev, and builds a client", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
     rskafka: "rskafka", "slow: builds a client", [];
-    confluent_kafka: "confluent-kafka", "needs Python", [group::two_members_share_and_one_takes_over];
-    kafka_python: "kafka-python", "needs Python", [group::two_members_share_and_one_takes_over];
-    aiokafka: "aiokafka", "needs Python", [group::two_members_share_and_one_takes_over];
-    kafkajs: "kafkajs", "needs Node.js and npm", [group::two_members_share_and_one_takes_over];
-    java_4: "java-4", "needs a JDK and Maven", [group::two_members_share_and_one_takes_over];
-    java_3_9: "java-3.9", "needs a JDK and Maven", [group::two_members_share_and_one_takes_over];
-    franz_go: "franz-go", "needs Go", [group::two_members_share_and_one_takes_over];
-    sarama: "sarama", "needs Go", [group::two_members_share_and_one_takes_over];
-    kafka_go: "kafka-go", "needs Go", [group::two_members_share_and_one_takes_over];
+    confluent_kafka: "confluent-kafka", "needs Python", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
+    kafka_python: "kafka-python", "needs Python", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
+    aiokafka: "aiokafka", "needs Python", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
+    kafkajs: "kafkajs", "needs Node.js and npm", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
+    java_4: "java-4", "needs a JDK and Maven", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
+    java_3_9: "java-3.9", "needs a JDK and Maven", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
+    franz_go: "franz-go", "needs Go", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
+    sarama: "sarama", "needs Go", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
+    kafka_go: "kafka-go", "needs Go", [group::two_members_share_and_one_takes_over, group::a_group_that_starts_before_the_grant_gets_every_record];
 }
 
 #[test]

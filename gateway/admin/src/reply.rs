@@ -68,9 +68,9 @@ pub(crate) fn typed(content_type: &'static str, body: impl Into<Body>) -> Reply 
 }
 
 /// Refuses partitions whose blocks are not all here, because only the topic's parties get them, or only those and the core.
-pub(crate) fn check_not_withheld(ledgers: &Ledgers, topic: &str, partition: Option<u32>) -> Result<(), Refused> {
+pub(crate) fn check_not_withheld(ledgers: &Ledgers, name: &str, partition: Option<u32>) -> Result<(), Refused> {
     let global = ledgers.consensus.global();
-    let Some(known) = global.topic(topic) else { return Ok(()) };
+    let Some(known) = global.topic(name) else { return Ok(()) };
     let topic = &known.topic;
     let is_here = |ledger| {
         let kept = ledgers.consensus.replica(ledger).is_some_and(|replica| replica.progress().borrow().takes_part());
@@ -83,13 +83,12 @@ pub(crate) fn check_not_withheld(ledgers: &Ledgers, topic: &str, partition: Opti
         return Ok(());
     }
     if is_for_core {
-        let (org, name, owner) = (&ledgers.org, &topic.name, &topic.owner);
+        let (org, owner) = (&ledgers.org, &topic.owner);
         let reason =
             format!("{org} is a member, and not a party to topic {name}: ask a node of {owner}, or of the core");
         return Err(Refused::forbidden(reason));
     }
     let parties = topic.parties().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    let reason =
-        format!("what happens in topic {} is for its parties: ask a node of one of them ({parties})", topic.name);
+    let reason = format!("what happens in topic {name} is for its parties: ask a node of one of them ({parties})");
     Err(Refused::forbidden(reason))
 }

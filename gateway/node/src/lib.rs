@@ -13,6 +13,7 @@
 //! | [`ledgers`] | reading the node's ledgers, and submitting changes |
 //! | [`payloads`] | the organisation's connector, embedded or separate |
 //! | [`names`] | which topic a name means |
+//! | [`lookup`] | the same for commands and pages, which also concern topics that clients do not see |
 //! | [`policy`] | topics' settings, ordering and placement |
 //! | [`registry`] | which ledger a change of topics or access goes to |
 //! | [`joining`] | invitations, and changes of the network that wait for signatures |
@@ -46,6 +47,7 @@ pub mod joining;
 pub mod ledgers;
 pub mod listener;
 pub mod log_limiter;
+pub mod lookup;
 #[cfg(feature = "misbehave")]
 #[doc(hidden)]
 pub mod misbehave;

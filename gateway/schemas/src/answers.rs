@@ -7,6 +7,7 @@ use crate::scope::{Call, Found, Scope, no_subject, the_one};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_broker::schemas::{REFERENCES_MAX, Schema};
+use waybill_node::lookup;
 use waybill_protocol::batch::SchemaId;
 
 /// One answer to `/schemas`.
@@ -176,8 +177,11 @@ fn by_subject<'a>(
     let prefix = asked.parameter("subjectPrefix").unwrap_or_default().trim_start_matches(":*:");
     let mut subjects: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
     for found in all {
-        let subject = subject_of(call, &found);
-        if subject.starts_with(prefix) {
+        let subject = match found.listed.part {
+            Some(part) => lookup::with_prefix(&call.session.names(), &found.topic.topic, &format!("-{part}"), prefix),
+            None => Some(subject_of(call, &found)).filter(|subject| subject.starts_with(prefix)),
+        };
+        if let Some(subject) = subject {
             subjects.entry(subject).or_default().insert((found.listed.version, found.listed.id), found);
         }
     }

@@ -69,7 +69,15 @@ impl Call {
         };
         // The application may read another party's topic with the same client.
         let is_foreign = self.topic_in(subject).is_some_and(|(name, _)| !self.is_served_by(name, context));
-        Ok(self.within(Some(context), if is_foreign { Filter::Subject(subject.into()) } else { Filter::All }))
+        let mut scope =
+            self.within(Some(context), if is_foreign { Filter::Subject(subject.into()) } else { Filter::All });
+        // The answer calls the subject's topic what the request does.
+        if let Some(asked) = self.topic_in(subject).and_then(|(name, _)| self.session.visible_name(name))
+            && let Some(listed) = scope.topics.iter_mut().find(|it| it.topic.topic.id == asked.topic.id)
+        {
+            listed.topic = asked;
+        }
+        Ok(scope)
     }
 
     /// Where a subject's versions are.

@@ -155,8 +155,8 @@ fn change(command: AccessCommand) -> Result<AccessChange, Reason> {
             AccessChange::Decline { partner, topics, write, reason }
         }
         AccessCommand::Consent { topic, withdraw } => {
-            let (owner, topic) = partners(topic)?;
-            AccessChange::Consent { owner, topic, withdraw }
+            let (owner, topic) = topic.split_once('.').unwrap_or(("", &topic));
+            AccessChange::Consent { owner: owner.into(), topic: topic.into(), withdraw }
         }
         AccessCommand::Free { name } => AccessChange::Free { name },
         AccessCommand::Name { topic, name } => {

@@ -7,12 +7,14 @@ use bytes::Bytes;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponseTopics;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
     DeleteGroupsRequest, DeleteTopicsRequest, DescribeGroupsRequest, HeartbeatRequest, JoinGroupRequest,
-    JoinGroupResponse, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
+    JoinGroupResponse, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest,
+    OffsetFetchRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use std::sync::atomic::{AtomicI32, AtomicU8, Ordering};
@@ -129,6 +131,19 @@ pub fn commit_noted(client: &mut Client, member: &Member, name: &str, offset: i6
         .with_member_id(member.id.clone())
         .with_topics(vec![topic]);
     client.ask(8, &request).topics[0].partitions[0].error_code
+}
+
+/// Commits for partition 0, without a member.
+pub fn commit_request(group_name: &str, name: &str, offset: i64) -> OffsetCommitRequest {
+    let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+    let topic = OffsetCommitRequestTopic::default().with_name(topic(name)).with_partitions(vec![partition]);
+    OffsetCommitRequest::default().with_group_id(group(group_name)).with_topics(vec![topic])
+}
+
+/// Deletes the offset of partition 0.
+pub fn forget_request(group_name: &str, name: &str) -> OffsetDeleteRequest {
+    let topic = OffsetDeleteRequestTopic::default().with_name(topic(name)).with_partitions(vec![Default::default()]);
+    OffsetDeleteRequest::default().with_group_id(group(group_name)).with_topics(vec![topic])
 }
 
 /// All that a group has committed, with the notes.

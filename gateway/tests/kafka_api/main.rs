@@ -46,11 +46,13 @@
 //! | sessions last; bare tokens after handshake 0, SaslAuthenticate after 1 | [`security`]`::login`, `table::security` |
 
 mod audit;
+mod both_names;
 mod client;
 mod compaction;
 mod configs;
 mod connection;
 mod consumer_groups;
+mod early_groups;
 mod events;
 mod fetch;
 mod fetch_sessions;

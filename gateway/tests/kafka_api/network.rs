@@ -42,6 +42,7 @@ pub fn network() -> &'static Network {
             secure: true,
             users: users.to_vec(),
             authentication_timeout: AUTHENTICATION_TIMEOUT,
+            schema_registries: vec![crate::registry::serve("\"string\"")],
             audit_level: Level::Requests,
             ..Options::new(dir)
         };

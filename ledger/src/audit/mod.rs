@@ -349,7 +349,8 @@ impl<'a> Rows<'a> {
         let known = self.global.topic_by_id(ledger.topic);
         let (topic, owner) =
             known.map(|known| (known.topic.name.clone(), known.topic.owner.to_string())).unwrap_or_default();
-        let is_ambiguous = self.system.topics_named(&topic).nth(1).is_some();
+        let is_ambiguous =
+            self.system.topics_named(&topic).nth(1).is_some() || self.global.split_full_name(&topic).is_some();
         Ok(Row {
             is_ambiguous,
             topic,

@@ -7,12 +7,12 @@ use super::keys::{self, Key};
 use super::rows::{KnownTopic, LedgerRow};
 use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
-use crate::contract::SystemState;
 use crate::contract::home::Home;
+use crate::contract::{SystemState, Topic};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use waybill_types::{Epoch, LedgerId, TopicId, hex};
+use waybill_types::{Epoch, LedgerId, OrgId, TopicId, hex};
 
 /// Frequently read state. All of it is also in the archive.
 #[derive(Debug)]
@@ -70,26 +70,44 @@ impl Memory {
 }
 
 impl GlobalLedger {
-    /// The topic that has this name, or had it last. If several organisations use the name, pass `acme.orders` or the
-    /// topic's id instead.
+    /// The topic that has this id or name, or had it last. If several organisations use the name, pass `acme.orders` or the id.
+    /// Neither of those ever means a topic that a third party has named so.
     pub fn topic(&self, name: &str) -> Option<Arc<KnownTopic>> {
-        if let Some(living) = self.system().topic_named(name) {
-            return self.topic_by_id(living.id);
+        if let Some(known) = hex::decode_array(name).and_then(|id| self.topic_by_id(TopicId(id))) {
+            return Some(known);
         }
-        // A plain name counts before one with its owner's, and then the latest.
-        let rank = |known: &KnownTopic| {
-            let is_owners = name.split_once('.') == Some((known.topic.owner.as_str(), &known.topic.name));
-            (known.topic.name == name || is_owners).then_some((known.topic.name == name, known.leaf_index))
-        };
-        let mut named = None;
+        if let Some((owner, plain)) = self.split_full_name(name) {
+            return self.topic_of(&owner, plain).or_else(|| self.topic_of(&owner, name));
+        }
+        let living = self.system().topic_named(name).map(|topic| topic.id);
+        self.topic_by_id(living.or_else(|| self.latest(|topic| topic.name == name))?)
+    }
+
+    /// An organisation's topic that has this name, or had it last.
+    pub fn topic_of(&self, owner: &OrgId, name: &str) -> Option<Arc<KnownTopic>> {
+        let living = self.system().topic_of(owner, name).map(|topic| topic.id);
+        self.topic_by_id(living.or_else(|| self.latest(|topic| topic.owner == *owner && topic.name == name))?)
+    }
+
+    /// Splits `acme.orders`, if acme is or was in the network.
+    pub fn split_full_name<'a>(&self, name: &'a str) -> Option<(OrgId, &'a str)> {
+        let (prefix, plain) = name.split_once('.')?;
+        let system = self.system();
+        let owner = system.roster().organisations_ever().find(|org| org.as_str() == prefix)?;
+        Some((owner.clone(), plain))
+    }
+
+    /// Searches all topics that there ever were.
+    fn latest(&self, fits: impl Fn(&Topic) -> bool) -> Option<TopicId> {
+        let mut latest = None;
         let stage = Stage::new(&self.archive);
         for known in stage.each::<KnownTopic>(keys::TOPIC).chain(stage.each(keys::HOME_TOPIC)) {
             let known = self.readable(known)?;
-            if rank(&known) > named.as_ref().and_then(rank) {
-                named = Some(known);
+            if fits(&known.topic) {
+                latest = latest.max(Some((known.leaf_index, known.topic.created_ms, known.topic.id)));
             }
         }
-        self.topic_by_id(named.map(|known| known.topic.id).or_else(|| hex::decode_array(name).map(TopicId))?)
+        latest.map(|(.., id)| id)
     }
 
     /// Looks up a topic, even if it has been deleted.

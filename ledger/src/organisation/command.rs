@@ -5,6 +5,7 @@ use super::acls::AlterAcls;
 use super::alerts::AlertCommand;
 use super::events::EventCommand;
 use super::gateways::Registration;
+use super::group_topics::NoteTopics;
 use super::leaders::LeaderChange;
 use super::names::NameChange;
 use super::quotas::QuotaChange;
@@ -25,6 +26,8 @@ pub enum Command {
     DeleteOffsets(DeleteOffsets),
     /// The group coordinator saves a group's state.
     SaveGroup(SaveGroup),
+    /// Notes what a group calls its topics. Needs rules 0.4.
+    NoteTopics(NoteTopics),
     /// Deletes a group and its offsets.
     DeleteGroup(String),
     /// Deletes every group's offsets for a deleted topic.
@@ -90,6 +93,7 @@ codec_enum!(Command {
     25 => Home(it),
     30 => Restore(it),
     31 => AccessKeys(it),
+    42 => NoteTopics(it),
 });
 
 /// A coordinator's command.

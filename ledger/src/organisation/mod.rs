@@ -12,6 +12,7 @@ pub mod alerts;
 mod command;
 pub mod events;
 mod gateways;
+mod group_topics;
 mod leaders;
 mod names;
 mod quotas;
@@ -28,6 +29,7 @@ pub use command::{
     OffsetOutcome, ProducerIds, Refusal, SaveGroup,
 };
 pub use gateways::{AdvertisedListener, Coordination, Registration, SECRET_BYTES};
+pub use group_topics::{EarlyStart, FULL_NAME_BYTES_MAX, GROUP_TOPICS_MAX, GroupTopics, NoteTopics};
 pub use leaders::{Assignment, LeaderChange};
 pub use names::{AwaitName, AwaitedTopic, BindName, NAMES_MAX, NameChange, NameTarget, PartnerTopic};
 pub use quotas::{QUOTA_NAME_BYTES_MAX, QUOTAS_MAX, Quota, QuotaChange, QuotaEntity, QuotaKey};
@@ -131,6 +133,11 @@ impl Organisation {
     /// A group's metadata as it was last saved; none if it never was.
     pub fn group(&self, name: &str) -> Option<Bytes> {
         self.state.read().groups.get(name)?.metadata.clone()
+    }
+
+    /// What a group calls its topics, and which it has waited for.
+    pub fn group_topics(&self, name: &str) -> Arc<GroupTopics> {
+        self.state.read().groups.get(name).map(|group| group.topics.clone()).unwrap_or_default()
     }
 
     /// The settings that a group or broker was given.

@@ -9,6 +9,7 @@ use super::command::{
 };
 use super::events::EventLog;
 use super::gateways::{Gateways, StoredGateways};
+use super::group_topics::{GroupTopics, NoteTopics};
 use super::leaders::Leaders;
 use super::names::Names;
 use super::quotas::Quotas;
@@ -23,7 +24,6 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
-use waybill_types::codec_struct;
 use waybill_types::ids::TopicId;
 
 /// The start of a snapshot, before the encoding's version.
@@ -41,6 +41,7 @@ const WITH_LEADERS: u8 = 9;
 const WITH_HOME: u8 = 10;
 const WITH_ARRIVING: u8 = 11;
 const WITH_ACCESS_KEYS: u8 = 12;
+const WITH_GROUP_TOPICS: u8 = 14;
 
 /// Limits on an organisation's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,13 +65,26 @@ impl Default for Limits {
 pub(super) struct Group {
     pub(super) metadata: Option<Bytes>,
     pub(super) offsets: BTreeMap<(TopicId, u32), CommittedOffset>,
+    pub(super) topics: Arc<GroupTopics>,
 }
-codec_struct!(Group { metadata, offsets });
+
+/// Its topics have a section of their own, which snapshots of earlier versions lack.
+impl Codec for Group {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.metadata.encode(out);
+        self.offsets.encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let (metadata, offsets) = Codec::decode(input)?;
+        Ok(Group { metadata, offsets, topics: Arc::default() })
+    }
+}
 
 impl Group {
-    /// A group with neither offsets nor metadata is removed.
+    /// A group without offsets, metadata or names of topics is removed.
     fn is_empty(&self) -> bool {
-        self.offsets.is_empty() && self.metadata.is_none()
+        self.offsets.is_empty() && self.metadata.is_none() && self.topics.is_empty()
     }
 }
 
@@ -124,7 +138,9 @@ impl State {
     }
 
     fn snapshot_version(&self) -> u8 {
-        if *self.access_keys != KeyList::default() {
+        if self.groups.values().any(|group| !group.topics.is_empty()) {
+            WITH_GROUP_TOPICS
+        } else if *self.access_keys != KeyList::default() {
             WITH_ACCESS_KEYS
         } else if !self.arriving.is_empty() {
             WITH_ARRIVING
@@ -173,6 +189,7 @@ impl State {
             Command::CommitOffsets(commit) => self.commit_offsets(commit),
             Command::DeleteOffsets(delete) => Ok(self.delete_offsets(delete)),
             Command::SaveGroup(save) => self.save_group(save),
+            Command::NoteTopics(note) => self.note_topics(note),
             Command::DeleteGroup(name) => Ok(self.delete_group(&name)),
             Command::ForgetTopic(topic) => Ok(self.forget_topic(topic)),
             Command::AllocateProducerIds(count) => {
@@ -267,6 +284,17 @@ impl State {
         Ok(Answer::GroupSaved(before.is_some()))
     }
 
+    fn note_topics(&mut self, note: NoteTopics) -> Result<Answer, Refusal> {
+        let name = note.group.clone();
+        let existed = self.groups.contains_key(&name);
+        let group = self.group_mut(&name)?;
+        Arc::make_mut(&mut group.topics).apply(note);
+        if group.is_empty() {
+            self.groups.remove(&name);
+        }
+        Ok(Answer::GroupSaved(existed))
+    }
+
     fn delete_group(&mut self, name: &str) -> Answer {
         self.txns.drop_offsets(|group, _| group == name);
         let deleted = self.groups.remove(name);
@@ -281,6 +309,7 @@ impl State {
         self.groups.retain(|_, group| {
             let before = group.offsets.len();
             group.offsets.retain(|(of, _), _| *of != topic);
+            Arc::make_mut(&mut group.topics).committed_as.remove(&topic);
             deleted += before - group.offsets.len();
             !group.is_empty()
         });
@@ -396,12 +425,15 @@ impl Codec for State {
         if version >= WITH_ACCESS_KEYS {
             self.access_keys.encode(out);
         }
+        if version >= WITH_GROUP_TOPICS {
+            self.groups.values().for_each(|group| group.topics.encode(out));
+        }
     }
 
     /// Snapshots do not include the limits. The node that installs one keeps its own.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_ACCESS_KEYS).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_GROUP_TOPICS).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or an unsupported version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -449,6 +481,11 @@ impl Codec for State {
         if version >= WITH_ACCESS_KEYS {
             state.access_keys = Codec::decode(input)?;
             Arc::make_mut(&mut state.access_keys).detach();
+        }
+        if version >= WITH_GROUP_TOPICS {
+            for group in state.groups.values_mut() {
+                group.topics = Codec::decode(input)?;
+            }
         }
         Ok(state)
     }

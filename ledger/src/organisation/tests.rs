@@ -28,6 +28,30 @@ fn save(group: &str, metadata: &'static [u8]) -> Command {
 }
 
 #[test]
+fn a_groups_names_are_bounded_kept_in_snapshots_and_go_with_their_topic_or_group() {
+    let organisation = organisation();
+    let empty = organisation.state.read().to_bytes();
+    let note = |early| NoteTopics { group: "g".into(), committed_as: [(TOPIC, Some("a.b".into()))].into(), early };
+    let one = Command::NoteTopics(note([("0".into(), Some(EarlyStart::Told))].into()));
+    let parts: [&[u8]; 3] = [b"\x2a\0\0\0\x01g\0\0\0\x01", &TOPIC.0, b"\x01\0\0\0\x03a.b\0\0\0\x01\0\0\0\x010\x01\x02"];
+    assert_eq!(one.to_bytes(), parts.concat());
+
+    let many = note((0..=GROUP_TOPICS_MAX).map(|number| (number.to_string(), Some(EarlyStart::Waiting))).collect());
+    ask(&organisation, Command::NoteTopics(many.clone()));
+    assert!(!organisation.group_topics("g").is_changed_by(&many));
+    ask(&organisation, one);
+    let topics = organisation.group_topics("g");
+    assert_eq!((topics.early.len(), topics.early["0"]), (GROUP_TOPICS_MAX, EarlyStart::Told));
+    let restored = State::from_bytes(&organisation.state.read().to_bytes()).unwrap();
+    assert_eq!(restored.groups["g"].topics, topics);
+
+    ask(&organisation, Command::ForgetTopic(TOPIC));
+    assert!(organisation.group_topics("g").committed_as.is_empty());
+    ask(&organisation, Command::DeleteGroup("g".into()));
+    assert_eq!(organisation.state.read().to_bytes(), empty);
+}
+
+#[test]
 fn offsets_are_committed_read_and_deleted() {
     let organisation = organisation();
     let answer = ask(&organisation, commit("audit", vec![offset(0, 5, "here"), offset(1, 7, "")]));

@@ -13,6 +13,8 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use waybill_broker::access::Session;
 use waybill_node::ledgers::Ledgers;
+use waybill_node::lookup;
+use waybill_tasks::BoxFuture;
 
 /// The largest order in JSON, which is a contract in Base64.
 pub(super) const ORDER_BYTES_MAX: usize = 512 << 10;
@@ -45,12 +47,22 @@ impl Call {
         self.head.uri.path().split('/').nth(3 + index)
     }
 
-    /// The name on the global ledger of the topic in the path, where it has the name that our clients use.
+    /// What the global ledger calls the topic in the path: its id, since names there are not our clients'.
     pub fn topic(&self) -> Option<String> {
-        let (name, naming) = (self.parameter(0)?, &self.port.broker.naming);
-        let meant = naming.names().find(name).ok().filter(|found| found.has_ledgers()).map(|found| found.topic.id);
-        let known = self.ledgers().consensus.global().topic(name).map(|known| known.topic.id);
-        Some(meant.filter(|id| known != Some(*id)).map_or_else(|| name.to_owned(), |id| id.to_string()))
+        let name = self.parameter(0)?;
+        let known = lookup::ever(&self.port.broker.naming, name);
+        Some(known.map_or_else(|| name.to_owned(), |known| known.topic.id.to_string()))
+    }
+
+    /// Runs a handler. Its refusal calls the topic what the path does.
+    pub async fn answer(self, handler: &(dyn Fn(Call) -> BoxFuture<'static, Reply> + Send + Sync)) -> Reply {
+        let naming = self.port.broker.naming.clone();
+        let name = self.parameter(0).map(str::to_owned);
+        handler(self).await.map_err(|Refused(status, reason)| {
+            let renamed =
+                name.and_then(|name| Some(reason.replace(&lookup::ever(&naming, &name)?.topic.id.to_string(), &name)));
+            Refused(status, renamed.unwrap_or(reason))
+        })
     }
 
     /// Takes an order in JSON from the body.

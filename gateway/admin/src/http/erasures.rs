@@ -19,6 +19,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::receipt::utc;
 use waybill_node::deletion::erase;
 use waybill_node::ledgers::{self, Ledgers};
+use waybill_node::lookup;
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
 use waybill_types::Transaction;
@@ -70,7 +71,7 @@ impl Order for Erasing {
 async fn order(broker: Arc<Broker>, wanted: Erasing) -> Result<String, String> {
     let Erasing { topic: name, partition: index, first, last, reason } = &wanted;
     let (ledgers, unknown) = (&broker.ledgers, || format!("there is no partition {index} of a topic {name}"));
-    let found = broker.naming.names().find(name).ok().filter(|found| found.has_ledgers()).ok_or_else(unknown)?;
+    let found = lookup::current(&broker.naming, name).ok_or_else(unknown)?;
     let partition = ledgers.partition(&found.topic, *index).map_err(|_| unknown())?;
     let erased = erase::erase(&partition, &ledgers.org, *first..=*last, reason, Instant::now() + TIMEOUT).await?;
     let (first, last) = erased.into_inner();

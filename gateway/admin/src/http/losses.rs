@@ -11,6 +11,7 @@ use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::AclOperation;
+use waybill_node::lookup;
 use waybill_node::reconcile::Reconciler;
 use waybill_node::reconcile::losses::{Lack, Loss};
 use waybill_protocol::error::Failure;
@@ -64,7 +65,7 @@ impl Order for GivingUp {
 }
 
 async fn order(broker: Arc<Broker>, GivingUp { topic: name, without_partners }: GivingUp) -> Result<String, String> {
-    let found = broker.naming.names().find(&name).ok().filter(|found| found.has_ledgers());
+    let found = lookup::current(&broker.naming, &name);
     let reconciler = reconciler(&broker)?;
     // Clients' names leave schema topics out, but their batches can be lost too.
     let topic = found.map(|found| found.topic.id).or_else(|| broker.naming.schema_topic_named(&name));

@@ -174,7 +174,7 @@ async fn answer(
         Some(route) => {
             let call = Call { port, connection, session, head, body };
             route.needs.check(&call)?;
-            (route.handler)(call).await
+            call.answer(&*route.handler).await
         }
         None if head.method != Method::GET && !web::dropped::is_upload(&head) => {
             Err(Refused(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here".into()))

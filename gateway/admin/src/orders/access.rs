@@ -13,6 +13,7 @@ use waybill_broker::observe::detector::Signal;
 use waybill_ledger::organisation::{Answer, BindName, Command, NameChange, NameTarget, PartnerTopic};
 use waybill_ledger::receipt::{parse_utc, utc};
 use waybill_node::ledgers::Ledgers;
+use waybill_node::lookup;
 use waybill_node::names::{Naming, events_topic};
 use waybill_node::policy::INTERNAL;
 use waybill_node::policy::reachability::{NoPath, is_hidden};
@@ -100,7 +101,7 @@ pub enum AccessChange {
     },
     /// Agree that a partner orders one of its topics alone.
     Consent {
-        /// The topic's owner.
+        /// The topic's owner. Empty if `topic` is the name that our clients use.
         owner: String,
         /// Its owner's name for it.
         topic: String,
@@ -189,7 +190,7 @@ async fn change_access(names: &Naming, change: AccessChange) -> Result<String, A
             decline(organisation(partner)?, own(ledgers, &topics), operation(write), reason)
         }
         AccessChange::Consent { owner, topic, withdraw } => {
-            consent(ledgers, PartnerTopic { owner: organisation(owner)?, name: topic }, !withdraw)?
+            consent(ledgers, partners_topic(names, owner, topic)?, !withdraw)?
         }
         AccessChange::Free { name } => return free_name(names, name).await,
         AccessChange::Name { owner, topic, name } => {
@@ -345,6 +346,17 @@ fn decline(partner: OrgId, topics: TopicPattern, operation: PartnerOperation, re
         done: format!("declined the request from {partner}"),
         rejected: AccessError::NothingToDecline { partner: partner.clone(), verb, topics: topics.clone() },
         change: SystemChange::DeclineAccess(DeclineAccess { partner, topics, operation, reason }),
+    }
+}
+
+/// A topic by its full name, or by one that our clients use, which may have a dot too.
+fn partners_topic(names: &Naming, owner: String, name: String) -> Result<PartnerTopic, AccessError> {
+    let whole = if owner.is_empty() { name.clone() } else { format!("{owner}.{name}") };
+    let is_full = names.ledgers.consensus.global().split_full_name(&whole).is_some();
+    match lookup::current(names, &whole).filter(|_| !is_full) {
+        Some(found) => Ok(PartnerTopic { owner: found.topic.owner.clone(), name: found.topic.name.clone() }),
+        None if owner.is_empty() => Err(AccessError::NoOwner(name)),
+        None => Ok(PartnerTopic { owner: organisation(owner)?, name }),
     }
 }
 

@@ -8,6 +8,7 @@ use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::contracts::holds;
+use waybill_node::lookup;
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
 use waybill_types::conditions::Ruling;
@@ -60,7 +61,7 @@ impl Order for Deciding {
 async fn decide(broker: Arc<Broker>, session: Session, wanted: Deciding) -> Result<String, String> {
     let Deciding { topic: name, partition: index, first, last, release, reason, .. } = wanted;
     let unknown = || format!("there is no partition {index} of a topic {name}");
-    let topic = broker.naming.names().find(&name).ok().filter(|found| found.has_ledgers()).ok_or_else(unknown)?;
+    let topic = lookup::current(&broker.naming, &name).ok_or_else(unknown)?;
     let partition = broker.ledgers.partition(&topic.topic, index).map_err(|_| unknown())?;
     let (ruling, done) = if release { (Ruling::Release, "released") } else { (Ruling::Reject, "rejected") };
     let decided = holds::decide(

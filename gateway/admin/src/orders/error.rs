@@ -60,6 +60,8 @@ pub(crate) enum AccessError {
     NameBound { name: String, topic: PartnerTopic },
     #[error("{org} has a topic {topic} of its own, which takes precedence")]
     NameCollides { org: OrgId, topic: String },
+    #[error("there is no topic {0}: name the owner too, as in acme.{0}")]
+    NoOwner(String),
     #[error("{} shares no topic {} with {org}", .topic.owner, .topic.name)]
     NotShared { topic: PartnerTopic, org: OrgId },
     #[error("{0}")]

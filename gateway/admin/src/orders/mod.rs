@@ -24,6 +24,7 @@ use waybill_broker::access::Session;
 use waybill_broker::audit::{Change, Explain};
 use waybill_broker::broker::Broker;
 use waybill_ledger::contract::Topic;
+use waybill_node::lookup;
 use waybill_node::names::Naming;
 use waybill_protocol::error::Failure;
 use waybill_tasks::BoxFuture;
@@ -65,7 +66,7 @@ pub(crate) fn obey(
 
 /// A topic with ledgers, by the name that our clients use.
 pub(crate) fn find_topic(naming: &Naming, name: &str) -> Result<Arc<Topic>, String> {
-    let found = naming.names().find(name).ok().filter(|found| found.has_ledgers());
+    let found = lookup::current(naming, name);
     found.map(|found| found.topic.clone()).ok_or_else(|| format!("there is no topic {name}"))
 }
 

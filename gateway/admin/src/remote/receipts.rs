@@ -21,6 +21,7 @@ use waybill_broker::files::FileError;
 use waybill_broker::observe::detector::Signal;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::receipt::{ContentIo, Exported, Extent, Opening, Selection, SourceError, export_content};
+use waybill_node::lookup;
 use waybill_protocol::batch::read_for_receipt;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::spawn_blocking;
@@ -99,7 +100,8 @@ pub(super) async fn of_file(mut call: Call) -> Reply {
 pub(super) async fn of_records(mut call: Call) -> Reply {
     let OfRecords { topic, partition, offsets: (from, to), receiver, whole_batches } = call.json().await?;
     let (broker, session) = (call.broker, call.session);
-    let id = session.topic(&topic, AclOperation::Read).map_err(unread)?.id();
+    let topic = lookup::current(&broker.naming, &topic).map_or(topic, |found| found.name);
+    let id = session.topic(&topic, AclOperation::Read).map_err(unread)?.topic.id;
     if !session.trades() {
         return Err(Refused::bad_request(format!("{} only witnesses, and has no content", broker.ledgers.org)));
     }
@@ -156,7 +158,7 @@ impl Export {
     /// Authorises each time, so that a revocation also ends an export that is under way.
     async fn open(&self, partition: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, Failure> {
         let Export { broker, session, .. } = self;
-        let topic = Some(session.topic(&self.topic, AclOperation::Read)?).filter(|topic| topic.id() == self.id);
+        let topic = Some(session.topic(&self.topic, AclOperation::Read)?).filter(|named| named.topic.id == self.id);
         let partition = broker.exchange.partition(&topic.ok_or(Refusal::UnknownTopicOrPartition)?, partition as i32)?;
         let opened = Box::pin(openings(&broker.exchange, &partition, offsets, Instant::now() + TIMEOUT)).await?;
         let bytes = opened.iter().flatten().map(|opening| opening.batch.len()).sum::<usize>();

@@ -13,6 +13,7 @@ use waybill_broker::security::Principal;
 use waybill_broker::session::Context;
 use waybill_ledger::organisation::alerts::Alert;
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
+use waybill_node::lookup;
 use waybill_node::names::{NamedTopic, Naming};
 use waybill_types::TopicId;
 
@@ -59,7 +60,7 @@ impl Viewer {
 
     /// A topic that the viewer may not describe looks like one that does not exist.
     pub fn topic(&self, name: &str) -> Result<NamedTopic, String> {
-        let found = self.naming.names().find(name).ok().filter(NamedTopic::has_ledgers);
+        let found = lookup::current(&self.naming, name);
         let may = || self.user.as_ref().is_none_or(|it| it.session.known_topic(name, AclOperation::Describe).is_ok());
         found.filter(|_| may()).ok_or_else(|| format!("There is no topic “{name}” that you may see."))
     }

@@ -204,6 +204,11 @@ impl Session {
         self.names().find_by_id(id).filter(|topic| self.may_use(topic, AclOperation::Describe)).map(Authorised)
     }
 
+    /// The same by any of its names.
+    pub fn visible_name(&self, name: &str) -> Option<Authorised<NamedTopic>> {
+        self.names().find(name).ok().filter(|topic| self.may_use(topic, AclOperation::Describe)).map(Authorised)
+    }
+
     /// Resolves a topic in Produce or Fetch, whose newer versions send an id instead of a name. A denial is reported as
     /// it would be by name.
     pub fn topic_by_name_or_id(

@@ -4,6 +4,7 @@
 use super::{CLUSTER, Session};
 use waybill_ledger::contract::Topic;
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
+use waybill_node::lookup;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::TopicId;
 
@@ -11,9 +12,9 @@ impl Session {
     /// Checks `operation` on the topic that the ledgers know by this name or id.
     pub fn known_topic(&self, name: &str, operation: AclOperation) -> Result<(), Failure> {
         let may = self.is_super_user()
-            || match self.names().find(name) {
-                Ok(topic) if topic.has_ledgers() => self.acls.may_use(operation, &topic),
-                _ => match self.gate.ledgers.consensus.global().topic(name) {
+            || match lookup::current(&self.gate.naming, name) {
+                Some(topic) => self.acls.may_use(operation, &topic),
+                None => match lookup::ever(&self.gate.naming, name) {
                     Some(known) => self.may_under_last_name(operation, &known.topic),
                     None => self.acls.may(operation, ResourceKind::Topic, name),
                 },

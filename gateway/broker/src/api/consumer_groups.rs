@@ -6,6 +6,7 @@ use crate::access::Session;
 use crate::api::together::once;
 use crate::api::{operations, random_id};
 use crate::groups::coordinator::Coordinator;
+use crate::groups::topics;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, GroupId, TopicName, consumer_group_describe_response as described,
@@ -49,6 +50,7 @@ async fn answer(
     let timing = groups.timing(&group);
     let beat = ConsumerHeartbeat { session_timeout_ms: timing.session_timeout_ms as u32, ..beat_of(session, request)? };
     let member_id = beat.member_id.clone();
+    let note = topics::subscribed(session, &group, beat.names.iter().flatten().map(String::as_str));
     let told = groups.beat(&group, beat, Box::new(session.clone())).await.map_err(|refusal| match refusal {
         Refusal::UnknownGroup => {
             Failure::new(refusal, "the group has members that are not consumers: choose another group.id")
@@ -59,6 +61,7 @@ async fn answer(
         Refusal::Group(error) => Failure::new(refusal, error),
         _ => refusal.into(),
     })?;
+    groups.note(note).await;
     let response =
         ConsumerGroupHeartbeatResponse::default().with_member_id(Some(member_id.into())).with_member_epoch(told.epoch);
     Ok(response

@@ -4,7 +4,7 @@
 //! stored on this node.
 
 use crate::access::Session;
-use crate::api::together::is_named;
+use crate::api::together::named_partitions;
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -31,10 +31,13 @@ pub fn handle(
         // As in Kafka, older clients see no directory at all.
         return if version < ERROR_SINCE { response } else { response.with_error_code(failure.refusal.code()) };
     }
-    let asked = is_named(request.topics.as_ref().map(|all| all.iter().map(|it| (it.topic.as_str(), &it.partitions))));
-    let topics = session.topics(AclOperation::Describe).into_iter().filter_map(|topic| {
-        let indexes = (0..topic.topic.partitions.len() as i32).filter(|index| asked(&topic.name, *index));
-        let partitions: Vec<_> = indexes.filter_map(|index| partition(ledgers, &topic.topic, index)).collect();
+    let asked = named_partitions(
+        session,
+        request.topics.as_ref().map(|all| all.iter().map(|it| (it.topic.as_str(), &it.partitions))),
+    );
+    let topics = asked.into_iter().filter_map(|(topic, indexes)| {
+        let partitions: Vec<_> =
+            indexes.into_iter().filter_map(|index| partition(ledgers, &topic.topic, index)).collect();
         let name = TopicName(topic.name.clone().into());
         (!partitions.is_empty()).then(|| DescribeLogDirsTopic::default().with_name(name).with_partitions(partitions))
     });

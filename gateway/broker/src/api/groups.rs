@@ -6,6 +6,7 @@
 use crate::access::Session;
 use crate::api::random_id;
 use crate::groups::coordinator::{Coordinator, NO_TOKEN};
+use crate::groups::topics;
 use crate::session::ConnectionError;
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -15,11 +16,11 @@ use kafka_protocol::messages::{
     SyncGroupRequest, SyncGroupResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use waybill_groups::group::{Heartbeat, Identity, Join, Leave, Protocol, Sync};
+use waybill_groups::group::{CONSUMER, Heartbeat, Identity, Join, Leave, Protocol, Sync};
 use waybill_ledger::organisation::AclOperation;
 use waybill_protocol::error::codes::ANY_VERSION;
 use waybill_protocol::error::{GroupError, Refusal};
-use waybill_protocol::wire::request::Request;
+use waybill_protocol::wire::request::{Request, consumer_subscription};
 use waybill_protocol::wire::response::Response;
 use waybill_protocol::wire::versions::Api;
 use waybill_tasks::Tasks;
@@ -99,7 +100,16 @@ async fn join(session: &Session, groups: &Coordinator, request: JoinGroupRequest
         Ok(group) => group,
         Err(refusal) => return refused(refusal.code(), request.member_id),
     };
-    match groups.join(&group, join, Box::new(session.clone())).await {
+    let note = {
+        let protocol = join.protocols.first().filter(|_| join.protocol_type == CONSUMER);
+        let subscription = protocol.and_then(|it| consumer_subscription(&it.metadata)).unwrap_or_default();
+        topics::subscribed(session, &group, subscription.topics.iter().map(StrBytes::as_str))
+    };
+    let joined = groups.join(&group, join, Box::new(session.clone())).await;
+    if matches!(joined, Ok(Ok(_))) {
+        groups.note(note).await;
+    }
+    match joined {
         Ok(Ok(joined)) => JoinGroupResponse::default()
             .with_generation_id(joined.generation)
             .with_protocol_type(Some(text(joined.protocol_type)))
@@ -165,6 +175,7 @@ async fn heartbeat(session: &Session, groups: &Coordinator, request: HeartbeatRe
             generation: request.generation_id,
         },
     };
+    topics::announce_arrivals(session, groups, &group).await;
     let code = match groups.heartbeat(&group, heartbeat).await {
         Ok(Ok(())) => 0,
         Ok(Err(error)) => code(error),

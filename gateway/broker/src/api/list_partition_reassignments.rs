@@ -2,7 +2,7 @@
 //! ones.
 
 use crate::access::Session;
-use crate::api::together::is_named;
+use crate::api::together::named_partitions;
 use kafka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
@@ -25,10 +25,12 @@ pub fn handle(
             .with_error_code(failure.refusal.code())
             .with_error_message(failure.reason.map(Into::into));
     }
-    let asked =
-        is_named(request.topics.as_ref().map(|all| all.iter().map(|it| (it.name.as_str(), &it.partition_indexes))));
-    let topics = session.topics(AclOperation::Describe).into_iter().filter_map(|topic| {
-        let indexes = (0..topic.topic.partitions.len()).filter(|index| asked(&topic.name, *index as i32));
+    let asked = named_partitions(
+        session,
+        request.topics.as_ref().map(|all| all.iter().map(|it| (it.name.as_str(), &it.partition_indexes))),
+    );
+    let topics = asked.into_iter().filter_map(|(topic, indexes)| {
+        let indexes = indexes.into_iter().map(|index| index as usize);
         let moving = indexes.filter_map(|index| Some(described(index, &Moving::of(ledgers, &topic.topic, index)?)));
         let moving: Vec<_> = moving.collect();
         let name = TopicName(topic.name.clone().into());

@@ -6,8 +6,10 @@
 use crate::access::{Authorised, Session};
 use crate::audit::Change;
 use crate::groups::coordinator::Coordinator;
+use crate::groups::topics;
 use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use kafka_protocol::messages::{GroupId, OffsetDeleteRequest, OffsetDeleteResponse};
+use std::collections::BTreeSet;
 use waybill_groups::group::Subscription;
 use waybill_ledger::organisation::{AclOperation, Answer, Command, DeleteOffsets};
 use waybill_protocol::error::Refusal;
@@ -23,6 +25,12 @@ pub async fn handle(session: &Session, groups: &Coordinator, request: OffsetDele
         Ok(subscription) => subscription,
         Err(refusal) => return OffsetDeleteResponse::default().with_error_code(refusal.code()),
     };
+    let subscribed: Option<BTreeSet<_>> = match subscription {
+        Subscription::Topics(names) => {
+            Some(names.iter().filter_map(|name| Some(session.visible_name(name)?.topic.id)).collect())
+        }
+        Subscription::Unknown => None,
+    };
     let mut partitions = Vec::new();
     let topics = request.topics.into_iter().map(|topic| {
         let known = session.topic(&topic.name, AclOperation::Read);
@@ -34,7 +42,7 @@ pub async fn handle(session: &Session, groups: &Coordinator, request: OffsetDele
             });
             let refusal = match found {
                 Err(refusal) => Some(refusal),
-                Ok(_) if known.as_ref().is_ok_and(|topic| topic.names().any(|name| subscription.may_include(name))) => {
+                Ok((topic, _)) if subscribed.as_ref().is_none_or(|subscribed| subscribed.contains(&topic.id)) => {
                     Some(Refusal::TopicSubscribed)
                 }
                 Ok((topic, index)) => {
@@ -71,9 +79,13 @@ async fn delete(
     }
     let begun =
         session.begin(Change::new("group", "delete-offsets", group.as_str()).with("partitions", partitions.len()));
+    let ids = partitions.iter().map(|(topic, _)| *topic).collect();
     let delete = DeleteOffsets { group: group.to_string(), partitions };
     begun.end(match groups.write(&Command::DeleteOffsets(delete)).await {
-        Ok(Answer::OffsetsDeleted(_)) => Ok(()),
+        Ok(Answer::OffsetsDeleted(_)) => {
+ groups.note(topics::deleted(session, groups, group, &ids)).await;
+ Ok(())
+}
         Err(refusal) => Err(refusal),
         Ok(other) => {
             tracing::error!(group = group.as_str(), answer = ?other, "the organisation's ledger did not delete the offsets");

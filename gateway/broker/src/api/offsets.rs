@@ -6,6 +6,7 @@ use crate::api::groups::code;
 use crate::api::together::partitions_once;
 use crate::groups::commits::Commits;
 use crate::groups::coordinator::{Coordinator, NO_TOKEN};
+use crate::groups::topics;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -21,7 +22,7 @@ use std::collections::{HashMap, HashSet};
 use waybill_groups::group::{Commit, Identity};
 use waybill_ledger::organisation::{
     AclOperation, Answer, Command, CommitOffsets, CommittedOffset, OFFSET_METADATA_BYTES_MAX, OffsetCommit,
-    OffsetOutcome, Organisation,
+    OffsetOutcome,
 };
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;
@@ -71,6 +72,10 @@ pub async fn commit(
         Ok(outcomes) => outcomes,
         Err(refusal) => return refused(refusal.code()),
     };
+    if outcomes.contains(&OffsetOutcome::Committed) {
+        let note = topics::committed(session, &group, request.topics.iter().map(|topic| topic.name.as_str()));
+        groups.note(note).await;
+    }
     for (entry, outcome) in entries.iter().zip(&outcomes) {
         // A negative offset clears the position, and is no evidence of consumption.
         if *outcome == OffsetOutcome::Committed && entry.committed.offset >= 0 {
@@ -177,7 +182,7 @@ pub async fn fetch(
         if request.require_stable { ledgers.organisation_loaded().await } else { Ok(()) }
     };
     match loaded.await {
-        Ok(()) => stored(session, groups.ledger(), request),
+        Ok(()) => stored(session, ledgers, groups, request),
         Err(refusal) => {
             failed(session.context.version, request, refusal.code_for(Api::OffsetFetch, session.context.version))
         }
@@ -208,7 +213,12 @@ fn failed(version: i16, request: OffsetFetchRequest, code: i16) -> OffsetFetchRe
     response.with_topics(topics.collect())
 }
 
-fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest) -> OffsetFetchResponse {
+fn stored(
+    session: &Session,
+    ledgers: &Ledgers,
+    groups: &Coordinator,
+    request: OffsetFetchRequest,
+) -> OffsetFetchResponse {
     let version = session.context.version;
     if version < 8 {
         if let Err(refusal) = session.group(&request.group_id, AclOperation::Describe) {
@@ -218,8 +228,9 @@ fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest)
             partitions_once(&mut topics, |topic| (&topic.name, &mut topic.partition_indexes), |index| *index);
             topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect()
         });
-        let topics = positions(session, ledger, &request.group_id, wanted, request.require_stable).into_iter().map(
-            |(name, positions)| {
+        let topics = positions(session, ledgers, groups, &request.group_id, wanted, request.require_stable)
+            .into_iter()
+            .map(|(name, positions)| {
                 let partitions = positions.into_iter().map(|position| {
                     OffsetFetchResponsePartition::default()
                         .with_error_code(position.code())
@@ -229,8 +240,7 @@ fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest)
                         .with_metadata(Some(position.metadata))
                 });
                 OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
-            },
-        );
+            });
         return OffsetFetchResponse::default().with_topics(topics.collect());
     }
     let groups = without_repeats(request.groups).into_iter().map(|group| {
@@ -240,8 +250,9 @@ fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest)
         let wanted = group
             .topics
             .map(|topics| topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect::<Vec<_>>());
-        let topics = positions(session, ledger, &group.group_id, wanted, request.require_stable).into_iter().map(
-            |(name, positions)| {
+        let topics = positions(session, ledgers, groups, &group.group_id, wanted, request.require_stable)
+            .into_iter()
+            .map(|(name, positions)| {
                 let partitions = positions.into_iter().map(|position| {
                     OffsetFetchResponsePartitions::default()
                         .with_error_code(position.code())
@@ -251,8 +262,7 @@ fn stored(session: &Session, ledger: &Organisation, request: OffsetFetchRequest)
                         .with_metadata(Some(position.metadata))
                 });
                 OffsetFetchResponseTopics::default().with_name(name).with_partitions(partitions.collect())
-            },
-        );
+            });
         OffsetFetchResponseGroup::default().with_group_id(group.group_id).with_topics(topics.collect())
     });
     OffsetFetchResponse::default().with_groups(groups.collect())
@@ -275,11 +285,13 @@ fn without_repeats(mut groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchR
 
 fn positions(
     session: &Session,
-    ledger: &Organisation,
+    ledgers: &Ledgers,
+    groups: &Coordinator,
     group: &GroupId,
     wanted: Option<Vec<(TopicName, Vec<i32>)>>,
     require_stable: bool,
 ) -> Vec<(TopicName, Vec<Position>)> {
+    let ledger = groups.ledger();
     // Read before the offsets, or a transaction that completes in between would be missed by both.
     let unstable = ledger.txns(|txns| require_stable.then(|| txns.unstable(group))).unwrap_or_default();
     let none =
@@ -296,6 +308,8 @@ fn positions(
         None => none(index, None),
     };
     if let Some(wanted) = wanted {
+        let noted = ledger.group_topics(group);
+        let unread = |offset| CommittedOffset { offset, leader_epoch: -1, metadata: String::new(), time_ms: 0 };
         let read = |(name, indexes): (TopicName, Vec<i32>)| {
             let topic = session.topic(&name, AclOperation::Describe);
             // Report a denial as an error. Told that it has no position, the group would start over when access
@@ -303,7 +317,11 @@ fn positions(
             let refusal =
                 topic.as_ref().err().map(|failure| failure.refusal).filter(|refusal| *refusal == Refusal::TopicDenied);
             let positions = indexes.into_iter().map(|index| match &topic {
-                Ok(topic) => position(topic.topic.id, index, ledger.committed(group, topic.topic.id, index as u32)),
+                Ok(topic) => {
+                    let committed = ledger.committed(group, topic.topic.id, index as u32);
+                    let first = || topics::first_offset(ledgers, &noted, topic, index).map(unread);
+                    position(topic.topic.id, index, committed.or_else(first))
+                }
                 Err(_) => none(index, refusal),
             });
             (name, positions.collect())
@@ -311,14 +329,19 @@ fn positions(
         return wanted.into_iter().map(read).collect();
     }
     let committed = ledger.committed_all(group);
-    let of_topics = committed.chunk_by(|(one, ..), (next, ..)| one == next);
-    let known = of_topics.filter_map(|of_topic| {
-        let topic = session.visible_topic(of_topic[0].0)?;
-        let positions =
-            of_topic.iter().map(|(id, index, committed)| position(*id, *index as i32, Some(committed.clone())));
-        Some((TopicName(StrBytes::from_string(topic.name.clone())), positions.collect()))
-    });
-    known.collect()
+    let mut used = topics::used_names(session, groups, group);
+    let mut all = Vec::new();
+    for of_topic in committed.chunk_by(|(one, ..), (next, ..)| one == next) {
+        let id = of_topic[0].0;
+        // A placeholder's id leads to the topic that has taken its place, which has offsets of its own.
+        let listed = || session.visible_topic(id).filter(|it| it.topic.id == id).map(|it| vec![it.name.clone()]);
+        for name in used.remove(&id).or_else(listed).unwrap_or_default() {
+            let positions =
+                of_topic.iter().map(|(_, index, committed)| position(id, *index as i32, Some(committed.clone())));
+            all.push((TopicName(name.into()), positions.collect()));
+        }
+    }
+    all
 }
 
 #[cfg(test)]

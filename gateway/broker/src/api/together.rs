@@ -1,9 +1,12 @@
 //! Helpers for requests about many topics. Their changes run concurrently, so that they share blocks of the system
 //! ledger.
 
+use crate::access::{Authorised, Session};
 use futures_util::stream::{self, StreamExt};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::Hash;
+use waybill_ledger::organisation::AclOperation;
+use waybill_node::names::NamedTopic;
 
 /// The most changes of one request that run concurrently.
 const AT_ONCE: usize = 1024;
@@ -46,12 +49,23 @@ pub(super) fn repeated<K: Hash + Eq>(keys: impl Iterator<Item = K>) -> HashSet<K
     keys.filter_map(|key| seen.replace(key)).collect()
 }
 
-/// Tells whether a request names a partition of a topic. No list means all.
-pub(super) fn is_named<'a>(
+/// The visible partitions that a request names, each once, and under the name that it uses. No list means all.
+pub(super) fn named_partitions<'a>(
+    session: &Session,
     topics: Option<impl Iterator<Item = (&'a str, &'a Vec<i32>)>>,
-) -> impl Fn(&str, i32) -> bool {
-    let mut named = HashMap::<String, HashSet<i32>>::new();
-    let are_all = topics.is_none();
-    topics.into_iter().flatten().for_each(|(name, indexes)| named.entry(name.to_owned()).or_default().extend(indexes));
-    move |name, index| are_all || named.get(name).is_some_and(|indexes| indexes.contains(&index))
+) -> Vec<(Authorised<NamedTopic>, BTreeSet<i32>)> {
+    let Some(topics) = topics else {
+        let whole = |named: Authorised<NamedTopic>| {
+            let indexes = (0..named.topic.partitions.len() as i32).collect();
+            (named, indexes)
+        };
+        return session.topics(AclOperation::Describe).into_iter().map(whole).collect();
+    };
+    let mut found = BTreeMap::new();
+    for (name, indexes) in topics {
+        let Some(named) = session.visible_name(name) else { continue };
+        let (named, asked) = found.entry(name).or_insert((named, BTreeSet::<i32>::new()));
+        asked.extend(indexes.iter().filter(|index| named.has(**index)));
+    }
+    found.into_values().collect()
 }

@@ -6,6 +6,7 @@
 use crate::access::Session;
 use crate::api::{offsets, produce};
 use crate::groups::coordinator::{Coordinator, NO_TOKEN};
+use crate::groups::topics;
 use crate::topics::Topics;
 use crate::txns::TxnCoordinator;
 use kafka_protocol::messages::add_partitions_to_txn_response::{
@@ -153,6 +154,8 @@ async fn keep_offsets(
         offsets: (!entries.is_empty()).then(|| CommitOffsets { group: group.to_string(), entries }),
     };
     txns.add(&id, add).await?;
+    let note = topics::committed(session, &group, request.topics.iter().map(|topic| topic.name.as_str()));
+    groups.note(note).await;
     // If the group has rebalanced meanwhile, the partitions' next owner may have read the old offsets, and the producer must abort.
     check_member().await
 }

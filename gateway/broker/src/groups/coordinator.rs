@@ -10,7 +10,7 @@ mod expiry;
 mod task;
 
 use waybill_node::coordination::CoordinatorState;
-use waybill_node::names::events_topic;
+use waybill_node::names::{NamedTopic, events_topic};
 use waybill_tasks::Tasks;
 
 use crate::access::Authorised;
@@ -32,10 +32,10 @@ use waybill_groups::group::{
     MetadataError, Sync, Synced, Token,
 };
 use waybill_groups::settings::Timing;
-use waybill_ledger::organisation::{self, Answer, Command, Configured, GROUP_NAME_BYTES_MAX, Organisation};
+use waybill_ledger::organisation::{self, Answer, Command, Configured, GROUP_NAME_BYTES_MAX, NoteTopics, Organisation};
 use waybill_protocol::error::{GroupError, Refusal};
 use waybill_protocol::wire::request::consumer_assignment;
-use waybill_types::{Codec, NodeId};
+use waybill_types::{Codec, NodeId, OrgId};
 
 /// Requests that wait for one group's task.
 const QUEUE_MAX: usize = 4096;
@@ -121,6 +121,8 @@ enum Request {
     Heartbeat(Heartbeat, oneshot::Sender<Result<(), GroupError>>),
     Leave(Leave, oneshot::Sender<Result<Vec<Left>, GroupError>>),
     Commit(Commit, oneshot::Sender<Result<(), GroupError>>),
+    /// A topic, and how many partitions it has.
+    Cover(String, usize, oneshot::Sender<bool>),
     Describe(oneshot::Sender<Description>),
     Delete(oneshot::Sender<Deleted>),
     /// Deletes the group if it has been unused for long enough.
@@ -145,6 +147,11 @@ impl Coordinator {
     /// Where groups and what they have committed are stored.
     pub fn ledger(&self) -> &Organisation {
         self.node.organisation()
+    }
+
+    /// The organisation whose groups these are.
+    pub fn org(&self) -> &OrgId {
+        self.node.org()
     }
 
     /// The time by the node's clock, as Kafka has it.
@@ -198,6 +205,22 @@ impl Coordinator {
                 Err(Refusal::CoordinatorUnavailable)
             }
         }
+    }
+
+    /// Stores what is new about a group's topics. If that fails, the group's next join or commit brings the note again.
+    pub async fn note(&self, note: NoteTopics) {
+        let is_new = self.ledger().group_topics(&note.group).is_changed_by(&note);
+        if is_new && self.node.global().system().rules().know_acceptance() {
+            let answer = self.write(&Command::NoteTopics(note)).await;
+            if !matches!(answer, Ok(Answer::GroupSaved(_))) {
+                tracing::warn!(?answer, "the names of a group's topics were not stored");
+            }
+        }
+    }
+
+    /// Rebalances a group whose members lack partitions of a topic. False if it is rebalancing, so that this is not known.
+    pub async fn cover(&self, group: &Authorised<GroupId>, named: &NamedTopic) -> Result<bool, Refusal> {
+        self.ask(group, |answer| Request::Cover(named.name.clone(), named.topic.partitions.len(), answer)).await
     }
 
     /// ConsumerGroupHeartbeat.

@@ -5,3 +5,4 @@ mod catalog;
 pub mod commits;
 pub mod coordinator;
 pub mod key;
+pub(crate) mod topics;

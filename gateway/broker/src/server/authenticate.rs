@@ -158,6 +158,7 @@ mod tests {
             listener: Listener::new(SecurityProtocol::SaslPlaintext, Address { host: String::new(), port: 0 }).into(),
             principal: Principal::Anonymous,
             fetch_session: Default::default(),
+            placeholders: Default::default(),
             software: Default::default(),
         }
     }

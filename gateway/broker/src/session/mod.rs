@@ -1,8 +1,10 @@
 //! What is known of a client's connection and of each of its requests, and why connections end.
 
 mod error;
+mod placeholders;
 
 pub use error::ConnectionError;
+pub use placeholders::Placeholders;
 
 use crate::security::Principal;
 use kafka_protocol::messages::ApiVersionsRequest;
@@ -28,6 +30,8 @@ pub struct Caller {
     pub principal: Principal,
     /// The connection's fetch session.
     pub fetch_session: FetchSession,
+    /// The awaited topics that the connection has fetched from.
+    pub placeholders: Placeholders,
     /// Which client library it uses.
     pub software: Software,
 }
@@ -59,6 +63,8 @@ pub struct Context {
     pub throttle_time: Duration,
     /// The connection's fetch session.
     pub fetch_session: FetchSession,
+    /// The awaited topics that the connection has fetched from.
+    pub placeholders: Placeholders,
     /// The client library of its connection.
     pub software: Software,
 }
@@ -75,6 +81,7 @@ impl Context {
             principal: caller.principal.clone(),
             throttle_time: Duration::ZERO,
             fetch_session: caller.fetch_session.clone(),
+            placeholders: caller.placeholders.clone(),
             software: caller.software.clone(),
         }
     }
@@ -90,6 +97,7 @@ impl Context {
             principal,
             throttle_time: Duration::ZERO,
             fetch_session: Default::default(),
+            placeholders: Default::default(),
             software: Default::default(),
         }
     }

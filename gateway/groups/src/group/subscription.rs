@@ -5,8 +5,9 @@
 
 use std::collections::HashSet;
 
-use super::interface::{Description, GroupError};
-use waybill_protocol::wire::request::consumer_subscription;
+use super::interface::{Description, GroupError, MemberDescription, Output};
+use super::{Group, State};
+use waybill_protocol::wire::request::{consumer_assignment, consumer_subscription};
 
 /// The protocol type of groups that subscribe to topics.
 pub const CONSUMER: &str = "consumer";
@@ -43,6 +44,26 @@ impl Subscription {
             Subscription::Topics(topics) => topics.contains(topic),
             Subscription::Unknown => true,
         }
+    }
+}
+
+impl Group {
+    /// Rebalances if members subscribe to a topic, and have fewer than all its partitions. `None` unless the group is stable.
+    pub fn cover(&mut self, now_ms: u64, topic: &str, partitions: usize) -> Option<Vec<Output>> {
+        let described = (self.state == State::Stable).then(|| self.describe())?;
+        let count = |member: &MemberDescription| -> usize {
+            let assigned = consumer_assignment(&member.assignment).unwrap_or_default().assigned_partitions;
+            assigned.iter().filter(|it| it.topic.as_str() == topic).map(|it| it.partitions.len()).sum()
+        };
+        let is_subscribed = Subscription::of(&described).is_ok_and(|all| all.may_include(topic));
+        if is_subscribed && described.members.iter().map(count).sum::<usize>() < partitions {
+            // Java's leader assigns from the metadata that it has, and only a member that fetches is told to renew those.
+            if let Some(fetching) = described.members.iter().find(|member| count(member) > 0) {
+                self.leader = Some(fetching.member_id.clone());
+            }
+            self.rebalance(now_ms);
+        }
+        Some(std::mem::take(&mut self.outputs))
     }
 }
 

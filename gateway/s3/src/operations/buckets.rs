@@ -6,9 +6,11 @@ use crate::error::refused;
 use crate::headers::time;
 use s3s::dto::*;
 use s3s::{S3Request, S3Result, s3_error};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use waybill_broker::files::FileError;
 use waybill_ledger::organisation::AclOperation;
+use waybill_node::lookup;
 use waybill_node::policy::check_name;
 
 const DELETE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -17,17 +19,20 @@ pub async fn list(call: &Call, request: S3Request<ListBucketsInput>) -> S3Result
     let ListBucketsInput { prefix, continuation_token: after, max_buckets, .. } = request.input;
     let mut topics = call.session.topics(AclOperation::Describe);
     topics.retain(|it| it.topic.has_files() && !it.is_awaited());
-    topics.retain(|it| it.name.starts_with(prefix.as_deref().unwrap_or_default()) && Some(&it.name) > after.as_ref());
-    topics.sort_by(|left, right| left.name.cmp(&right.name));
+    let names = call.session.names();
+    let wanted = prefix.as_deref().unwrap_or_default();
+    let named =
+        topics.iter().filter_map(|it| Some((lookup::with_prefix(&names, it, "", wanted)?, it.topic.created_ms)));
+    let topics: BTreeMap<_, _> = named.filter(|(name, _)| Some(name) > after.as_ref()).collect();
     let limit = max_buckets.map_or(usize::MAX, |limit| limit.max(1) as usize);
-    let buckets = topics.iter().take(limit).map(|it| Bucket {
-        name: Some(it.name.clone()),
-        creation_date: Some(time(it.topic.created_ms)),
+    let buckets = topics.iter().take(limit).map(|(name, created_ms)| Bucket {
+        name: Some(name.clone()),
+        creation_date: Some(time(*created_ms)),
         bucket_region: None,
     });
     Ok(ListBucketsOutput {
         buckets: Some(buckets.collect()),
-        continuation_token: (topics.len() > limit).then(|| topics[limit - 1].name.clone()),
+        continuation_token: topics.keys().nth(limit - 1).filter(|_| topics.len() > limit).cloned(),
         owner: owner(&call.broker().ledgers.org),
         prefix,
     })

@@ -66,7 +66,7 @@ final class Group {
         Sending<String, String> sending = new Sending<>(producer);
         for (int number = from; number < to; number++) {
             int partition = number % task.partitions();
-            sending.send(new ProducerRecord<>(task.topic(), partition, null, Integer.toString(number)));
+            sending.send(new ProducerRecord<>(task.produceTopic(), partition, null, Integer.toString(number)));
         }
         sending.finish();
         patience.renew();

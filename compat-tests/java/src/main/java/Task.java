@@ -10,6 +10,7 @@ record Task(
         String bootstrap,
         Security security,
         @JsonProperty("produce_bootstrap") String produceBootstrap,
+        @JsonProperty("produce_topic") String produceTopic,
         String topic,
         int partitions,
         String codec,

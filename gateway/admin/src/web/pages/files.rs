@@ -72,11 +72,7 @@ pub(in crate::web) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fi
     let (bytes, _) = export_file(broker, &file, None).await.map_err(unavailable)?;
     let reply = response::new(StatusCode::OK, "application/octet-stream", bytes.into());
     // Unlike a file's name, a topic's has only letters, digits and `._-`.
-    Ok(response::with(
-        reply,
-        CONTENT_DISPOSITION,
-        &format!("attachment; filename=\"{}-{offset}.receipt\"", named.topic.name),
-    ))
+    Ok(response::with(reply, CONTENT_DISPOSITION, &format!("attachment; filename=\"{}-{offset}.receipt\"", named.name)))
 }
 
 fn row(name: &str, topic: &FileTopic, file: &Listed) -> Row<6> {

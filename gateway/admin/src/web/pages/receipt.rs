@@ -77,8 +77,8 @@ fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
         })
     };
     exported.map_err(|error| format!("There is no receipt: {error}.").replace(&id.to_string(), &named.name))?;
-    // The ledger allows only letters, digits and `._-` in its names of topics.
-    Ok((format!("{}-{partition}-{offset}.receipt", named.topic.name), bytes))
+    // Names of topics have only letters, digits and `._-`.
+    Ok((format!("{}-{partition}-{offset}.receipt", named.name), bytes))
 }
 
 /// The check of `waybill receipt verify`. Nothing of a receipt is shown unless all of it verifies.

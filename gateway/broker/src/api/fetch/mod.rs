@@ -149,7 +149,7 @@ fn count_read(session: &Session, named: &[Authorised<NamedTopic>], answer: &Answ
         if bytes > 0
             && let Some(index) = left.iter().position(is_it)
         {
-            session.count(Some(left[index].id()), Signal::ReadBytes, bytes as u64);
+            session.count(Some(left[index].topic.id), Signal::ReadBytes, bytes as u64);
             left = &left[index..];
         }
     }

@@ -190,6 +190,12 @@ impl GroupTask {
                 self.commits.insert(token, answer);
                 self.handle(Input::Commit(Commit { token, ..commit }));
             }
+            Request::Cover(topic, partitions, answer) => {
+                let outputs = self.group.cover(self.clock.now_ms(), &topic, partitions);
+                // The client may have gone.
+                let _ = answer.send(outputs.is_some());
+                self.perform(outputs.unwrap_or_default());
+            }
             // The client may have gone.
             Request::Describe(answer) => drop(answer.send(self.group.describe())),
             Request::Delete(answer) => self.delete(answer),

@@ -48,7 +48,7 @@ fn import(detection: &Detection, path: &Path) -> Result<(), String> {
     if file.metadata().is_ok_and(|metadata| metadata.len() > FILE_BYTES_MAX) {
         return Err(format!("it is larger than {FILE_BYTES_MAX} bytes: leave out hours without traffic"));
     }
-    let values = parse(BufReader::new(file), |name| names.find(name).ok().map(|topic| topic.id()), now_ms)?;
+    let values = parse(BufReader::new(file), |name| names.find(name).ok().map(|named| named.topic.id), now_ms)?;
     let detector = Detector::from_history(detection.settings.threshold, values, now_ms)
         .map_err(|_| format!("it has more than {SERIES_MAX} series"))?;
     let imported_ms = now_ms.max(detection.store.stamp().imported_ms.saturating_add(1));

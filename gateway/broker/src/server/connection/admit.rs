@@ -42,6 +42,7 @@ pub(crate) async fn drive(
         listener: listener.clone(),
         principal: Principal::Anonymous,
         fetch_session: Default::default(),
+        placeholders: Default::default(),
         software: Default::default(),
     };
     let share = budget.share_of(caller.host());

@@ -37,6 +37,8 @@ impl GroupTask {
             Request::Heartbeat(heartbeat, to) => reply(to, group.heartbeat(now_ms, &heartbeat.identity)),
             Request::Leave(leave, to) => reply(to, Ok(group.leave(leave))),
             Request::Commit(commit, to) => reply(to, group.may_commit(&commit.identity)),
+            // Under this protocol we assign the partitions.
+            Request::Cover(.., to) => reply(to, true),
             Request::Describe(to) => reply(to, group.state().describe()),
             Request::DescribeConsumers(to) => reply(to, Some(group.state().clone())),
             Request::Delete(_) | Request::Expire(_) => return Some(request),

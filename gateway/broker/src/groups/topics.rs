@@ -1,0 +1,91 @@
+//! What a group calls its topics, and how one that starts before a grant gets all of its records.
+//!
+//! Such a group has divided up an empty placeholder, or nothing. Its members would find the real partitions minutes later
+//! (kafka-go never), and with `auto.offset.reset=latest` skip what those have by then. So the group is noted as early. It
+//! rebalances when the topic arrives, and begins at the start of each partition for which it has committed nothing.
+
+use super::coordinator::Coordinator;
+use crate::access::{Authorised, Session};
+use kafka_protocol::messages::GroupId;
+use std::collections::{BTreeMap, BTreeSet};
+use waybill_ledger::organisation::{EarlyStart, FULL_NAME_BYTES_MAX, GROUP_TOPICS_MAX, GroupTopics, NoteTopics};
+use waybill_node::ledgers::Ledgers;
+use waybill_node::names::NamedTopic;
+use waybill_types::{Offset, TopicId};
+
+/// The note for a member that subscribes to these names.
+pub fn subscribed<'a>(session: &Session, group: &str, subscribed: impl Iterator<Item = &'a str>) -> NoteTopics {
+    let names = session.names();
+    let is_early =
+        |name: &&str| name.len() <= FULL_NAME_BYTES_MAX && names.find(name).ok().is_none_or(|it| it.is_awaited());
+    let early = subscribed.filter(is_early).take(GROUP_TOPICS_MAX).map(|name| (name.into(), Some(EarlyStart::Waiting)));
+    NoteTopics { group: group.into(), early: early.collect(), ..NoteTopics::default() }
+}
+
+/// The note for a commit under these names.
+pub fn committed<'a>(session: &Session, group: &str, names: impl Iterator<Item = &'a str>) -> NoteTopics {
+    let mut note = NoteTopics { group: group.into(), ..NoteTopics::default() };
+    for named in names.filter_map(|name| session.visible_name(name)) {
+        if named.is_awaited() {
+            note.early.insert(named.name.clone(), Some(EarlyStart::Waiting));
+        } else {
+            note.committed_as.insert(named.topic.id, (named.name != named.known_as).then(|| named.name.clone()));
+        }
+    }
+    note
+}
+
+/// The note for a group whose offsets in these topics were deleted.
+pub fn deleted(session: &Session, groups: &Coordinator, group: &str, topics: &BTreeSet<TopicId>) -> NoteTopics {
+    let names = session.names();
+    let noted = groups.ledger().group_topics(group);
+    let early = noted.early.keys().filter(|name| names.find(name).is_ok_and(|it| topics.contains(&it.topic.id)));
+    let left: BTreeSet<_> = groups.ledger().committed_all(group).into_iter().map(|(topic, ..)| topic).collect();
+    NoteTopics {
+        group: group.into(),
+        committed_as: topics.difference(&left).map(|topic| (*topic, None)).collect(),
+        early: early.map(|name| (name.clone(), None)).collect(),
+    }
+}
+
+/// Rebalances a classic group if a topic has arrived that it waits for. After a failure, the next heartbeat tries again.
+pub async fn announce_arrivals(session: &Session, groups: &Coordinator, group: &Authorised<GroupId>) {
+    let noted = groups.ledger().group_topics(group);
+    let mut early = BTreeMap::new();
+    for (name, start) in &noted.early {
+        if *start != EarlyStart::Waiting {
+            continue;
+        }
+        let Some(named) = session.names().find(name).ok().filter(NamedTopic::has_ledgers) else { continue };
+        if named.topic.owner == *groups.org() {
+            early.insert(name.clone(), None);
+        } else if groups.cover(group, &named).await == Ok(true) {
+            early.insert(name.clone(), Some(EarlyStart::Told));
+        }
+    }
+    groups.note(NoteTopics { group: group.to_string(), early, ..NoteTopics::default() }).await;
+}
+
+/// Where an early group begins in a partition. For a topic of our own, its `auto.offset.reset` decides, as in Kafka.
+pub fn first_offset(ledgers: &Ledgers, noted: &GroupTopics, named: &NamedTopic, index: i32) -> Option<Offset> {
+    let is_partners = named.has_ledgers() && named.topic.owner != ledgers.org;
+    let start = || ledgers.partition(&named.topic, index).map_or(0, |it| it.replica.reader.log_start_offset());
+    (is_partners && named.has(index) && noted.early.contains_key(&named.name)).then(start)
+}
+
+/// The names that a group uses for visible topics: those of its members, or else that of its last commit. Tools match
+/// offsets with members by these.
+pub fn used_names(session: &Session, groups: &Coordinator, group: &str) -> BTreeMap<TopicId, Vec<String>> {
+    let assigned = groups.saved_members(group).into_iter().flat_map(|member| member.assigned);
+    let assigned: BTreeSet<_> = assigned.map(|(name, _)| name).collect();
+    let mut used = BTreeMap::<_, Vec<_>>::new();
+    for named in assigned.iter().filter_map(|name| session.visible_name(name)) {
+        used.entry(named.topic.id).or_default().push(named.name.clone());
+    }
+    for (topic, name) in &groups.ledger().group_topics(group).committed_as {
+        if session.visible_name(name).is_some_and(|named| named.topic.id == *topic) {
+            used.entry(*topic).or_insert_with(|| vec![name.clone()]);
+        }
+    }
+    used
+}

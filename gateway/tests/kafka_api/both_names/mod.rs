@@ -1,0 +1,22 @@
+//! Every API, route, page and command takes both names of a partner's topic, and answers under the one that was asked for.
+
+mod http;
+mod kafka;
+
+use crate::client::Client;
+use crate::network::globex;
+use crate::permissions::{ALLOW, WRITE, add, creation};
+use crate::requests::*;
+
+/// Creates a topic of acme's in which globex has written a record. Returns what globex calls it.
+fn shared(name: &str) -> [String; 2] {
+    add(&mut acme_with_topic(name), creation("Org:globex", name, WRITE, ALLOW));
+    let mut client = Client::connect(globex());
+    wait_until_known(&mut client, name);
+    eventually("globex may write", || produce(&mut client, name, batch(&["first"])).error_code == 0);
+    both(name)
+}
+
+fn both(name: &str) -> [String; 2] {
+    [name.into(), format!("acme.{name}")]
+}
