@@ -75,8 +75,6 @@ func group(t task) error {
 func produceNumbers(t task, from, to int) error {
 	t.Bootstrap = t.ProduceBootstrap
 	t.Topic = t.ProduceTopic
-	t.Topic = t.ProduceTopic
-	t.Topic = t.ProduceTopic
 	t.Codec = "none"
 	var records []record
 	for n := from; n < to; n++ {

@@ -26,8 +26,6 @@ type task struct {
 	Bootstrap        string            `json:"bootstrap"`
 	ProduceBootstrap string            `json:"produce_bootstrap"`
 	ProduceTopic     string            `json:"produce_topic"`
-	ProduceTopic     string            `json:"produce_topic"`
-	ProduceTopic     string            `json:"produce_topic"`
 	Security         security          `json:"security"`
 	Topic            string            `json:"topic"`
 	Codec            string            `json:"codec"`
