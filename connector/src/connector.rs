@@ -30,6 +30,7 @@ use crate::serve::{Entrances, Port};
 use crate::storage::{Holding, Storage};
 use crate::store::disk::OpenError;
 use crate::store::{Disposal, Progress, Removed, Store, StoreError};
+use crate::tally::Tally;
 use bytes::Bytes;
 use receipts::Receipts;
 use rewrites::Rewrites;
@@ -52,6 +53,7 @@ pub struct Connector {
     rewrites: Rewrites,
     receipts: Receipts,
     progress: Progress,
+    tally: Arc<Tally>,
     port: Port,
     reporting: Tasks,
 }
@@ -76,6 +78,7 @@ impl Connector {
         let node = context.identity.node;
         let outbox = Outbox::new(node, stores.outbox, options.cache_bytes_limit, options.batch_bytes_limit);
         let outbox = outbox.reporting_to(ledgers.findings());
+        let tally = Arc::new(Tally::new(stores.inbox.clone(), ledgers.clone(), stores.progress.stored.clone()));
         let inbox = Inbox::new(stores.inbox, options.cache_bytes_limit).reporting_to(ledgers.findings(), node);
         let (evidence, events) = Evidence::queue(options.evidence.queue_limit);
         let reporter = Reporter {
@@ -87,7 +90,8 @@ impl Connector {
         };
         let keyring = Keyring::new(&context.identity, stores.keys, ledgers.clone());
         let (org, decided) = (context.identity.org.clone(), Some(stores.progress.decided.clone()));
-        let storage = Storage::new(org, (outbox, inbox, keyring), ledgers.clone(), decided);
+        let mut storage = Storage::new(org, (outbox, inbox, keyring), ledgers.clone(), decided);
+        storage.tally = Some(tally.clone());
         let delivery = Delivery::new(&context, storage, evidence, ledgers, &options);
         let intake = Arc::new(Intake::new(delivery.clone(), options.store.outlives_the_disk()));
         // Always 0. It is exported for dashboards that were written against release 0.2.
@@ -109,6 +113,7 @@ impl Connector {
             rewrites: Rewrites::new(delivery.clone(), stores.progress.rewriting.clone()),
             receipts: Receipts::new(delivery.clone(), stores.requests),
             progress: stores.progress,
+            tally,
             delivery,
             port,
             reporting,
@@ -187,6 +192,11 @@ impl Connector {
     pub fn forget(&self, deleted: LedgerId) {
         self.intake.proposals.forget(deleted);
         self.delivery.storage.forget(deleted);
+    }
+
+    /// How much of each partner's the inbox has, and may have.
+    pub fn tally(&self) -> &Tally {
+        &self.tally
     }
 
     /// Notes on how far work on each ledger has come.
@@ -293,6 +303,16 @@ impl Connector {
     /// Those of the payloads of which any store has something, and how many payloads and data keys are there without a label.
     pub fn find<'a>(&'a self, payloads: &'a [Removal]) -> BoxFuture<'a, Result<(Vec<Removal>, u64), StoreError>> {
         Box::pin(self.delivery.storage.find(payloads))
+    }
+
+    /// Whether the inbox has each of these payloads. Reads none.
+    pub fn in_inbox<'a>(&'a self, payloads: &'a [Removal]) -> BoxFuture<'a, Result<Vec<bool>, StoreError>> {
+        Box::pin(self.delivery.storage.in_inbox(payloads))
+    }
+
+    /// Like [`list`](Self::list), for the copies of partners' batches alone.
+    pub fn list_inbox(&self, after: Labelled, limit: usize) -> BoxFuture<'_, Result<Vec<Labelled>, StoreError>> {
+        self.inbox().shelf.store().list(after, limit)
     }
 
     /// The keys under which one of a batch's payloads, and its data key, are [listed](Self::list).

@@ -203,7 +203,7 @@ impl Delivery {
         let mut cached = Vec::with_capacity(others.len());
         for batch in &others {
             let reading = self.storage.inbox.at_hand(&batch.sender, batch.commitment);
-            cached.push(timeout_at(deadline, reading).await.ok().flatten());
+            cached.push(timeout_at(deadline, reading).await.ok().flatten().or_else(|| self.storage.unstored(batch)));
         }
         let missing = others.iter().zip(&cached).filter(|(_, cached)| cached.is_none());
         let missing: Vec<Consignment> = missing.map(|(batch, _)| (*batch).clone()).collect();
@@ -320,33 +320,43 @@ impl Delivery {
         let mut unsent = Vec::new();
         for (batch, flight) in missing {
             match self.puller.take_arrived(&batch).await {
-                Some(pulled) => self.land(batch, pulled, flight),
+                Some(pulled) => self.land(batch, pulled, flight, cause),
                 None => unsent.push((batch, flight)),
             }
         }
         let is_far = unsent.first().is_some_and(|(batch, _)| self.ledgers.is_far(batch.connector));
         for request in self.puller.requests(unsent, |(batch, _)| batch.size_bytes, is_far) {
-            self.tasks.job("pull", self.clone().pull(request, deadline));
+            self.tasks.job("pull", self.clone().pull(request, deadline, cause));
         }
     }
 
-    async fn pull(self: Arc<Self>, request: Vec<(Consignment, FlightGuard)>, deadline: Instant) {
+    async fn pull(self: Arc<Self>, request: Vec<(Consignment, FlightGuard)>, deadline: Instant, cause: Cause) {
         let (wanted, landings): (Vec<_>, Vec<_>) = request.into_iter().unzip();
         let mut landings: Vec<_> = landings.into_iter().map(Some).collect();
         let hand_over = |index: usize, outcome: Result<Pulled, PullError>| {
             let Some(flight) = landings.get_mut(index).and_then(Option::take) else { return };
             match outcome {
-                Ok(pulled) => self.land(wanted[index].clone(), pulled, flight),
+                Ok(pulled) => self.land(wanted[index].clone(), pulled, flight, cause),
                 Err(error) => flight.resolve(Err(error.into())),
             }
         };
         self.pull_from_best(&wanted, deadline, hand_over).await;
     }
 
-    /// Gives a pulled payload to its waiters, and has it stored.
-    fn land(self: &Arc<Self>, batch: Consignment, pulled: Pulled, flight: FlightGuard) {
+    /// Gives a pulled payload to its waiters, and has it stored if its sender's budget allows.
+    fn land(self: &Arc<Self>, batch: Consignment, pulled: Pulled, flight: FlightGuard, cause: Cause) {
+        let is_admitted = self.storage.admit(&batch, &pulled.payload);
         flight.resolve(Ok(pulled.payload.clone()));
-        self.tasks.job("inbox-write", self.clone().keep(batch, pulled, flight));
+        if is_admitted {
+            self.tasks.job("inbox-write", self.clone().keep(batch, pulled, flight));
+        } else if batch.sealing == Some(Sealing::KeyOnReceipt) && cause == Cause::Asked {
+            // Nothing else is signed for without being stored, but here the consumer gets no key otherwise.
+            let this = self.clone();
+            self.tasks.job("inbox-write", async move {
+                this.acknowledge(&batch, &pulled.payload).await;
+                drop(pulled.hold);
+            });
+        }
     }
 
     /// Stores a pulled payload, which waiters already have. The flight ends only once it is in the inbox, so that it is
@@ -356,7 +366,7 @@ impl Delivery {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
         // Otherwise a sender could get our earlier copy removed without a check, by delivering it again.
         if !batch.former.is_empty() && self.storage.has(&batch.sender, pulled.payload.commitment()).await != Ok(false) {
-            return;
+            return self.storage.refund(&batch);
         }
         // Our own batches come this way only in a gateway, whose inbox is its cache.
         let kept = match batch.sender == self.org {
@@ -364,9 +374,13 @@ impl Delivery {
             false => self.storage.keep_ordered(&batch, &pulled.payload).await,
         };
         drop(flight);
+        if kept != Ok(Fate::Kept) {
+            self.storage.refund(&batch);
+        }
         match kept {
             // The current payload is pulled and acknowledged instead.
             Ok(Fate::Rewritten) => {}
+            Ok(Fate::Declined) => {}
             Ok(_) => self.acknowledge(&batch, &pulled.payload).await,
             // It is pulled again later. A full disk or an unavailable store has its own metrics and alerts, and
             // would flood the log here.

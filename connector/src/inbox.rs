@@ -5,7 +5,7 @@
 //! keyed them by commitment alone.
 
 use crate::model::{Consignment, Verified};
-use crate::shelf::{Expected, Shelf};
+use crate::shelf::{Expected, PayloadCache, Shelf};
 use crate::store::{Label, Store, StoreError};
 use std::sync::Arc;
 use waybill_ledger::contract::Grant;
@@ -23,6 +23,9 @@ const MARK_AT: std::ops::Range<usize> = 11..16;
 #[derive(Debug)]
 pub struct Inbox {
     pub(crate) shelf: Shelf,
+    /// Payloads for which there was no room, for the fetch that has missed its deadline. They are not in the shelf's cache, which
+    /// has only what is durable.
+    pub(crate) unstored: PayloadCache,
 }
 
 /// Identifies a copy to look up.
@@ -37,7 +40,7 @@ pub(crate) struct Lookup<'a> {
 impl Inbox {
     /// An inbox on a store.
     pub fn new(store: Arc<dyn Store>, cache_bytes_limit: usize) -> Self {
-        Inbox { shelf: Shelf::new("inbox", store, cache_bytes_limit) }
+        Inbox { shelf: Shelf::new("inbox", store, cache_bytes_limit), unstored: PayloadCache::new(cache_bytes_limit) }
     }
 
     /// Reports damaged payloads as findings about `node`.
@@ -92,7 +95,7 @@ pub(crate) fn keys(sender: &OrgId, commitment: Commitment, is_old: bool) -> impl
     [key(sender, commitment)].into_iter().chain(old_key(commitment).filter(|_| is_old))
 }
 
-fn key(sender: &OrgId, commitment: Commitment) -> Commitment {
+pub(crate) fn key(sender: &OrgId, commitment: Commitment) -> Commitment {
     let mut key = Hasher::digest(b"waybill-inbox-key-v1", &(commitment, sender.clone()).to_bytes());
     key.0[MARK_AT].copy_from_slice(MARK);
     Commitment(key)

@@ -30,6 +30,7 @@
 //! | `shelf` | verified reads of a store, and the payloads that are in memory |
 //! | [`outbox`], [`inbox`] | sent and received payloads |
 //! | [`evidence`] | reporting deliveries and refusals to the ledger |
+//! | `tally` | how much of each partner's is stored, and whether more fits |
 //! | `storage` | outbox, inbox and keys as one |
 //! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits; open pulls |
 //! | `deliver` | from a grant to bytes, on demand or in advance |
@@ -82,6 +83,7 @@ mod serve;
 mod shelf;
 mod storage;
 pub mod store;
+mod tally;
 mod wire;
 
 pub use connector::{Connector, Replacement, Stores};
@@ -98,3 +100,4 @@ pub use pull::reach::AskToDialBack;
 pub use separate::{OrderError, Ordering, SeparateConnector};
 pub use serve::Entrances;
 pub use storage::{Decided, Holding};
+pub use tally::{BySender, Tally};

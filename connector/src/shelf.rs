@@ -6,13 +6,13 @@ mod ahead;
 mod cache;
 
 pub(crate) use ahead::Expected;
+pub(crate) use cache::PayloadCache;
 
 use crate::in_place::{Rebuilder, Recipe};
 use crate::model::{HASH_ELSEWHERE_BYTES, Payload, Verified, read_groups};
 use crate::store::{Disposal, Label, Reading, Record, Removed, Store, StoreError};
 use ahead::ReadAhead;
 use bytes::Bytes;
-use cache::PayloadCache;
 use futures_util::future::join_all;
 use metrics::{Counter, Gauge, counter, gauge};
 use std::sync::Arc;

@@ -12,6 +12,7 @@ use crate::outbox::Outbox;
 use crate::sealing::cipher::DataKey;
 use crate::sealing::{Keyring, Slot};
 use crate::store::{Disposal, Notes, Presence, Removed, Store, StoreError};
+use crate::tally::Tally;
 use dashmap::DashMap;
 use dashmap::mapref::one::RefMut;
 use futures_util::future::try_join_all;
@@ -29,6 +30,8 @@ pub(crate) struct Storage {
     pub outbox: Outbox,
     pub inbox: Inbox,
     pub keyring: Arc<Keyring>,
+    /// `None` where the inbox is only a cache.
+    pub tally: Option<Arc<Tally>>,
     ledgers: Arc<dyn NodeLedgers>,
     writes: Writes,
     /// Proposals below these heights are refused: nothing would look at them again.
@@ -67,7 +70,17 @@ impl Storage {
         let keyring = Arc::new(keyring);
         let rebuilder = Rebuilder { org: org.clone(), keyring: keyring.clone(), originals: OnceLock::new() };
         outbox.shelf.rebuilder = Some(Arc::new(rebuilder));
-        Storage { org, outbox, inbox, keyring, ledgers, writes: Writes::default(), closed: DashMap::new(), decided }
+        Storage {
+            org,
+            outbox,
+            inbox,
+            keyring,
+            tally: None,
+            ledgers,
+            writes: Writes::default(),
+            closed: DashMap::new(),
+            decided,
+        }
     }
 
     /// Stores a batch of ours that is on no ledger yet, or only its recipe, and its key if it is sealed. Resolves when both are durable.
@@ -118,7 +131,7 @@ impl Storage {
                 self.outbox.shelf.keep(payload.clone(), Some(batch.label())).await?
             }
             Fate::Kept => self.inbox.keep(&batch.sender, payload, Some(batch.label())).await?,
-            Fate::Deleted | Fate::Rewritten | Fate::Erased => {}
+            Fate::Deleted | Fate::Rewritten | Fate::Erased | Fate::Declined => {}
         }
         Ok(fate)
     }
@@ -136,7 +149,11 @@ impl Storage {
     /// Begins a write that concerns one of a batch's payloads, and says what the ledger wants of that.
     pub fn begin_write(&self, batch: &Consignment, payload: Commitment) -> (Write, Fate) {
         let write = self.writes.begin();
-        (write, self.ledgers.fate(batch.copy(payload)))
+        match self.ledgers.fate(batch.copy(payload)) {
+            // Other readers may still need what we have sent.
+            Fate::Declined if batch.sender == self.org => (write, Fate::Kept),
+            fate => (write, fate),
+        }
     }
 
     /// Refuses further payloads that a node has proposed below this height.
@@ -167,6 +184,40 @@ impl Storage {
     /// Outbox, inbox and keys.
     pub fn stores(&self) -> [&dyn Store; 3] {
         [self.outbox.shelf.store(), self.inbox.shelf.store(), self.keyring.store()]
+    }
+
+    /// Counts a pulled payload against its sender's budget. If there is no room, it stays in memory for a while, and this is false.
+    pub fn admit(&self, batch: &Consignment, payload: &Verified) -> bool {
+        let is_admitted = self.tally_of(batch).is_none_or(|it| it.admit(&batch.sender, batch.ledger, batch.size_bytes));
+        if !is_admitted {
+            self.inbox.unstored.keep(inbox::key(&batch.sender, payload.commitment()), payload.clone());
+        }
+        is_admitted
+    }
+
+    /// An admitted payload was not stored after all.
+    pub fn refund(&self, batch: &Consignment) {
+        self.tally_of(batch).inspect(|tally| tally.refund(&batch.sender, batch.ledger, batch.size_bytes));
+    }
+
+    /// A payload that was not admitted, while there is still no room. Afterwards it is pulled again, and so stored.
+    pub fn unstored(&self, batch: &Consignment) -> Option<Verified> {
+        let tally = self.tally_of(batch).filter(|tally| tally.room(&batch.sender) == 0)?;
+        let payload = self.inbox.unstored.read(&inbox::key(&batch.sender, batch.commitment));
+        payload.inspect(|_| tally.note_unstored(&batch.sender))
+    }
+
+    fn tally_of(&self, batch: &Consignment) -> Option<&Tally> {
+        self.tally.as_deref().filter(|_| batch.sender != self.org)
+    }
+
+    /// Whether the inbox has each of these payloads.
+    pub async fn in_inbox(&self, payloads: &[Removal]) -> Result<Vec<bool>, StoreError> {
+        let [_, keys, _] = self.keys(payloads);
+        let found = self.inbox.shelf.store().find(keys.iter().map(|(key, _)| *key).collect()).await?;
+        let mut are_there = vec![false; payloads.len()];
+        keys.iter().zip(found).for_each(|((_, place), found)| are_there[*place] |= found != Presence::Absent);
+        Ok(are_there)
     }
 
     /// Whether a sender's payload is durable in the outbox or the inbox.
@@ -237,6 +288,7 @@ impl Storage {
             .keys(payloads)
             .map(|keys| keys.into_iter().map(|(key, _)| key).chain(listed.iter().copied()).collect::<Vec<_>>());
         let [sent, received, slots] = keys.clone();
+        self.inbox.unstored.forget(&received);
         // All are tried, so that one failing store does not keep the others' bytes.
         let (sent, received, slots) = tokio::join!(
             self.outbox.shelf.remove(sent, disposal),

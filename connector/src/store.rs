@@ -170,6 +170,11 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
         Box::pin(async { Ok(()) })
     }
 
+    /// How many more bytes the local disk can spare for a partner of which this store has `stored_bytes`. Must not block.
+    fn room_for_copies(&self, _stored_bytes: u64) -> u64 {
+        u64::MAX
+    }
+
     /// Whether reading a payload is billed, so that only readers should.
     fn charges_for_reads(&self) -> bool {
         false

@@ -11,7 +11,7 @@
 //! | `copies` | copies certified ledgers for a backup, and into the archive of a successor |
 //! | `network`, `partners`, `gateways` | follows the roster; derives from it whom a member links to, and which nodes serve and follow a ledger |
 //! | `replicas` | knows the running replicas |
-//! | `placement`, `starter` | decides which replicas run here; starts one |
+//! | `placement`, `following`, `starter` | decides which replicas run here, and which are beyond a partner's budget; starts one |
 //! | `groups` | runs the two Raft groups |
 //! | `feed`, `anchor`, `sharing` | copies certified blocks into our copy of the global ledger; and from there to the core |
 //! | `succession`, `admission`, `rules` | votes for a ledger's next epoch, and on who may submit; decides when newer rules apply |
@@ -27,6 +27,7 @@ mod anchor;
 mod contacts;
 mod copies;
 mod feed;
+mod following;
 mod gateways;
 mod groups;
 mod hand_over;
@@ -56,6 +57,7 @@ pub use crate::events::{Changed, TopicEvents};
 pub use activity::Activity;
 pub use contacts::Contact;
 pub use copies::{Seeded, Seeding, Stretch};
+pub use following::Following;
 pub use oversight::{Obstacle, Plan};
 pub use presence::Siblings;
 pub use rules::{LeaveOutError, MEMBERS_AWAITED_DAYS, NodeStatus, RulesStatus};
@@ -93,7 +95,7 @@ use waybill_ledger::roster::Roster;
 use waybill_ledger::witness::Countersigned;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::Port;
-use waybill_types::{Codec, Height, LedgerId, Member, NetworkChange, NetworkId, NodeId, OrgId, Takeover};
+use waybill_types::{Codec, Height, LedgerId, Member, NetworkChange, NetworkId, NodeId, OrgId, Takeover, TopicId};
 
 /// A running node, without its gateway and connector. Clones are the same node.
 #[derive(Clone)]
@@ -456,6 +458,16 @@ impl Node {
     /// Whether any replica of a known topic that should run here has not started yet.
     pub fn has_unstarted(&self) -> bool {
         placement::has_unstarted(&self.0.network, &self.0.replicas)
+    }
+
+    /// Which partitions of partners' topics are within their budgets.
+    pub fn following(&self) -> Arc<Following> {
+        self.0.network.following()
+    }
+
+    /// Whether we have no part in a partner's topic, and an operator has said that nothing of it shall stay.
+    pub fn has_dropped(&self, topic: TopicId) -> bool {
+        self.0.network.has_dropped(topic)
     }
 
     /// The network.

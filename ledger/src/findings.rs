@@ -65,6 +65,7 @@ checks! {
     SinkPaused, "sink-paused", "A sink is full or cannot write, and will resume when it can.";
     MemberNearLimit, "member-near-limit", "A member uses most of what the core allows it: see `waybill network limit`.";
     MemberOverLimit, "member-over-limit", "A member needs more than the core allows it, and is refused: see `waybill network limit`.";
+    OverBudget, "over-budget", "A partner has used up its budget, or the disk's room for it, so more is fetched only for clients.";
     InvalidMessage, "invalid-message", "A replica sent a message that is forged or breaks the protocol.";
     Equivocation, "equivocation", "A replica signed two different votes for the same position.";
     ForgedBlocks, "forged-blocks", "The global ledger was offered blocks that no quorum has certified.";

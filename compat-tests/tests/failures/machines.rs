@@ -11,8 +11,8 @@ use waybill_compat_tests::organisations::{Organisations, Process, take};
 
 use crate::failures::exchange::under_load;
 
-/// What an empty node takes, what it reserves for its ledgers, and room for payloads. In mebibytes.
-const DISK: usize = 700;
+/// What an empty node takes, what it reserves for its ledgers and its own writes, and room for payloads. In mebibytes.
+const DISK: usize = 900;
 
 #[test]
 #[ignore = "needs root or user namespaces, and iproute2"]

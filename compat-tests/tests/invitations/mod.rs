@@ -1,6 +1,7 @@
 //! From empty directories to an exchange, with `waybill init`, `invite`, `join`, `approve` and `status`.
 
 mod approvals;
+mod budgets;
 mod encrypted_keys;
 mod from_afar;
 mod further_nodes;

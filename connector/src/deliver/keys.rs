@@ -215,7 +215,8 @@ impl Fetcher {
             if job.awaits_receipt
                 && job.since.elapsed() >= RECEIPT_TIMEOUT
                 && overdue.len() < KEYS_MAX
-                && storage.has(&job.seal.batch.sender, job.seal.commitment).await == Ok(true)
+                && (storage.unstored(&job.seal.batch).is_some()
+                    || storage.has(&job.seal.batch.sender, job.seal.commitment).await == Ok(true))
             {
                 overdue.push(&job.seal);
             }

@@ -27,13 +27,19 @@ impl Delivery {
         let deadline = Instant::now() + self.pull_deadline;
         let seal =
             |batch: &Consignment, payload: Verified| batch.sealing.map(|_| Seal::new(&batch.sender, batch, &payload));
-        let obtained: Vec<Result<Option<Seal>, DeliverError>> = if batches.iter().all(|batch| self.is_ours(batch)) {
+        let mut obtained: Vec<Result<Option<Seal>, DeliverError>> = if batches.iter().all(|batch| self.is_ours(batch)) {
             let payloads = self.read_own(batches.iter().collect(), deadline).await;
             batches.iter().zip(payloads).map(|(batch, payload)| Ok(seal(batch, payload?))).collect()
         } else {
             let flights = batches.iter().zip(self.fetch(batches.clone(), deadline, Cause::Ahead));
             join_all(flights.map(|(batch, flight)| async move { Ok(seal(batch, flight.end().await?)) })).await
         };
+        for (batch, seal) in batches.iter().zip(&mut obtained) {
+            // Asking for the key would sign for a batch that had no room.
+            if seal.is_ok() && batch.sealing.is_some() && self.storage.unstored(batch).is_some() {
+                *seal = Ok(None);
+            }
+        }
         let seals: Vec<_> = obtained.iter().flatten().flatten().cloned().collect();
         let mut keys = self.keys(&seals, Instant::now() + self.pull_deadline).await.into_iter();
         let mut with_key = |seal: Option<Seal>| seal.and_then(|_| keys.next()).transpose();

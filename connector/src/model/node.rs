@@ -48,6 +48,8 @@ pub enum Fate {
     Rewritten,
     /// The batch, or some records in this copy, were erased: its bytes must be destroyed everywhere.
     Erased,
+    /// An operator has dropped this partner's topic.
+    Declined,
 }
 
 /// How the connector writes evidence to its node's ledgers and looks it up.
@@ -115,6 +117,11 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// The commitment that the batch at this offset was sent with, if that was under rules 0.1.
     fn sent_under_first_rules(&self, _ledger: LedgerId, _offset: Offset) -> Option<Commitment> {
         None
+    }
+
+    /// How many bytes of a partner's batches this node may store. Must not block.
+    fn budget_bytes(&self, _sender: &OrgId) -> u64 {
+        u64::MAX
     }
 
     /// Where failed checks are reported.

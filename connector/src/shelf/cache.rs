@@ -14,7 +14,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 256;
 
 /// A cache bounded in bytes.
 #[derive(Debug)]
-pub(super) struct PayloadCache(Cache<Commitment, Verified, Cost>);
+pub(crate) struct PayloadCache(Cache<Commitment, Verified, Cost>);
 
 #[derive(Clone)]
 struct Cost;

@@ -32,6 +32,10 @@ pub struct Progress {
     pub replaced: Notes,
     /// Below which heights the payloads that were proposed and never ordered are destroyed: a [`Decided`](crate::Decided).
     pub decided: Notes,
+    /// How many bytes of each partner the inbox has.
+    pub(crate) stored: Notes,
+    /// The offset before which an operator has had partners' batches dropped, although we may have signed for them.
+    pub declined: Notes,
 }
 
 /// One value for each ledger. A crash may lose the newest.
@@ -70,6 +74,8 @@ impl Progress {
             filled: open("filled")?,
             replaced: open("replaced")?,
             decided: open("decided")?,
+            stored: open("stored")?,
+            declined: open("declined")?,
         })
     }
 }
@@ -79,6 +85,12 @@ impl Notes {
     pub fn read<T: Codec>(&self, ledger: LedgerId) -> Result<Option<T>, StoreError> {
         let noted = self.0.get(ledger.to_bytes()).map_err(unavailable)?;
         Ok(noted.and_then(|noted| T::from_bytes(&Bytes::copy_from_slice(&noted)).ok()))
+    }
+
+    /// The notes that can be read.
+    pub(crate) fn all<T: Codec>(&self) -> impl Iterator<Item = (LedgerId, T)> {
+        let rows = self.0.iter().map_while(Result::ok);
+        rows.flat_map(|(ledger, note)| Codec::from_bytes(&[&ledger[..], &note[..]].concat().into()))
     }
 
     /// Replaces a ledger's note.

@@ -1,5 +1,6 @@
 //! What this node knows of the network and of its own place in it. Keeps links and Raft groups in step with the network's roster.
 
+use super::following::Following;
 use super::partners::partners;
 use super::replicas::Replicas;
 use crate::events::EventSender;
@@ -12,9 +13,11 @@ use waybill_ledger::contract::SystemState;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::identity::{Directory, Identity};
+use waybill_ledger::organisation::Organisation;
+use waybill_ledger::organisation::partners::Partners;
 use waybill_ledger::roster::Roster;
 use waybill_types::digest::Hasher;
-use waybill_types::{Height, Member, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey};
+use waybill_types::{Height, Member, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey, TopicId};
 
 /// Organisations that joined after the genesis get a prefix in this upper range, derived from their name.
 const LATER_PREFIXES: u16 = 0x4000;
@@ -31,10 +34,15 @@ const LOOK_FOR_PARTNERS_EVERY: Duration = Duration::from_secs(5);
 /// A Raft group's initial members, followed by its members after each change.
 type GroupMembers = Arc<Vec<BTreeSet<u64>>>;
 
+/// With the states that it was derived from.
+type KnownFollowing = (Arc<SystemState>, Arc<Partners>, Arc<Following>);
+
 pub(super) struct Network {
     id: NetworkId,
     identity: Arc<Identity>,
     global: Arc<GlobalLedger>,
+    organisation: Arc<Organisation>,
+    following: Mutex<Option<KnownFollowing>>,
     /// The roster from the operator's genesis file, as last loaded.
     told: Mutex<Arc<Roster>>,
     followed: Mutex<Followed>,
@@ -51,6 +59,7 @@ impl Network {
         genesis: &Genesis,
         identity: Arc<Identity>,
         global: Arc<GlobalLedger>,
+        organisation: Arc<Organisation>,
         roster: Arc<Roster>,
         directory: Arc<Directory>,
         replicas: Arc<Replicas>,
@@ -68,6 +77,8 @@ impl Network {
             generations: Generations::new(&roster, &identity.org),
             identity,
             global,
+            organisation,
+            following: Mutex::default(),
             told: Mutex::new(roster.clone()),
             followed: Mutex::new(Followed { roster, replaced: Vec::new() }),
             directory,
@@ -119,6 +130,29 @@ impl Network {
 
     pub(super) fn system(&self) -> Arc<SystemState> {
         self.global.system()
+    }
+
+    pub(super) fn budgets(&self) -> Arc<Partners> {
+        self.organisation.partners()
+    }
+
+    /// See [`Node::following`](super::Node::following).
+    pub(super) fn following(&self) -> Arc<Following> {
+        let system = self.system();
+        let budgets = self.budgets();
+        let mut known = self.following.lock();
+        known.take_if(|known| !Arc::ptr_eq(&known.0, &system) || !Arc::ptr_eq(&known.1, &budgets));
+        let derive = || {
+            let following = Following::of(&system, &budgets, self.org());
+            (system, budgets, Arc::new(following))
+        };
+        known.get_or_insert_with(derive).2.clone()
+    }
+
+    /// See [`Node::has_dropped`](super::Node::has_dropped).
+    pub(super) fn has_dropped(&self, topic: TopicId) -> bool {
+        self.budgets().dropped.contains(&topic)
+            && self.system().topic(topic).is_none_or(|topic| topic.parties().all(|party| party != self.org()))
     }
 
     /// The members of the global Raft group, and of our organisation's.

@@ -4,23 +4,29 @@
 //! together, they would miss their view timers, and the resulting view changes would keep them overloaded. So only a
 //! limited number wait for their first block at a time. Every node starts them in the same order, so the same ones are
 //! in progress everywhere.
+//!
+//! A replica that has never voted is *retired* when its partition is [dormant](super::following) or dropped: it stops learning,
+//! moves its blocks to the archive, and ends. It can start again from there.
 
 use super::NodeError;
 use super::gateways::{learners, sources};
 use super::network::Network;
 use super::replicas::Replicas;
 use super::starter::Starter;
+use crate::raft::StatusWatch;
 use crate::replica::{Placement, Progress, ReplicaHandle};
+use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use waybill_ledger::contract::SystemState;
+use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::genesis::Genesis;
+use waybill_ledger::partition::applied_heights;
 use waybill_tasks::{Tasks, spawn_blocking};
-use waybill_types::{Body, ClusterId, LedgerId, Membership, NodeId};
+use waybill_types::{Body, ClusterId, LedgerId, Membership, NodeId, OrgId};
 
 /// How many replicas can be waiting for their first block at a time.
 const BEGINNING_MAX: usize = 64;
@@ -37,6 +43,9 @@ const LOOK_AT_ENDING_EVERY: Duration = Duration::from_millis(250);
 /// How often to check whether organisations that lost access to a topic have ended their transactions.
 const LOOK_AT_FORMER_WRITERS_EVERY: Duration = Duration::from_secs(5);
 
+/// How often to check whether retiring replicas have archived their blocks.
+const LOOK_AT_RETIRING_EVERY: Duration = Duration::from_secs(1);
+
 /// Keeps the running replicas in step with the system ledger.
 pub(super) struct Placer {
     genesis: Arc<Genesis>,
@@ -47,6 +56,8 @@ pub(super) struct Placer {
     tasks: Tasks,
     /// Whether some nodes are learners only so that they can end their transactions.
     has_former_writers: AtomicBool,
+    /// The ledgers whose replicas are retiring.
+    retiring: Mutex<Vec<LedgerId>>,
 }
 
 impl Placer {
@@ -57,20 +68,38 @@ impl Placer {
         starter: Starter,
         tasks: Tasks,
     ) -> Self {
-        Placer { genesis, network, replicas, starter, tasks, has_former_writers: AtomicBool::new(false) }
+        Placer {
+            genesis,
+            network,
+            replicas,
+            starter,
+            tasks,
+            has_former_writers: AtomicBool::new(false),
+            retiring: Mutex::default(),
+        }
     }
 
     /// Starts and stops replicas as topics come and go, until the node stops.
-    pub(super) async fn drive(self: Arc<Self>) {
+    pub(super) async fn drive(self: Arc<Self>, mut organisation: StatusWatch) {
         let (mut changed, mut ending) = (self.network.changes(), HashMap::new());
         while !self.tasks.is_stopping() {
+            let budgets = self.network.budgets();
             if let Err(error) = self.clone().start_placed().await {
                 tracing::error!(%error, "a partition cannot be started");
             }
             self.stop_deleted(&mut ending);
             let has_former_writers = self.has_former_writers.swap(false, Ordering::Relaxed);
+            let is_retiring = !self.retiring.lock().is_empty();
+            let new_budgets = async {
+                while Arc::ptr_eq(&budgets, &self.network.budgets()) {
+                    organisation.changed().await?;
+                }
+                Some(())
+            };
             tokio::select! {
                 Ok(()) = changed.changed() => {}
+                Some(()) = new_budgets => {}
+                () = waybill_tasks::tick(LOOK_AT_RETIRING_EVERY), if is_retiring => {}
                 () = tokio::time::sleep(LOOK_AT_ENDING_EVERY), if !ending.is_empty() => {}
                 () = waybill_tasks::tick(LOOK_AT_FORMER_WRITERS_EVERY), if has_former_writers => {}
                 () = self.tasks.stopping() => {}
@@ -84,7 +113,9 @@ impl Placer {
         let started = spawn_blocking("placement", move || {
             let system = self.network.system();
             self.start_system(&system)?;
-            self.start_topics(&system)
+            self.start_topics(&system)?;
+            self.stop_retired();
+            Ok(())
         });
         started.await.unwrap_or(Ok(()))
     }
@@ -145,6 +176,10 @@ impl Placer {
         for node in writers.flat_map(|org| roster.nodes_of(org)) {
             self.has_former_writers.fetch_or(learners.insert(node.id), Ordering::Relaxed);
         }
+        self.tell_learners(replica, learners);
+    }
+
+    fn tell_learners(&self, replica: &ReplicaHandle, learners: BTreeSet<NodeId>) {
         let known = replica.members.borrow().clone();
         let newest = self.network.global().epochs_of(replica.ledger).last().map(|known| known.term.membership.clone());
         let newer = newest.filter(|members| members.epoch > known.current.epoch);
@@ -158,15 +193,36 @@ impl Placer {
     fn start_topics(&self, system: &SystemState) -> Result<(), NodeError> {
         let mut beginning = Beginning::new(self.tasks.clone());
         let placed = placed_here(&self.network);
+        let following = self.network.following();
+        let overstaying = self.overstaying(system);
+        let me = self.network.me();
+        self.retiring.lock().clear();
         for topic in system.topics() {
+            let is_dropped =
+                self.network.has_dropped(topic.id) || overstaying.contains(&topic.owner) && !self.is_party(topic);
             for ledger in topic.ledgers() {
                 let Some(membership) = system.membership(ledger) else { continue };
-                let learners = learners(&self.network, system, ledger);
+                let mut learners = learners(&self.network, system, ledger);
+                let is_unwanted = (is_dropped || following.is_dormant(ledger))
+                    && !placed(ledger, &membership, &system.planned(topic, ledger.partition).iter().copied().collect());
+                if is_unwanted {
+                    learners.remove(&me);
+                }
+                let tell = |replica: &ReplicaHandle, learners| {
+                    // Other readers pull our batches, and only a replica says who may.
+                    if is_unwanted && !replica.reader.involved().senders.contains(self.network.org()) {
+                        self.retiring.lock().push(ledger);
+                        self.tell_learners(replica, learners);
+                    } else {
+                        self.tell_placement(replica, learners);
+                    }
+                };
                 if let Some(replica) = self.replicas.get(ledger) {
-                    self.tell_placement(&replica, learners);
+                    tell(&replica, learners);
                     continue;
                 }
-                if !placed(ledger, &membership, &learners) && !self.has_uncopied_blocks(ledger) {
+                let must_archive = is_unwanted && self.starter.recovered.needs_journal(ledger);
+                if !placed(ledger, &membership, &learners) && !self.has_uncopied_blocks(ledger) && !must_archive {
                     continue;
                 }
                 let (Some(body), Some(cluster)) =
@@ -180,11 +236,59 @@ impl Placer {
                 let Some(replica) = self.start(ledger, (cluster, membership, body), learners.clone())? else {
                     continue;
                 };
-                self.tell_placement(&replica, learners);
+                tell(&replica, learners);
                 beginning.add(replica.progress());
             }
         }
         Ok(())
+    }
+
+    fn is_party(&self, topic: &Topic) -> bool {
+        topic.parties().any(|party| party == self.network.org())
+    }
+
+    /// The owners whose revoked or declined topics have left more idle replicas here than their budgets. Otherwise granting and
+    /// revoking in turn would fill the memory.
+    fn overstaying(&self, system: &SystemState) -> BTreeSet<OrgId> {
+        let mut idle = HashMap::<&OrgId, u32>::new();
+        self.replicas.for_each(|replica| {
+            if !replica.progress.borrow().member
+                && let Some(topic) = system.topic(replica.ledger.topic).filter(|topic| !self.is_party(topic))
+            {
+                *idle.entry(&topic.owner).or_default() += 1;
+            }
+        });
+        let budgets = self.network.budgets();
+        idle.retain(|owner, count| *count > budgets.partitions_max(owner));
+        idle.into_keys().cloned().collect()
+    }
+
+    /// Stops the retiring replicas whose blocks are all in the archive, and in the global ledger, where erasures find their payloads.
+    fn stop_retired(&self) {
+        let mut retiring = self.retiring.lock();
+        if retiring.is_empty() {
+            return;
+        }
+        let archived: HashMap<_, _> = match applied_heights(&self.starter.storage.archive) {
+            Ok(heights) => heights.into_iter().collect(),
+            Err(error) => return tracing::error!(%error, "the archive cannot be read, so idle replicas keep running"),
+        };
+        retiring.retain(|ledger| {
+            let Some(replica) = self.replicas.get(*ledger) else { return false };
+            let Progress { executed, member, learner, halted, .. } = *replica.progress.borrow();
+            if member || halted {
+                return false;
+            }
+            let kept = archived.get(ledger).copied().unwrap_or(0).min(self.network.global().whole_height(*ledger));
+            if learner || kept < executed {
+                // No segment is that old, so this only flushes.
+                replica.inbox.leave_segments_before(0);
+                return true;
+            }
+            self.replicas.stop(*ledger);
+            self.starter.recovered.forget(*ledger);
+            false
+        });
     }
 
     /// Whether the journal has certified blocks that our copy of the global ledger lacks, as after a crash. The feed copies them only
@@ -200,7 +304,8 @@ pub(super) fn has_unstarted(network: &Network, replicas: &Replicas) -> bool {
     let learners = |ledger| learners(network, &system, ledger);
     let placed = |ledger| system.membership(ledger).is_some_and(|first| placed(ledger, &first, &learners(ledger)));
     let mut ledgers = system.topics().flat_map(|topic| topic.ledgers().collect::<Vec<_>>());
-    ledgers.any(|ledger| placed(ledger) && !replicas.contains(ledger))
+    let following = network.following();
+    ledgers.any(|ledger| !following.is_dormant(ledger) && placed(ledger) && !replicas.contains(ledger))
 }
 
 /// A predicate for the ledgers that this node keeps: those where it is an initial member or a learner, and those that

@@ -146,7 +146,15 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
     let (findings, events, load) = (Findings::default(), EventSender::default(), Arc::<Load>::default());
     let (replicas, work) = (Arc::new(Replicas::new(events.clone())), tasks.group());
     let global = Arc::new(global.reporting_to(findings.clone()));
-    let network = Network::new(&genesis, identity.clone(), global, roster, directory.clone(), replicas.clone());
+    let network = Network::new(
+        &genesis,
+        identity.clone(),
+        global,
+        organisation.clone(),
+        roster,
+        directory.clone(),
+        replicas.clone(),
+    );
     let network = Arc::new(network);
     let liveness = Arc::new(Liveness::new(timing.view_timeout_ms));
     let presence = Arc::new(Presence::new(network.clone(), replicas.clone(), organisation.clone()));
@@ -199,7 +207,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
     let placer = Arc::new(Placer::new(genesis, network.clone(), replicas.clone(), starter, work.clone()));
     placer.clone().start_placed().await?;
     // Graceful, so that no replica starts after the journal has closed.
-    work.graceful("placement", placer.drive());
+    work.graceful("placement", placer.drive(groups.organisation.watch()));
     let context = oversight::Context {
         network: network.clone(),
         replicas: replicas.clone(),

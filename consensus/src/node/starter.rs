@@ -122,6 +122,16 @@ impl Unstarted {
         self.0.lock().get(&stream_of(ledger)).and_then(Option::as_ref).map_or(0, Recovered::certified_height)
     }
 
+    /// Whether the journal must keep a segment until the ledger's replica has started, and archived its blocks.
+    pub(super) fn needs_journal(&self, ledger: LedgerId) -> bool {
+        self.0.lock().get(&stream_of(ledger)).and_then(Option::as_ref).and_then(Recovered::oldest_segment).is_some()
+    }
+
+    /// Lets a stopped replica start again from the archive alone. It must never have voted.
+    pub(super) fn forget(&self, ledger: LedgerId) {
+        self.0.lock().remove(&stream_of(ledger));
+    }
+
     /// `None` if its records were taken before: a replica that started without them could vote twice.
     fn take(&self, stream: StreamId) -> Option<Recovered> {
         self.0.lock().get_mut(&stream).map_or_else(|| Some(Recovered::default()), Option::take)

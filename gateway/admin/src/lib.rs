@@ -8,6 +8,7 @@
 //! | [`remote`] | what commands ask as a user, after a login on a Kafka listener |
 //! | [`endpoint`] | the connections of the listeners for S3 and for schemas |
 //! | [`status`] | who is connected, and what waits for whom |
+//! | [`partners`] | whom we accept, and what each takes of this node |
 //! | [`telemetry`] | the metrics of the process |
 //! | `content` | the receipt of a file, for `remote` and `web` |
 //! | `reply`, `wire` | responses, and values in JSON, for `http` and `remote` |
@@ -18,6 +19,7 @@ mod content;
 pub mod endpoint;
 pub mod http;
 pub mod orders;
+pub mod partners;
 pub mod remote;
 mod reply;
 pub mod status;

@@ -1,5 +1,6 @@
 //! Who is connected, and what waits for whom: what `waybill status` and the web page show.
 
+use crate::partners::{Unanswered, unanswered};
 use serde::{Deserialize, Serialize};
 use waybill_broker::broker::Broker;
 use waybill_ledger::calendar::utc;
@@ -38,6 +39,9 @@ pub struct Status {
     pub invitations: Vec<Invited>,
     /// Requests for access that are not answered, from and to this organisation.
     pub requests: Vec<Request>,
+    /// What others grant this organisation, and it has neither accepted nor declined.
+    #[serde(default)]
+    pub unanswered: Vec<Unanswered>,
     /// This organisation's changes of access that are not in force everywhere.
     pub grants: Vec<Grant>,
     /// Newer rules that this node knows, and that are not in force.
@@ -185,6 +189,7 @@ impl Status {
             approvals: approvals(broker),
             invitations: invitations(broker),
             requests: requests.collect(),
+            unanswered: unanswered(ledgers),
             grants: forwarding::pending(&system).into_iter().map(grant).collect(),
             upgrade: upgrade(broker),
             problems: health.problems().filter(|problem| problem.kind != Kind::PeersAway).map(problem).collect(),

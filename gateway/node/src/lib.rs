@@ -18,6 +18,7 @@
 //! | [`registry`] | which ledger a change of topics or access goes to |
 //! | [`joining`] | invitations, and changes of the network that wait for signatures |
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
+//! | [`budgets`] | how much each partner can make our nodes hold |
 //! | [`delivery`] | permission checks, evidence and claims |
 //! | [`contracts`] | topics' own contracts, and the batches that they hold |
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
@@ -35,6 +36,7 @@
 extern crate alloc;
 
 pub mod backup;
+pub mod budgets;
 pub mod contracts;
 pub mod coordination;
 pub mod data_dir;

@@ -17,3 +17,13 @@ pub fn grouped(value: u64) -> String {
     let digits = value.to_string();
     digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect::<Vec<_>>().join(",")
 }
+
+/// `86 B`, `1.5 MB`.
+pub fn size(bytes: u64) -> String {
+    let mut units = ["kB", "MB", "GB", "TB", "PB", "EB"].into_iter().zip(1..);
+    let fitting = units.find_map(|(unit, power)| {
+        let value = bytes as f64 / 1000_f64.powi(power);
+        (bytes >= 1000 && value < 999.95).then(|| format!("{value:.1} {unit}"))
+    });
+    fitting.unwrap_or_else(|| format!("{bytes} B"))
+}

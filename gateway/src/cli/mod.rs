@@ -28,6 +28,7 @@ mod member_limits;
 mod network;
 mod node;
 mod output;
+mod partner;
 mod password;
 mod payload;
 mod receipt;
@@ -104,6 +105,8 @@ enum Command {
     Access(access::AccessArguments),
     /// List failed checks and unusual behaviour; mark an alert as expected.
     Alerts(alerts::AlertsArguments),
+    /// Accept or decline what other organisations grant; drop their copies; set their budgets.
+    Partner(partner::Arguments),
     /// Pause a partner's pulls or writes in a topic; show such holds, release or revoke.
     Hold(hold::HoldArguments),
     /// Write, test, install, list and remove contracts; release or reject quarantined batches.
@@ -507,6 +510,7 @@ pub fn run() -> ExitCode {
         Command::File(arguments) => file::run(arguments),
         Command::Password(arguments) => password::run(arguments),
         Command::S3(arguments) => s3::run(arguments),
+        Command::Partner(arguments) => partner::run(arguments),
         Command::Hold(arguments) => hold::run(arguments),
         Command::Contract(command) => contract::run(command),
         Command::Delivery(command) => delivery::run(command),

@@ -4,6 +4,7 @@ use super::client::{Preferred, Target, get_json};
 use super::output::word;
 use super::{NodeArguments, Reason, runtime, say};
 use serde_json::json;
+use waybill_admin::partners::Unanswered;
 use waybill_admin::status::{Approval, Grant, Invited, Link, Request, Status};
 use waybill_gateway::credentials::NodeKeys;
 use waybill_gateway::setup::NodeDir;
@@ -98,6 +99,7 @@ impl Report {
         let (to_us, from_us): (Vec<_>, Vec<_>) = status.requests.iter().partition(|request| request.owner == *we);
         let mut for_us: Vec<_> = ours.into_iter().map(|it| approval(it, flags)).collect();
         for_us.extend(to_us.into_iter().map(|it| request(it, flags)));
+        for_us.extend(status.unanswered.iter().map(|it| unanswered(it, flags)));
         let mut for_others: Vec<_> = others.into_iter().map(|it| approval(it, flags)).collect();
         for_others.extend(from_us.iter().map(|it| format!("our request for {}.{} waits for {0}", it.owner, it.topics)));
         for_others
@@ -191,6 +193,16 @@ fn request(Request { partner, topics, write, purpose, .. }: &Request, flags: &st
     let (verb, write) = if *write { ("write", " --write") } else { ("read", "") };
     let command = format!("waybill access approve{write}{flags} {partner} {}", word(topics));
     format!("{partner} asks to {verb} {topics}: {purpose}\n  to agree: {command}")
+}
+
+fn unanswered(Unanswered { owner, topics }: &Unanswered, flags: &str) -> String {
+    let command = |action| format!("waybill partner {action}{flags} {owner}");
+    format!(
+        "{owner} grants us {}\n  to agree: {}\n  to refuse: {}",
+        some_of(topics),
+        command("accept"),
+        command("decline")
+    )
 }
 
 fn invited(Invited { organisation, state, time, words }: &Invited) -> String {

@@ -8,6 +8,7 @@ use super::gateways::Registration;
 use super::group_topics::NoteTopics;
 use super::leaders::LeaderChange;
 use super::names::NameChange;
+use super::partners::PartnerChange;
 use super::quotas::QuotaChange;
 use super::restoring::RestorePart;
 use super::txns::{ProducerEpoch, TxnCommand, TxnError};
@@ -68,6 +69,8 @@ pub enum Command {
     Restore(RestorePart),
     /// Access keys change. Needs rules 0.3.
     AccessKeys(KeyChange),
+    /// A partner's budget changes, or what we keep of its topics. Needs rules 0.4.
+    Partners(PartnerChange),
 }
 codec_enum!(Command {
     1 => CommitOffsets(it),
@@ -93,6 +96,7 @@ codec_enum!(Command {
     25 => Home(it),
     30 => Restore(it),
     31 => AccessKeys(it),
+    40 => Partners(it),
     42 => NoteTopics(it),
 });
 
@@ -231,6 +235,8 @@ pub enum Answer {
     Restored(bool),
     /// What became of a change of access keys.
     AccessKeys(KeyOutcome),
+    /// The change about partners is in force.
+    Partners,
 }
 codec_enum!(Answer {
     1 => OffsetsCommitted(it),
@@ -255,6 +261,7 @@ codec_enum!(Answer {
     25 => Home(it),
     30 => Restored(it),
     31 => AccessKeys(it),
+    40 => Partners,
 });
 
 /// A contiguous range of producer ids.

@@ -15,6 +15,7 @@ mod gateways;
 mod group_topics;
 mod leaders;
 mod names;
+pub mod partners;
 mod quotas;
 mod restoring;
 mod state;

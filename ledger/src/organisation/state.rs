@@ -12,6 +12,7 @@ use super::gateways::{Gateways, StoredGateways};
 use super::group_topics::{GroupTopics, NoteTopics};
 use super::leaders::Leaders;
 use super::names::Names;
+use super::partners::Partners;
 use super::quotas::Quotas;
 use super::txns::{AddToTxn, ProducerEpoch, TxnCommand, TxnError, TxnOffsets, TxnStep, Txns};
 use super::users::Users;
@@ -41,6 +42,7 @@ const WITH_LEADERS: u8 = 9;
 const WITH_HOME: u8 = 10;
 const WITH_ARRIVING: u8 = 11;
 const WITH_ACCESS_KEYS: u8 = 12;
+const WITH_PARTNERS: u8 = 13;
 const WITH_GROUP_TOPICS: u8 = 14;
 
 /// Limits on an organisation's state.
@@ -98,6 +100,7 @@ pub(super) struct State {
     pub(super) groups: BTreeMap<String, Group>,
     pub(super) users: Users,
     pub(super) access_keys: Arc<KeyList>,
+    pub(super) partners: Arc<Partners>,
     pub(super) gateways: Gateways,
     pub(super) leaders: Leaders,
     pub(super) quotas: Quotas,
@@ -123,6 +126,7 @@ impl State {
             groups: BTreeMap::new(),
             users: Users::default(),
             access_keys: Arc::default(),
+            partners: Arc::default(),
             gateways: Gateways::default(),
             leaders: Leaders::default(),
             quotas: Quotas::default(),
@@ -140,6 +144,8 @@ impl State {
     fn snapshot_version(&self) -> u8 {
         if self.groups.values().any(|group| !group.topics.is_empty()) {
             WITH_GROUP_TOPICS
+        } else if *self.partners != Partners::default() {
+            WITH_PARTNERS
         } else if *self.access_keys != KeyList::default() {
             WITH_ACCESS_KEYS
         } else if !self.arriving.is_empty() {
@@ -214,6 +220,10 @@ impl State {
                 let outcomes = self.users.alter(changes, self.limits.credentials_max);
                 Arc::make_mut(&mut self.access_keys).keep_those_of(&self.users);
                 outcomes.map(Answer::UsersAltered)
+            }
+            Command::Partners(change) => {
+                Arc::make_mut(&mut self.partners).apply(change);
+                Ok(Answer::Partners)
             }
             Command::AccessKeys(change) => {
                 Ok(Answer::AccessKeys(Arc::make_mut(&mut self.access_keys).apply(change, &self.users)))
@@ -304,6 +314,7 @@ impl State {
 
     fn forget_topic(&mut self, topic: TopicId) -> Answer {
         self.settings.remove(&Configured::Reading(topic));
+        self.partners.forget(topic);
         self.txns.drop_offsets(|_, ledger| ledger.topic == topic);
         let mut deleted = 0;
         self.groups.retain(|_, group| {
@@ -425,6 +436,9 @@ impl Codec for State {
         if version >= WITH_ACCESS_KEYS {
             self.access_keys.encode(out);
         }
+        if version >= WITH_PARTNERS {
+            self.partners.encode(out);
+        }
         if version >= WITH_GROUP_TOPICS {
             self.groups.values().for_each(|group| group.topics.encode(out));
         }
@@ -481,6 +495,9 @@ impl Codec for State {
         if version >= WITH_ACCESS_KEYS {
             state.access_keys = Codec::decode(input)?;
             Arc::make_mut(&mut state.access_keys).detach();
+        }
+        if version >= WITH_PARTNERS {
+            state.partners = Codec::decode(input)?;
         }
         if version >= WITH_GROUP_TOPICS {
             for group in state.groups.values_mut() {

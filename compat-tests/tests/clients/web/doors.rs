@@ -139,6 +139,8 @@ fn users_see_and_change_what_kafka_lets_them(door: &Door, kafka: &str) {
         "/ui/holds/revoke",
         "/ui/access/grant",
         "/ui/access/revoke",
+        "/ui/partners/accept",
+        "/ui/partners/decline",
         "/ui/network/invite",
         "/ui/network/withdraw",
     ] {

@@ -372,6 +372,10 @@ impl Store for DiskStore {
         }))
     }
 
+    fn room_for_copies(&self, stored_bytes: u64) -> u64 {
+        self.reserve.room_for_copies(stored_bytes)
+    }
+
     fn used_bytes(&self) -> u64 {
         self.medium.index.used_bytes()
     }

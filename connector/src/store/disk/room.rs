@@ -1,4 +1,6 @@
 //! Disk space that payloads must leave free for the index and for the ledgers, without which the node stops.
+//!
+//! Copies of partners' batches must leave more, so that they stop well before the organisation's own writes do.
 
 use crate::store::StoreError;
 use parking_lot::Mutex;
@@ -8,13 +10,18 @@ use waybill_ledger::files::DiskSpace;
 
 /// How often free space is checked. Payloads written within this interval cannot use up the reserve.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Copies leave a tenth of the disk to our own writes, within these bounds. The lower one is three segments.
+const OWN_BYTES_MIN: u64 = 192 << 20;
+const OWN_BYTES_MAX: u64 = 2 << 30;
+/// A partner also leaves this fraction of what it has here, so the largest stops first and the others go on.
+const LEFT_FREE_FRACTION: u64 = 4;
 
 /// Refuses payloads while free disk space is below the reserve.
 #[derive(Debug)]
 pub(super) struct Reserve {
     dir: PathBuf,
     bytes: u64,
-    looked: Mutex<Option<(Instant, Result<(), StoreError>)>>,
+    looked: Mutex<Option<(Instant, Option<DiskSpace>)>>,
 }
 
 impl Reserve {
@@ -24,31 +31,50 @@ impl Reserve {
 
     /// Checks whether a payload may be stored.
     pub fn check(&self) -> Result<(), StoreError> {
-        let mut looked = self.looked.lock();
-        match &*looked {
-            Some((at, found)) if at.elapsed() < LOOK_EVERY => found.clone(),
-            _ => looked.insert((Instant::now(), self.look())).1.clone(),
-        }
-    }
-
-    fn look(&self) -> Result<(), StoreError> {
-        match DiskSpace::of(&self.dir) {
-            Ok(DiskSpace { usable_bytes, .. }) if usable_bytes < self.bytes => {
+        match self.space() {
+            Some(DiskSpace { usable_bytes, .. }) if usable_bytes < self.bytes => {
                 let (dir, reserved) = (self.dir.display(), self.bytes);
                 let reason =
                     format!("the disk of {dir} is full: {usable_bytes} bytes are left, and {reserved} reserved");
                 Err(StoreError::Unavailable(reason))
             }
-            Ok(_) => Ok(()),
-            // Let the write itself report the problem.
-            Err(_) => Ok(()),
+            _ => Ok(()),
         }
     }
+
+    /// See [`Store::room_for_copies`](crate::store::Store::room_for_copies).
+    pub fn room_for_copies(&self, stored_bytes: u64) -> u64 {
+        self.space().map_or(u64::MAX, |space| room_for_copies(space, self.bytes, stored_bytes))
+    }
+
+    /// `None` if the disk cannot be measured. The write itself then reports the problem.
+    fn space(&self) -> Option<DiskSpace> {
+        let mut looked = self.looked.lock();
+        looked.take_if(|(at, _)| at.elapsed() >= LOOK_EVERY);
+        looked.get_or_insert_with(|| (Instant::now(), DiskSpace::of(&self.dir).ok())).1
+    }
+}
+
+fn room_for_copies(space: DiskSpace, reserved_bytes: u64, stored_bytes: u64) -> u64 {
+    let own_bytes = (space.total_bytes / 10).clamp(OWN_BYTES_MIN, OWN_BYTES_MAX);
+    space.usable_bytes.saturating_sub(reserved_bytes).saturating_sub(own_bytes + stored_bytes / LEFT_FREE_FRACTION)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_largest_partner_stops_first_and_all_stop_before_our_own_writes() {
+        let room = |free_gib: u64, stored_gib: u64| {
+            room_for_copies(
+                DiskSpace { total_bytes: 100 << 30, usable_bytes: free_gib << 30 },
+                1 << 30,
+                stored_gib << 30,
+            ) >> 30
+        };
+        assert_eq!([room(100, 0), room(20, 76), room(20, 4), room(3, 0)], [97, 0, 16, 0]);
+    }
 
     #[test]
     fn payloads_are_refused_while_less_is_left_than_reserved() {

@@ -375,6 +375,11 @@ impl Store for ObjectStore {
         true
     }
 
+    fn room_for_copies(&self, _stored_bytes: u64) -> u64 {
+        // Nearly all of those are in the bucket.
+        self.moving.disk.room_for_copies(0)
+    }
+
     fn used_bytes(&self) -> u64 {
         self.moving.disk.used_bytes()
     }

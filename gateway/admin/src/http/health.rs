@@ -1,6 +1,7 @@
-//! `/livez`, `/readyz` and `/v1/status`.
+//! `/livez`, `/readyz`, `/v1/status` and `/v1/partners`.
 
 use super::call::Call;
+use crate::partners::Partner;
 use crate::reply::{Refused, Reply, json, text};
 use crate::status::Status;
 use axum::http::StatusCode;
@@ -13,6 +14,10 @@ pub(super) async fn ready(call: Call) -> Reply {
     let health = call.port.broker.health.check();
     let report = health.to_string();
     if health.is_ready() { text(report) } else { Err(Refused(StatusCode::SERVICE_UNAVAILABLE, report)) }
+}
+
+pub(super) async fn partners(call: Call) -> Reply {
+    json(&Partner::all(&call.port.broker))
 }
 
 pub(super) async fn status(call: Call) -> Reply {

@@ -8,7 +8,8 @@ use super::{
     delivery, detector, erasures, events, health, losses, metrics, network, partner_holds, proposals, receipts, rules,
     takeovers,
 };
-use crate::orders::Order;
+use crate::orders::{Order, PartnerOrder};
+use crate::partners::Partner;
 use crate::reply::{Refused, Reply};
 use crate::status::Status;
 use axum::http::Method;
@@ -17,7 +18,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_tasks::BoxFuture;
 
 /// The body of a 404.
-pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/network, /v1/proposals, /v1/rules, /v1/status, /v1/takeovers";
+pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/partners, /v1/network, /v1/proposals, /v1/rules, /v1/status, /v1/takeovers";
 
 /// One method at one path.
 pub struct Route {
@@ -92,6 +93,8 @@ pub fn routes() -> Vec<Route> {
         post(Deciding::PATH, ByOrder, contracts::decide),
         get(HoldOrder::PATH, Topics, partner_holds::tell),
         order::<HoldOrder>(HoldOrder::PATH),
+        get(Partner::PATH, Cluster, health::partners),
+        order::<PartnerOrder>(Partner::PATH),
         get("/v1/delivery/{topic}", Topics, delivery::tell),
         order::<DeliveryOrder>("/v1/delivery"),
         get("/v1/erasures/{topic}", Topics, erasures::tell),

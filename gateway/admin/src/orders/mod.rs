@@ -8,6 +8,7 @@ mod batches;
 mod error;
 mod holds;
 mod invitations;
+mod partners;
 
 pub use access::AccessChange;
 pub(crate) use access::{describe, verb};
@@ -16,6 +17,7 @@ pub use batches::Deciding;
 pub(crate) use error::AccessError;
 pub use holds::HoldOrder;
 pub use invitations::{Draft, InvitationOrder, Inviter};
+pub use partners::PartnerOrder;
 
 use serde::Serialize;
 use serde_json::Value;

@@ -5,6 +5,7 @@ use super::request::link;
 use maud::{Markup, html};
 use std::fmt::Display;
 use waybill_ledger::receipt::utc;
+pub(super) use waybill_protocol::text::size;
 use waybill_protocol::text::{grouped, plain};
 
 /// The colour of a badge. Its text always says the same in words.
@@ -140,16 +141,6 @@ pub(super) fn span(ms: u64) -> String {
 /// `1,234,567`.
 pub(super) fn number(value: impl TryInto<u64>) -> String {
     grouped(value.try_into().unwrap_or(0))
-}
-
-/// `86 B`, `1.5 MB`.
-pub(super) fn size(bytes: u64) -> String {
-    let mut units = ["kB", "MB", "GB", "TB", "PB", "EB"].into_iter().zip(1..);
-    let fitting = units.find_map(|(unit, power)| {
-        let value = bytes as f64 / 1000_f64.powi(power);
-        (bytes >= 1000 && value < 999.95).then(|| format!("{value:.1} {unit}"))
-    });
-    fitting.unwrap_or_else(|| format!("{bytes} B"))
 }
 
 /// `1 topic`, `2 topics`.

@@ -16,7 +16,7 @@ use waybill_node::delivery::claims;
 use waybill_node::health::disk;
 use waybill_node::policy::configuring;
 use waybill_node::reconcile::Reconciler;
-use waybill_node::{contracts, holds, introduction};
+use waybill_node::{budgets, contracts, holds, introduction};
 
 /// `connector` is the one in this process, if there is one. `secret` is this node's key for the names of groups.
 pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, checker: Arc<Checker>, secret: Bytes) {
@@ -56,6 +56,8 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     });
     tasks.restarting_job("arrears", (broker.arrears.clone(), node()), |(arrears, node)| arrears.follow(node));
     tasks.restarting("holds", ledgers.clone(), holds::follow);
+    tasks.restarting("budgets", ledgers.clone(), budgets::follow);
+    tasks.restarting("used-topics", (broker.exchange.uses.clone(), node()), |(uses, node)| uses.follow(node));
     tasks.restarting("lag", (broker.lag.clone(), broker.naming.clone()), |(lag, naming)| lag.follow(naming));
     tasks.restarting("health", broker.health.clone(), |health| health.follow());
     tasks.restarting("member-limits", broker.clone(), |it| {

@@ -17,7 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
+use waybill_connector::Tally;
 use waybill_ledger::contract::{may_read, may_write};
+use waybill_node::budgets::Uses;
 use waybill_node::contracts::denials::Denials;
 use waybill_node::contracts::payloads::Checker;
 use waybill_node::delivery::claims;
@@ -60,6 +62,7 @@ pub struct Exchange {
     connector: Option<Arc<dyn Payloads>>,
     pub(crate) checker: Arc<Checker>,
     pub(crate) denials: Denials,
+    pub(crate) uses: Arc<Uses>,
     publishers: DashMap<LedgerId, Publisher>,
     /// Bytes of batches that are received and not yet stored.
     room: Arc<Semaphore>,
@@ -93,6 +96,7 @@ impl Exchange {
             connector,
             checker,
             denials: Denials::default(),
+            uses: Arc::default(),
             publishers: DashMap::new(),
             room: Arc::new(Semaphore::new(room_bytes)),
             room_bytes,
@@ -107,7 +111,13 @@ impl Exchange {
 
     /// A partition of a topic that the client may use, if this node serves it.
     pub fn partition(&self, topic: &Authorised<NamedTopic>, index: i32) -> Result<Partition, Refusal> {
+        self.uses.note(&self.ledgers, &topic.topic);
         self.ledgers.partition(&topic.topic, index)
+    }
+
+    /// How much of each partner's this node stores. `None` without a connector in this process.
+    pub fn tally(&self) -> Option<&Tally> {
+        self.connector.as_ref()?.tally()
     }
 
     /// Whether an offset beyond the high watermark is the client's mistake. It may not be: a node that has just started
@@ -188,7 +198,7 @@ impl Exchange {
         Ok(publisher.clone())
     }
 
-    /// Drops the queues of deleted topics, and the replicas that these keep in memory, until the node stops.
+    /// Drops the queues of deleted and dropped topics, and the replicas that these keep in memory, until the node stops.
     pub async fn forget_deleted_topics(&self) {
         let mut changes = self.ledgers.consensus.system_changed();
         while changes.changed().await.is_ok() {
@@ -196,7 +206,9 @@ impl Exchange {
             tokio::time::sleep(FORGET_AFTER).await;
             changes.mark_unchanged();
             let system = self.ledgers.system();
-            self.publishers.retain(|ledger, _| !system.is_deleted(ledger.topic));
+            self.publishers.retain(|ledger, _| {
+                !system.is_deleted(ledger.topic) && !self.ledgers.consensus.has_dropped(ledger.topic)
+            });
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep_until};
 use waybill_connector::store::StoreError;
 use waybill_connector::{Acks, InPlace, KeepError, Keeping, Stored};
-use waybill_consensus::replica::{Executed, ReplicaHandle};
+use waybill_consensus::replica::{Executed, Progress, ReplicaHandle};
 use waybill_node::contracts::payloads::Declared;
 use waybill_node::log_limiter::LogLimiter;
 use waybill_node::payloads::{Payloads, Submitted};
@@ -68,6 +68,7 @@ pub type NotStored = LogLimiter<()>;
 #[derive(Clone, Debug)]
 pub struct Publisher {
     queue: mpsc::Sender<Queued>,
+    progress: watch::Receiver<Progress>,
 }
 
 impl Publisher {
@@ -79,13 +80,14 @@ impl Publisher {
         not_stored: Arc<NotStored>,
     ) -> Self {
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
+        let progress = replica.progress();
         tasks.job("publisher", drive(payloads, replica, queued, not_stored));
-        Publisher { queue }
+        Publisher { queue, progress }
     }
 
-    /// Whether the partition's task is still there.
+    /// Whether the partition's task and its replica are still there. A replica that was retired can start again.
     pub fn is_open(&self) -> bool {
-        !self.queue.is_closed()
+        !self.queue.is_closed() && self.progress.has_changed().is_ok()
     }
 
     /// Appends a batch to the partition's queue.

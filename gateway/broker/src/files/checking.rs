@@ -95,7 +95,16 @@ async fn check(topic: &FileTopic, offsets: &[Offset]) -> Result<Vec<Offset>, Fil
     if due.is_empty() || !is_lazy && !node.looks_after(log.ledger) {
         return Ok(log.entries(&due)?.iter().filter(|it| it.dropped.is_none()).map(|it| it.base_offset).collect());
     }
-    let mut left = Vec::new();
+    // Finding a file pulls its first chunk, which must wait while its sender has no room.
+    let must_wait = |manifest: &&Arc<Entry>| {
+        manifest.dropped.is_none()
+            && log.exchange.tally().is_some_and(|tally| tally.room(&manifest.sender) == 0)
+            && !manifest.file().is_some_and(|file| {
+                matches!(node.global().stated(log.ledger, Level::Received, log.org(), file), Ok(Some(_)))
+            })
+    };
+    let mut left: Vec<_> = log.entries(&due)?.iter().filter(must_wait).map(|it| it.base_offset).collect();
+    due.retain(|offset| !left.contains(offset));
     for (offset, file) in due.iter().zip(topic.files_at(&due).await?) {
         let is_done = match file {
             Ok(file) if is_lazy && !file.is_received_by(log.org()).await.unwrap_or(false) => Ok(false),

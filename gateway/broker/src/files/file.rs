@@ -80,10 +80,14 @@ impl File {
     /// Each chunk is verified against the ledger and the manifest's root. Of a partner's whole file, the last bytes come only if
     /// its SHA-256 is right too, and the organisation then signs for it.
     pub fn read(&self, range: Range<u64>) -> Content {
+        self.stream(range, true)
+    }
+
+    fn stream(&self, range: Range<u64>, signs: bool) -> Content {
         let range = range.start..range.end.min(self.manifest.size);
         let checks = range == (0..self.manifest.size) && self.entry.sender != *self.topic.log.org();
         let hasher = checks.then(Hasher::untagged);
-        let reading = Reading { file: self.clone(), layout: None, range, hasher };
+        let reading = Reading { file: self.clone(), layout: None, range, hasher, signs };
         let pages = stream::try_unfold(Some(reading), |reading| async move {
             let Some(mut reading) = reading else { return Ok::<_, FileError>(None) };
             let page = reading.next().await.map_err(|error| reading.file.failed(error))?;
@@ -100,10 +104,26 @@ impl File {
         pages.try_flatten().and_then(charged).boxed()
     }
 
-    /// Reads it whole for nothing but the signature.
+    /// Reads it whole for nothing but the signature. That needs room for it in its sender's budget: a source may delete the
+    /// original of a file that we have signed for.
     pub async fn check(&self) -> Result<(), FileError> {
-        let mut content = self.read(0..u64::MAX);
+        let (log, sender) = (&self.topic.log, &self.entry.sender);
+        let no_room = || FileError::Unavailable(format!("{sender} has used up its budget: see `waybill partner list`"));
+        let tally = log.exchange.tally().filter(|_| sender != log.org());
+        let unstored = || tally.map_or(0, |tally| tally.unstored(sender));
+        let is_received = async || self.is_received_by(log.org()).await.map_err(|error| self.failed(error));
+        let before = unstored();
+        if tally.is_some_and(|tally| tally.room(sender) <= self.manifest.size) && !is_received().await? {
+            return Err(no_room());
+        }
+        // The chunk that came with the manifest may have found no room.
+        let file = File { first_chunk: self.first_chunk.clone().filter(|_| before == 0), ..self.clone() };
+        let mut content = file.stream(0..u64::MAX, false);
         while content.try_next().await?.is_some() {}
+        if unstored() != before && !is_received().await? {
+            return Err(no_room());
+        }
+        checking::pass(log, &self.entry);
         Ok(())
     }
 
@@ -164,6 +184,8 @@ struct Reading {
     /// What is left.
     range: Range<u64>,
     hasher: Option<Hasher>,
+    /// Whether the organisation signs for the file if it matches.
+    signs: bool,
 }
 
 impl Reading {
@@ -190,8 +212,9 @@ impl Reading {
         };
         match hash(hasher, page.clone()).await? {
             hasher if !self.range.is_empty() => self.hasher = Some(hasher),
-            hasher if hasher.clone().finish() == manifest.sha256 => checking::pass(&topic.log, entry),
-            _ => return Err(FileError::Mismatch),
+            hasher if hasher.clone().finish() != manifest.sha256 => return Err(FileError::Mismatch),
+            _ if self.signs => checking::pass(&topic.log, entry),
+            _ => {}
         }
         Ok(page)
     }

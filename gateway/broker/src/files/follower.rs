@@ -1,5 +1,5 @@
 //! Keeps a topic's catalogue up to date. The ledger says which files there are, and their manifests what they are called.
-//! So manifests are pulled ahead on lazy topics too.
+//! So manifests are pulled ahead on lazy topics too, but not beyond their sender's budget.
 
 use super::catalogue::Version;
 use super::log::{AT_ONCE, Log, concerns};
@@ -110,8 +110,23 @@ impl Position {
     }
 }
 
+/// Waits until the sender of these manifests has room, or somebody wants the names.
+async fn await_room_or_reader(log: &Log, offsets: &[Offset]) -> Result<(), FileError> {
+    let mut is_wanted = log.is_wanted.subscribe();
+    let first = log.entries(&offsets[..offsets.len().min(1)])?.pop().filter(|first| first.sender != *log.org());
+    let Some((first, tally)) = first.zip(log.exchange.tally()) else { return Ok(()) };
+    while !*is_wanted.borrow_and_update() && tally.room(&first.sender) == 0 {
+        tokio::select! {
+            _ = is_wanted.changed() => {}
+            () = waybill_tasks::tick(LOOK_EVERY) => {}
+        }
+    }
+    Ok(())
+}
+
 /// Returns the manifests that cannot be read now.
 async fn read_names(log: &Log, offsets: &[Offset]) -> Result<Vec<Offset>, FileError> {
+    await_room_or_reader(log, offsets).await?;
     let mut entries = log.entries(offsets)?;
     entries.retain(|entry| entry.dropped.is_none() && entry.withheld != Some(Withheld::Rejected));
     let mut failed: Vec<_> = entries.extract_if(.., |it| it.withheld.is_some()).map(|it| it.base_offset).collect();

@@ -35,6 +35,8 @@ pub(super) struct Log {
     /// The manifests whose names the catalogue lacks.
     pub unread: Backlog,
     pub checks: Checks,
+    /// Whether anybody at this node has asked for its files.
+    pub is_wanted: watch::Sender<bool>,
     /// Files of which a new log start has left the end.
     pub truncated: Mutex<Vec<Offset>>,
     /// Those of the large files that were read last, for clients that read in ranges.
@@ -43,18 +45,30 @@ pub(super) struct Log {
     elsewhere: tokio::sync::Mutex<(Instant, Height)>,
 }
 
-/// Whether the organisation has a part in a topic.
+/// Whether the organisation has a part in a topic, and follows it.
 pub(super) fn concerns(ledgers: &Ledgers, id: TopicId) -> bool {
     ledgers.system().topic(id).is_some_and(|topic| topic.parties().any(|party| *party == ledgers.org))
+        && !ledgers.consensus.following().is_dormant(LedgerId::new(id, 0))
 }
 
 impl Log {
     pub fn new(exchange: Arc<Exchange>, id: TopicId) -> Self {
         let ledgers = &exchange.ledgers;
         let owner = ledgers.system().topic(id).map_or(&ledgers.org, |topic| &topic.owner).clone();
-        let (seen, unread, checks, truncated, layouts) = Default::default();
+        let (seen, unread, checks, is_wanted, truncated, layouts) = Default::default();
         let (catalogue, elsewhere) = (Catalogue::new(owner).into(), (Instant::now(), 0).into());
-        Log { exchange, ledger: LedgerId::new(id, 0), catalogue, seen, unread, checks, truncated, layouts, elsewhere }
+        Log {
+            exchange,
+            ledger: LedgerId::new(id, 0),
+            catalogue,
+            seen,
+            unread,
+            checks,
+            is_wanted,
+            truncated,
+            layouts,
+            elsewhere,
+        }
     }
 
     pub fn ledgers(&self) -> &Ledgers {
@@ -78,6 +92,7 @@ impl Log {
     /// Waits until the catalogue has all that any of the organisation's nodes has acknowledged, and the names from those partners
     /// that answer. Returns a block up to which that holds.
     pub async fn settle(&self) -> Result<Height, FileError> {
+        self.is_wanted.send_replace(true);
         let height = self.height_elsewhere(&self.partition()?).await.max(self.reader()?.executed_height());
         let settled = async {
             let (seen, end) = *self.seen.subscribe().wait_for(|(seen, _)| *seen >= height).await.ok()?;

@@ -97,6 +97,9 @@ impl Files {
         if !ledgers.trades {
             return Err(FileError::Denied(format!("{} has no connector: it only witnesses", ledgers.org)));
         }
+        if named.topic.has_files() {
+            self.exchange.uses.note(ledgers, &named.topic);
+        }
         let started = || ledgers.partition(&named.topic, 0).ok();
         let partition = match started() {
             _ if !named.topic.has_files() => None,
@@ -106,7 +109,9 @@ impl Files {
         if !partition.is_some_and(|partition| partition.replica.reader.has_files()) {
             return Err(FileError::NotOfFiles(name.to_owned()));
         }
-        Ok(FileTopic::new(self.clone(), self.log(named.topic.id), session.cloned(), name))
+        let log = self.log(named.topic.id);
+        log.is_wanted.send_replace(true);
+        Ok(FileTopic::new(self.clone(), log, session.cloned(), name))
     }
 
     /// Creates a topic of files with these further settings. False if a topic has the name already.

@@ -3,6 +3,8 @@
 use std::time::Duration;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::contract::{TXN_OPEN_MAX_MS, may_read, may_write};
+use waybill_ledger::organisation::partners::PartnerChange;
+use waybill_node::budgets;
 use waybill_node::ledgers::{Ledgers, order};
 use waybill_types::access::PartnerOperation;
 use waybill_types::txn::{Marker, TxnId};
@@ -24,6 +26,12 @@ pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, s
                 .is_none_or(|(txn, _)| txn.number != marker.number)
         {
             return;
+        }
+        // A transaction can name a partition and never write to it.
+        if ledgers.consensus.following().is_dormant(ledger)
+            && let Err(error) = budgets::change(&ledgers.consensus, PartnerChange::Use([ledger.topic].into())).await
+        {
+            tracing::debug!(%ledger, %error, "a dormant partition cannot be started for a marker yet");
         }
         let (system, org, now_ms) = (ledgers.system(), &ledgers.org, ledgers.now_ms());
         let is_shut_out = system

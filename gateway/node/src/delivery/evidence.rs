@@ -2,6 +2,7 @@
 
 use super::denials::{self, Denial};
 use super::{Deleted, awaiting, retrieves};
+use crate::budgets;
 use crate::ledgers::submit_when_ready;
 use crate::siblings::{self, CopyRule};
 use std::collections::BTreeMap;
@@ -132,9 +133,17 @@ impl NodeLedgers for EvidenceLedgers {
         system.rules().know_owner_ordering() && system.org_of(node) == Some(self.0.org()) && !asks_partners
     }
 
+    fn budget_bytes(&self, sender: &OrgId) -> u64 {
+        budgets::bytes_max(&self.0, sender).unwrap_or(u64::MAX)
+    }
+
     fn fate(&self, copy: BatchCopy) -> Fate {
         let fate = self.0.replica(copy.ledger).map_or(Fate::Kept, |replica| fate_on(&replica.reader, copy));
-        if fate == Fate::Kept && self.is_deleted(copy.ledger) { Fate::Deleted } else { fate }
+        match fate {
+            Fate::Kept if self.is_deleted(copy.ledger) => Fate::Deleted,
+            Fate::Kept if self.0.has_dropped(copy.ledger.topic) => Fate::Declined,
+            fate => fate,
+        }
     }
 }
 

@@ -104,7 +104,10 @@ pub fn pulls_lazily(node: &Node, ledger: LedgerId) -> bool {
     node.global().system().topic(ledger.topic).is_some_and(|topic| topic.owner != *node.org() && topic.is_lazy())
 }
 
-/// Whether we may pull others' batches that no consumer has asked for.
+/// Whether we may pull others' batches that no consumer has asked for, as far as their senders [have room](waybill_connector::Tally::has_room).
 pub fn pulls_ahead(node: &Node, replica: &ReplicaHandle) -> bool {
-    !pulls_lazily(node, replica.ledger) && !pauses_our_pulls(node, replica)
+    // Only the owner tells the partition that we have declined, and it may be away.
+    let system = node.global().system();
+    let has_part = system.topic(replica.ledger.topic).is_none_or(|it| it.parties().any(|party| party == node.org()));
+    has_part && !pulls_lazily(node, replica.ledger) && !pauses_our_pulls(node, replica)
 }

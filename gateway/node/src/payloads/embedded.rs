@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_connector::{Awaited, Connector, DeliverError, KeepError, Keeping, Stored, Verified};
+use waybill_connector::{Awaited, Connector, DeliverError, KeepError, Keeping, Stored, Tally, Verified};
 use waybill_consensus::replica::{ReplicaHandle, SubmitError};
 use waybill_ledger::contract::Grant;
 use waybill_protocol::error::Refusal;
@@ -42,6 +42,10 @@ impl Payloads for Embedded {
 
     fn await_batches(&self, ledger: LedgerId, connector: NodeId, linger: Duration) -> Option<Awaited> {
         self.0.await_batches(ledger, connector, linger)
+    }
+
+    fn tally(&self) -> Option<&Tally> {
+        Some(self.0.tally())
     }
 
     fn shutdown(&self) -> BoxFuture<'_, ()> {

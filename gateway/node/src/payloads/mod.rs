@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_connector::{Awaited, DeliverError, KeepError, Keeping, Stored, Verified};
+use waybill_connector::{Awaited, DeliverError, KeepError, Keeping, Stored, Tally, Verified};
 use waybill_consensus::replica::{Executed, ReplicaHandle};
 use waybill_ledger::contract::Grant;
 use waybill_ledger::partition::Entry;
@@ -41,6 +41,11 @@ pub trait Payloads: Send + Sync {
 
     /// Keeps a pull open, if the connector can: see [`Connector::await_batches`](waybill_connector::Connector::await_batches).
     fn await_batches(&self, _ledger: LedgerId, _connector: NodeId, _linger: Duration) -> Option<Awaited> {
+        None
+    }
+
+    /// How much of each partner's the connector has, if it runs in this process.
+    fn tally(&self) -> Option<&Tally> {
         None
     }
 

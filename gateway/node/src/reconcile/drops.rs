@@ -27,7 +27,7 @@ impl Work<'_> {
                 for page in reader.pieces(due.map(|dropped| dropped.file), done) {
                     let payloads: Vec<_> = page?.iter().flat_map(|entry| self.discarded(entry)).collect();
                     if !payloads.is_empty() {
-                        self.connector.dispose(&payloads, &[], disposal).await?;
+                        self.discard(&payloads, &[], disposal).await?;
                     }
                     tokio::task::yield_now().await;
                 }

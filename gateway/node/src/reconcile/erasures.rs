@@ -245,8 +245,8 @@ impl Work<'_> {
         if pending.payloads.len() + pending.listed.len() >= at_least {
             let (payloads, listed) = (std::mem::take(&mut pending.payloads), std::mem::take(&mut pending.listed));
             match pending.failure {
-                Some(_) => _ = self.connector.dispose(&payloads, &listed, Disposal::Remove).await?,
-                None => pending.failure = self.connector.dispose(&payloads, &listed, Disposal::Destroy).await.err(),
+                Some(_) => _ = self.discard(&payloads, &listed, Disposal::Remove).await?,
+                None => pending.failure = self.discard(&payloads, &listed, Disposal::Destroy).await.err(),
             }
         }
         Ok(())
@@ -384,7 +384,7 @@ impl Work<'_> {
         let Some(Ok(grant)) = reader.config().map(|config| authorise_sender(&config, self.node.org(), entry)) else {
             // We may no longer read it, so the copy is of no use.
             let copy: Vec<_> = Removal::all_of(entry).collect();
-            return Ok(self.connector.dispose(&copy, &[], Disposal::Destroy).await.map(|_| true)?);
+            return Ok(self.discard(&copy, &[], Disposal::Destroy).await.map(|_| true)?);
         };
         let payload = self.connector.payload(&grant, Instant::now() + READ_TIMEOUT).await;
         let Ok(Ok(batch)) = payload.map(|payload| canonical(&payload)) else { return Ok(false) };

@@ -1,5 +1,5 @@
 //! Gets what this node must hold and lacks. Every node with a connector holds all of its organisation's batches. One of them pulls
-//! partners' batches ahead, until the organisation's receipt is on the ledger.
+//! partners' batches ahead, until the organisation's receipt is on the ledger, and as far as their budgets allow.
 //!
 //! Each sender has its own [lane](super::lane), so one that is away does not delay the others.
 
@@ -14,10 +14,11 @@ use futures_util::stream::FuturesUnordered;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
-use waybill_connector::Lack;
+use waybill_connector::{Lack, Tally};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::contract::{authorise_sender, may_read};
 use waybill_ledger::findings::{Check, Finding, Subject};
@@ -105,6 +106,11 @@ impl Work<'_> {
         let (mut noted_at, mut erased_through) = (Instant::now(), 0);
         while Source::of(self.node, self.ledger).replica().is_some() {
             progress.mark_unchanged();
+            if self.partition.fills_anew.swap(false, Ordering::Relaxed) {
+                running.clear();
+                paces.clear();
+                *self.partition.filling.lock() = Filling::default();
+            }
             let (now, has_more) = (Instant::now(), self.discover(reader, &mut paces)?);
             let is_erased = std::mem::replace(&mut erased_through, reader.erasures().newest()) != erased_through;
             let (mut due_at, cursor) = {
@@ -193,6 +199,7 @@ impl Work<'_> {
                 && reader.config().is_some_and(|config| may_read(&config, self.node.org()))
                 && !reader.awaits_contract()
                 && holds::pulls_ahead(self.node, replica)
+                && self.connector.tally().has_room(sender, self.ledger)
     }
 
     fn on_outcome(self, sender: &OrgId, attempt: &Attempt, outcome: Outcome, pace: &mut Pace, began: Instant) {
@@ -246,7 +253,8 @@ impl Work<'_> {
         };
         let mut wanted: Vec<_> =
             entries.iter().zip(&needs).filter(|(_, need)| **need == Need::Get).map(|it| it.0.clone()).collect();
-        if let Some(next) = wanted.split_off(at_once(&wanted)).first() {
+        let room = if is_ours { u64::MAX } else { self.connector.tally().room(sender) };
+        if let Some(next) = wanted.split_off(at_once(&wanted).min(fitting(&wanted, room))).first() {
             end = next.base_offset;
             entries.retain(|entry| entry.base_offset < end);
             needs.truncate(entries.len());
@@ -301,14 +309,20 @@ impl Work<'_> {
         };
         // With `key-on-receipt` the key comes after the receipt, and a restart may have come in between.
         let has_keys = entries.iter().any(|entry| entry.send.sealing().is_some() && is_received(entry));
-        let holdings = if has_keys { self.connector.holdings(entries).await.map(Some) } else { Ok(None) };
+        let dropped_before = self.connector.progress().declined.read(self.ledger)?.unwrap_or(0);
+        let holdings = if has_keys || first.base_offset < dropped_before {
+            self.connector.holdings(entries).await.map(Some)
+        } else {
+            Ok(None)
+        };
         let (pulls, now_ms) = (self.node.looks_after(self.ledger), self.node.clock().now_ms());
         let need = |(place, entry): (usize, &Arc<Entry>)| match &holdings {
             // A chunk that waits for its manifest is pulled when the file is checked.
             _ if entry.withheld.is_some() => Need::Nothing,
             Err(_) => Need::Wait(Open::Lacking(Lack::Unavailable)),
             Ok(Some(held)) if is_received(entry) && held[place].has_current && !held[place].has_key => Need::Get,
-            _ if is_received(entry) => Need::Nothing,
+            Ok(Some(held)) if is_received(entry) && held[place].has_current => Need::Nothing,
+            _ if is_received(entry) && !(pulls && entry.base_offset < dropped_before) => Need::Nothing,
             _ if !pulls => Need::Wait(Open::Unsigned),
             _ if replica.reader.may_fetch(org, entry, now_ms).is_err() => Need::Wait(Open::Lacking(Lack::Refused)),
             _ => Need::Get,
@@ -327,9 +341,10 @@ impl Work<'_> {
             .or_insert_with(|| Arc::new(Semaphore::new(PAGES_PER_SENDER)))
             .clone();
         let _turn = turns.acquire().await;
-        // A hold or a revocation may have come during the wait.
+        // A hold or a revocation may have come during the wait, or other partitions have used up the budget.
         let is_allowed = first.sender == *self.node.org()
-            || self.node.replica(self.ledger).is_some_and(|it| holds::pulls_ahead(self.node, &it));
+            || self.node.replica(self.ledger).is_some_and(|it| holds::pulls_ahead(self.node, &it))
+                && self.connector.tally().has_room(&first.sender, self.ledger);
         let grant = |entry| authorise_sender(&*reader.config()?, self.node.org(), entry).ok();
         let Some(grants) = entries.iter().map(grant).collect::<Option<Vec<_>>>().filter(|_| is_allowed) else {
             return vec![Err(Lack::Unavailable); entries.len()];
@@ -361,6 +376,15 @@ impl Work<'_> {
             outcomes.into_iter().filter(|_| held.next() != Some(false)).for_each(|got| *got = Err(Lack::Unavailable));
         }
     }
+}
+
+/// How many batches it takes to use up this room, or all. At least one.
+fn fitting(entries: &[Arc<Entry>], mut room_bytes: u64) -> usize {
+    let last = entries.iter().position(|entry| {
+        room_bytes = room_bytes.saturating_sub(Tally::cost(entry.send.size_bytes));
+        room_bytes == 0
+    });
+    last.map_or(entries.len(), |last| last + 1)
 }
 
 /// The first entries of an attempt that begin before `limit`, and the offset up to which they are all.

@@ -9,6 +9,7 @@
 //! | [`cleaner::replace`](crate::deletion::cleaner) | hold rewritten batches in place of the old ones |
 //! | `removal` | lose what is before the log start, or of a deleted topic |
 //! | `drops` | lose the files that are dropped |
+//! | `declined` | lose partners' batches in the topics that an operator has dropped |
 //! | `erasures` | lose what is erased, and confirms that |
 //! | `orphans` | lose what was proposed and can never be ordered |
 //! | `scrub` | agree after all, by slowly comparing everything again |
@@ -17,6 +18,7 @@
 //! |---|---|
 //! | `source` | a partition's ledger, whether this node follows it or not |
 //! | `former` | what is erased on a ledger that it no longer follows |
+//! | `counting` | how much of each partner's the stores have |
 //! | `status` | what is missing or failing, and whether a new node has its payloads |
 //! | [`losses`] | giving up lost batches |
 //! | [`only_copies`] | what would be lost with a node |
@@ -24,6 +26,8 @@
 //! Something is destroyed only on evidence. That no entry names a payload is none: it may be about to be ordered, or this copy of the
 //! ledger may be behind or cut.
 
+mod counting;
+mod declined;
 mod drops;
 mod erasures;
 mod fill;
@@ -47,11 +51,12 @@ use source::Source;
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep};
-use waybill_connector::store::StoreError;
-use waybill_connector::{Connector, Lack};
+use waybill_connector::store::{Disposal, Removed, StoreError};
+use waybill_connector::{Connector, Lack, Removal};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::contract::Erasure;
@@ -59,7 +64,7 @@ use waybill_ledger::global::Heard;
 use waybill_ledger::partition::ReadError;
 use waybill_ledger::receipt::SourceError;
 use waybill_tasks::Tasks;
-use waybill_types::{Height, LedgerId, NodeId, Offset, OrgId};
+use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId};
 
 /// The shortest time between two looks at what a partition must lose.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -114,6 +119,8 @@ struct Partition {
     wake: watch::Sender<()>,
     /// What may be missing.
     filling: Mutex<Filling>,
+    /// Set when that no longer holds, because copies were dropped.
+    fills_anew: AtomicBool,
     /// The erasures that this node has carried out.
     erased: Mutex<Vec<Erasure>>,
     /// What others have proved of the ledger since this node stopped following it.
@@ -124,8 +131,8 @@ struct Partition {
 
 impl Partition {
     fn new(ledger: LedgerId) -> Arc<Self> {
-        let (wake, filling, erased, heard) = Default::default();
-        Arc::new(Partition { ledger, wake, filling, erased, heard, fence: Arc::new(Semaphore::new(1)) })
+        let (wake, filling, fills_anew, erased, heard) = Default::default();
+        Arc::new(Partition { ledger, wake, filling, fills_anew, erased, heard, fence: Arc::new(Semaphore::new(1)) })
     }
 }
 
@@ -182,6 +189,8 @@ impl Reconciler {
         tasks.restarting("reconciling", this.clone(), Self::follow);
         tasks.restarting("former-ledgers", this.clone(), former::follow);
         tasks.restarting("scrub", this.clone(), scrub::follow);
+        tasks.restarting("counting", this.clone(), counting::follow);
+        tasks.restarting("room", this.clone(), counting::watch);
         tasks.restarting("stores", this.clone(), status::watch_stores);
         tasks.restarting_job("copying", this.clone(), status::await_payloads);
     }
@@ -199,6 +208,7 @@ impl Reconciler {
         let mut looks = tokio::time::interval_at(waybill_tasks::next_tick(LOOK_EVERY), LOOK_EVERY);
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         let mut known = None;
+        let mut partners = node.organisation().partners();
         system.mark_changed();
         loop {
             tokio::select! {
@@ -210,10 +220,14 @@ impl Reconciler {
                         heights.remove(&ledger);
                         self.wake(ledger);
                     }
+                    self.wake_dropped();
                     self.hurry.send_replace(());
                 }
                 _ = looks.tick() => {
                     self.reopen_missed();
+                    if !Arc::ptr_eq(&std::mem::replace(&mut partners, node.organisation().partners()), &partners) {
+                        self.wake_dropped();
+                    }
                     let before = std::mem::replace(&mut online, node.contacts().iter().map(|it| it.node).collect::<Vec<NodeId>>());
                     if online.iter().any(|peer| !before.contains(peer)) {
                         self.hurry.send_replace(());
@@ -225,6 +239,13 @@ impl Reconciler {
                 }
             }
         }
+    }
+
+    fn wake_dropped(&self) {
+        let partners = self.node.organisation().partners();
+        let partitions = self.partitions.lock();
+        let dropped = partitions.values().filter(|partition| partners.dropped.contains(&partition.ledger.topic));
+        dropped.for_each(|partition| partition.wake.send_replace(()));
     }
 
     fn reopen_missed(&self) {
@@ -284,8 +305,9 @@ struct Steps {
     erasing: erasures::State,
     removing: removal::State,
     orphans: orphans::State,
+    has_dropped_declined: bool,
     /// The last attempt at each, in the order of [`Work::dispose`].
-    attempts: [Retry; 5],
+    attempts: [Retry; 6],
 }
 
 impl<'a> Work<'a> {
@@ -325,16 +347,23 @@ impl<'a> Work<'a> {
     /// One attempt at each step that is due. True if nothing is left to do until the ledger changes. A step that fails does not hold
     /// up the others.
     async fn dispose(self, source: &Source, steps: &mut Steps) -> bool {
-        let Steps { replacing, erasing, removing, orphans, attempts: [replaced, dropped, erased, removed, searched] } =
-            steps;
+        let Steps {
+            replacing,
+            erasing,
+            removing,
+            orphans,
+            has_dropped_declined,
+            attempts: [declined, replaced, dropped, erased, removed, searched],
+        } = steps;
         let is_done = [
+            self.attempt("drop declined copies", declined, self.drop_declined(source, has_dropped_declined)).await,
             self.attempt("replace rewritten batches", replaced, self.replace(source, replacing)).await,
             self.attempt("remove dropped files", dropped, self.remove_dropped(source)).await,
             self.attempt("carry out erasures", erased, self.erase(source, erasing, orphans)).await,
             self.attempt("remove deleted batches", removed, self.remove(source, removing, erasing.has_any())).await,
             self.attempt("destroy unused payloads", searched, self.look_for_orphans(source, orphans)).await,
         ];
-        is_done == [true; 5]
+        is_done == [true; 6]
     }
 
     async fn attempt(self, what: &str, last: &mut Retry, step: impl Future<Output = Result<bool, StepError>>) -> bool {
@@ -350,6 +379,20 @@ impl<'a> Work<'a> {
         }
         last.note(outcome.is_ok(), began, RETRY_MAX);
         outcome.unwrap_or(false)
+    }
+
+    /// See [`Connector::dispose`]. What it frees counts for its sender's budget again.
+    async fn discard(
+        self,
+        payloads: &[Removal],
+        listed: &[Commitment],
+        disposal: Disposal,
+    ) -> Result<Removed, StoreError> {
+        let removed = self.connector.dispose(payloads, listed, disposal).await;
+        if removed != Ok(Removed::default()) {
+            self.connector.tally().note_removal(self.ledger);
+        }
+        removed
     }
 
     async fn replace(self, source: &Source, state: &mut cleaner::Replacements) -> Result<bool, StepError> {

@@ -63,7 +63,7 @@ impl Work<'_> {
             // The batch in which the log begins stays whole.
             let mut at = offsets.start;
             while let Some(page) = source.page(at..offsets.end)? {
-                let removed = self.connector.dispose(&page.payloads, &[], disposal).await?;
+                let removed = self.discard(&page.payloads, &[], disposal).await?;
                 tracing::debug!(ledger = %self.ledger, before = page.next, removed.payloads, removed.bytes, "payloads removed");
                 at = page.next;
             }
@@ -94,7 +94,7 @@ impl Work<'_> {
                 return Ok(());
             }
             if std::mem::replace(&mut limit, LISTED_AT_ONCE) > 1 {
-                self.connector.dispose(&[], &keys, Disposal::Destroy).await?;
+                self.discard(&[], &keys, Disposal::Destroy).await?;
             }
         }
     }

@@ -102,7 +102,7 @@ impl Work<'_> {
             let (payloads, end) = gone.as_ref().map_or((&page.payloads, page.next), |gone| (&gone.payloads, gone.next));
             let (found, unlabelled) = self.connector.find(payloads).await?;
             match (gone.is_some(), source.replica()) {
-                (true, _) if !found.is_empty() => _ = self.connector.dispose(&found, &[], Disposal::Destroy).await?,
+                (true, _) if !found.is_empty() => _ = self.discard(&found, &[], Disposal::Destroy).await?,
                 (true, _) => {}
                 (false, replica) => {
                     named += unlabelled;
@@ -154,7 +154,7 @@ impl Work<'_> {
             }
         }
         if !stale.is_empty() {
-            self.connector.dispose(&stale, &[], Disposal::Destroy).await?;
+            self.discard(&stale, &[], Disposal::Destroy).await?;
         }
         Ok(())
     }

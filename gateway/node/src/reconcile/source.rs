@@ -25,6 +25,8 @@ pub(super) struct Source {
 /// Every payload that some consecutive batches have had.
 pub(super) struct Page {
     pub payloads: Vec<Removal>,
+    /// The size of each. Without a replica, a rewritten one has that of its original.
+    pub sizes_bytes: Vec<u32>,
     /// The offset after the last of them.
     pub next: Offset,
 }
@@ -67,14 +69,24 @@ impl Source {
         if let Some(replica) = self.replica() {
             let mut entries = replica.reader.entries(offsets.start, AT_ONCE)?;
             entries.retain(|entry| entry.last_offset() < offsets.end);
-            let payloads =
-                entries.iter().filter(|entry| !entry.is_marker()).flat_map(|entry| Removal::all_of(entry)).collect();
-            return Ok(entries.last().map(|last| Page { payloads, next: last.last_offset() + 1 }));
+            let sized = entries.iter().filter(|entry| !entry.is_marker()).flat_map(|entry| {
+                let versions = entry.former().iter().cloned().chain([entry.version()]);
+                versions.map(|version| (Removal::of(entry, &version), version.size_bytes))
+            });
+            let (payloads, sizes_bytes) = sized.unzip();
+            return Ok(entries.last().map(|last| Page { payloads, sizes_bytes, next: last.last_offset() + 1 }));
         }
         let mut batches = self.global.row_sent_from(self.ledger, offsets.start, AT_ONCE)?;
         batches.retain(|batch| *batch.offsets().end() < offsets.end);
         let payloads = self.global.payloads_of(self.ledger, &batches)?.into_iter();
-        let payloads = payloads.map(|(sender, commitment)| Removal { sender, commitment }).collect();
-        Ok(batches.last().map(|last| Page { payloads, next: last.offsets().end() + 1 }))
+        let mut originals = batches.iter().peekable();
+        let mut size_bytes = 0;
+        let sized = payloads.map(|(sender, commitment)| {
+            size_bytes =
+                originals.next_if(|it| it.send.commitment == commitment).map_or(size_bytes, |it| it.send.size_bytes);
+            (Removal { sender, commitment }, size_bytes)
+        });
+        let (payloads, sizes_bytes) = sized.unzip();
+        Ok(batches.last().map(|last| Page { payloads, sizes_bytes, next: last.offsets().end() + 1 }))
     }
 }

@@ -165,7 +165,9 @@ impl Reconciler {
         system.roster().member(node.id())?;
         let ours = system.topics().filter(|topic| topic.parties().any(|org| org == node.org()));
         let mut ends = Vec::new();
-        for ledger in ours.flat_map(|topic| topic.ledgers()).collect::<Vec<_>>() {
+        let following = node.following();
+        for ledger in ours.flat_map(|topic| topic.ledgers()).filter(|it| !following.is_dormant(*it)).collect::<Vec<_>>()
+        {
             // Raft brings nothing of a private topic.
             let others = system.roster().nodes_of(node.org()).iter().map(|other| other.id);
             let asked =

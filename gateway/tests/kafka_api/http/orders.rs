@@ -46,6 +46,7 @@ fn every_order_leaves_its_line() {
             json!({"action": "place", "topic": TOPIC, "partner": "globex", "pause": "both", "reason": "r"}),
             ("hold", "place"),
         ),
+        ("/v1/partners", json!({"action": "decline", "partner": "globex", "topic": TOPIC}), ("partner", "decline")),
         ("/v1/delivery", json!({"action": "skip", "topic": TOPIC}), ("delivery", "skip")),
         ("/v1/erasures", in_range(json!({"reason": "a \"request\"\n{\"event\":\"forged\"}"})), ("topic", "erase")),
         ("/v1/losses", json!({"topic": TOPIC, "without_partners": false}), ("topic", "give-up-lost")),

@@ -52,6 +52,7 @@ fn queries_are_answered() {
         ("/v1/holds/", 404, TEXT, "there is no topic "),
         ("/v1/holds/http%2Dqueries", 404, TEXT, "there is no topic http%2Dqueries"),
         ("/v1/partner-holds?format=json", 200, JSON, "["),
+        ("/v1/partners", 200, JSON, "["),
         ("/v1/delivery/http-queries", 200, TEXT, "consumers of acme wait for"),
         ("/v1/erasures/http-queries", 200, TEXT, "nothing is erased"),
         ("/v1/detector", 200, JSON, "series"),

@@ -19,6 +19,8 @@ pub(super) const RELEASE_BATCH: &str = "/ui/batches/release";
 pub(super) const REJECT_BATCH: &str = "/ui/batches/reject";
 pub(super) const SHARE: &str = "/ui/access/grant";
 pub(super) const UNSHARE: &str = "/ui/access/revoke";
+pub(super) const ACCEPT_PARTNER: &str = "/ui/partners/accept";
+pub(super) const DECLINE_PARTNER: &str = "/ui/partners/decline";
 pub(super) const INVITE: &str = "/ui/network/invite";
 pub(super) const UNINVITE: &str = "/ui/network/withdraw";
 pub(super) const CREATE_TOPIC: &str = "/ui/topics/create";
@@ -53,6 +55,7 @@ pub(super) async fn perform(broker: &Arc<Broker>, viewer: &Viewer, path: &str, f
     let sentence = match path {
         APPROVE | DECLINE | SHARE | UNSHARE => partners::change_access(broker, viewer, form, path).await,
         HOLD | RELEASE | REVOKE => partners::change_hold(broker, viewer, form, path).await,
+        ACCEPT_PARTNER | DECLINE_PARTNER => partners::respond(broker, viewer, form, path == ACCEPT_PARTNER).await,
         INVITE => return partners::invite(broker, viewer, form).await,
         UNINVITE => partners::withdraw_invitation(broker, viewer, form).await,
         EXPECT => {

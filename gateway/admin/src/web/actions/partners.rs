@@ -1,7 +1,7 @@
-//! What super users decide about partners: access, holds and invitations.
+//! What super users decide about partners: access, acceptance, holds and invitations.
 
 use super::{APPROVE, Done, HOLD, RELEASE, SHARE, UNSHARE, obey};
-use crate::orders::{AccessChange, Draft, HoldOrder, InvitationOrder, Inviter};
+use crate::orders::{AccessChange, Draft, HoldOrder, InvitationOrder, Inviter, PartnerOrder};
 use crate::web::request::Fields;
 use crate::web::viewer::Viewer;
 use crate::wire::Hex;
@@ -60,6 +60,21 @@ pub(super) async fn change_hold(
         HOLD => HoldOrder::Place { topic, partner, pause, reason },
         RELEASE => HoldOrder::Release { topic, partner, reason },
         _ => HoldOrder::Revoke { topic, partner, reason },
+    };
+    Ok(obey(broker, viewer, order).await? + ".")
+}
+
+pub(super) async fn respond(
+    broker: &Arc<Broker>,
+    viewer: &Viewer,
+    form: &Fields,
+    accepts: bool,
+) -> Result<String, String> {
+    let partner = form.text("partner").to_owned();
+    let topic = Some(form.text("topic").to_owned()).filter(|topic| !topic.is_empty());
+    let order = match accepts {
+        true => PartnerOrder::Accept { partner, topic },
+        false => PartnerOrder::Decline { partner, topic, drop: form.text("copies") == "drop" },
     };
     Ok(obey(broker, viewer, order).await? + ".")
 }

@@ -2,7 +2,7 @@
 
 use super::grants::{self, end};
 use super::users::permission;
-use super::{Page, Unavailable, Visit, requests};
+use super::{Page, Unavailable, Visit, partners, requests};
 use crate::orders::verb;
 use crate::web::lists::{List, search};
 use crate::web::widgets::{Tone, badge, date, section, text, topic_link};
@@ -16,9 +16,11 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
         div.tools { (search(visit, "Topic or organisation")) (grants::sharing(visit, None)) }
         (pending(visit))
         (requests::incoming(visit))
+        (partners::unanswered(visit))
         (grants::list(visit, |_| true))
         (section("Grants from partners", granted(visit)))
         (requests::others(visit))
+        (partners::list(visit))
     };
     Ok(Page::new("Access", body))
 }

@@ -14,6 +14,7 @@ mod joining;
 mod network;
 mod overview;
 mod partitions;
+mod partners;
 pub(super) mod receipt;
 pub(super) mod records;
 mod requests;

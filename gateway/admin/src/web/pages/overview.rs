@@ -1,6 +1,6 @@
 //! The first page: what needs attention, and with whom we exchange what.
 
-use super::{Page, Visit, Waiting, alerts, backlogs, joining, network, unwritable};
+use super::{Page, Visit, Waiting, alerts, backlogs, joining, network, partners, unwritable};
 use crate::web::widgets::{Tone, number, section, text};
 use maud::{Markup, html};
 use waybill_node::health::Kind;
@@ -28,7 +28,7 @@ pub(super) fn page(visit: &Visit) -> Page {
             (tile("/ui/holds", "On hold or quarantined", holds, Tone::Warning))
             (tile("/ui/topics", "Topics", topics.len(), Tone::Neutral))
         }
-        @if sees_cluster { (joining::pending(visit, true)) }
+        @if sees_cluster { (joining::pending(visit, true)) (partners::unanswered(visit)) }
         @if !visit.unwritable().is_empty() { (section("Cannot be written", unwritable::list(visit, visit.unwritable()))) }
         @if !open.is_empty() { (section("Newest alerts", alerts::few(visit, &open))) }
         (section("Furthest behind", backlogs::list(visit, "behind", &behind, "There is no backlog that you may see.")))

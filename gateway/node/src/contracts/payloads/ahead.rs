@@ -117,9 +117,11 @@ impl Follower {
             let (first, last) = (entry.base_offset, entry.last_offset());
             let is_kept = last >= reader.log_start_offset() && !erasures.touch(first, last);
             let Some(grant) = authorise(&config, org, &entry).ok().filter(|_| is_kept) else { continue };
+            let fits = self.connector.tally().room(&entry.sender) > 0
+                || self.connector.has(&entry.sender, entry.send.commitment).await == Ok(true);
             match self.checker.module_for(&entry).await {
                 Ok(None) => {}
-                Ok(Some(_)) if reader.may_fetch(org, &entry, self.node.clock().now_ms()).is_ok() => {
+                Ok(Some(_)) if fits && reader.may_fetch(org, &entry, self.node.clock().now_ms()).is_ok() => {
                     wanted.push(entry);
                     grants.push(grant);
                 }

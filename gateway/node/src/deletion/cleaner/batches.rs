@@ -148,7 +148,9 @@ impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
         let pulls_ahead = holds::pulls_ahead(self.log.node, self.log.replica);
         for (place, entry) in entries.iter().enumerate() {
             if !self.away.contains(&entry.send.connector)
-                && (pulls_ahead || entry.sender == *self.log.node.org() || self.log.has_copy(entry).await)
+                && (pulls_ahead && self.log.connector.tally().room(&entry.sender) > 0
+                    || entry.sender == *self.log.node.org()
+                    || self.log.has_copy(entry).await)
                 && let Some(grant) = self.log.grant(entry)
             {
                 places.push(place);

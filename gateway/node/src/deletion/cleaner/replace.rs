@@ -1,7 +1,7 @@
 //! Replaces our copies of rewritten batches. A copy of a partner's batch is removed only if the new payload passes the
 //! [check](super::check). Otherwise our consumers keep getting the old copy.
 //!
-//! On a lazy topic the new payload is not pulled, so there is nothing to check. The copy is removed, as if we had never
+//! On a lazy topic, or beyond its sender's budget, the new payload is not pulled, so there is nothing to check. The copy is removed, as if we had never
 //! pulled it.
 
 use super::batches::{ENTRIES_AT_ONCE, TIMEOUT};
@@ -172,7 +172,8 @@ impl Replacing<'_> {
         let pulls_ahead = holds::pulls_ahead(log.node, log.replica);
         let is_lazy = holds::pulls_lazily(log.node, log.replica.ledger);
         for (entry, holding) in held {
-            match log.grant(&entry).filter(|_| pulls_ahead || entry.sender == *log.node.org()) {
+            let is_full = entry.sender != *log.node.org() && log.connector.tally().room(&entry.sender) == 0;
+            match log.grant(&entry).filter(|_| pulls_ahead && !is_full || entry.sender == *log.node.org()) {
                 Some(grant) if entry.sender == *log.node.org() => {
                     missing.extend((!holding.is_whole()).then_some(grant));
                     own.push(entry);
@@ -180,7 +181,9 @@ impl Replacing<'_> {
                 Some(_) if self.away.contains(&entry.send.connector) => self.postponed.push(entry.base_offset),
                 Some(grant) => partners.push((grant, holding.former.unwrap_or(0))),
                 // We get no replacement, or do not pull one, but erased records must still be removed.
-                None if is_lazy || log.replica.reader.erasures().newest_in(&entry) > 0 => unreadable.push(entry),
+                None if is_lazy || pulls_ahead && is_full || log.replica.reader.erasures().newest_in(&entry) > 0 => {
+                    unreadable.push(entry)
+                }
                 None => self.postponed.push(entry.base_offset),
             }
         }
@@ -284,6 +287,7 @@ impl Replacing<'_> {
         let former: Vec<_> = batches.flat_map(|entry| Removal::former_of(entry)).collect();
         if !former.is_empty() {
             self.log.connector.dispose(&former, &[], Disposal::Remove).await?;
+            self.log.connector.tally().note_removal(self.log.replica.ledger);
         }
         Ok(())
     }

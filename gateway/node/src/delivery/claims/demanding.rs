@@ -95,7 +95,9 @@ impl Watch {
         entries.truncate(at_once(&entries));
         let (permissions, mut owed, mut next) = (OwnLedgers::new(self.node.clone()), Vec::new(), offsets.start);
         for entry in entries {
-            if entry.last_offset() >= next && entry.sender != *org && !has_left(&system, &entry.sender) {
+            // A sender does not owe us what we have no room for.
+            let is_owed = || !has_left(&system, &entry.sender) && self.connector.tally().room(&entry.sender) > 0;
+            if entry.last_offset() >= next && entry.sender != *org && is_owed() {
                 if let Some(last) = self.settled_through(&entry)? {
                     next = last + 1;
                     continue;

@@ -61,11 +61,14 @@ pub async fn follow(node: Node, connector: Arc<Connector>, tasks: Tasks) {
     let (mut events, mut followed, mut sweep_at) = (node.topic_events(), HashMap::new(), 0);
     loop {
         if followed.len() >= sweep_at {
-            followed.retain(|_, ledger| node.replica(*ledger).is_some());
+            followed.retain(|ledger, _| node.replica(*ledger).is_some());
             sweep_at = 2 * followed.len() + 1;
         }
         for replica in events.next().await.replicas(&node) {
-            if replica.ledger != LedgerId::SYSTEM && followed.insert(replica.cluster, replica.ledger).is_none() {
+            // A replica that was retired can start again.
+            let progress = replica.progress();
+            let is_new = followed.insert(replica.ledger, progress.clone()).is_none_or(|it| !it.same_channel(&progress));
+            if replica.ledger != LedgerId::SYSTEM && is_new {
                 let state = (node.clone(), connector.clone(), replica);
                 tasks.restarting_job("claims", state, |(node, ours, replica)| watch(node, ours, replica));
             }

@@ -1,0 +1,168 @@
+//! How many bytes of each partner's batches the inbox has, and whether it may take more.
+//!
+//! Every pulled payload passes [`Tally::admit`]. One that does not fit still reaches whoever asked for it, but is not stored.
+//!
+//! Writes are added as they happen. A removal only marks its ledger, which the node then counts again. So an error, as after a
+//! crash, lasts only until the next count.
+
+use crate::model::NodeLedgers;
+use crate::store::{Notes, Store, StoreError};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use waybill_types::{LedgerId, OrgId};
+
+/// About what a store needs for a payload's salt, label and index entries.
+const OVERHEAD_BYTES: u64 = 256;
+/// A count is repeated if more than this fraction was written meanwhile, since it may have seen that twice.
+const RECOUNTED_FRACTION: u64 = 64;
+
+/// Bytes by the organisation that has sent them.
+pub type BySender = BTreeMap<OrgId, u64>;
+
+/// The account of one inbox.
+#[derive(Debug)]
+pub struct Tally {
+    inbox: Arc<dyn Store>,
+    ledgers: Arc<dyn NodeLedgers>,
+    notes: Notes,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    by_ledger: HashMap<LedgerId, BySender>,
+    totals: BySender,
+    unsaved: BTreeSet<LedgerId>,
+    outdated: BTreeSet<LedgerId>,
+    /// Where each sender last found no room.
+    stopped: BTreeMap<OrgId, LedgerId>,
+    /// How many of each sender's payloads were pulled and not stored.
+    unstored: BTreeMap<OrgId, u64>,
+}
+
+impl Tally {
+    /// Begins with the saved counts.
+    pub(crate) fn new(inbox: Arc<dyn Store>, ledgers: Arc<dyn NodeLedgers>, notes: Notes) -> Self {
+        let mut state = State::default();
+        notes.all().for_each(|(ledger, saved)| state.set(ledger, saved));
+        state.outdated = std::mem::take(&mut state.unsaved);
+        Tally { inbox, ledgers, notes, state: state.into() }
+    }
+
+    /// What a payload of this size counts.
+    pub fn cost(size_bytes: u32) -> u64 {
+        u64::from(size_bytes) + OVERHEAD_BYTES
+    }
+
+    /// What the inbox has of all ledgers.
+    pub fn totals(&self) -> BySender {
+        self.state.lock().totals.clone()
+    }
+
+    /// What it has of one.
+    pub fn of(&self, ledger: LedgerId) -> BySender {
+        self.state.lock().by_ledger.get(&ledger).cloned().unwrap_or_default()
+    }
+
+    /// How many more bytes of a sender fit into its budget, and onto the disk. The last batch may exceed that.
+    pub fn room(&self, sender: &OrgId) -> u64 {
+        let stored = self.state.lock().totals.get(sender).copied().unwrap_or(0);
+        self.ledgers.budget_bytes(sender).saturating_sub(stored).min(self.inbox.room_for_copies(stored))
+    }
+
+    /// Whether a sender's batches on this ledger can be stored. If not, that shows in [`take_stopped`](Self::take_stopped).
+    pub fn has_room(&self, sender: &OrgId, ledger: LedgerId) -> bool {
+        let has_room = self.room(sender) > 0;
+        if !has_room {
+            self.state.lock().stopped.insert(sender.clone(), ledger);
+        }
+        has_room
+    }
+
+    /// Counts a payload that is about to be stored. False if it must not be.
+    pub(crate) fn admit(&self, sender: &OrgId, ledger: LedgerId, size_bytes: u32) -> bool {
+        let has_room = self.has_room(sender, ledger);
+        let mut state = self.state.lock();
+        if has_room {
+            *state.by_ledger.entry(ledger).or_default().entry(sender.clone()).or_default() += Self::cost(size_bytes);
+            *state.totals.entry(sender.clone()).or_default() += Self::cost(size_bytes);
+            state.unsaved.insert(ledger);
+        } else {
+            *state.unstored.entry(sender.clone()).or_default() += 1;
+        }
+        has_room
+    }
+
+    /// Takes back a payload that was admitted, and then not stored.
+    pub(crate) fn refund(&self, sender: &OrgId, ledger: LedgerId, size_bytes: u32) {
+        let mut state = self.state.lock();
+        let mut left = state.by_ledger.get(&ledger).cloned().unwrap_or_default();
+        left.entry(sender.clone()).and_modify(|bytes| *bytes = bytes.saturating_sub(Self::cost(size_bytes)));
+        state.set(ledger, left);
+    }
+
+    /// Grows before anybody is given a payload of this sender for which there was no room.
+    pub fn unstored(&self, sender: &OrgId) -> u64 {
+        self.state.lock().unstored.get(sender).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn note_unstored(&self, sender: &OrgId) {
+        *self.state.lock().unstored.entry(sender.clone()).or_default() += 1;
+    }
+
+    /// The senders that have found no room since the last call, each with a ledger where that was.
+    pub fn take_stopped(&self) -> BTreeMap<OrgId, LedgerId> {
+        std::mem::take(&mut self.state.lock().stopped)
+    }
+
+    /// Payloads of a ledger have been removed.
+    pub fn note_removal(&self, ledger: LedgerId) {
+        let mut state = self.state.lock();
+        if state.by_ledger.contains_key(&ledger) {
+            state.outdated.insert(ledger);
+        }
+    }
+
+    /// The ledgers that need a new count.
+    pub fn take_outdated(&self) -> BTreeSet<LedgerId> {
+        std::mem::take(&mut self.state.lock().outdated)
+    }
+
+    /// Takes the result of a count, at whose start the ledger had `before`. What was admitted since is added.
+    pub fn correct(&self, ledger: LedgerId, before: &BySender, mut counted: BySender) {
+        let mut state = self.state.lock();
+        for (sender, now) in state.by_ledger.get(&ledger).cloned().unwrap_or_default() {
+            let added = now.saturating_sub(before.get(&sender).copied().unwrap_or(0));
+            *counted.entry(sender).or_default() += added;
+            if added > now / RECOUNTED_FRACTION {
+                state.outdated.insert(ledger);
+            }
+        }
+        state.set(ledger, counted);
+    }
+
+    /// Notes the counts that have changed, for the next start.
+    pub fn save(&self) -> Result<(), StoreError> {
+        let unsaved = std::mem::take(&mut self.state.lock().unsaved);
+        unsaved.into_iter().try_for_each(|ledger| match self.of(ledger) {
+            stored if stored.is_empty() => self.notes.remove(ledger),
+            stored => self.notes.write(ledger, &stored),
+        })
+    }
+}
+
+impl State {
+    fn set(&mut self, ledger: LedgerId, mut stored: BySender) {
+        stored.retain(|_, bytes| *bytes > 0);
+        let before = self.by_ledger.remove(&ledger).unwrap_or_default();
+        if before != stored {
+            self.unsaved.insert(ledger);
+        }
+        before.into_iter().for_each(|(sender, bytes)| *self.totals.entry(sender).or_default() -= bytes);
+        stored.iter().for_each(|(sender, bytes)| *self.totals.entry(sender.clone()).or_default() += bytes);
+        if !stored.is_empty() {
+            self.by_ledger.insert(ledger, stored);
+        }
+    }
+}

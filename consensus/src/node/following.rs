@@ -1,0 +1,50 @@
+//! Which partitions of partners' topics fit into their owners' budgets. The others are *dormant*: they have no replica here.
+//!
+//! This depends only on the system ledger and the organisation's, so all its nodes agree. A partition does not count if a client has
+//! used its topic, if the organisation votes on it, or if it began before budgets came into force.
+
+use std::collections::{BTreeMap, BTreeSet};
+use waybill_ledger::contract::{SystemState, Topic, described_by};
+use waybill_ledger::organisation::partners::Partners;
+use waybill_types::{LedgerId, OrgId, TopicId};
+
+/// How the budgets of partitions are spent.
+#[derive(Debug, Default)]
+pub struct Following {
+    /// For each owner, the partitions that count and are followed.
+    pub counted: BTreeMap<OrgId, usize>,
+    /// For each owner, the topics with dormant partitions, oldest first.
+    pub excess: BTreeMap<OrgId, Vec<TopicId>>,
+    dormant: BTreeSet<LedgerId>,
+}
+
+impl Following {
+    /// Older topics come first. One that does not fit whole leaves the room to later ones.
+    pub(super) fn of(system: &SystemState, partners: &Partners, org: &OrgId) -> Self {
+        let is_used = |topic: &Topic| partners.used.contains(&described_by(&topic.name).unwrap_or(topic.id));
+        let shared = system.topics().filter(|topic| topic.owner != *org && topic.parties().any(|party| party == org));
+        let mut topics: Vec<_> = shared.filter(|topic| !is_used(topic)).collect();
+        topics.sort_by_key(|topic| (topic.created_height, topic.id));
+        let mut following = Following::default();
+        for topic in topics {
+            let counts = |ledger: &LedgerId| {
+                topic.founders(ledger.partition, system.founders()).rules.know_acceptance()
+                    && system.planned(topic, ledger.partition).iter().all(|node| system.org_of(*node) != Some(org))
+            };
+            let ledgers: Vec<_> = topic.ledgers().filter(counts).collect();
+            let counted = following.counted.entry(topic.owner.clone()).or_default();
+            if *counted + ledgers.len() <= partners.partitions_max(&topic.owner) as usize {
+                *counted += ledgers.len();
+            } else {
+                following.excess.entry(topic.owner.clone()).or_default().push(topic.id);
+                following.dormant.extend(ledgers);
+            }
+        }
+        following
+    }
+
+    /// Whether a partition is beyond its owner's budget.
+    pub fn is_dormant(&self, ledger: LedgerId) -> bool {
+        self.dormant.contains(&ledger)
+    }
+}

@@ -1,0 +1,211 @@
+//! Accepting and declining what others grant us, and their budgets.
+
+use super::{Order, Told, with_fields};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::broker::Broker;
+use waybill_ledger::contract::TOPIC_RESPONSES_MAX;
+use waybill_ledger::organisation::PartnerTopic;
+use waybill_ledger::organisation::partners::{Limit, PartnerChange};
+use waybill_node::budgets::{self, ChangeError};
+use waybill_node::ledgers::Ledgers;
+use waybill_node::registry;
+use waybill_protocol::error::Failure;
+use waybill_protocol::text::{grouped, size};
+use waybill_types::acceptance::{Respond, Response};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{OrgId, Outcome, Rejection, TopicId};
+
+/// The command line waits 30 s, and the organisation's ledger may need some of that.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// What an operator decides about another organisation.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(tag = "action", rename_all = "lowercase", deny_unknown_fields)]
+pub enum PartnerOrder {
+    /// Let its grants take effect.
+    Accept {
+        /// The organisation.
+        partner: String,
+        /// Only this topic of it.
+        topic: Option<String>,
+    },
+    /// Take nothing more from its topics.
+    Decline {
+        /// The organisation.
+        partner: String,
+        /// Only this topic of it.
+        topic: Option<String>,
+        /// Also destroy the copies that our nodes have.
+        #[serde(default)]
+        drop: bool,
+    },
+    /// Change its budget.
+    Limit {
+        /// The organisation.
+        partner: String,
+        /// See [`Limit::bytes`].
+        bytes: Option<u64>,
+        /// See [`Limit::partitions`].
+        partitions: Option<u32>,
+        /// Return to the defaults instead.
+        #[serde(default)]
+        reset: bool,
+    },
+}
+
+impl PartnerOrder {
+    fn action_and_partner(&self) -> (&'static str, &str) {
+        match self {
+            PartnerOrder::Accept { partner, .. } => ("accept", partner),
+            PartnerOrder::Decline { partner, .. } => ("decline", partner),
+            PartnerOrder::Limit { partner, .. } => ("limit", partner),
+        }
+    }
+}
+
+impl Order for PartnerOrder {
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.super_user("accept, decline or limit partners")
+    }
+
+    fn change(&self, _: &Broker) -> Change {
+        let (action, partner) = self.action_and_partner();
+        with_fields(Change::new("partner", action, partner), self, &["topic", "drop", "bytes", "partitions", "reset"])
+    }
+
+    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+        Box::pin(async move {
+            let ledgers = &broker.ledgers;
+            let owner = organisation(ledgers, self.action_and_partner().1)?;
+            match self {
+                PartnerOrder::Accept { topic, .. } => Scope::of(ledgers, owner, topic)?.accept().await,
+                PartnerOrder::Decline { topic, drop, .. } => Scope::of(ledgers, owner, topic)?.decline(drop).await,
+                PartnerOrder::Limit { bytes, partitions, reset, .. } => {
+                    limit(ledgers, owner, Limit { bytes, partitions }, reset).await
+                }
+            }
+        })
+    }
+}
+
+fn organisation(ledgers: &Ledgers, name: &str) -> Result<OrgId, String> {
+    let system = ledgers.system();
+    match OrgId::new(name).ok().filter(|org| system.roster().has_known(org)) {
+        _ if !system.rules().know_acceptance() => Err(ChangeError::RulesTooOld.to_string()),
+        None => Err(format!("the network has no organisation {name:?}: `waybill partner list` shows them")),
+        Some(org) if org == ledgers.org => Err(format!("this is a node of {org} itself: name one of its partners")),
+        Some(org) => Ok(org),
+    }
+}
+
+async fn limit(ledgers: &Ledgers, partner: OrgId, limit: Limit, reset: bool) -> Result<String, String> {
+    let new = match (limit == Limit::default(), reset) {
+        (true, true) => PartnerChange::Reset(partner.clone()),
+        (false, false) => PartnerChange::Limit((partner.clone(), limit)),
+        _ => return Err("give bytes or partitions, or else reset".into()),
+    };
+    change(ledgers, new).await?;
+    let partners = ledgers.organisation().partners();
+    let partitions = grouped(partners.partitions_max(&partner).into());
+    Ok(format!(
+        "{partner}'s budget is {} and {partitions} partition(s) at each node",
+        size(partners.bytes_max(&partner))
+    ))
+}
+
+async fn change(ledgers: &Ledgers, change: PartnerChange) -> Result<(), String> {
+    budgets::change(&ledgers.consensus, change).await.map_err(|error| error.to_string())
+}
+
+/// All topics of an owner, or one by the owner's name for it.
+struct Scope<'a> {
+    ledgers: &'a Ledgers,
+    owner: OrgId,
+    topic: Option<String>,
+}
+
+impl<'a> Scope<'a> {
+    /// `asked` is a full name, a name that we have bound, or the owner's.
+    fn of(ledgers: &'a Ledgers, owner: OrgId, asked: Option<String>) -> Result<Self, String> {
+        let Some(asked) = asked else { return Ok(Scope { ledgers, owner, topic: None }) };
+        let system = ledgers.system();
+        let is_known = |name: &&str| {
+            system.topic_of(&owner, name).is_some()
+                || system.topic_responses(&ledgers.org, &owner).any(|(answered, _)| answered == *name)
+        };
+        let bound = system.topics().filter(|topic| topic.owner == owner).find(|topic| {
+            ledgers
+                .organisation()
+                .names_of(&PartnerTopic { owner: owner.clone(), name: topic.name.clone() })
+                .contains(&asked)
+        });
+        let meant = [asked.strip_prefix(&format!("{owner}.")), bound.map(|it| it.name.as_str()), Some(asked.as_str())];
+        match meant.into_iter().flatten().find(is_known) {
+            Some(name) => Ok(Scope { ledgers, owner, topic: Some(name.to_owned()) }),
+            None => Err(format!("{owner} shares no topic {asked:?}: see `waybill partner list` and `waybill access`")),
+        }
+    }
+
+    async fn accept(self) -> Result<String, String> {
+        // First, so that no failure leaves an accepted topic whose copies would go with a later revocation.
+        let dropped = &self.topics() & &self.ledgers.organisation().partners().dropped;
+        if !dropped.is_empty() {
+            change(self.ledgers, PartnerChange::Keep(dropped)).await?;
+        }
+        self.respond(Response::Accepted).await?;
+        Ok(format!("{} is accepted{}", self.name(), self.if_queued("; that takes effect when the network answers")))
+    }
+
+    async fn decline(self, drops: bool) -> Result<String, String> {
+        self.respond(Response::Declined).await?;
+        let copies = if drops {
+            change(self.ledgers, PartnerChange::Drop(self.topics())).await?;
+            "our nodes are dropping their copies"
+        } else {
+            "the copies that our nodes have stay until you add --drop"
+        };
+        let pending = self.if_queued("; its sender learns of it when the network answers");
+        let system = self.ledgers.system();
+        let writes = self.topic.is_none()
+            && system.topics().any(|it| it.owner == self.ledgers.org && it.policy.writers.contains(&self.owner));
+        let ours =
+            if writes { ". What it writes to our own topics is not affected: see `waybill access revoke`" } else { "" };
+        Ok(format!("{} is declined, and {copies}{pending}{ours}", self.name()))
+    }
+
+    async fn respond(&self, response: Response) -> Result<(), String> {
+        let change = SystemChange::Respond(Respond { owner: self.owner.clone(), topic: self.topic.clone(), response });
+        match registry::order(self.ledgers, change, Instant::now() + TIMEOUT).await {
+            Ok(Outcome::Rejected(rejection)) if rejection != Rejection::AlreadyRecorded => Err(format!(
+                "the system ledger refuses it ({rejection:?}). At most {TOPIC_RESPONSES_MAX} single topics can be accepted or \
+                 declined: answer for a whole organisation instead"
+            )),
+            Ok(_) => Ok(()),
+            Err(failure) => Err(failure.into_parts().1 + ": see `waybill partner list`, and try again"),
+        }
+    }
+
+    /// With their schema topics.
+    fn topics(&self) -> BTreeSet<TopicId> {
+        let system = self.ledgers.system();
+        let owned = system.topics().filter(|topic| topic.owner == self.owner);
+        let meant = owned.filter(|topic| {
+            self.topic.as_ref().is_none_or(|name| system.described_topic(topic).unwrap_or(topic).name == *name)
+        });
+        meant.map(|topic| topic.id).collect()
+    }
+
+    fn name(&self) -> String {
+        self.topic.as_ref().map_or(self.owner.to_string(), |topic| format!("{}.{topic}", self.owner))
+    }
+
+    fn if_queued(&self, remark: &'static str) -> &'static str {
+        if self.ledgers.system().queued().next().is_some() { remark } else { "" }
+    }
+}

@@ -1,0 +1,131 @@
+//! What we have answered each organisation, and what it takes of this node: for `waybill partner`, `status` and the web page.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use waybill_broker::broker::Broker;
+use waybill_ledger::contract::described_by;
+use waybill_node::budgets;
+use waybill_node::ledgers::Ledgers;
+use waybill_protocol::text::{grouped, size};
+use waybill_types::OrgId;
+use waybill_types::acceptance::Response;
+
+/// Another organisation.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Partner {
+    /// Its name.
+    pub organisation: String,
+    /// Whether it is no longer in the network.
+    pub removed: bool,
+    /// `accepted`, `declined` or `unanswered`.
+    pub state: String,
+    /// Why it is accepted or declined.
+    pub reason: Option<String>,
+    /// How much of its batches this node stores. `None` at a node without a connector.
+    pub bytes: Option<u64>,
+    /// Its budget for that. `None` before rules 0.4.
+    pub bytes_limit: Option<u64>,
+    /// Whether its budget or the disk has no room for more.
+    pub full: bool,
+    /// The partitions that count against its budget.
+    pub partitions: usize,
+    /// That budget.
+    pub partitions_limit: u32,
+    /// The partitions of its topics that run at this node, whether they count or not.
+    pub replicas: usize,
+    /// Its topics that are `unanswered`, `dormant`, or `accepted` or `declined` by themselves, by their full names.
+    pub topics: BTreeMap<String, String>,
+}
+
+/// What one organisation grants us, and we have neither accepted nor declined.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Unanswered {
+    /// The organisation.
+    pub owner: String,
+    /// The topics' full names, sorted.
+    pub topics: Vec<String>,
+}
+
+impl Partner {
+    /// Where they are listed, and orders taken.
+    pub const PATH: &str = "/v1/partners";
+
+    /// The other organisations, by name. A removed one is listed while it takes something. Reads only memory.
+    pub(crate) fn all(broker: &Broker) -> Vec<Self> {
+        let Ledgers { org, consensus: node, .. } = &broker.ledgers;
+        let system = broker.ledgers.system();
+        let following = node.following();
+        let tally = broker.exchange.tally();
+        let stored = tally.map(|tally| tally.totals());
+        let waiting: BTreeMap<_, _> = unanswered(&broker.ledgers).into_iter().map(|it| (it.owner, it.topics)).collect();
+        let mut replicas = BTreeMap::<&OrgId, usize>::new();
+        for topic in node.replicas().iter().filter_map(|replica| system.topic(replica.ledger.topic)) {
+            *replicas.entry(&topic.owner).or_default() += 1;
+        }
+        let describe = |other: &OrgId| {
+            let response = system.response(org, other);
+            let answered = system.topic_responses(org, other).map(|(name, it)| (name, state(Some(it))));
+            let excess = following.excess.get(other).into_iter().flatten().filter_map(|id| system.topic(*id));
+            let dormant = excess.filter(|it| described_by(&it.name).is_none()).map(|it| (it.name.as_str(), "dormant"));
+            let named = answered.chain(dormant).map(|(name, state)| (format!("{other}.{name}"), state));
+            let waiting = waiting.get(other.as_str()).into_iter().flatten().map(|name| (name.clone(), state(None)));
+            Partner {
+                organisation: other.to_string(),
+                removed: system.roster().role(other).is_none(),
+                state: state(response).into(),
+                reason: response.map(|response| reason(response).into()),
+                bytes: stored.as_ref().map(|stored| stored.get(other).copied().unwrap_or(0)),
+                bytes_limit: budgets::bytes_max(node, other),
+                full: tally.is_some_and(|tally| tally.room(other) == 0),
+                partitions: following.counted.get(other).copied().unwrap_or(0),
+                partitions_limit: node.organisation().partners().partitions_max(other),
+                replicas: replicas.get(other).copied().unwrap_or(0),
+                topics: named.chain(waiting).map(|(name, state)| (name, state.to_owned())).collect(),
+            }
+        };
+        let mut all: Vec<_> =
+            system.roster().organisations_ever().filter(|other| *other != org).map(describe).collect();
+        all.retain(|partner| !partner.removed || partner.bytes > Some(0) || partner.replicas > 0);
+        all.sort_by(|left, right| left.organisation.cmp(&right.organisation));
+        all
+    }
+
+    /// Its state, its bytes and its partitions, as cells of a table.
+    pub fn cells(&self) -> [String; 3] {
+        let reason = self.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
+        let limit = self.bytes_limit.map(|limit| format!(" of {}", size(limit))).unwrap_or_default();
+        [
+            format!("{}{reason}{}", self.state, if self.removed { ", removed" } else { "" }),
+            format!("{}{limit}{}", self.bytes.map_or("-".into(), size), if self.full { ", FULL" } else { "" }),
+            format!("{} of {}", grouped(self.partitions as u64), grouped(self.partitions_limit.into())),
+        ]
+    }
+}
+
+/// By the owners' names.
+pub(crate) fn unanswered(ledgers: &Ledgers) -> Vec<Unanswered> {
+    let system = ledgers.system();
+    let mut by_owner = BTreeMap::<String, Vec<String>>::new();
+    for topic in system.unanswered(&ledgers.org, ledgers.now_ms()).filter(|it| described_by(&it.name).is_none()) {
+        by_owner.entry(topic.owner.to_string()).or_default().push(format!("{}.{}", topic.owner, topic.name));
+    }
+    by_owner.values_mut().for_each(|topics| topics.sort());
+    by_owner.into_iter().map(|(owner, topics)| Unanswered { owner, topics }).collect()
+}
+
+fn state(response: Option<Response>) -> &'static str {
+    response.map_or("unanswered", |response| if response.accepts() { "accepted" } else { "declined" })
+}
+
+fn reason(response: Response) -> &'static str {
+    match response {
+        Response::Accepted | Response::Declined => "command",
+        Response::Core => "core",
+        Response::Invited => "invited",
+        Response::Configured => "configured",
+        Response::Granted => "granted",
+        Response::Asked => "asked",
+        Response::Used => "used",
+        Response::Earlier => "earlier",
+    }
+}

@@ -1,0 +1,117 @@
+//! Keeps the connector's [`Tally`] true, and acts when a partner runs out of room or has some again.
+
+use super::source::Source;
+use super::{Partition, Reconciler, StepError, Work};
+use crate::budgets;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_connector::{BySender, Removal, Tally};
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::organisation::partners::PartnerChange;
+use waybill_types::{LedgerId, Offset, OrgId};
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const LOADING_TIMEOUT: Duration = Duration::from_secs(10);
+/// After each ledger the count rests this many times as long, so it takes at most 5 % of the stores' time.
+const REST: u32 = 19;
+/// A partner that lives at its limit runs into it after every removal.
+const ALERT_EVERY: Duration = Duration::from_secs(600);
+
+/// Counts every ledger after a start, and then those that have lost payloads.
+pub(super) async fn follow(all: Arc<Reconciler>) {
+    let (node, tally) = (&all.node, all.connector.tally());
+    waybill_tasks::tick(LOOK_EVERY).await;
+    let mut due: BTreeSet<_> = node.global().ledgers().into_iter().map(|(ledger, _)| ledger).collect();
+    due.extend(node.replicas().iter().map(|replica| replica.ledger));
+    due.retain(|ledger| *ledger != LedgerId::SYSTEM && !node.global().system().is_at_home(ledger.topic));
+    loop {
+        due.extend(tally.take_outdated());
+        for ledger in std::mem::take(&mut due) {
+            let began = Instant::now();
+            if let Err(error) = all.work(&Partition::new(ledger)).count().await {
+                tracing::debug!(%ledger, %error, "partners' payloads cannot be counted now");
+                due.insert(ledger);
+            } else {
+                sleep(began.elapsed() * REST).await;
+            }
+        }
+        if due.is_empty()
+            && budgets::owes_measurement(node)
+            && node.global().system().rules().know_acceptance()
+            && let Err(error) = budgets::change(node, PartnerChange::Measured((node.id(), tally.totals()))).await
+        {
+            tracing::debug!(%error, "what partners have at the upgrade is not recorded yet");
+        }
+        waybill_tasks::tick(LOOK_EVERY).await;
+    }
+}
+
+/// Raises the alerts, resumes pulling when there is room again, and saves the counts.
+pub(super) async fn watch(all: Arc<Reconciler>) {
+    let tally = all.connector.tally();
+    let mut stopped = BTreeMap::new();
+    let mut alerted = HashMap::<OrgId, Instant>::new();
+    // A raised budget may not show before. A node that is alone goes on without.
+    let _ = all.node.organisation_barrier(LOADING_TIMEOUT).await;
+    loop {
+        waybill_tasks::tick(LOOK_EVERY).await;
+        stopped.extend(tally.take_stopped());
+        if stopped.extract_if(.., |sender, _| tally.room(sender) > 0).count() > 0 {
+            all.hurry.send_replace(());
+        }
+        alerted.retain(|_, at| at.elapsed() < ALERT_EVERY);
+        for (sender, ledger) in &stopped {
+            alerted.entry(sender.clone()).or_insert_with(|| {
+                all.node.findings().raise(all.finding(sender, *ledger));
+                Instant::now()
+            });
+        }
+        if let Err(error) = tally.save() {
+            tracing::warn!(%error, "the counts of partners' payloads cannot be saved");
+        }
+    }
+}
+
+impl Reconciler {
+    fn finding(&self, sender: &OrgId, ledger: LedgerId) -> Finding {
+        let stored = self.connector.tally().totals().get(sender).copied().unwrap_or(0);
+        let (limit, remedy) = match budgets::bytes_max(&self.node, sender) {
+            Some(budget) if stored >= budget => ("bytes", format!("waybill partner limit {sender} --bytes SIZE")),
+            _ => ("disk", "add disk space".to_owned()),
+        };
+        Finding::failed(Check::OverBudget, Subject::Partner(sender.clone()))
+            .on(ledger)
+            .with("limit", limit)
+            .with("stored_bytes", stored)
+            .with("node", self.node.id())
+            .with("remedy", format!("{remedy}, or waybill partner decline --drop"))
+    }
+}
+
+impl Work<'_> {
+    /// Looks up which of the ledger's payloads the inbox has. Reads none.
+    pub(super) async fn count(self) -> Result<(), StepError> {
+        let before = self.connector.tally().of(self.ledger);
+        if before.is_empty() && !self.may_have_copies()? {
+            return Ok(());
+        }
+        let source = Source::of(self.node, self.ledger);
+        let end = source.replica().map_or(Offset::MAX, |replica| replica.reader.log_end_offset());
+        let mut next = self.connector.progress().removed.read(self.ledger)?.unwrap_or(0);
+        let mut counted = BySender::new();
+        while let Some(page) = source.page(next..end)? {
+            let sized = page.payloads.into_iter().zip(page.sizes_bytes);
+            let (payloads, sizes): (Vec<Removal>, Vec<_>) =
+                sized.filter(|(it, _)| it.sender != *self.node.org()).unzip();
+            let found = self.connector.in_inbox(&payloads).await?;
+            for ((payload, size_bytes), _) in payloads.into_iter().zip(sizes).zip(found).filter(|(_, found)| *found) {
+                *counted.entry(payload.sender).or_default() += Tally::cost(size_bytes);
+            }
+            next = page.next;
+        }
+        self.connector.tally().correct(self.ledger, &before, counted);
+        Ok(())
+    }
+}

@@ -1,0 +1,66 @@
+//! Destroys the copies of partners' batches in a topic that an operator has declined and dropped.
+//!
+//! Our own batches there stay, since other readers may need them. So do the ledger's blocks, which are the evidence.
+
+use super::fill::Cursor;
+use super::removal::LISTED_AT_ONCE;
+use super::source::Source;
+use super::{StepError, Work};
+use std::sync::atomic::Ordering;
+use waybill_connector::store::{Disposal, Label, Origin};
+use waybill_types::Offset;
+
+impl Work<'_> {
+    /// `is_done` says that this was carried out since the start, and since the topic was last wanted.
+    pub(super) async fn drop_declined(self, source: &Source, is_done: &mut bool) -> Result<bool, StepError> {
+        if !self.node.has_dropped(self.ledger.topic) {
+            *is_done = false;
+            return Ok(true);
+        }
+        let has_copies = !self.connector.tally().of(self.ledger).is_empty();
+        if !has_copies && (*is_done || !self.may_have_copies()?) {
+            return Ok(true);
+        }
+        let _turn = self.all.disposing.acquire().await;
+        self.connector.settle().await?;
+        self.forget_pulls()?;
+        let first = self.connector.progress().removed.read(self.ledger)?.unwrap_or(0);
+        // Destroying a page at a time would copy the later pages again and again, so all are removed first.
+        for disposal in [Disposal::Remove, Disposal::Destroy] {
+            let mut next = first;
+            while let Some(mut page) =
+                source.page(next..Offset::MAX)?.filter(|_| self.node.has_dropped(self.ledger.topic))
+            {
+                page.payloads.retain(|payload| payload.sender != *self.node.org());
+                self.discard(&page.payloads, &[], disposal).await?;
+                next = page.next;
+            }
+        }
+        // Our copy of the ledger may end before the last batches that were pulled.
+        let start = Label { ledger: self.ledger, origin: Origin::Ordered { first: 0, last: 0 } }.start();
+        while let listed @ [_, ..] = &self.connector.list_inbox(start, LISTED_AT_ONCE).await?[..]
+            && self.node.has_dropped(self.ledger.topic)
+        {
+            self.discard(&[], &Vec::from_iter(listed.iter().map(|it| it.key)), Disposal::Destroy).await?;
+        }
+        // The topic may have been accepted again meanwhile.
+        self.forget_pulls()?;
+        self.count().await?;
+        *is_done = true;
+        Ok(true)
+    }
+
+    /// Makes [`fill`](super::fill) begin anew once the topic is accepted again, and pull what we have signed for too.
+    fn forget_pulls(self) -> Result<(), StepError> {
+        let notes = self.connector.progress();
+        let filled = notes.filled.read::<Cursor>(self.ledger)?.map_or(0, |(next, _)| next);
+        let signed = self.node.global().last_received(self.ledger, self.node.org())?.map_or(0, |last| last + 1);
+        let earlier = notes.declined.read(self.ledger)?.unwrap_or(0);
+        let end: Offset = filled.max(self.partition.filling.lock().next).max(signed).max(earlier);
+        notes.declined.write(self.ledger, &end)?;
+        notes.filled.write(self.ledger, &Cursor::default())?;
+        self.partition.fills_anew.store(true, Ordering::Relaxed);
+        self.partition.wake.send_replace(());
+        Ok(())
+    }
+}
