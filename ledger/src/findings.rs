@@ -66,6 +66,9 @@ checks! {
     MemberNearLimit, "member-near-limit", "A member uses most of what the core allows it: see `waybill network limit`.";
     MemberOverLimit, "member-over-limit", "A member needs more than the core allows it, and is refused: see `waybill network limit`.";
     OverBudget, "over-budget", "A partner has used up its budget, or the disk's room for it, so more is fetched only for clients.";
+    NameRefused, "name-refused", "A write was refused, because its plain name leads to a partner that you have not chosen for it.";
+    NameHidden, "name-hidden", "A name of your own hides a topic that a partner has granted: what is written under it stays at home.";
+    NameSuspended, "name-suspended", "A name that begins with one organisation's is bound to another's topic, and cannot be used.";
     InvalidMessage, "invalid-message", "A replica sent a message that is forged or breaks the protocol.";
     Equivocation, "equivocation", "A replica signed two different votes for the same position.";
     ForgedBlocks, "forged-blocks", "The global ledger was offered blocks that no quorum has certified.";

@@ -7,4 +7,5 @@ mod from_afar;
 mod further_nodes;
 mod inspected;
 mod member_limits;
+mod names;
 mod two_companies;

@@ -48,6 +48,9 @@ pub struct Status {
     pub upgrade: Option<Upgrade>,
     /// What `/readyz` reports, apart from links.
     pub problems: Vec<Problem>,
+    /// The plain names under which writes reach a partner, although no operator has said so.
+    #[serde(default)]
+    pub outgoing_names: Vec<OutgoingName>,
 }
 
 /// Another node.
@@ -132,6 +135,17 @@ pub struct Upgrade {
     pub waits_for: Vec<String>,
 }
 
+/// A plain name that leads writes to a partner.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OutgoingName {
+    /// The name.
+    pub name: String,
+    /// The full name of the partner's topic.
+    pub topic: String,
+    /// `core` if the partner is in the core, or `upgrade` if the name was bound before rules 0.4.
+    pub reason: String,
+}
+
 /// Something that is wrong.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Problem {
@@ -192,6 +206,7 @@ impl Status {
             unanswered: unanswered(ledgers),
             grants: forwarding::pending(&system).into_iter().map(grant).collect(),
             upgrade: upgrade(broker),
+            outgoing_names: outgoing_names(broker),
             problems: health.problems().filter(|problem| problem.kind != Kind::PeersAway).map(problem).collect(),
         }
     }
@@ -227,6 +242,15 @@ pub(crate) fn invitations(broker: &Broker) -> Vec<Invited> {
         })
     };
     broker.invitations.all().into_iter().filter_map(invited).collect()
+}
+
+fn outgoing_names(broker: &Broker) -> Vec<OutgoingName> {
+    let outgoing = broker.naming.names().outgoing().into_iter().map(|outgoing| OutgoingName {
+        name: outgoing.name,
+        topic: outgoing.topic.to_string(),
+        reason: if outgoing.is_from_earlier_rules { "upgrade" } else { "core" }.into(),
+    });
+    outgoing.collect()
 }
 
 fn upgrade(broker: &Broker) -> Option<Upgrade> {

@@ -53,6 +53,8 @@ pub struct Settings {
     pub load_policy: Policy,
     /// Which partners' topics clients can use by their plain names.
     pub plain_names: PlainNames,
+    /// The organisation that invited ours, which is therefore accepted.
+    pub inviter: Option<OrgId>,
     /// Authorisation settings that apply alongside the organisation's ACLs.
     pub permissions: Permissions,
     /// The audit log.
@@ -99,7 +101,8 @@ impl Settings {
             schema_registry: None,
             detector: detector::Settings::default(),
             load_policy: Policy::default(),
-            plain_names: PlainNames::All,
+            plain_names: PlainNames::Unset,
+            inviter: None,
             permissions: Permissions::default(),
             audit: audit::Settings::default(),
             connections_max: 10_000,

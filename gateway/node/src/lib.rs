@@ -14,6 +14,7 @@
 //! | [`payloads`] | the organisation's connector, embedded or separate |
 //! | [`names`] | which topic a name means |
 //! | [`lookup`] | the same for commands and pages, which also concern topics that clients do not see |
+//! | [`acceptance`] | accepting the partners that are invited, configured or used |
 //! | [`policy`] | topics' settings, ordering and placement |
 //! | [`registry`] | which ledger a change of topics or access goes to |
 //! | [`joining`] | invitations, and changes of the network that wait for signatures |
@@ -35,6 +36,7 @@
 
 extern crate alloc;
 
+pub mod acceptance;
 pub mod backup;
 pub mod budgets;
 pub mod contracts;

@@ -28,7 +28,7 @@ pub fn ever(naming: &Naming, name: &str) -> Option<Arc<KnownTopic>> {
         return global.topic(name).or_else(own);
     }
     let meaning = ledgers.organisation().meaning(name);
-    let bound = meaning.as_ref().and_then(|it| if let NameTarget::Partner(topic) = it { Some(topic) } else { None });
+    let bound = meaning.as_ref().and_then(NameTarget::topic);
     bound.and_then(|bound| global.topic_of(&bound.owner, &bound.name)).or_else(own).or_else(|| global.topic(name))
 }
 

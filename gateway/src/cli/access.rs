@@ -106,12 +106,17 @@ enum AccessCommand {
         #[arg(long)]
         withdraw: bool,
     },
-    /// Remove a name that is bound to a partner's topic.
+    /// Keep a name for a topic of this organisation, whatever partners share under it.
+    Reserve {
+        /// The name that clients of this organisation use.
+        name: String,
+    },
+    /// Remove a name's binding to a partner's topic, or its reservation.
     Free {
         /// The name that clients of this organisation use.
         name: String,
     },
-    /// Give a partner's topic a local name.
+    /// Give a partner's topic a local name, under which clients also write to it.
     Name {
         /// The partner's topic: `acme.orders`.
         topic: String,
@@ -158,6 +163,7 @@ fn change(command: AccessCommand) -> Result<AccessChange, Reason> {
             let (owner, topic) = topic.split_once('.').unwrap_or(("", &topic));
             AccessChange::Consent { owner: owner.into(), topic: topic.into(), withdraw }
         }
+        AccessCommand::Reserve { name } => AccessChange::Reserve { name },
         AccessCommand::Free { name } => AccessChange::Free { name },
         AccessCommand::Name { topic, name } => {
             let (owner, topic) = partners(topic)?;

@@ -52,7 +52,7 @@ pub(super) fn init(InitArguments { org, dir, network, listening }: InitArguments
     let founded = dir.check_unfinished().and_then(|()| {
         let _lock = NodeDir::lock_known();
         let ports = listening.choose()?;
-        dir.finish(&dir.found(&org, network.clone(), &listening, wall_ms())?, &ports)?;
+        dir.finish(&dir.found(&org, network.clone(), &listening, wall_ms())?, &ports, None)?;
         Ok(ports)
     });
     let ports = founded.map_err(|error| error.to_string())?;

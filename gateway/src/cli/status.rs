@@ -5,7 +5,7 @@ use super::output::word;
 use super::{NodeArguments, Reason, runtime, say};
 use serde_json::json;
 use waybill_admin::partners::Unanswered;
-use waybill_admin::status::{Approval, Grant, Invited, Link, Request, Status};
+use waybill_admin::status::{Approval, Grant, Invited, Link, OutgoingName, Request, Status};
 use waybill_gateway::credentials::NodeKeys;
 use waybill_gateway::setup::NodeDir;
 use waybill_node::data_dir;
@@ -114,6 +114,7 @@ impl Report {
         let mut invitations: Vec<_> = status.invitations.iter().rev().collect();
         invitations.sort_by_key(|invited| invited.state != "open");
         report.section("Invitations", shortened(invitations.into_iter().map(invited).collect()));
+        report.section("Plain names under which writes go to a partner", outgoing(&status.outgoing_names, flags));
         if is_idle {
             report.0 += "\nNothing waits for approval.\n";
         }
@@ -166,6 +167,21 @@ fn links(all: &[Link], flags: &str) -> Vec<String> {
             members.len() - away.len(),
             members.len()
         ));
+    }
+    lines
+}
+
+fn outgoing(names: &[OutgoingName], flags: &str) -> Vec<String> {
+    let line = |OutgoingName { name, topic, reason }: &OutgoingName| {
+        format!("{name}: {topic}, {}", if reason == "core" { "of the core" } else { "as before the upgrade" })
+    };
+    let mut lines: Vec<_> = names.iter().take(LINES_MAX).map(line).collect();
+    if names.len() > LINES_MAX {
+        lines.push(format!("and {} more: --json lists them", names.len() - LINES_MAX));
+    }
+    if !names.is_empty() {
+        lines.push(format!("  to confirm one: waybill access name{flags} OWNER.NAME NAME"));
+        lines.push(format!("  to keep its writes at home: waybill access reserve{flags} NAME"));
     }
     lines
 }

@@ -83,6 +83,7 @@ pub struct NodeConfig {
     default_readers: Vec<OrgId>,
     default_ordering: Ordering,
     plain_names: PlainNames,
+    inviter: Option<OrgId>,
     permissions: Permissions,
     connections_max: usize,
     queued_requests_bytes_max: usize,
@@ -146,7 +147,13 @@ impl NodeConfig {
         let auto_create_topics = values.read("auto.create.topics.enable", "true", flag);
         let default_readers = values.read("default.readers", "", organisations);
         let default_ordering = values.read("default.ordering", "network", |text| text.parse().map_err(str::to_owned));
-        let plain_names = values.read("plain.names.of.partners", "*", |text| match text {
+        let inviter = values.read("invited.by", "", |text| match text {
+            "" => Ok(None),
+            text => OrgId::new(text).map(Some).map_err(|error| error.to_string()),
+        });
+        let has_plain_names = values.is_given("plain.names.of.partners");
+        let plain_names = values.read("plain.names.of.partners", "", |text| match text {
+            _ if !has_plain_names => Ok(PlainNames::Unset),
             "*" => Ok(PlainNames::All),
             text => organisations(text).map(PlainNames::Of),
         });
@@ -190,6 +197,7 @@ impl NodeConfig {
                 default_readers: default_readers?,
                 default_ordering: default_ordering?,
                 plain_names: plain_names?,
+                inviter: inviter?,
                 permissions: Permissions {
                     super_users: super_users?,
                     anyone_shares: false,
@@ -318,6 +326,7 @@ impl NodeConfig {
             default_readers: self.default_readers.clone(),
             default_ordering: self.default_ordering,
             plain_names: self.plain_names.clone(),
+            inviter: self.inviter.clone(),
             permissions: self.permissions.clone(),
             logins: self.logins.clone(),
             connections_max: self.connections_max,

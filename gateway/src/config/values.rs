@@ -203,6 +203,11 @@ impl Values {
         parsed.map_err(|what| self.mistakes.push(mistake(what))).ok()
     }
 
+    /// Whether the file or the environment has a setting, whatever its value.
+    pub(super) fn is_given(&self, name: &str) -> bool {
+        self.given.contains_key(name) || (self.environment)(&variables::of(name)).is_some()
+    }
+
     /// The configuration file.
     pub(super) fn file(&self) -> &Path {
         &self.origins.file

@@ -41,6 +41,7 @@ use waybill_consensus::wall_ms;
 use waybill_groups::group;
 use waybill_ledger::contract::Ordering;
 use waybill_ledger::identity::Directory;
+use waybill_node::names::PlainNames;
 use waybill_s3::{ANONYMOUS_KEY, S3Listener};
 use waybill_schemas::SchemaListener;
 use waybill_tasks::Tasks;
@@ -526,6 +527,7 @@ async fn start_node(
         cleaner_backoff: CHECK_INTERVAL,
         permissions: Permissions { anyone_shares: true, ..Permissions::default() },
         default_readers: traders.filter_map(|(name, _)| OrgId::new(name).ok()).collect(),
+        plain_names: PlainNames::All,
         groups: shared.groups,
         audit: audit::Settings { level: shared.audit_level, ..audit::Settings::default() },
         events: events::Settings { webhooks: Vec::from_iter(webhook), ..events::Settings::default() },

@@ -16,7 +16,7 @@ use waybill_consensus::wall_ms;
 use waybill_ledger::address::{split_address, to_dial};
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::invitation::{
-    ALPN, Answer, Application, Code, Greeting, Hello, Invitation, Session, Welcome, Words,
+    ALPN, Answer, Application, Code, Greeting, Hello, Invitation, Pin, Session, Welcome, Words,
 };
 use waybill_ledger::proposal;
 use waybill_node::health::CLOCK_OFFSET_MS_MAX;
@@ -247,7 +247,12 @@ impl Guest {
         let _lock = NodeDir::lock_known();
         let ports = Listening { address, ..self.listening.clone() }.choose()?;
         let ports = Ports { uses_proxy: has_proxy && node.is_reachable(), ..ports };
-        self.dir.finish(&agreement, &ports)?;
+        let roster = agreement.roster();
+        let network = agreement.genesis.network_id();
+        let inviter = roster.members().iter().find(|member| Pin::new(network, &member.key) == self.code.pin);
+        // The core is accepted anyway.
+        let inviter = inviter.map(|member| &member.org).filter(|inviter| **inviter != org && !roster.is_core(inviter));
+        self.dir.finish(&agreement, &ports, inviter)?;
         Ok(Joined { agreement, node, ports })
     }
 

@@ -186,11 +186,11 @@ impl NodeDir {
     }
 
     /// Writes the genesis and the configuration, and remembers the directory for commands that are not given one.
-    pub fn finish(&self, agreement: &Agreement, ports: &Ports) -> Result<(), SetupError> {
+    pub fn finish(&self, agreement: &Agreement, ports: &Ports, inviter: Option<&OrgId>) -> Result<(), SetupError> {
         self.check_genesis(agreement)?;
         agreement.save(&self.genesis())?;
         let path = self.config();
-        files::replace(&path, configuration(ports).as_bytes(), Readers::All)
+        files::replace(&path, configuration(ports, inviter).as_bytes(), Readers::All)
             .map_err(|source| CredentialsError::File { path, source })?;
         self.remember();
         Ok(())
@@ -233,7 +233,9 @@ pub fn key_command() -> Option<String> {
     std::env::var(key_file::VARIABLE).ok().map(|line| line.trim().to_owned())
 }
 
-fn configuration(Ports { peer, kafka, http, uses_proxy }: &Ports) -> String {
+fn configuration(Ports { peer, kafka, http, uses_proxy }: &Ports, inviter: Option<&OrgId>) -> String {
+    let inviter =
+        inviter.map_or_else(String::new, |org| format!("\n# What it shares is accepted.\ninvited.by = \"{org}\"\n"));
     let peer = match peer {
         Some(peer) => {
             format!("# Where other nodes connect. The node's address must lead here.\npeer.listener = \"{peer}\"")
@@ -268,6 +270,6 @@ super.users = "User:ANONYMOUS"
 # While the organisation's root is here, the node signs for those whom you invite.
 root.dir = "root"
 follow.genesis = true
-{key_command}"#
+{inviter}{key_command}"#
     )
 }

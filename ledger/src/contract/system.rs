@@ -135,6 +135,8 @@ struct History {
     joined_ms: BTreeMap<OrgId, u64>,
     /// The last block that began an epoch, and the rules under which it was executed.
     reconfigured: Option<(Height, Rules)>,
+    /// The topics when the last epoch before rules 0.4 ended.
+    topics_at_upgrade: Option<Arc<Topics>>,
 }
 
 impl SystemState {
@@ -191,6 +193,11 @@ impl SystemState {
     /// When an organisation first joined, in milliseconds since 1970. `None` for a founder, and unless the state was replayed.
     pub fn joined_ms(&self, org: &OrgId) -> Option<u64> {
         self.history.joined_ms.get(org).copied()
+    }
+
+    /// A topic as it was when rules 0.4 came into force. As it is now, unless that switch was replayed.
+    pub fn topic_at_upgrade(&self, id: TopicId) -> Option<&Arc<Topic>> {
+        self.history.topics_at_upgrade.as_ref().unwrap_or(&self.topics).by_id.get(&id).map(|living| &living.topic)
     }
 
     /// Switches to these rules from the next block on.
@@ -442,7 +449,11 @@ impl SystemState {
                 }
                 // New rules only start after this block, so a change that depends on them asks `rules_of`.
                 (Some(state), Some(_), Transaction::Reconfigure(next), Outcome::Reconfigured) => {
-                    Arc::make_mut(&mut state.history).reconfigured = Some((leaf.height, state.rules));
+                    let history = Arc::make_mut(&mut state.history);
+                    history.reconfigured = Some((leaf.height, state.rules));
+                    if !state.rules.know_acceptance() {
+                        history.topics_at_upgrade = Some(state.topics.clone());
+                    }
                     state.follow(wanted_rules(&next.left).map_or(state.rules, |wanted| wanted.max(state.rules)));
                 }
                 _ => {}

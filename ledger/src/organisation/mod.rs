@@ -32,7 +32,9 @@ pub use command::{
 pub use gateways::{AdvertisedListener, Coordination, Registration, SECRET_BYTES};
 pub use group_topics::{EarlyStart, FULL_NAME_BYTES_MAX, GROUP_TOPICS_MAX, GroupTopics, NoteTopics};
 pub use leaders::{Assignment, LeaderChange};
-pub use names::{AwaitName, AwaitedTopic, BindName, NAMES_MAX, NameChange, NameTarget, PartnerTopic};
+pub use names::{
+    AwaitName, AwaitedTopic, BindName, Binding, BoundBy, NAMES_MAX, NameChange, NameTarget, PartnerTopic, ReplaceName,
+};
 pub use quotas::{QUOTA_NAME_BYTES_MAX, QUOTAS_MAX, Quota, QuotaChange, QuotaEntity, QuotaKey};
 pub use restoring::{Inheritance, RestorePart};
 pub use state::Limits;
@@ -228,12 +230,17 @@ impl Organisation {
         self.state.read().quotas.iter().map(|(entity, key, limit)| (entity.clone(), key, limit)).collect()
     }
 
-    /// What a topic name refers to, if it is bound or awaited.
+    /// What a topic name refers to, if it is bound, reserved or awaited.
     pub fn meaning(&self, name: &str) -> Option<NameTarget> {
         self.state.read().names.meaning(name).cloned()
     }
 
-    /// All bound and awaited names, sorted.
+    /// Whether [`NameChange::Upgraded`] has been applied.
+    pub fn has_upgraded_names(&self) -> bool {
+        self.state.read().names.is_upgraded
+    }
+
+    /// All bound, reserved and awaited names, sorted.
     pub fn names(&self) -> Vec<(String, NameTarget)> {
         self.state.read().names.iter().map(|(name, meaning)| (name.clone(), meaning.clone())).collect()
     }

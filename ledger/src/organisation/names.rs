@@ -1,9 +1,9 @@
-//! The topic names that the organisation's clients use for anything other than its own topics.
+//! The topic names that the organisation's clients use for anything other than its existing topics.
 
 use super::command::{Answer, Refusal};
 use crate::contract::check_topic_name;
 use std::collections::{BTreeMap, BTreeSet};
-use waybill_types::codec::{Codec, DecodeError, Reader};
+use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
 use waybill_types::ids::{OrgId, TopicId};
 use waybill_types::{codec_enum, codec_struct};
 
@@ -13,15 +13,69 @@ pub const NAMES_MAX: usize = 100_000;
 /// What a name refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NameTarget {
-    /// Another organisation's topic.
+    /// A binding that was made before rules 0.4, or a reservation if it names the organisation itself.
     Partner(PartnerTopic),
     /// A topic that does not exist yet. A client has asked for it, and it appears as an empty topic.
     Awaited(AwaitedTopic),
+    /// Another organisation's topic. Needs rules 0.4.
+    Bound(Binding),
+    /// A future topic of the organisation itself, which may be awaited too. Needs rules 0.4.
+    Reserved(Option<AwaitedTopic>),
 }
-codec_enum!(NameTarget { 1 => Partner(it), 2 => Awaited(it) });
+codec_enum!(NameTarget { 1 => Partner(it), 2 => Awaited(it), 3 => Bound(it), 4 => Reserved(it) });
+
+impl NameTarget {
+    /// The topic that the name is bound to. Before rules 0.4, a reservation names one of the organisation's own.
+    pub fn topic(&self) -> Option<&PartnerTopic> {
+        match self {
+            NameTarget::Partner(topic) | NameTarget::Bound(Binding { topic, .. }) => Some(topic),
+            NameTarget::Awaited(_) | NameTarget::Reserved(_) => None,
+        }
+    }
+
+    /// The empty topic that clients see.
+    pub fn awaited(&self) -> Option<&AwaitedTopic> {
+        match self {
+            NameTarget::Awaited(awaited) | NameTarget::Reserved(Some(awaited)) => Some(awaited),
+            _ => None,
+        }
+    }
+
+    /// Whether the name is kept for a topic of the organisation whose ledger this is.
+    pub fn is_reserved_by(&self, own: &OrgId) -> bool {
+        matches!(self, NameTarget::Reserved(_)) || self.topic().is_some_and(|topic| topic.owner == *own)
+    }
+}
+
+/// See [`NameTarget::Bound`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Binding {
+    /// The topic.
+    pub topic: PartnerTopic,
+    /// Who bound the name.
+    pub by: BoundBy,
+    /// The topic's id at that time, and the id that clients see under this name until the topic is created anew.
+    pub shown_as: Option<(TopicId, TopicId)>,
+}
+codec_struct!(Binding { topic, by, shown_as });
+
+/// Who has bound a name, which decides whether it carries writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BoundBy {
+    /// The first client that used the topic.
+    Client,
+    /// The same, after clients had seen the name as an empty topic.
+    WaitingClient,
+    /// An operator.
+    Operator,
+    /// It was bound before rules 0.4, and the organisation could write when they came into force.
+    Upgrade,
+}
+codec_enum!(BoundBy { 1 => Client, 2 => WaitingClient, 3 => Operator, 4 => Upgrade });
 
 /// Another organisation's topic. It is identified by name, so a binding survives deleting and recreating the topic.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{owner}.{name}")]
 pub struct PartnerTopic {
     /// The topic's owner.
     pub owner: OrgId,
@@ -49,8 +103,24 @@ pub enum NameChange {
     Await(AwaitName),
     /// Frees the name.
     Free(String),
+    /// Gives the name another target, if it still has the expected one. Needs rules 0.4.
+    Replace(ReplaceName),
+    /// The names of earlier rules have been converted, which must not happen again. Needs rules 0.4.
+    Upgraded,
 }
-codec_enum!(NameChange { 1 => Bind(it), 2 => Await(it), 3 => Free(it) });
+codec_enum!(NameChange { 1 => Bind(it), 2 => Await(it), 3 => Free(it), 4 => Replace(it), 5 => Upgraded });
+
+/// See [`NameChange::Replace`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplaceName {
+    /// The name that clients use.
+    pub name: String,
+    /// The target that it must have.
+    pub was: Option<NameTarget>,
+    /// The one that it gets.
+    pub with: NameTarget,
+}
+codec_struct!(ReplaceName { name, was, with });
 
 /// See [`NameChange::Bind`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,10 +142,14 @@ pub struct AwaitName {
 }
 codec_struct!(AwaitName { name, topic });
 
-/// All bound and awaited names.
+/// Flag in the encoded number of names: see [`NameChange::Upgraded`].
+const UPGRADED: u32 = 0x8000_0000;
+
+/// All bound, reserved and awaited names.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Names {
     by_name: BTreeMap<String, NameTarget>,
+    pub is_upgraded: bool,
     /// Derived: the names of each partner's topic.
     of_partners: BTreeMap<PartnerTopic, BTreeSet<String>>,
 }
@@ -86,12 +160,19 @@ impl Names {
         let name = |change: &NameChange| match change {
             NameChange::Bind(BindName { name, .. })
             | NameChange::Await(AwaitName { name, .. })
+            | NameChange::Replace(ReplaceName { name, .. })
             | NameChange::Free(name) => check_topic_name(name).is_ok(),
+            NameChange::Upgraded => true,
         };
         if !changes.iter().all(name) {
             return Err(Refusal::InvalidName);
         }
-        let new = changes.iter().filter(|change| !matches!(change, NameChange::Free(_))).count();
+        let may_add = |change: &&NameChange| match change {
+            NameChange::Bind(_) | NameChange::Await(_) => true,
+            NameChange::Replace(replace) => !self.by_name.contains_key(&replace.name),
+            NameChange::Free(_) | NameChange::Upgraded => false,
+        };
+        let new = changes.iter().filter(may_add).count();
         if new > 0 && self.by_name.len() + new > NAMES_MAX {
             return Err(Refusal::TooManyNames);
         }
@@ -102,7 +183,7 @@ impl Names {
     fn change(&mut self, change: NameChange) -> bool {
         match change {
             NameChange::Bind(BindName { name, topic }) => {
-                if matches!(self.by_name.get(&name), Some(NameTarget::Partner(_))) {
+                if !matches!(self.by_name.get(&name), None | Some(NameTarget::Awaited(_))) {
                     return false;
                 }
                 self.insert(name, NameTarget::Partner(topic));
@@ -115,30 +196,41 @@ impl Names {
                 self.insert(name, NameTarget::Awaited(topic));
                 true
             }
-            NameChange::Free(name) => {
-                let freed = self.by_name.remove(&name);
-                if let Some(NameTarget::Partner(topic)) = &freed
-                    && let Some(names) = self.of_partners.get_mut(topic)
-                {
-                    names.remove(&name);
-                    if names.is_empty() {
-                        self.of_partners.remove(topic);
-                    }
+            NameChange::Free(name) => self.remove(&name),
+            NameChange::Replace(ReplaceName { name, was, with }) => {
+                if self.by_name.get(&name) != was.as_ref() {
+                    return false;
                 }
-                freed.is_some()
+                self.remove(&name);
+                self.insert(name, with);
+                true
             }
+            NameChange::Upgraded => !std::mem::replace(&mut self.is_upgraded, true),
         }
     }
 
+    fn remove(&mut self, name: &str) -> bool {
+        let freed = self.by_name.remove(name);
+        if let Some(topic) = freed.as_ref().and_then(NameTarget::topic)
+            && let Some(names) = self.of_partners.get_mut(topic)
+        {
+            names.remove(name);
+            if names.is_empty() {
+                self.of_partners.remove(topic);
+            }
+        }
+        freed.is_some()
+    }
+
     fn insert(&mut self, name: String, meaning: NameTarget) {
-        if let NameTarget::Partner(topic) = &meaning {
+        if let Some(topic) = meaning.topic() {
             self.of_partners.entry(topic.clone()).or_default().insert(name.clone());
         }
         self.by_name.insert(name, meaning);
     }
 
     pub fn is_empty(&self) -> bool {
-        self.by_name.is_empty()
+        self.by_name.is_empty() && !self.is_upgraded
     }
 
     pub fn meaning(&self, name: &str) -> Option<&NameTarget> {
@@ -157,11 +249,21 @@ impl Names {
 
 impl Codec for Names {
     fn encode(&self, out: &mut Vec<u8>) {
-        self.by_name.encode(out);
+        let mark = if self.is_upgraded { UPGRADED } else { 0 };
+        (self.by_name.len() as u32 | mark).encode(out);
+        for (name, target) in &self.by_name {
+            name.encode(out);
+            target.encode(out);
+        }
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let mut names = Names::default();
-        BTreeMap::decode(input)?.into_iter().for_each(|(name, meaning)| names.insert(name, meaning));
+        let count = u32::decode(input)?;
+        let entries: Vec<(String, NameTarget)> = decode_items(input, count & !UPGRADED, Codec::decode)?;
+        if !entries.is_sorted_by(|left, right| left.0 < right.0) {
+            return Err(DecodeError::Invalid("names are not in ascending order"));
+        }
+        let mut names = Names { is_upgraded: count & UPGRADED != 0, ..Names::default() };
+        entries.into_iter().for_each(|(name, meaning)| names.insert(name, meaning));
         Ok(names)
     }
 }
@@ -210,6 +312,30 @@ mod tests {
         assert_eq!(restored.snapshot(), organisation.snapshot());
         assert_eq!(restored.names_of(&topic), ["bestellungen"]);
         assert_eq!(alter(&organisation, vec![bind("a b", "acme")]), Answer::Refused(Refusal::InvalidName));
+    }
+
+    #[test]
+    fn a_replacement_needs_the_target_that_it_was_planned_from() {
+        let organisation = Organisation::new(1).unwrap();
+        let topic = PartnerTopic { owner: OrgId::new("acme").unwrap(), name: "b".into() };
+        let bound = NameTarget::Bound(Binding { topic: topic.clone(), by: BoundBy::Operator, shown_as: None });
+        let reserved = NameTarget::Reserved(None);
+        let replace = |was: Option<&NameTarget>, with: &NameTarget| {
+            NameChange::Replace(ReplaceName { name: "a".into(), was: was.cloned(), with: with.clone() })
+        };
+        let racing = vec![replace(None, &reserved), replace(None, &bound), bind("a", "acme")];
+        assert_eq!(alter(&organisation, racing), Answer::NamesAltered(1));
+        let changes = vec![replace(Some(&reserved), &bound), NameChange::Upgraded];
+        assert_eq!(
+            changes.to_bytes().as_ref(),
+            b"\0\0\0\x02\x04\0\0\0\x01a\x01\x04\0\x03\0\0\0\x04acme\0\0\0\x01b\x03\0\x05"
+        );
+        assert_eq!(alter(&organisation, changes), Answer::NamesAltered(2));
+
+        let restored = Organisation::new(1).unwrap();
+        restored.install(&organisation.snapshot()).unwrap();
+        assert!(restored.has_upgraded_names());
+        assert_eq!(restored.names_of(&topic), ["a"]);
     }
 
     #[test]

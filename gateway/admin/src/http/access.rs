@@ -8,7 +8,6 @@ use crate::reply::{JSON, Refused, Reply, TEXT, json, text, typed};
 use serde::Serialize;
 use std::fmt::Write;
 use waybill_ledger::audit::{self, PermissionQuery};
-use waybill_ledger::organisation::NameTarget;
 use waybill_ledger::receipt::utc;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry::forwarding;
@@ -46,6 +45,8 @@ struct Listed {
     requests: Vec<Request>,
     /// Partners' topics that this organisation's clients know by a name of their own.
     names: Vec<Name>,
+    /// The names and prefixes that are kept for topics of its own.
+    reserved: Vec<String>,
     /// This organisation's changes that are not in force everywhere.
     pending: Vec<Pending>,
 }
@@ -105,18 +106,16 @@ fn listed(ledgers: &Ledgers) -> Listed {
         purpose: made.purpose.clone(),
         declined: made.declined.clone(),
     });
-    let names = ledgers.organisation().names().into_iter().filter_map(|(name, meaning)| match meaning {
-        NameTarget::Partner(topic) if topic.owner != ledgers.org => {
-            Some(Name { name, topic: format!("{}.{}", topic.owner, topic.name) })
-        }
-        _ => None,
-    });
+    let (reserved, others): (Vec<_>, Vec<_>) =
+        ledgers.organisation().names().into_iter().partition(|(_, target)| target.is_reserved_by(&ledgers.org));
+    let names = others.into_iter().filter_map(|(name, target)| Some(Name { name, topic: target.topic()?.to_string() }));
     Listed {
         organisation: ledgers.org.to_string(),
         rules: Vec::new(),
         offers: offers.collect(),
         requests: requests.collect(),
         names: names.collect(),
+        reserved: reserved.into_iter().map(|(name, _)| name).collect(),
         pending: Vec::new(),
     }
 }
@@ -130,12 +129,13 @@ pub(super) async fn tell(call: Call) -> Reply {
     } else {
         // Local names are private to the organisation.
         listed.names.clear();
+        listed.reserved.clear();
     }
     if call.query().split('&').any(|part| part == "format=json") { json(&listed) } else { text(table(&listed)) }
 }
 
 fn table(listed: &Listed) -> String {
-    let Listed { organisation, rules, offers, requests, names, pending } = listed;
+    let Listed { organisation, rules, offers, requests, names, reserved, pending } = listed;
     let mut out = String::new();
     if offers.is_empty() {
         out += "nobody offers topics\n";
@@ -169,6 +169,9 @@ fn table(listed: &Listed) -> String {
     }
     for Name { name, topic } in names {
         let _ = writeln!(out, "{name:<32} {topic}");
+    }
+    if !reserved.is_empty() {
+        let _ = writeln!(out, "\nRESERVED NAMES\n{}", reserved.join("\n"));
     }
     if !pending.is_empty() {
         let _ = writeln!(out, "\n{:<24}  {:<14} {:<20} CHANGE", "PENDING SINCE (UTC)", "AT OUR NODES", "WAITS FOR");

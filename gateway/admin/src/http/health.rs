@@ -22,6 +22,10 @@ pub(super) async fn partners(call: Call) -> Reply {
 
 pub(super) async fn status(call: Call) -> Reply {
     let status = Status::of(&call.port.broker);
-    // Whom the organisation has invited, and what it is about to share, is private to it.
-    json(&if call.is_insider() { status } else { Status { invitations: Vec::new(), grants: Vec::new(), ..status } })
+    // Whom the organisation has invited, what it is about to share, and its names are private to it.
+    json(&if call.is_insider() {
+        status
+    } else {
+        Status { invitations: Vec::new(), grants: Vec::new(), outgoing_names: Vec::new(), ..status }
+    })
 }

@@ -1,5 +1,6 @@
-//! The rules for offers, requests and approvals between organisations, and for local names of partners' topics.
+//! The rules for offers, requests and approvals between organisations.
 
+use super::names;
 use super::{AccessError, Order, Told, with_fields};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -10,12 +11,11 @@ use waybill_broker::access::rules::{check_partner, replaced};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_broker::observe::detector::Signal;
-use waybill_ledger::organisation::{Answer, BindName, Command, NameChange, NameTarget, PartnerTopic};
+use waybill_ledger::organisation::PartnerTopic;
 use waybill_ledger::receipt::{parse_utc, utc};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::lookup;
 use waybill_node::names::{Naming, events_topic};
-use waybill_node::policy::INTERNAL;
 use waybill_node::policy::reachability::{NoPath, is_hidden};
 use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
@@ -108,7 +108,12 @@ pub enum AccessChange {
         /// Whether an earlier consent is taken back instead.
         withdraw: bool,
     },
-    /// Remove a name that is bound to a partner's topic.
+    /// Keep a name for a topic of our own.
+    Reserve {
+        /// The name that our clients use.
+        name: String,
+    },
+    /// Remove a name's binding or reservation.
     Free {
         /// The name that our clients use.
         name: String,
@@ -139,6 +144,7 @@ impl Order for AccessChange {
             Self::Approve { topics, .. } => ("access", "approve", topics),
             Self::Decline { topics, .. } => ("access", "decline", topics),
             Self::Consent { topic, .. } => ("access", "consent", topic),
+            Self::Reserve { name } => ("name", "reserve", name),
             Self::Free { name } => ("name", "free", name),
             Self::Name { name, .. } => ("name", "bind", name),
         };
@@ -166,8 +172,8 @@ struct Proposal {
 }
 
 /// Applies an operator's change, and describes the result.
-async fn change_access(names: &Naming, change: AccessChange) -> Result<String, AccessError> {
-    let ledgers = &names.ledgers;
+async fn change_access(naming: &Naming, change: AccessChange) -> Result<String, AccessError> {
+    let ledgers = &naming.ledgers;
     let proposal = match change {
         AccessChange::Grant { partner, topics, write, until } => {
             grant(ledgers, organisation(partner)?, own(ledgers, &topics), operation(write), until)?
@@ -192,9 +198,10 @@ async fn change_access(names: &Naming, change: AccessChange) -> Result<String, A
         AccessChange::Consent { owner, topic, withdraw } => {
             consent(ledgers, partners_topic(names, owner, topic)?, !withdraw)?
         }
-        AccessChange::Free { name } => return free_name(names, name).await,
+        AccessChange::Reserve { name } => return names::reserve(naming, name).await,
+        AccessChange::Free { name } => return names::free(naming, name).await,
         AccessChange::Name { owner, topic, name } => {
-            return give_name(ledgers, PartnerTopic { owner: organisation(owner)?, name: topic }, name).await;
+            return names::give(naming, PartnerTopic { owner: organisation(owner)?, name: topic }, name).await;
         }
     };
     order(ledgers, proposal).await
@@ -396,50 +403,6 @@ async fn order(ledgers: &Ledgers, Proposal { change, done, rejected }: Proposal)
     let shows = || (ledgers.consensus.global().system_version() > before).then_some(());
     ledgers.wait_for(deadline, shows).await.map_err(|_| AccessError::NotVisibleYet)?;
     Ok(done)
-}
-
-async fn free_name(names: &Naming, name: String) -> Result<String, AccessError> {
-    if names.ledgers.organisation().meaning(&name).is_none() {
-        return Err(AccessError::NameNotBound(name));
-    }
-    names.free_name(&name).await.map_err(|_| AccessError::OrganisationUnavailable)?;
-    Ok(format!("{name} is free"))
-}
-
-async fn give_name(ledgers: &Ledgers, topic: PartnerTopic, name: String) -> Result<String, AccessError> {
-    let (system, org) = (ledgers.system(), ledgers.org.clone());
-    if !system.rules().names_belong_to_organisations() {
-        return Err(AccessError::RulesTooOld);
-    }
-    if topic.owner == org {
-        return Err(AccessError::OwnTopic(topic));
-    }
-    let meant = name.split_once('.').and_then(|(owner, _)| OrgId::new(owner).ok());
-    if meant.is_some_and(|meant| system.roster().part(&meant).is_some())
-        || INTERNAL.contains(&name.as_str())
-        || name == events_topic::NAME
-    {
-        return Err(AccessError::NameReserved(name));
-    }
-    // Repeating it is no error: a consumer may have bound the name to the same topic already.
-    if let Some(NameTarget::Partner(bound)) = ledgers.organisation().meaning(&name)
-        && bound != topic
-    {
-        return Err(AccessError::NameBound { name, topic: bound });
-    }
-    if let Some(own) = system.colliding_topic(&org, &name) {
-        return Err(AccessError::NameCollides { topic: own.name.clone(), org });
-    }
-    if system.topic_of(&topic.owner, &topic.name).is_none_or(|known| known.parties().all(|party| *party != org)) {
-        return Err(AccessError::NotShared { topic, org });
-    }
-    let done = format!("clients find {}.{} as {name}", topic.owner, topic.name);
-    let changes = vec![NameChange::Free(name.clone()), NameChange::Bind(BindName { name, topic })];
-    match ledgers.write_organisation(Command::AlterNames(changes)).await {
-        Ok(Answer::NamesAltered(_)) => Ok(done),
-        Ok(Answer::Refused(refusal)) => Err(AccessError::NameRejected(refusal)),
-        _ => Err(AccessError::OrganisationUnavailable),
-    }
 }
 
 /// Our topics, with or without our name in front: `waybill access` shows them as `acme.orders`.

@@ -1,6 +1,6 @@
 //! Why a change of offers, requests or names was not made.
 
-use waybill_ledger::organisation::{PartnerTopic, Refusal};
+use waybill_ledger::organisation::PartnerTopic;
 use waybill_protocol::error::Failure;
 use waybill_types::access::TopicPattern;
 use waybill_types::{DecodeError, OrgId};
@@ -50,7 +50,7 @@ pub(crate) enum AccessError {
     #[error("{} does not have our consent for {}. If it has used one, only it can change the ordering back", .0.owner, .0.name)]
     NoConsent(PartnerTopic),
 
-    #[error("{0} is not bound to a partner's topic")]
+    #[error("{0} is not bound to a partner's topic, nor reserved")]
     NameNotBound(String),
     #[error("{} is {}'s own topic, and already has a name", .0.name, .0.owner)]
     OwnTopic(PartnerTopic),
@@ -64,10 +64,8 @@ pub(crate) enum AccessError {
     NoOwner(String),
     #[error("{} shares no topic {} with {org}", .topic.owner, .topic.name)]
     NotShared { topic: PartnerTopic, org: OrgId },
-    #[error("{0}")]
-    NameRejected(Refusal),
 
-    /// The system ledger did not take the change, or did not answer. After a timeout it may still take effect.
+    /// A ledger did not take the change, or did not answer. After a timeout it may still take effect.
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     NotOrdered(Failure),
     #[error("the change is ordered, but not yet visible on this node")]

@@ -9,6 +9,7 @@ mod error;
 mod holds;
 mod invitations;
 mod partners;
+mod names;
 
 pub use access::AccessChange;
 pub(crate) use access::{describe, verb};

@@ -32,9 +32,10 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use trail::Trail;
 use waybill_ledger::organisation::{AclOperation, NameTarget, ResourceKind};
+use waybill_node::acceptance;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::log_limiter::LogLimiter;
-use waybill_node::names::{NamedTopic, Names, Naming, UnresolvedName};
+use waybill_node::names::{NamedTopic, Names, Naming, QUOTED_MAX, UnresolvedName, Use};
 use waybill_node::policy::{self, NewTopic};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::TopicId;
@@ -45,9 +46,6 @@ pub const CLUSTER: &str = "kafka-cluster";
 
 /// The limit on cached names of topic ids. Above it the cache is cleared.
 const NAMES_BY_ID_MAX: usize = 100_000;
-
-/// Errors quote at most this many characters of a topic's name, since they may be repeated for each partition.
-const QUOTED_MAX: usize = 300;
 
 /// A resource that this client may use. Only a [`Session`] can create one.
 #[derive(Clone, Debug)]
@@ -160,14 +158,15 @@ impl Session {
     /// Whether the client may unbind a name whose partner topic is deleted or no longer shared.
     pub fn may_free(&self, name: &str) -> bool {
         let ledgers = &self.gate.ledgers;
-        matches!(ledgers.organisation().meaning(name), Some(NameTarget::Partner(bound)) if bound.owner != ledgers.org)
+        let target = ledgers.organisation().meaning(name);
+        target.as_ref().and_then(NameTarget::topic).is_some_and(|bound| bound.owner != ledgers.org)
             && self.names().find(name).is_err()
             && self.acls.may(AclOperation::Delete, ResourceKind::Topic, name)
     }
 
     /// Resolves a topic name, and checks that the client may perform `operation` on it.
     pub fn topic(&self, name: &str, operation: AclOperation) -> Result<Authorised<NamedTopic>, Failure> {
-        let found = self.names().find(name);
+        let found = self.names().find_for(name, Use::from(operation));
         let may = match &found {
             Ok(topic) => self.acls.may_use(operation, topic),
             Err(_) => self.acls.may(operation, ResourceKind::Topic, name),
@@ -177,15 +176,30 @@ impl Session {
         }
         match found {
             Ok(topic) => self.admit(topic, operation),
-            Err(UnresolvedName::Unknown) => {
-                Err(Failure::new(Refusal::UnknownTopicOrPartition, format!("there is no topic '{name:.QUOTED_MAX$}'")))
-            }
-            Err(UnresolvedName::Withdrawn(owner)) => {
-                let reason = format!("{owner} no longer shares topic '{name}'");
-                self.note_denial(operation, ResourceKind::Topic, name, &reason);
-                Err(Failure::new(Refusal::TopicDenied, reason))
+            Err(unresolved) => {
+                let failure = self.gate.naming.refuse(name, unresolved);
+                if failure.refusal == Refusal::TopicDenied {
+                    self.note_denial(
+                        operation,
+                        ResourceKind::Topic,
+                        name,
+                        failure.reason.as_deref().unwrap_or_default(),
+                    );
+                }
+                Err(failure)
             }
         }
+    }
+
+    /// Accepts the partner whose topic has this full name, if the ACLs let the client read or write it.
+    pub async fn accept_by_use(&self, name: &str) -> Result<(), Failure> {
+        let Some(topic) = self.names().unanswered(name) else { return Ok(()) };
+        let may =
+            |operation| [name, &topic.name].into_iter().any(|name| self.acls.may(operation, ResourceKind::Topic, name));
+        if self.may_see(ResourceKind::Topic, name) && (may(AclOperation::Read) || may(AclOperation::Write)) {
+            Box::pin(acceptance::on_use(&self.gate.naming, name)).await?;
+        }
+        Ok(())
     }
 
     /// Like `topic`, for a topic id.
@@ -221,17 +235,20 @@ impl Session {
             return self.topic(name, operation);
         }
         let remembered = &self.gate.names_by_id;
-        match remembered.get(&id).map(|name| self.topic(&name, operation)) {
-            Some(Ok(topic)) if topic.id().0 == id.into_bytes() => return Ok(topic),
-            Some(Err(failure))
-                if failure.refusal == Refusal::TopicDenied
-                    && self.gate.ledgers.system().topic(TopicId(id.into_bytes())).is_some() =>
-            {
-                return Err(failure);
+        let shown = TopicId(id.into_bytes());
+        if let Some(name) = remembered.get(&id) {
+            match self.topic(&name, operation) {
+                Ok(topic) if topic.id() == shown => return Ok(topic),
+                // The name may have come to mean another topic.
+                Err(failure) => match self.names().find(&name) {
+                    Ok(topic) if topic.id() != shown => {}
+                    Err(UnresolvedName::Unknown) => {}
+                    _ => return Err(failure),
+                },
+                Ok(_) => {}
             }
-            _ => {}
         }
-        let topic = self.names().find_by_id(TopicId(id.into_bytes())).ok_or(Refusal::UnknownTopicId)?;
+        let topic = self.names().find_by_shown_id(shown).ok_or(Refusal::UnknownTopicId)?;
         if remembered.len() >= NAMES_BY_ID_MAX {
             remembered.clear();
         }
@@ -272,8 +289,8 @@ impl Session {
             && *owner != self.gate.ledgers.org
             && self.gate.unwritable.due(name.clone(), Instant::now()).is_some()
         {
-            tracing::warn!(topic = %name, %owner, "a client may not write to a partner's topic: for one of your own, create it \
-                with `kafka-topics --create --topic {name}`, after `waybill access free {name}` if the name is taken");
+            tracing::warn!(topic = %name, %owner, "a client may not write to a partner's topic: for one of your own, run \
+                `waybill access reserve {name}`");
         }
         Err(failure)
     }
@@ -298,7 +315,7 @@ impl Session {
             AclOperation::Read if allows(PartnerOperation::Read) => Ok(()),
             AclOperation::Read => denied("read it"),
             AclOperation::Write if allows(PartnerOperation::Write) => Ok(()),
-            AclOperation::Write => denied("write to it: for a topic of your own, create one of that name"),
+            AclOperation::Write => denied("write to it: for a topic of your own, see `waybill access reserve`"),
             // Deleting a partner's topic only unbinds its name.
             AclOperation::Delete if topic.is_bound() => Ok(()),
             _ => denied("change it"),

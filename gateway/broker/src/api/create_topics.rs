@@ -98,6 +98,7 @@ pub(super) async fn create(
         replication_factor: topic.replication_factor,
         assigned: if chosen { Some(placement::assigned(&topics.ledgers, 0, assignments)?) } else { None },
         settings,
+        is_implicit: false,
     };
     let new = session.new_topic(new)?;
     let (id, partitions, settings) = if validate_only {

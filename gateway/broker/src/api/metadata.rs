@@ -5,7 +5,8 @@
 //! error, since clients would stop reading it too.
 //!
 //! If both the client and the node allow automatic creation, an unknown topic appears as an empty one. It is not
-//! created yet, because consumers and producers send the same request. The first Produce creates it.
+//! created yet, because consumers and producers send the same request. The first Produce creates it, unless it has a
+//! partner's full name.
 
 use crate::access::{Authorised, Session};
 use crate::api::together::once;
@@ -111,6 +112,7 @@ pub(super) async fn named(
     name: &str,
     may_create: bool,
 ) -> Result<Authorised<NamedTopic>, Failure> {
+    session.accept_by_use(name).await?;
     match session.topic(name, AclOperation::Describe) {
         Err(Failure { refusal: Refusal::UnknownTopicOrPartition, .. }) if may_create => {
             session.new_topic(NewTopic::named(name))?;

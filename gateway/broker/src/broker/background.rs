@@ -37,6 +37,14 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.restarting("ordering", ledgers.clone(), waybill_node::policy::ordering::follow);
     tasks.restarting("schema-topics", ledgers.clone(), waybill_node::policy::schema_topics::follow);
     tasks.restarting("forwarding", ledgers.clone(), waybill_node::registry::forwarding::follow);
+    tasks.restarting("names", broker.clone(), |it| async move {
+        it.health.serves_reads().await;
+        waybill_node::names::upkeep::follow(it.naming.clone()).await
+    });
+    tasks.restarting("acceptance", broker.clone(), |it| async move {
+        it.health.serves_reads().await;
+        waybill_node::acceptance::follow(&it.naming, &it.invitations, it.settings.inviter.as_ref()).await
+    });
     tasks.restarting("access-keys", broker.access_keys.clone(), |keys| keys.follow());
     tasks.restarting("audit-log", broker.audit.clone(), |audit| audit.follow());
     tasks.restarting_job("provider-keys", broker.logins.clone(), |logins| logins.follow());

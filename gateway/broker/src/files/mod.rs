@@ -60,7 +60,8 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use waybill_ledger::contract::CONTENT;
 use waybill_ledger::organisation::AclOperation;
-use waybill_node::names::NamedTopic;
+use waybill_node::acceptance;
+use waybill_node::names::{NamedTopic, UnresolvedName, Use};
 use waybill_node::policy::{NewTopic, settings};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::TopicId;
@@ -86,7 +87,9 @@ impl Files {
 
     /// A topic as a user may use it or, without a session, as the organisation may. Each operation is authorised by itself.
     pub async fn open(self: &Arc<Self>, session: Option<&Session>, name: &str) -> Result<FileTopic, FileError> {
-        let (topic, named) = (self.look_at(session, name).await?, self.find(session, name, AclOperation::Describe)?);
+        self.accept_by_use(session, name).await?;
+        let topic = self.look_at(session, name).await?;
+        let named = self.find(session, name, AclOperation::Describe)?;
         self.topics.naming.bind_names(std::iter::once(&named)).await;
         Ok(topic)
     }
@@ -114,6 +117,27 @@ impl Files {
         Ok(FileTopic::new(self.clone(), log, session.cloned(), name))
     }
 
+    /// Makes sure that a name can be written to, and returns whether that has created a topic with these further settings.
+    pub async fn prepare_writing(
+        &self,
+        session: Option<&Session>,
+        name: &str,
+        settings: &[(String, String)],
+    ) -> Result<bool, FileError> {
+        self.accept_by_use(session, name).await?;
+        match self.find(session, name, AclOperation::Write) {
+            Err(FileError::NoTopic(_)) => self.create(session, name, settings).await,
+            found => found.map(|_| false),
+        }
+    }
+
+    async fn accept_by_use(&self, session: Option<&Session>, name: &str) -> Result<(), Failure> {
+        match session {
+            Some(session) => session.accept_by_use(name).await,
+            None => Box::pin(acceptance::on_use(&self.topics.naming, name)).await,
+        }
+    }
+
     /// Creates a topic of files with these further settings. False if a topic has the name already.
     pub async fn create(
         &self,
@@ -124,6 +148,9 @@ impl Files {
         let given = given.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
         let settings = settings::check(given.chain([(CONTENT, Some("files"))]), self.exchange.ledgers.system().rules());
         let new = NewTopic { settings: settings.map_err(FileError::Invalid)?, ..NewTopic::named(name) };
+        if self.topics.naming.names().check_free(name, Use::Write).is_err() {
+            return self.find(session, name, AclOperation::Describe).map(|_| false);
+        }
         let created = match session {
             Some(session) => Box::pin(self.topics.create_for(session, &*session.new_topic(new)?, TIMEOUT)).await,
             None => Box::pin(self.topics.create(&new, TIMEOUT)).await,
@@ -152,12 +179,24 @@ impl Files {
     }
 
     fn find(&self, session: Option<&Session>, name: &str, operation: AclOperation) -> Result<NamedTopic, FileError> {
-        let found = match session.map(|session| session.topic(name, operation)) {
-            Some(Err(Failure { refusal: Refusal::UnknownTopicOrPartition, .. })) => None,
-            Some(authorised) => Some(NamedTopic::clone(&*authorised?)),
-            None => self.topics.naming.names().find(name).ok(),
+        let naming = &self.topics.naming;
+        let found = match session {
+            Some(session) => session.topic(name, operation).map(|named| NamedTopic::clone(&named)),
+            None => naming.names().find_for(name, operation.into()).map_err(|unresolved| match unresolved {
+                // A sink waits for the topic without an alert.
+                UnresolvedName::Withdrawn(_) | UnresolvedName::Declined(_) if operation != AclOperation::Write => {
+                    Refusal::UnknownTopicOrPartition.into()
+                }
+                unresolved => naming.refuse(name, unresolved),
+            }),
         };
-        found.filter(|named| !named.is_awaited()).ok_or_else(|| FileError::NoTopic(name.to_owned()))
+        match found {
+            Ok(named) if !named.is_awaited() => Ok(named),
+            Ok(_) | Err(Failure { refusal: Refusal::UnknownTopicOrPartition, .. }) => {
+                Err(FileError::NoTopic(name.to_owned()))
+            }
+            Err(failure) => Err(failure.into()),
+        }
     }
 
     fn log(self: &Arc<Self>, id: TopicId) -> Arc<Log> {

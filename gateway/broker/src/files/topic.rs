@@ -178,8 +178,9 @@ impl FileTopic {
             PartnerOperation::Read => (AclOperation::Read, "read"),
             PartnerOperation::Write => (AclOperation::Write, "write to"),
         };
+        // The node checks partners' files without a name for their topic.
         let named =
-            self.session.as_deref().map(|session| self.files.find(Some(session), &self.name, acl)).transpose()?;
+            (!self.name.is_empty()).then(|| self.files.find(self.session.as_deref(), &self.name, acl)).transpose()?;
         if named.is_some_and(|named| named.topic.id != self.ledger().topic) || self.is_closed() {
             return Err(FileError::NoTopic(self.name.to_string()));
         }

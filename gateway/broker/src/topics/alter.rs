@@ -58,12 +58,13 @@ impl Topics {
 
     async fn remove(&self, topic: &NamedTopic, timeout: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
-        if topic.is_awaited() || topic.is_bound() {
+        if topic.is_awaited() {
+            return self.naming.end_awaiting(&topic.name).await;
+        }
+        if topic.is_bound() {
             // Consumers that still read the topic bind the name again.
             return Ok(self.naming.free_name(&topic.name).await?);
         }
-        // An interrupted creation may have left the name awaited.
-        self.naming.free_name(&topic.name).await?;
         self.naming.keep_name(&topic.name).await?;
         let topic = &topic.topic;
         match registry::order(&self.ledgers, SystemChange::DeleteTopic(topic.id), deadline).await? {

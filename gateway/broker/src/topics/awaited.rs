@@ -4,7 +4,7 @@ use super::Topics;
 use crate::access::{Authorised, Session};
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::organisation::{AclOperation, Answer, AwaitName, AwaitedTopic, Command, NameChange};
+use waybill_ledger::organisation::{AclOperation, AwaitedTopic};
 use waybill_node::names::NamedTopic;
 use waybill_node::policy::{NewTopic, random_id};
 use waybill_protocol::error::{Failure, Refusal};
@@ -27,19 +27,18 @@ impl Topics {
         session.topic(&topic.name, operation)
     }
 
-    /// Marks a name as awaited, so that it appears as an empty topic.
-    pub async fn await_topic(&self, name: &str, timeout: Duration) -> Result<(), Failure> {
+    /// Marks a name as awaited, so that it appears as an empty topic. False if the organisation's ledger has another use for it.
+    pub(super) async fn await_topic(&self, name: &str, timeout: Duration) -> Result<bool, Failure> {
         self.check_new_name(name)?;
         let deadline = Instant::now() + timeout;
-        let topic = AwaitedTopic { id: random_id()?, partitions: self.settings.default_partitions as u32 };
-        let change = NameChange::Await(AwaitName { name: name.to_owned(), topic });
-        match self.ledgers.write_organisation(Command::AlterNames(vec![change])).await? {
-            Answer::NamesAltered(_) => {}
-            Answer::Refused(refusal) => return Err(Failure::new(Refusal::InvalidTopic, refusal)),
-            _ => return Err(Refusal::Internal.into()),
-        }
+        // A partner's topic may have fewer than our default, and some clients do not cope with partitions that vanish.
+        let partitions =
+            if self.naming.names().is_full_name(name) { 1 } else { self.settings.default_partitions as u32 };
+        let topic = AwaitedTopic { id: random_id()?, partitions };
+        let Some(change) = self.naming.names().begin_awaiting(name, topic) else { return Ok(false) };
+        self.naming.alter(vec![change]).await?;
         // A topic that has taken the name meanwhile may not have reached this node.
-        Ok(self.ledgers.wait_for(deadline, || self.naming.names().find(name).ok().map(drop)).await?)
+        Ok(self.ledgers.wait_for(deadline, || self.naming.names().find(name).ok().map(|_| true)).await?)
     }
 
     /// Creates an awaited topic as the organisation's own, with the id that clients already know.

@@ -8,10 +8,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::contract::{DEFAULT_ORDERING, Ordering, Topic, described_by, has_files};
 use waybill_ledger::organisation::NameTarget;
-use waybill_node::names::events_topic;
+use waybill_node::names::{Use, events_topic, is_own_state};
 use waybill_node::policy::placement::{Placer, check_ordering, orderer_of};
 use waybill_node::policy::reachability;
-use waybill_node::policy::{INTERNAL, NewTopic, PARTITIONS_MAX, check_name, is_own_state, random_id, settings};
+use waybill_node::policy::{INTERNAL, NewTopic, PARTITIONS_MAX, check_name, random_id, settings};
 use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPattern};
@@ -30,6 +30,10 @@ impl Topics {
     /// Without the system ledger, a topic that may be private begins so. The second value then has the readers that it lacks.
     fn plan_with(&self, new: &NewTopic, reaches_system: bool) -> Result<(CreateTopic, Option<Vec<OrgId>>), Failure> {
         self.check_new_name(&new.name)?;
+        let is_state = is_own_state(&new.name, &new.settings);
+        self.naming
+            .names()
+            .check_free(&new.name, if new.is_implicit { Use::Write } else { Use::Create { is_state } })?;
         self.check_conditions(&new.settings)?;
         self.check_schemas(None, &new.settings)?;
         let chosen = new.assigned.as_ref().map(|assigned| i32::try_from(assigned.len()).unwrap_or(i32::MAX));
@@ -45,13 +49,12 @@ impl Topics {
         if partitions > 1 && has_files(&new.settings) {
             return Err(super::one_partition());
         }
-        let id = match self.ledgers.organisation().meaning(&new.name) {
+        let id = match self.ledgers.organisation().meaning(&new.name).as_ref().and_then(NameTarget::awaited) {
             // Clients know it by this id already, and their groups may have committed.
-            Some(NameTarget::Awaited(awaited)) => awaited.id,
-            _ => random_id()?,
+            Some(awaited) => awaited.id,
+            None => random_id()?,
         };
-        let mut readers: Vec<OrgId> =
-            if is_own_state(&new.name, &new.settings) { Vec::new() } else { self.default_readers(&new.name).collect() };
+        let mut readers: Vec<OrgId> = if is_state { Vec::new() } else { self.default_readers(&new.name).collect() };
         let system = self.ledgers.system();
         let mut settings = settings::stored(&[], new.settings.clone(), self.copy_rule.is_in_force());
         // An assignment to other organisations' nodes says more than our default does.
@@ -120,7 +123,7 @@ impl Topics {
         can_pull.cloned()
     }
 
-    /// Checks whether this organisation can have a topic of this name.
+    /// Checks that a name is valid, and collides with no topic of ours.
     pub fn check_new_name(&self, name: &str) -> Result<(), Failure> {
         check_name(name)?;
         if !self.ledgers.trades {
@@ -151,16 +154,6 @@ impl Topics {
         if let Some(own) = system.colliding_topic(&self.ledgers.org, name) {
             return Err(collides(own));
         }
-        // A partner's topic that is deleted or no longer shared does not block the name.
-        if let Some(NameTarget::Partner(bound)) = self.ledgers.organisation().meaning(name)
-            && self.naming.names().find(name).is_ok()
-        {
-            let reason = format!(
-                "'{name}' stands for topic '{}' of {}: `waybill access free {name}` frees the name, once its consumers have stopped",
-                bound.name, bound.owner
-            );
-            return Err(Failure::new(Refusal::TopicExists, reason));
-        }
         if system.rules().names_belong_to_organisations() {
             return Ok(());
         }
@@ -177,7 +170,10 @@ impl Topics {
         let (id, outcome) = loop {
             let (planned, later_readers) = self.plan_with(new, registry::reaches_system(&self.ledgers))?;
             let id = planned.id;
-            let awaited = matches!(self.ledgers.organisation().meaning(&new.name), Some(NameTarget::Awaited(_)));
+            let awaited = self.ledgers.organisation().meaning(&new.name).is_some_and(|it| it.awaited().is_some());
+            if awaited && new.is_implicit {
+                self.naming.report_hiding(&new.name);
+            }
             let outcome = match later_readers {
                 Some(readers) => self.create_at_home(planned, readers).await?,
                 None => registry::order(&self.ledgers, SystemChange::CreateTopic(planned), deadline).await?,
@@ -186,7 +182,7 @@ impl Topics {
                 // Another organisation may have used the id. Retry with a fresh one: if that fails too, the cause is
                 // something else.
                 Outcome::Rejected(Rejection::Invalid) if awaited && Instant::now() < deadline => {
-                    self.naming.free_name(&new.name).await?;
+                    self.naming.end_awaiting(&new.name).await?;
                     self.ledgers.organisation_loaded().await?;
                 }
                 // The network changed after we planned the topic.
@@ -235,15 +231,11 @@ impl Topics {
     /// own with the defaults.
     pub async fn ensure(&self, session: &Session, name: &str, timeout: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
-        if let Some(NameTarget::Partner(bound)) = self.ledgers.organisation().meaning(name)
-            && bound.owner != self.ledgers.org
-        {
-            // The partner's topic may be recreated or shared again.
-            return Err(Refusal::UnknownTopicOrPartition.into());
+        if self.ledgers.system().rules().names_belong_to_organisations() && self.await_topic(name, timeout).await? {
+            return Ok(());
         }
-        if self.ledgers.system().rules().names_belong_to_organisations() && !self.naming.is_own_name(name) {
-            return self.await_topic(name, timeout).await;
-        }
+        // A partner's topic may be shared, or created again.
+        self.naming.names().check_free(name, Use::Write)?;
         match self.create_for(session, &NewTopic::named(name), timeout).await {
             Err(Failure { refusal: Refusal::TopicExists, .. }) => {
                 // Ordered before ours, and perhaps not known here yet.

@@ -90,17 +90,11 @@ async fn run(status: &Arc<Status>, origin: &Arc<Origin>, jobs: &Tasks) -> Result
 
 /// Creates the topic if there is none, unless the name says that it is a partner's.
 async fn open(broker: &Broker, name: &str) -> Result<FileTopic, FileError> {
-    let is_qualified = name.split_once('.').is_some_and(|(owner, _)| {
-        broker.ledgers.consensus.roster().organisations().any(|org| org.as_str() == owner && *org != broker.ledgers.org)
-    });
-    let is_missing = async || matches!(broker.files.open(None, name).await, Err(FileError::NoTopic(_)));
-    if !is_qualified && is_missing().await {
-        // A node that has just started may not know of it yet.
+    if !broker.naming.names().find(name).is_ok_and(|found| found.has_ledgers() && !found.is_unbound()) {
+        // A node that has just started may not know yet what the name means.
         broker.health.serves_reads().await;
-        if is_missing().await {
-            broker.files.create(None, name, &[]).await?;
-        }
     }
+    broker.files.prepare_writing(None, name, &[]).await?;
     broker.files.open(None, name).await
 }
 

@@ -1,31 +1,45 @@
-//! Resolves topic names for this organisation's clients. A name means the first of these that exists:
+//! Resolves topic names for this organisation's clients.
 //!
-//! 1. the organisation's own topic of exactly that name, or its [events](events_topic);
-//! 2. the topic that its ledger has bound to that name;
-//! 3. for `acme.orders`, acme's topic `orders`, if it is shared with the organisation;
-//! 4. for `orders`, the topic of that name that a partner shares; if several do, the one that was shared first.
+//! The first use of a partner's topic binds its name, so that no partner can change the meaning later. A name that resolves to nothing
+//! can be *awaited*: a client has asked for it, and it appears as an empty topic.
 //!
-//! The first Fetch binds a name that resolves to a partner's topic, so that the partner cannot change its meaning
-//! later. A name that resolves to nothing can be *awaited*: a client has asked for it, and it appears as an empty topic
-//! until someone writes to it.
+//! | module | holds |
+//! |---|---|
+//! | `rules` | what a name means for one use: one pure function |
+//! | `facts` | what the ledgers say about a name |
+//! | this one | topics as clients know them: their names and ids |
+//! | `changes` | binding, reserving and awaiting names |
+//! | `naming` | names on a running node, and the errors that clients get |
+//! | [`upkeep`] | prefixes, the switch to rules 0.4, and what operators are told |
+//! | [`events_topic`] | the name of the organisation's events |
 
+mod changes;
 pub mod events_topic;
+mod facts;
 mod naming;
+mod rules;
+pub mod upkeep;
 
-pub use naming::Naming;
+pub(crate) use changes::reserve_granted;
+pub(crate) use naming::alter;
+pub use naming::{Naming, QUOTED_MAX};
+pub use rules::{Use, is_own_state};
 
+use facts::Found;
+use rules::{Meaning, Sharing, decide};
 use std::sync::Arc;
-use waybill_ledger::contract::{SystemState, Topic, described_by};
-use waybill_ledger::organisation::{AwaitedTopic, NameTarget, Organisation, PartnerTopic};
+use waybill_ledger::contract::{SystemState, Topic};
+use waybill_ledger::organisation::{AwaitedTopic, Binding, NameTarget, Organisation, PartnerTopic};
 use waybill_protocol::error::{Failure, Refusal};
-use waybill_types::access::PartnerOperation;
 use waybill_types::digest::Hasher;
 use waybill_types::transaction::CreateTopic;
 use waybill_types::{Codec, LedgerId, OrgId, TopicId};
 
-/// Which partners' topics clients can use by their plain names.
+/// Which partners' topics clients can use by their plain names: `plain.names.of.partners`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlainNames {
+    /// Clients read those of every accepted partner, and write to those of the core.
+    Unset,
     /// Those of every partner.
     All,
     /// Only those of these partners. Other partners' topics need the full name, such as `acme.orders`.
@@ -33,8 +47,14 @@ pub enum PlainNames {
 }
 
 impl PlainNames {
-    fn has(&self, org: &OrgId) -> bool {
+    fn shows(&self, org: &OrgId) -> bool {
+        *self == PlainNames::Unset || self.covers(org)
+    }
+
+    /// Whether the setting is given, and includes this partner.
+    pub fn covers(&self, org: &OrgId) -> bool {
         match self {
+            PlainNames::Unset => false,
             PlainNames::All => true,
             PlainNames::Of(partners) => partners.contains(org),
         }
@@ -67,14 +87,15 @@ pub struct NamedTopic {
     full_name: Option<String>,
     /// The topic. An awaited one is a placeholder that is on no ledger.
     pub topic: Arc<Topic>,
+    id: TopicId,
     by: By,
 }
 
 impl NamedTopic {
-    /// The id shown to clients. Java clients fail if a response has two names with one id, so only one name gets the
-    /// real id.
+    /// The id shown to clients. Each name has its own: Java clients fail if a response has two names with one id, and a write by id
+    /// must follow the rules of the name that its client used.
     pub fn id(&self) -> TopicId {
-        if self.name == self.known_as { self.topic.id } else { id_under(self.topic.id, &self.name) }
+        self.id
     }
 
     /// All its usual names, under which a group may have subscribed to it.
@@ -113,6 +134,11 @@ impl NamedTopic {
         self.by == By::Binding
     }
 
+    /// Whether it is a partner's, under a name that is not bound yet.
+    pub fn is_unbound(&self) -> bool {
+        self.by == By::Sharing
+    }
+
     /// The ledger of one of its partitions.
     pub fn ledger(&self, partition: i32) -> Result<LedgerId, Refusal> {
         self.has(partition)
@@ -140,6 +166,14 @@ pub enum UnresolvedName {
     Unknown,
     /// It is bound to a topic that this partner no longer shares.
     Withdrawn(OrgId),
+    /// We have declined this partner's topic.
+    Declined(OrgId),
+    /// A write must wait until this partner grants it.
+    NotGranted(OrgId),
+    /// It is a plain name of this topic that carries no writes.
+    NotForWrites(PartnerTopic),
+    /// It is one organisation's full name, and bound to this topic of another.
+    Suspended(PartnerTopic),
 }
 
 /// A snapshot for resolving names.
@@ -162,80 +196,111 @@ impl<'a> Names<'a> {
         Names { system, organisation, org, plain, now_ms }
     }
 
-    /// Resolves a name.
+    /// Resolves a name, for anything but a write.
     pub fn find(&self, name: &str) -> Result<NamedTopic, UnresolvedName> {
-        let (topic, by) = self.resolve(name)?;
-        let is_own = matches!(by, By::Owner | By::Awaiting | By::Events);
-        let known_as = if is_own { name.to_owned() } else { self.known_as(&topic) };
-        let full_name = (!is_own).then(|| qualified_name(&topic));
-        Ok(NamedTopic { name: name.to_owned(), known_as, full_name, topic, by })
+        self.find_for(name, Use::Describe)
     }
 
-    fn resolve(&self, name: &str) -> Result<(Arc<Topic>, By), UnresolvedName> {
-        // Clients get schemas only through the topic that these describe, whose ACLs then apply.
-        if let Some(own) = self.system.topic_of(self.org, name).filter(|own| described_by(&own.name).is_none()) {
-            return Ok((own.clone(), By::Owner));
+    /// Resolves a name for one use.
+    pub fn find_for(&self, name: &str, wanted: Use) -> Result<NamedTopic, UnresolvedName> {
+        let (topic, by) = self.resolve(name, wanted)?;
+        let name = name.to_owned();
+        if matches!(by, By::Owner | By::Awaiting | By::Events) {
+            return Ok(NamedTopic { known_as: name.clone(), name, full_name: None, id: topic.id, topic, by });
         }
-        if name == events_topic::NAME && self.system.rules().know_events() {
+        let known_as = self.known_as(&topic);
+        let id = self.shown_id(&topic, &name, &known_as);
+        Ok(NamedTopic { name, known_as, full_name: Some(qualified_name(&topic)), topic, id, by })
+    }
+
+    fn resolve(&self, name: &str, wanted: Use) -> Result<(Arc<Topic>, By), UnresolvedName> {
+        let Found { facts, target, topic, meant } = self.look_up(name, wanted);
+        if !facts.is_own && name == events_topic::NAME && self.system.rules().know_events() {
             let shape = AwaitedTopic { id: events_topic::ID, partitions: 1 };
             return Ok((Arc::new(awaited_topic(self.org, name, &shape)), By::Events));
         }
-        let meaning = self.organisation.meaning(name);
-        if let Some(NameTarget::Partner(bound)) = &meaning {
-            return match self.system.topic_of(&bound.owner, &bound.name) {
-                Some(topic) if self.is_shared(topic) => Ok((topic.clone(), By::Binding)),
-                Some(topic) => Err(UnresolvedName::Withdrawn(topic.owner.clone())),
-                // The topic may be created again.
-                None => Err(UnresolvedName::Unknown),
-            };
-        }
-        if let Some(topic) = self.qualified(name).or_else(|| self.first_shared(name)) {
-            return Ok((topic.clone(), By::Sharing));
-        }
-        match meaning {
-            Some(NameTarget::Awaited(awaited)) => Ok((Arc::new(awaited_topic(self.org, name, &awaited)), By::Awaiting)),
-            _ => Err(UnresolvedName::Unknown),
+        let is_bound = facts.bound_by.is_some();
+        match (decide(&facts, wanted), topic, meant) {
+            (Meaning::Own, Some(topic), _) => Ok((topic.clone(), By::Owner)),
+            (Meaning::Partner, Some(topic), _) => Ok((topic.clone(), if is_bound { By::Binding } else { By::Sharing })),
+            (Meaning::NotForWrites, Some(topic), _) => Err(UnresolvedName::NotForWrites(partner_topic(topic))),
+            (Meaning::Suspended, _, Some(bound)) => Err(UnresolvedName::Suspended(bound)),
+            (Meaning::Taken, _, Some(meant)) if facts.sharing == Sharing::Declined => {
+                Err(UnresolvedName::Declined(meant.owner))
+            }
+            (Meaning::Taken, _, Some(meant)) if is_bound && facts.sharing == Sharing::NotGranted => {
+                Err(UnresolvedName::Withdrawn(meant.owner))
+            }
+            (Meaning::Taken, _, Some(meant)) if !is_bound && wanted == Use::Write => {
+                Err(UnresolvedName::NotGranted(meant.owner))
+            }
+            _ => {
+                let awaited = target.as_ref().and_then(NameTarget::awaited).ok_or(UnresolvedName::Unknown)?;
+                Ok((Arc::new(awaited_topic(self.org, name, awaited)), By::Awaiting))
+            }
         }
     }
 
-    /// Whether a partner's topic is visible to our clients.
-    fn is_shared(&self, topic: &Topic) -> bool {
-        topic.id != events_topic::ID
-            && described_by(&topic.name).is_none()
-            && [PartnerOperation::Read, PartnerOperation::Write]
-                .into_iter()
-                .any(|operation| topic.allows(self.org, operation, self.now_ms))
+    /// Checks that a name is no partner's, so that this use may create a topic of ours under it.
+    pub fn check_free(&self, name: &str, wanted: Use) -> Result<(), Failure> {
+        let Found { facts, meant, .. } = self.look_up(name, wanted);
+        let reason = match (decide(&facts, wanted), meant) {
+            (Meaning::Own | Meaning::Free, _) => return Ok(()),
+            (_, Some(PartnerTopic { owner, name: theirs })) if facts.bound_by.is_some() => {
+                let command = if facts.is_full { "free" } else { "reserve" };
+                format!(
+                    "'{name}' stands for topic '{theirs}' of {owner}: `waybill access {command} {name}` ends that, once its clients have stopped"
+                )
+            }
+            (_, Some(PartnerTopic { owner, name: theirs })) => {
+                format!("'{name}' is the full name of {owner}'s topic '{theirs}'")
+            }
+            (_, None) => format!(
+                "a partner has granted us its topic '{name}': for one of your own, run `waybill access reserve {name}` first"
+            ),
+        };
+        Err(Failure::new(Refusal::TopicExists, reason))
     }
 
-    /// Resolves a full name such as `acme.orders`.
-    fn qualified(&self, name: &str) -> Option<&Arc<Topic>> {
-        let (owner, topic) = name.split_once('.')?;
-        let owner = OrgId::new(owner).ok().filter(|owner| owner != self.org)?;
-        self.system.topic_of(&owner, topic).filter(|topic| self.is_shared(topic))
+    /// Whether a name can only mean the topic of the organisation that it begins with.
+    pub fn is_full_name(&self, name: &str) -> bool {
+        self.look_up(name, Use::Describe).facts.is_full
     }
 
-    fn first_shared(&self, name: &str) -> Option<&Arc<Topic>> {
-        let partners = self.system.topics_named(name).filter(|topic| topic.owner != *self.org);
-        let mut shared = partners.filter(|topic| self.plain.has(&topic.owner) && self.is_shared(topic));
-        let first = shared.next()?;
-        // Fast path: two partners rarely share topics with the same name.
-        let Some(second) = shared.next() else { return Some(first) };
-        [first, second]
-            .into_iter()
-            .chain(shared)
-            .min_by_key(|topic| (self.system.shared_since(topic, self.org), topic.id))
+    /// The topic with this full name, if it is granted to us, and we have neither accepted nor declined it.
+    pub fn unanswered(&self, name: &str) -> Option<Arc<Topic>> {
+        let Found { facts, topic, .. } = self.look_up(name, Use::Describe);
+        let topic = topic
+            .filter(|_| facts.is_full && !facts.is_bound_to_third_party && facts.sharing == Sharing::Unaccepted)?;
+        self.system.response_to_topic(self.org, &topic.owner, &topic.name).is_none().then(|| topic.clone())
+    }
+
+    /// A name keeps the id that clients first saw. Otherwise only the plain name has the real one.
+    fn shown_id(&self, topic: &Topic, name: &str, known_as: &str) -> TopicId {
+        let is_upgraded = self.is_upgraded();
+        let kept = |name: &str| match self.organisation.meaning(name)? {
+            NameTarget::Bound(Binding { shown_as, .. }) => shown_as.filter(|ids| ids.0 == topic.id).map(|ids| ids.1),
+            other => other.awaited().filter(|_| is_upgraded).map(|awaited| awaited.id),
+        };
+        if let Some(id) = kept(name) {
+            return id;
+        }
+        // Under earlier rules the listed name has it, as at gateways that still run an earlier release.
+        let is_first = name == if is_upgraded { &topic.name } else { known_as };
+        let is_taken =
+            || self.organisation.names_of(&partner_topic(topic)).iter().any(|other| kept(other) == Some(topic.id));
+        if is_first && !is_taken() { topic.id } else { id_under(topic.id, name) }
     }
 
     /// The name under which a partner's topic is listed: the plain name if that resolves to it, else one that the
     /// organisation gave it, else the full name.
     fn known_as(&self, topic: &Topic) -> String {
-        let means_it = |name: &String| self.resolve(name).is_ok_and(|(found, _)| found.id == topic.id);
+        let means_it = |name: &String| self.resolve(name, Use::Describe).is_ok_and(|(found, _)| found.id == topic.id);
         if means_it(&topic.name) {
             return topic.name.clone();
         }
         let qualified = qualified_name(topic);
-        let partner = PartnerTopic { owner: topic.owner.clone(), name: topic.name.clone() };
-        let given = self.organisation.names_of(&partner).into_iter().filter(|name| *name != qualified);
+        let given = self.organisation.names_of(&partner_topic(topic)).into_iter().filter(|name| *name != qualified);
         given.into_iter().find(means_it).unwrap_or(qualified)
     }
 
@@ -253,10 +318,14 @@ impl<'a> Names<'a> {
         if let Some(named) = self.named(topic) {
             return named.name;
         }
-        let given = self.organisation.names_of(&PartnerTopic { owner: topic.owner.clone(), name: topic.name.clone() });
-        let plain = self.plain.has(&topic.owner) && self.organisation.meaning(&topic.name).is_none();
+        let given = self.organisation.names_of(&partner_topic(topic));
+        let is_accepted = self.system.response_to_topic(self.org, &topic.owner, &topic.name).is_some();
+        let plain = is_accepted && self.plain.shows(&topic.owner) && self.organisation.meaning(&topic.name).is_none();
         let mut former = plain.then(|| topic.name.clone()).into_iter().chain(given);
-        former.find(|name| self.resolve(name).is_err()).unwrap_or_else(|| qualified_name(topic))
+        let is_unused = |name: &String| {
+            self.split(name).is_none_or(|full| full.owner == topic.owner) && self.resolve(name, Use::Describe).is_err()
+        };
+        former.find(is_unused).unwrap_or_else(|| qualified_name(topic))
     }
 
     fn events(&self) -> Option<NamedTopic> {
@@ -268,7 +337,8 @@ impl<'a> Names<'a> {
         let known = self.system.topics().filter(|topic| topic.owner == *self.org || self.is_shared(topic));
         let known = known.filter_map(|topic| self.named(topic));
         let names = self.organisation.names().into_iter();
-        let awaited = names.filter(|(_, meaning)| matches!(meaning, NameTarget::Awaited(_)));
+        // MirrorMaker creates `ORG.x` only if it is not listed.
+        let awaited = names.filter(|(name, target)| target.awaited().is_some() && !self.is_full_name(name));
         let awaited = awaited.filter_map(|(name, _)| self.find(&name).ok().filter(NamedTopic::is_awaited));
         let events = self.organisation.events(|log| log.started_ms()).and_then(|_| self.events());
         known.chain(awaited).chain(events).collect()
@@ -279,14 +349,30 @@ impl<'a> Names<'a> {
         if id == events_topic::ID {
             return self.events();
         }
-        if let Some(topic) = self.system.topic(id) {
-            return self.named(topic);
+        match self.system.topic(id) {
+            Some(topic) => self.named(topic),
+            None => self.find_by_shown_id(id),
         }
-        // The id may belong to an alias, or to an awaited topic.
-        let names = self.organisation.names().into_iter().map(|(name, _)| name);
-        let qualified = self.system.topics().filter(|topic| self.is_shared(topic)).map(|topic| qualified_name(topic));
-        names.chain(qualified).filter_map(|name| self.find(&name).ok()).find(|found| found.id() == id)
     }
+
+    /// The topic under the name for which clients were given this id.
+    pub fn find_by_shown_id(&self, id: TopicId) -> Option<NamedTopic> {
+        let with_id = |name: &str| self.find(name).ok().filter(|found| found.id() == id);
+        let among_names_of = |topic: &Arc<Topic>| with_id(&topic.name).or_else(|| with_id(&qualified_name(topic)));
+        if id == events_topic::ID {
+            return self.events();
+        }
+        if let Some(topic) = self.system.topic(id) {
+            let given = || self.organisation.names_of(&partner_topic(topic));
+            return among_names_of(topic).or_else(|| given().iter().find_map(|name| with_id(name)));
+        }
+        let mut shared = self.system.topics().filter(|topic| topic.owner != *self.org && self.is_shared(topic));
+        self.organisation.names().iter().find_map(|(name, _)| with_id(name)).or_else(|| shared.find_map(among_names_of))
+    }
+}
+
+fn partner_topic(topic: &Topic) -> PartnerTopic {
+    PartnerTopic { owner: topic.owner.clone(), name: topic.name.clone() }
 }
 
 fn qualified_name(topic: &Topic) -> String {

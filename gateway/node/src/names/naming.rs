@@ -1,20 +1,25 @@
 //! The names of an organisation on a running node: snapshots of them, and their bindings on its ledger.
 
-use super::{By, NamedTopic, Names, PlainNames, events_topic};
+use super::rules::{Sharing, Use};
+use super::{NamedTopic, Names, PlainNames, UnresolvedName, events_topic, partner_topic};
 use crate::ledgers::Ledgers;
+use crate::log_limiter::LogLimiter;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::contract::described_by;
-use waybill_ledger::organisation::{Answer, BindName, Command, NameChange, NameTarget, PartnerTopic};
-use waybill_protocol::error::Refusal;
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::organisation::{Answer, Command, NameChange, PartnerTopic};
+use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::TopicId;
 
 /// How long a Fetch waits for its names to be bound. After that it continues, and the next Fetch tries again.
 const BINDING_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long binding is suspended after a failure.
 const BINDING_PAUSE: Duration = Duration::from_secs(10);
+/// Errors quote at most this many characters of a name, since they may be repeated for each partition.
+pub const QUOTED_MAX: usize = 300;
 
 /// What an organisation's clients call topics. Clones share their state.
 #[derive(Clone)]
@@ -24,18 +29,25 @@ pub struct Naming {
     plain: Arc<PlainNames>,
     /// After a failure, binding names of partners' topics is suspended until this time.
     unbound_until: Arc<Mutex<Option<Instant>>>,
+    /// Limits the reports of refused writes, by name.
+    refused: Arc<LogLimiter<String>>,
 }
 
 impl Naming {
     /// The names on these ledgers.
     pub fn new(ledgers: Ledgers, plain: PlainNames) -> Self {
-        Naming { ledgers, plain: Arc::new(plain), unbound_until: Arc::default() }
+        Naming { ledgers, plain: Arc::new(plain), unbound_until: Arc::default(), refused: Arc::default() }
     }
 
     /// A snapshot of what topic names mean to this organisation's clients.
     pub fn names(&self) -> Names<'_> {
         let clients = (&self.ledgers.org, &*self.plain);
         Names::new(self.ledgers.system(), self.ledgers.organisation(), clients, self.ledgers.now_ms())
+    }
+
+    /// The setting `plain.names.of.partners`.
+    pub fn plain_names(&self) -> &PlainNames {
+        &self.plain
     }
 
     /// What clients call a topic, or called it last. Its id if this node does not know it.
@@ -57,21 +69,13 @@ impl Naming {
     /// Binds the names of partners' topics that clients read. A name that cannot be bound now still resolves, but a
     /// partner could change its meaning.
     pub async fn bind_names(&self, topics: impl Iterator<Item = &NamedTopic>) {
-        let unbound = topics.filter(|topic| topic.by == By::Sharing).map(|topic| {
-            let partner = PartnerTopic { owner: topic.topic.owner.clone(), name: topic.topic.name.clone() };
-            NameChange::Bind(BindName { name: topic.name.clone(), topic: partner })
-        });
-        let changes: Vec<_> = unbound.collect();
-        let rules = self.ledgers.system().rules();
-        if changes.is_empty()
-            || !rules.names_belong_to_organisations()
-            || self.unbound_until.lock().is_some_and(|until| Instant::now() < until)
-        {
+        let unbound = topics.filter(|topic| topic.is_unbound());
+        let changes: Vec<_> = unbound.filter_map(|topic| self.names().bind_used(topic)).collect();
+        if changes.is_empty() || self.unbound_until.lock().is_some_and(|until| Instant::now() < until) {
             return;
         }
-        let bound = self.ledgers.write_organisation(Command::AlterNames(changes));
-        match tokio::time::timeout(BINDING_TIMEOUT, bound).await {
-            Ok(Ok(Answer::NamesAltered(_))) => {}
+        match tokio::time::timeout(BINDING_TIMEOUT, self.alter(changes)).await {
+            Ok(Ok(())) => {}
             other => {
                 tracing::warn!(answer = ?other, "names of partners' topics are not bound yet");
                 *self.unbound_until.lock() = Some(Instant::now() + BINDING_PAUSE);
@@ -79,30 +83,109 @@ impl Naming {
         }
     }
 
-    /// Whether a name is reserved for a topic of our own, even if that does not exist now.
-    pub fn is_own_name(&self, name: &str) -> bool {
-        let meaning = self.ledgers.organisation().meaning(name);
-        matches!(meaning, Some(NameTarget::Partner(PartnerTopic { owner, .. })) if owner == self.ledgers.org)
-    }
-
-    /// Reserves the name of a topic of ours before it is deleted. Otherwise the name could resolve to a partner's
-    /// topic, and consumers would continue there with their offsets from ours.
-    pub async fn keep_name(&self, name: &str) -> Result<(), Refusal> {
-        if self.names().first_shared(name).is_none() {
+    /// Reserves the name of a topic of ours before it is deleted. Otherwise its producers and consumers could go on at a partner's.
+    pub async fn keep_name(&self, name: &str) -> Result<(), Failure> {
+        if !self.ledgers.system().rules().names_belong_to_organisations() {
             return Ok(());
         }
-        let topic = PartnerTopic { owner: self.ledgers.org.clone(), name: name.to_owned() };
-        let change = NameChange::Bind(BindName { name: name.to_owned(), topic });
-        self.ledgers.write_organisation(Command::AlterNames(vec![change])).await?;
-        Ok(())
+        let changes = self.names().reserve(name);
+        self.alter(changes).await
     }
 
-    /// Removes a name's binding.
+    /// Takes away the empty topic under a name.
+    pub async fn end_awaiting(&self, name: &str) -> Result<(), Failure> {
+        let change = self.names().end_awaiting(name);
+        self.alter(Vec::from_iter(change)).await
+    }
+
+    /// Removes a name's binding or reservation.
     pub async fn free_name(&self, name: &str) -> Result<(), Refusal> {
-        if self.ledgers.organisation().meaning(name).is_none() {
-            return Ok(());
+        let change = self.ledgers.organisation().meaning(name).map(|_| NameChange::Free(name.to_owned()));
+        Ok(self.alter(Vec::from_iter(change)).await?)
+    }
+
+    /// Orders changes that [`Names`] has planned.
+    pub async fn alter(&self, changes: Vec<NameChange>) -> Result<(), Failure> {
+        alter(&self.ledgers, changes).await
+    }
+
+    /// The error for a client that has used a name. Operators are told of a refused write, since only they can mend it.
+    pub fn refuse(&self, name: &str, unresolved: UnresolvedName) -> Failure {
+        let (refusal, reason) = match unresolved {
+            UnresolvedName::Unknown => {
+                (Refusal::UnknownTopicOrPartition, format!("there is no topic '{name:.QUOTED_MAX$}'"))
+            }
+            // Producers retry this, and ask for the topic's partitions again.
+            UnresolvedName::NotGranted(owner) => {
+                (Refusal::NotLeader, format!("{owner} has not granted us writing to '{name:.QUOTED_MAX$}' yet"))
+            }
+            UnresolvedName::Withdrawn(owner) => {
+                (Refusal::TopicDenied, format!("{owner} no longer shares topic '{name}'"))
+            }
+            UnresolvedName::Declined(owner) => (
+                Refusal::TopicDenied,
+                format!("topic '{name}' is declined: `waybill partner accept {owner}` undoes that"),
+            ),
+            UnresolvedName::Suspended(bound) => {
+                let reason = format!(
+                    "'{name}' was bound to a topic of {}, whose full name is {bound}: `waybill access free {name}` frees the name",
+                    bound.owner
+                );
+                (Refusal::TopicDenied, reason)
+            }
+            UnresolvedName::NotForWrites(topic) => (Refusal::TopicDenied, self.report_refused_write(name, &topic)),
+        };
+        Failure::new(refusal, reason)
+    }
+
+    fn report_refused_write(&self, name: &str, topic: &PartnerTopic) -> String {
+        let owner = &topic.owner;
+        let to_partner = format!("write to {topic}");
+        let at_home = format!("run `waybill access reserve {name}`");
+        let reason = format!(
+            "'{name}' is a topic of {owner}. To send to {owner}, {to_partner}. For a topic of your own, {at_home}"
+        );
+        if self.refused.due(name.to_owned(), Instant::now()).is_some() {
+            tracing::warn!(topic = name, %owner, "a write is refused: {reason}");
+            let finding = self.names().finding(Check::NameRefused, name, topic);
+            self.ledgers.consensus.findings().raise(finding.with("to send it", to_partner).with("to keep it", at_home));
         }
-        self.ledgers.write_organisation(Command::AlterNames(vec![NameChange::Free(name.to_owned())])).await?;
-        Ok(())
+        reason
+    }
+
+    /// Tells operators if the topic that a write is about to create hides one to which a partner lets us write.
+    pub fn report_hiding(&self, name: &str) {
+        let names = self.names();
+        let found = names.look_up(name, Use::Write);
+        let is_writable = matches!(found.facts.sharing, Sharing::Shared { writes: true, .. });
+        if let Some(topic) = found.topic.filter(|_| is_writable && !found.facts.is_reserved) {
+            let topic = partner_topic(topic);
+            let remedy = format!("to send to {}, write to {topic}", topic.owner);
+            self.ledgers
+                .consensus
+                .findings()
+                .raise(names.finding(Check::NameHidden, name, &topic).with("remedy", remedy));
+        }
+    }
+}
+
+impl Names<'_> {
+    /// An alert about a name and a partner's topic.
+    pub(super) fn finding(&self, check: Check, name: &str, about: &PartnerTopic) -> Finding {
+        let topic = self.system.topic_of(&about.owner, &about.name).map(|topic| topic.id);
+        Finding { topic, ..Finding::failed(check, Subject::Partner(about.owner.clone())) }.with("name", name)
+    }
+}
+
+/// Orders changes of names on the organisation's ledger.
+pub(crate) async fn alter(ledgers: &Ledgers, changes: Vec<NameChange>) -> Result<(), Failure> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    match ledgers.write_organisation(Command::AlterNames(changes)).await {
+        Ok(Answer::NamesAltered(_)) => Ok(()),
+        Ok(Answer::Refused(refusal)) => Err(Failure::new(Refusal::InvalidTopic, refusal)),
+        Ok(_) => Err(Refusal::Internal.into()),
+        Err(refusal) => Err(Failure::new(refusal, "the organisation's ledger does not answer")),
     }
 }

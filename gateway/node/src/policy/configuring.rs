@@ -3,7 +3,7 @@
 //!
 //! Revocations take effect sooner, because gateways and connectors also check the system ledger.
 
-use crate::policy::is_own_state;
+use crate::names::is_own_state;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -29,10 +29,12 @@ pub struct NewTopic {
     pub assigned: Option<Vec<Vec<NodeId>>>,
     /// Kafka's topic settings, as [`settings::check`] has returned them.
     pub settings: Vec<(String, String)>,
+    /// Whether it is created because a client uses the name, and not because one asks for a new topic.
+    pub is_implicit: bool,
 }
 
 impl NewTopic {
-    /// With the defaults.
+    /// With the defaults, for a client that uses the name.
     pub fn named(name: &str) -> Self {
         NewTopic {
             name: name.to_string(),
@@ -40,6 +42,7 @@ impl NewTopic {
             replication_factor: -1,
             assigned: None,
             settings: Vec::new(),
+            is_implicit: true,
         }
     }
 }
@@ -58,11 +61,3 @@ pub fn random_id() -> Result<TopicId, Failure> {
 
 /// Kafka's internal topics, which clients cannot create.
 pub const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
-
-/// Whether a topic holds an application's internal state, which is never shared by default.
-pub fn is_own_state(name: &str, settings: &[(String, String)]) -> bool {
-    let compacted = |(key, value): &(String, String)| key == "cleanup.policy" && value.contains("compact");
-    // The suffixes of Kafka Streams' changelog, repartition and foreign-key join topics.
-    let of_streams = ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
-    name.starts_with('_') || settings.iter().any(compacted) || of_streams.iter().any(|end| name.ends_with(end))
-}

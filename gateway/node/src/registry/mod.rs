@@ -18,6 +18,7 @@ mod system;
 pub use system::reaches_system;
 
 use crate::ledgers::Ledgers;
+use crate::names;
 use tokio::time::Instant;
 use waybill_ledger::contract::home::{HomeAnswer, HomeCommand, HomeStep};
 use waybill_ledger::contract::{Ordering, SystemState, Topic, conditions};
@@ -78,10 +79,19 @@ pub async fn order_at_home(ledgers: &Ledgers, change: SystemChange) -> Result<Ou
 }
 
 async fn change_at_home(ledgers: &Ledgers, change: SystemChange) -> Result<HomeAnswer, Failure> {
-    match ledgers.system().check_at_home(&ledgers.org, ledgers.now_ms(), &change) {
-        Ok(()) => write(ledgers, HomeStep::Change(change)).await,
-        Err(rejection) => Ok(HomeAnswer::Decided(Outcome::Rejected(rejection))),
+    let system = ledgers.system();
+    if let Err(rejection) = system.check_at_home(&ledgers.org, ledgers.now_ms(), &change) {
+        return Ok(HomeAnswer::Decided(Outcome::Rejected(rejection)));
     }
+    // First, since the grant shows the name to every organisation.
+    if let SystemChange::AlterAccess(change) = &change
+        && system.rules().know_acceptance()
+    {
+        let early = change.added.iter().filter(|rule| system.topic_of(&ledgers.org, rule.topics.text()).is_none());
+        let reservations = names::reserve_granted(ledgers.organisation(), early);
+        names::alter(ledgers, reservations).await?;
+    }
+    write(ledgers, HomeStep::Change(change)).await
 }
 
 async fn write(ledgers: &Ledgers, step: HomeStep) -> Result<HomeAnswer, Failure> {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use waybill_broker::files::FileError;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::lookup;
+use waybill_node::names::Use;
 use waybill_node::policy::check_name;
 
 const DELETE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,12 +56,10 @@ pub async fn create(call: &Call, request: S3Request<CreateBucketInput>) -> S3Res
     }
 }
 
-/// A name stays taken when its owner stops sharing it. Otherwise uploads would succeed, and reach nobody.
+/// A partner's name is taken before and after its grant too. Otherwise uploads would succeed, and reach nobody.
 fn is_taken(call: &Call, name: &str) -> bool {
-    match call.session.names().find(name) {
-        Ok(found) => !found.is_awaited(),
-        Err(unresolved) => matches!(unresolved, waybill_node::names::UnresolvedName::Withdrawn(_)),
-    }
+    let names = call.session.names();
+    names.find(name).is_ok_and(|found| !found.is_awaited()) || names.check_free(name, Use::Write).is_err()
 }
 
 pub async fn head(call: &Call, request: S3Request<HeadBucketInput>) -> S3Result<HeadBucketOutput> {

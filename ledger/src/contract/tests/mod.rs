@@ -1,5 +1,6 @@
 //! The contracts' rules, as tables.
 
+mod acceptance;
 mod access;
 mod admissions;
 mod claims;

@@ -20,10 +20,8 @@ pub(in crate::remote) async fn prepare(
     call: Call,
     Prepare { topic, settings }: Prepare,
 ) -> Result<Prepared, FileError> {
-    let is_created = match call.files(&topic).await {
-        Err(FileError::NoTopic(_)) => call.broker.files.create(Some(&call.session), &topic, &settings).await?,
-        opened => opened.map(|_| false)?,
-    };
+    let is_created = call.broker.files.prepare_writing(Some(&call.session), &topic, &settings).await?;
+    call.files(&topic).await?;
     let named = call.session.topic(&topic, AclOperation::Write)?;
     let (actual, mut differing) = (&named.topic.policy.settings, Vec::new());
     for (name, value) in settings.into_iter().filter(|_| !is_created) {

@@ -91,6 +91,7 @@ fn new_topic(form: &Fields) -> Result<NewTopic, String> {
         partitions: form.optional("partitions")?.unwrap_or(-1),
         replication_factor: -1,
         assigned: None,
+        is_implicit: false,
         settings: settings.into_iter().map(|(name, value)| (name.trim().into(), value.trim().into())).collect(),
     })
 }

@@ -199,9 +199,13 @@ pub(super) async fn writable(
     name: &str,
     id: Uuid,
 ) -> Result<Authorised<NamedTopic>, Failure> {
-    let topic = session.topic_by_name_or_id(name, id, AclOperation::Write)?;
-    // Bind the name, so that later writes go to the same topic whatever partners share meanwhile.
-    topics.naming.bind_names(std::iter::once(&*topic)).await;
+    let mut topic = session.topic_by_name_or_id(name, id, AclOperation::Write)?;
+    if topic.is_unbound() {
+        // Later writes then go to the same topic, whatever partners share meanwhile.
+        topics.naming.bind_names(std::iter::once(&*topic)).await;
+        // Another of our gateways may have been first.
+        topic = session.topic_by_name_or_id(name, id, AclOperation::Write)?;
+    }
     topics.created(session, topic, AclOperation::Write).await
 }
 

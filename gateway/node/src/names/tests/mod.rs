@@ -1,18 +1,42 @@
-//! What names mean to acme's clients, with globex and initech as partners.
+//! What names mean to acme's clients, with globex and initech as partners in the core. The others can join as members.
+
+mod histories;
+mod writes;
 
 use super::*;
+use PartnerOperation::{Read, Write};
 use bytes::Bytes;
 use waybill_ledger::organisation::{AwaitName, BindName, Command, NameChange};
+use waybill_types::acceptance::{Respond, Response};
 use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPattern};
 use waybill_types::envelope::EnvelopeHeader;
-use waybill_types::network::{Founding, NodeEntry, OrgEntry, OrganisationNodes};
+use waybill_types::network::{Founding, NodeEntry, OrgEntry, OrganisationNodes, Role};
 use waybill_types::transaction::{Config, SystemChange};
-use waybill_types::{ClusterId, Digest, Leaf, LedgerId, Member, NodeId, Outcome, PublicKey, Rules, Transaction};
+use waybill_types::{ClusterId, Digest, Leaf, LedgerId, NodeId, Outcome, PublicKey, Rules, Transaction};
 
-const ORGANISATIONS: [&str; 3] = ["acme", "globex", "initech"];
+const ORGANISATIONS: [&str; 5] = ["acme", "globex", "initech", "hooli", "umbrella"];
 
 fn org(name: &str) -> OrgId {
     OrgId::new(name).unwrap()
+}
+
+fn part(name: &str) -> OrganisationNodes {
+    let key = PublicKey([0; 32]);
+    let id = NodeId(ORGANISATIONS.iter().position(|other| *other == name).unwrap() as u32 + 1);
+    OrganisationNodes {
+        org: OrgEntry { id: org(name), ca_certificate: Bytes::new(), root_key: key },
+        nodes: vec![NodeEntry { id, org: org(name), key, peer_address: String::new(), connector_address: None }],
+    }
+}
+
+fn rule(topics: &str, partner: &str, operation: PartnerOperation) -> PartnerRule {
+    PartnerRule {
+        topics: TopicPattern::from(topics),
+        partner: Some(org(partner)),
+        operation,
+        allow: true,
+        until_ms: None,
+    }
 }
 
 struct Network {
@@ -24,18 +48,8 @@ struct Network {
 
 impl Network {
     fn new() -> Self {
-        let key = PublicKey([0; 32]);
-        let members = (1..).zip(ORGANISATIONS).map(|(node, name)| Member { node: NodeId(node), org: org(name), key });
-        let parts = members.clone().map(|member| OrganisationNodes {
-            org: OrgEntry { id: member.org.clone(), ca_certificate: Bytes::new(), root_key: key },
-            nodes: vec![NodeEntry {
-                id: member.node,
-                org: member.org,
-                key,
-                peer_address: String::new(),
-                connector_address: None,
-            }],
-        });
+        let parts = ORGANISATIONS.into_iter().take(3).map(part);
+        let members = parts.clone().map(|part| part.nodes[0].member());
         let config = Config {
             version: 1,
             ledger: LedgerId::SYSTEM,
@@ -62,10 +76,9 @@ impl Network {
     /// Puts a change on the system ledger.
     fn change(&mut self, owner: &str, change: SystemChange) {
         self.height += 1;
-        let node = ORGANISATIONS.iter().position(|name| *name == owner).unwrap() as u32 + 1;
         let header = EnvelopeHeader {
             cluster: ClusterId(Digest::ZERO),
-            origin: NodeId(node),
+            origin: part(owner).nodes[0].id,
             incarnation: 1,
             number: 0,
             count: 1,
@@ -73,7 +86,7 @@ impl Network {
         };
         let transaction = Transaction::System(change);
         let origin = Some((header, 0));
-        let leaf = Leaf { height: self.height, time_ms: 1, origin, transaction, outcome: Outcome::Recorded };
+        let leaf = Leaf { height: self.height, time_ms: self.height, origin, transaction, outcome: Outcome::Recorded };
         SystemState::replay(&mut self.system, &[leaf]);
     }
 
@@ -92,6 +105,52 @@ impl Network {
 
     fn delete(&mut self, owner: &str, id: u8) {
         self.change(owner, SystemChange::DeleteTopic(TopicId([id; 16])));
+    }
+
+    fn join(&mut self, name: &str) {
+        let change = self.system.as_ref().unwrap().roster().change_with_role(part(name), Role::Member);
+        self.change("acme", SystemChange::ChangeNetwork(change));
+    }
+
+    fn grant(&mut self, owner: &str, topics: &str, operation: PartnerOperation) {
+        let added = vec![rule(topics, "acme", operation)];
+        self.change(owner, SystemChange::AlterAccess(AlterAccess { removed: Vec::new(), added }));
+    }
+
+    fn respond(&mut self, owner: &str, response: Response) {
+        self.change("acme", SystemChange::Respond(Respond { owner: org(owner), topic: None, response }));
+    }
+
+    fn id_of(&self, owner: &str, name: &str) -> Option<u8> {
+        self.system.as_ref()?.topic_of(&org(owner), name).map(|topic| topic.id.0[0])
+    }
+
+    fn plan<T: IntoIterator<Item = NameChange>>(&self, planned: impl FnOnce(&Names) -> T) {
+        self.alter_names(Vec::from_iter(self.with_names(planned)));
+    }
+
+    fn is_free(&self, name: &str, wanted: Use) -> bool {
+        self.with_names(|names| names.check_free(name, wanted).is_ok())
+    }
+
+    /// The topic that a read or write is let through to.
+    fn admitted(&self, name: &str, wanted: Use) -> Option<NamedTopic> {
+        let operation = if wanted == Use::Write { Write } else { Read };
+        let found = self.with_names(|names| names.find_for(name, wanted)).ok()?;
+        (found.has_ledgers() && found.topic.allows(&org("acme"), operation, 1)).then_some(found)
+    }
+
+    /// Reads or writes, and returns the topic's owner.
+    fn use_name(&self, name: &str, wanted: Use) -> Option<OrgId> {
+        let found = self.admitted(name, wanted)?;
+        self.plan(|names| names.bind_used(&found));
+        Some(found.topic.owner.clone())
+    }
+
+    /// Whose topic a write would go to.
+    fn write_reaches(&self, name: &str) -> Option<OrgId> {
+        let existing = self.admitted(name, Use::Write).map(|found| found.topic.owner.clone());
+        existing.or_else(|| self.is_free(name, Use::Write).then(|| org("acme")))
     }
 
     fn alter_names(&self, changes: Vec<NameChange>) {
@@ -165,13 +224,7 @@ fn a_bound_name_keeps_its_meaning_whatever_partners_do() {
     assert_eq!(network.meaning("orders"), None, "it waits for the one that it means");
     network.create("globex", "orders", 3, &["acme"]);
     assert_eq!(network.meaning("orders"), Some(3), "deleted and created again");
-    let rule = PartnerRule {
-        topics: TopicPattern::Literal("orders".into()),
-        partner: Some(org("acme")),
-        operation: PartnerOperation::Read,
-        allow: true,
-        until_ms: None,
-    };
+    let rule = rule("orders", "acme", Read);
     network.change("globex", SystemChange::AlterAccess(AlterAccess { removed: vec![rule], added: Vec::new() }));
     let found = network.with_names(|names| names.find("orders").map(drop));
     assert_eq!(found, Err(UnresolvedName::Withdrawn(org("globex"))));

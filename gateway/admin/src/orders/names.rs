@@ -1,0 +1,84 @@
+//! An operator gives a name to a partner's topic, reserves it for one of our own, or frees it.
+
+use super::error::AccessError;
+use waybill_ledger::organisation::{NameTarget, PartnerTopic};
+use waybill_node::acceptance;
+use waybill_node::names::{Naming, events_topic};
+use waybill_node::policy::INTERNAL;
+use waybill_types::acceptance::Response;
+
+pub(super) async fn give(naming: &Naming, topic: PartnerTopic, name: String) -> Result<String, AccessError> {
+    let ledgers = &naming.ledgers;
+    let org = ledgers.org.clone();
+    if topic.owner == org {
+        return Err(AccessError::OwnTopic(topic));
+    }
+    check_plain(naming, &name)?;
+    let system = ledgers.system();
+    // Such a binding would be suspended, even if the prefix is ours.
+    let prefix = name.split_once('.').map(|(prefix, _)| prefix);
+    if system.roster().organisations_ever().any(|other| prefix == Some(other.as_str()) && *other != org) {
+        return Err(AccessError::NameReserved(name));
+    }
+    // Repeating it is no error: a consumer may have bound the name to the same topic already.
+    if let Some(bound) = bound_topic(naming, &name).filter(|bound| *bound != topic) {
+        return Err(AccessError::NameBound { name, topic: bound });
+    }
+    if let Some(own) = system.colliding_topic(&org, &name) {
+        return Err(AccessError::NameCollides { topic: own.name.clone(), org });
+    }
+    if system.topic_of(&topic.owner, &topic.name).is_none_or(|known| known.grantees().all(|other| *other != org)) {
+        return Err(AccessError::NotShared { topic, org });
+    }
+    let done = match system.response_to_topic(&org, &topic.owner, &topic.name) {
+        Some(Response::Declined) => {
+            format!("clients find {topic} as {name} after `waybill partner accept {}`", topic.owner)
+        }
+        response => {
+            if response.is_none() {
+                acceptance::accept(ledgers, topic.owner.clone(), Response::Used)
+                    .await
+                    .map_err(AccessError::NotOrdered)?;
+            }
+            format!("clients find {topic} as {name}")
+        }
+    };
+    let changes = naming.names().bind(&name, topic);
+    naming.alter(changes).await.map_err(AccessError::NotOrdered)?;
+    Ok(done)
+}
+
+pub(super) async fn reserve(naming: &Naming, name: String) -> Result<String, AccessError> {
+    check_plain(naming, &name)?;
+    let done = match bound_topic(naming, &name) {
+        Some(bound) => format!(
+            "{name} is reserved for your own topic. It stood for {bound}, which clients must now use under that name"
+        ),
+        None => format!("{name} is reserved for your own topic"),
+    };
+    naming.keep_name(&name).await.map_err(AccessError::NotOrdered)?;
+    Ok(done)
+}
+
+pub(super) async fn free(naming: &Naming, name: String) -> Result<String, AccessError> {
+    if naming.ledgers.organisation().meaning(&name).is_none() {
+        return Err(AccessError::NameNotBound(name));
+    }
+    naming.free_name(&name).await.map_err(|_| AccessError::OrganisationUnavailable)?;
+    Ok(format!("{name} is free"))
+}
+
+fn check_plain(naming: &Naming, name: &str) -> Result<(), AccessError> {
+    if !naming.ledgers.system().rules().names_belong_to_organisations() {
+        return Err(AccessError::RulesTooOld);
+    }
+    if naming.names().is_full_name(name) || INTERNAL.contains(&name) || name == events_topic::NAME {
+        return Err(AccessError::NameReserved(name.to_owned()));
+    }
+    Ok(())
+}
+
+fn bound_topic(naming: &Naming, name: &str) -> Option<PartnerTopic> {
+    let target = naming.ledgers.organisation().meaning(name);
+    target.as_ref().and_then(NameTarget::topic).filter(|bound| bound.owner != naming.ledgers.org).cloned()
+}

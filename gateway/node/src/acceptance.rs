@@ -1,0 +1,93 @@
+//! Accepts partners for the reasons that only this node knows: an invitation, a setting, or a client's use of a full name.
+//!
+//! The system ledger knows the other reasons by itself. None of them undoes an operator's decline.
+
+use crate::joining::{Invitations, Usage};
+use crate::ledgers::Ledgers;
+use crate::names::Naming;
+use crate::registry;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_ledger::contract::{Topic, may_read, may_write};
+use waybill_ledger::organisation::NameTarget;
+use waybill_protocol::error::Failure;
+use waybill_types::OrgId;
+use waybill_types::acceptance::{Respond, Response};
+use waybill_types::transaction::SystemChange;
+
+/// Each look goes over all topics, so changes gather for this long.
+const PAUSE: Duration = Duration::from_millis(100);
+/// How long the request that accepts a partner waits for its topic. Clients retry after that.
+const USE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// `inviter` is the organisation that invited ours, if it is known.
+pub async fn follow(naming: &Naming, invitations: &Invitations, inviter: Option<&OrgId>) {
+    let mut changes = naming.ledgers.consensus.system_changed();
+    loop {
+        changes.borrow_and_update();
+        let mut is_complete = true;
+        for (owner, response) in due(naming, invitations, inviter) {
+            is_complete &= accept(&naming.ledgers, owner, response).await.is_ok();
+        }
+        sleep(PAUSE).await;
+        if is_complete && changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Accepts the owner of a topic that is used under its full name, and waits a moment for its ledgers: a consumer would otherwise take
+/// them for empty. Does nothing for any other name.
+pub async fn on_use(naming: &Naming, name: &str) -> Result<(), Failure> {
+    let Some(topic) = naming.names().unanswered(name) else { return Ok(()) };
+    let ledgers = &naming.ledgers;
+    accept(ledgers, topic.owner.clone(), Response::Used).await?;
+    let deadline = Instant::now() + USE_TIMEOUT;
+    while !has_arrived(ledgers, &topic) && Instant::now() < deadline {
+        sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Queues the acceptance of an owner, unless the organisation has responded to it.
+pub async fn accept(ledgers: &Ledgers, owner: OrgId, response: Response) -> Result<(), Failure> {
+    if ledgers.system().response(&ledgers.org, &owner).is_none() {
+        tracing::info!(partner = %owner, reason = ?response, "accepting what a partner shares");
+        registry::order_at_home(ledgers, SystemChange::Respond(Respond { owner, topic: None, response })).await?;
+    }
+    Ok(())
+}
+
+fn due(naming: &Naming, invitations: &Invitations, inviter: Option<&OrgId>) -> BTreeMap<OrgId, Response> {
+    let ledgers = &naming.ledgers;
+    let system = ledgers.system();
+    let mut due = BTreeMap::new();
+    for topic in system.unanswered(&ledgers.org, ledgers.now_ms()) {
+        let is_awaited = |name: &String| {
+            ledgers.organisation().meaning(name).as_ref().and_then(NameTarget::awaited).is_some()
+                && naming.names().unanswered(name).is_some_and(|meant| meant.id == topic.id)
+        };
+        if naming.plain_names().covers(&topic.owner) {
+            due.insert(topic.owner.clone(), Response::Configured);
+        } else if is_awaited(&format!("{}.{}", topic.owner, topic.name)) || is_awaited(&topic.name) {
+            due.insert(topic.owner.clone(), Response::Used);
+        }
+    }
+    // Another guest may have joined under the name that our code was for.
+    let guests = invitations.all().into_iter().filter_map(|issued| match issued.usage {
+        Usage::Used { node, .. } => system.org_of(node).filter(|org| **org == issued.invitation.org),
+        Usage::Unused | Usage::Withdrawn => None,
+    });
+    due.extend(guests.chain(inviter).map(|org| (org.clone(), Response::Invited)));
+    due.retain(|owner, _| *owner != ledgers.org && system.roster().part(owner).is_some());
+    due
+}
+
+/// Whether we have followed each partition up to the configuration that names us.
+fn has_arrived(ledgers: &Ledgers, topic: &Topic) -> bool {
+    let org = &ledgers.org;
+    let mut configs = topic.ledgers().map(|ledger| ledgers.consensus.replica(ledger)?.reader.config());
+    ledgers.system().topic(topic.id).is_some_and(|topic| topic.parties().any(|party| party == org))
+        && configs.all(|config| config.is_some_and(|config| may_read(&config, org) || may_write(&config, org)))
+}

@@ -1,0 +1,160 @@
+//! Plans the changes of names on the organisation's ledger. Under rules 0.4 each replaces only the entry that it was planned from, so a
+//! gateway that is behind cannot undo another's.
+
+use super::facts::{granted_name, prefix_entry};
+use super::rules::{Meaning, Use, decide};
+use super::{By, NamedTopic, Names, partner_topic};
+use std::collections::BTreeSet;
+use waybill_ledger::contract::described_by;
+use waybill_ledger::organisation::{
+    AwaitName, AwaitedTopic, BindName, Binding, BoundBy, NameChange, NameTarget, Organisation, PartnerTopic,
+    ReplaceName,
+};
+use waybill_types::OrgId;
+use waybill_types::acceptance::Response;
+use waybill_types::access::{PartnerOperation, PartnerRule};
+
+impl Names<'_> {
+    /// Binds a name under which a client uses a partner's topic.
+    pub(super) fn bind_used(&self, used: &NamedTopic) -> Option<NameChange> {
+        let found = self.look_up(&used.name, Use::Write);
+        let is_unchanged =
+            self.find(&used.name).is_ok_and(|now| now.by == By::Sharing && now.topic.id == used.topic.id);
+        // Under earlier rules every binding carries writes.
+        let would_permit_writes = !self.system.rules().know_acceptance()
+            && used.topic.allows(self.org, PartnerOperation::Write, self.now_ms)
+            && decide(&found.facts, Use::Write) != Meaning::Partner;
+        if !is_unchanged || would_permit_writes || !self.system.rules().names_belong_to_organisations() {
+            return None;
+        }
+        let by = if found.facts.is_awaited { BoundBy::WaitingClient } else { BoundBy::Client };
+        Some(self.binding(&used.name, found.target, partner_topic(&used.topic), by))
+    }
+
+    /// Binds a name at an operator's order, for writes too.
+    pub fn bind(&self, name: &str, topic: PartnerTopic) -> Vec<NameChange> {
+        vec![NameChange::Free(name.to_owned()), self.binding(name, None, topic, BoundBy::Operator)]
+    }
+
+    /// Keeps a name for a topic of our own, whatever it is bound to.
+    pub fn reserve(&self, name: &str) -> Vec<NameChange> {
+        let was = self.organisation.meaning(name);
+        // An interrupted creation leaves a name awaited, under an id that must not be used again.
+        let awaited = was.as_ref().and_then(NameTarget::awaited).filter(|it| self.system.topic(it.id).is_none());
+        vec![NameChange::Free(name.to_owned()), self.reservation(name, awaited.cloned())]
+    }
+
+    /// Lets a name appear as an empty topic. `None` if it is bound, or was reserved under earlier rules.
+    pub fn begin_awaiting(&self, name: &str, topic: AwaitedTopic) -> Option<NameChange> {
+        match self.organisation.meaning(name) {
+            Some(was) if was.awaited().is_none() => (was.is_reserved_by(self.org)
+                && self.system.rules().know_acceptance())
+            .then(|| replacement(name, Some(was), NameTarget::Reserved(Some(topic)))),
+            _ => Some(NameChange::Await(AwaitName { name: name.to_owned(), topic })),
+        }
+    }
+
+    /// Takes away a name's empty topic. A reservation stays.
+    pub fn end_awaiting(&self, name: &str) -> Option<NameChange> {
+        match self.organisation.meaning(name)? {
+            was @ NameTarget::Reserved(Some(_)) => Some(replacement(name, Some(was), NameTarget::Reserved(None))),
+            NameTarget::Awaited(_) => Some(NameChange::Free(name.to_owned())),
+            _ => None,
+        }
+    }
+
+    /// Reserves the prefixes that we use and that no organisation had before, and frees those of the organisations that an operator
+    /// has accepted.
+    pub(super) fn keep_prefixes(&self) -> Vec<NameChange> {
+        let topics = self.system.topics().filter(|topic| topic.owner == *self.org);
+        let created = topics.filter_map(|topic| Some((prefix_of(&topic.name)?, topic.created_ms)));
+        let reserved = self.organisation.names().into_iter().filter(|(_, target)| target.is_reserved_by(self.org));
+        // A reservation has no time, so it counts only while there is no such organisation.
+        let reserved = reserved.filter_map(|(name, _)| Some((prefix_of(&name)?, u64::MAX)));
+        let mut freed = BTreeSet::new();
+        let mut kept = BTreeSet::new();
+        for (prefix, used_ms) in created.chain(reserved) {
+            let entry = prefix_entry(&prefix);
+            let response = self.system.response(self.org, &prefix);
+            let is_earlier = !self.system.roster().has_known(&prefix)
+                || self.system.joined_ms(&prefix).is_some_and(|joined_ms| used_ms < joined_ms);
+            match self.organisation.meaning(&entry) {
+                Some(_) if response == Some(Response::Accepted) => freed.insert(entry),
+                None if is_earlier && !response.is_some_and(Response::is_explicit) => kept.insert(entry),
+                _ => continue,
+            };
+        }
+        freed.into_iter().map(NameChange::Free).chain(kept.iter().map(|entry| self.reservation(entry, None))).collect()
+    }
+
+    /// Brings the names of earlier rules into the form of rules 0.4. `deleted` are the names of our deleted topics.
+    pub(super) fn upgrade(&self, deleted: impl Iterator<Item = String>) -> Vec<NameChange> {
+        let bindings = self.organisation.names().into_iter().filter_map(|(name, was)| {
+            let NameTarget::Partner(bound) = was.clone() else { return None };
+            let topic = self.system.topic_of(&bound.owner, &bound.name);
+            // A node that was away, or is restored from an old backup, gets here after later grants.
+            let by = match topic.and_then(|topic| self.system.topic_at_upgrade(topic.id)) {
+                _ if bound.owner == *self.org => return None,
+                // Only `waybill access name` gives a third name.
+                _ if name != bound.name && name != bound.to_string() => BoundBy::Operator,
+                Some(topic) if topic.allows(self.org, PartnerOperation::Write, self.now_ms) => BoundBy::Upgrade,
+                _ => BoundBy::Client,
+            };
+            Some(self.binding(&name, Some(was), bound, by))
+        });
+        let rules = self.system.partner_rules(self.org);
+        let granted = rules.iter().filter_map(granted_name).map(str::to_owned);
+        let ours: BTreeSet<String> = granted.chain(deleted).filter(|name| described_by(name).is_none()).collect();
+        let missing = ours.iter().filter(|name| self.system.topic_of(self.org, name).is_none());
+        let reservations = missing.filter_map(|name| reserve_unless_bound(self.organisation, name));
+        bindings.chain(reservations).chain([NameChange::Upgraded]).collect()
+    }
+
+    /// The name keeps the id under which clients know it: some never accept another.
+    fn binding(&self, name: &str, was: Option<NameTarget>, topic: PartnerTopic, by: BoundBy) -> NameChange {
+        if !self.system.rules().know_acceptance() {
+            return NameChange::Bind(BindName { name: name.to_owned(), topic });
+        }
+        let id = self.system.topic_of(&topic.owner, &topic.name).map(|topic| topic.id);
+        let seen = self.find(name).ok().filter(|seen| seen.is_awaited() || Some(seen.topic.id) == id);
+        let shown_as = id.zip(seen.map(|seen| seen.id()));
+        replacement(name, was, NameTarget::Bound(Binding { topic, by, shown_as }))
+    }
+
+    /// For a name without an entry.
+    fn reservation(&self, name: &str, awaited: Option<AwaitedTopic>) -> NameChange {
+        if self.system.rules().know_acceptance() {
+            return replacement(name, None, NameTarget::Reserved(awaited));
+        }
+        let topic = PartnerTopic { owner: self.org.clone(), name: name.to_owned() };
+        NameChange::Bind(BindName { name: name.to_owned(), topic })
+    }
+}
+
+/// Reserves the names that these rules of ours grant. Needs rules 0.4.
+pub(crate) fn reserve_granted<'a>(
+    organisation: &Organisation,
+    rules: impl Iterator<Item = &'a PartnerRule>,
+) -> Vec<NameChange> {
+    let names: BTreeSet<&str> = rules.filter_map(granted_name).collect();
+    names.into_iter().filter_map(|name| reserve_unless_bound(organisation, name)).collect()
+}
+
+fn reserve_unless_bound(organisation: &Organisation, name: &str) -> Option<NameChange> {
+    let was = organisation.meaning(name);
+    let awaited = match &was {
+        None => None,
+        Some(NameTarget::Awaited(awaited)) => Some(awaited.clone()),
+        Some(_) => return None,
+    };
+    Some(replacement(name, was, NameTarget::Reserved(awaited)))
+}
+
+fn replacement(name: &str, was: Option<NameTarget>, with: NameTarget) -> NameChange {
+    NameChange::Replace(ReplaceName { name: name.to_owned(), was, with })
+}
+
+/// What comes before a name's first dot, if an organisation could be called that.
+fn prefix_of(name: &str) -> Option<OrgId> {
+    OrgId::new(name.split_once('.')?.0).ok()
+}

@@ -1,0 +1,129 @@
+//! Keeps the organisation's names in step with the network, and tells operators where a name no longer leads where it seems to.
+
+use super::rules::{Meaning, Sharing, Trust, Use, decide};
+use super::{Names, Naming, UnresolvedName, partner_topic};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use waybill_ledger::findings::{Check, Finding};
+use waybill_ledger::organisation::{BoundBy, PartnerTopic};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::access::PartnerOperation;
+
+/// Each look goes over all topics, so changes gather for this long.
+const PAUSE: Duration = Duration::from_millis(250);
+/// Keeps a command of the organisation's ledger near a megabyte.
+const CHANGES_AT_ONCE: usize = 1_000;
+
+/// A plain name under which writes reach a partner, although neither `waybill access name` nor a setting says so.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutgoingName {
+    /// The name.
+    pub name: String,
+    /// Where the writes go.
+    pub topic: PartnerTopic,
+    /// Whether that is because it was bound before rules 0.4. Otherwise the partner is in the core.
+    pub is_from_earlier_rules: bool,
+}
+
+/// Must not begin before the node has caught up, or it would take a partner's name for an unused prefix.
+pub async fn follow(naming: Naming) {
+    let mut changes = naming.ledgers.consensus.system_changed();
+    let mut told = BTreeSet::new();
+    loop {
+        changes.borrow_and_update();
+        let recorded = record(&naming).await;
+        let conflicts = naming.names().conflicts();
+        told.retain(|name| conflicts.contains_key(name));
+        for (_, finding) in conflicts.into_iter().filter(|(name, _)| told.insert(name.clone())) {
+            naming.ledgers.consensus.findings().raise(finding);
+        }
+        tokio::time::sleep(PAUSE).await;
+        if recorded.is_ok() && changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn record(naming: &Naming) -> Result<(), Failure> {
+    let ledgers = &naming.ledgers;
+    let rules = ledgers.system().rules();
+    let is_upgrade_due = || rules.know_acceptance() && !naming.names().is_upgraded();
+    if !rules.names_belong_to_organisations() || !is_upgrade_due() && naming.names().keep_prefixes().is_empty() {
+        return Ok(());
+    }
+    ledgers.organisation_loaded().await?;
+    let upgrades = is_upgrade_due();
+    let mut changes = naming.names().keep_prefixes();
+    if upgrades {
+        let deleted = ledgers.system().deleted_since(None);
+        let known = deleted.into_iter().filter_map(|id| ledgers.consensus.global().topic_by_id(id));
+        let ours = known.filter(|known| known.topic.owner == ledgers.org).map(|known| known.topic.name.clone());
+        changes.extend(naming.names().upgrade(ours));
+    }
+    for some in changes.chunks(CHANGES_AT_ONCE) {
+        match naming.alter(some.to_vec()).await {
+            Err(Failure { refusal: Refusal::InvalidTopic, reason }) => tracing::warn!(reason, "names are not reserved"),
+            altered => altered?,
+        }
+    }
+    if upgrades {
+        for OutgoingName { name, topic, .. } in naming.names().outgoing() {
+            tracing::warn!(name, %topic, "writes under a plain name still reach a partner: `waybill access name {topic} {name}` \
+                confirms that, and `waybill access reserve {name}` ends it");
+        }
+    }
+    Ok(())
+}
+
+impl Names<'_> {
+    /// The plain names under which writes leave the organisation without an operator's word, sorted.
+    pub fn outgoing(&self) -> Vec<OutgoingName> {
+        let partners = self.system.topics().filter(|topic| topic.owner != *self.org);
+        let writable = partners.filter(|topic| topic.allows(self.org, PartnerOperation::Write, self.now_ms));
+        let outgoing = writable.filter_map(|topic| {
+            let found = self.look_up(&topic.name, Use::Write);
+            let facts = found.facts;
+            let is_chosen = facts.is_full || facts.trust == Trust::Listed || facts.bound_by == Some(BoundBy::Operator);
+            let leaves = decide(&facts, Use::Write) == Meaning::Partner && found.topic?.id == topic.id;
+            (leaves && !is_chosen).then(|| OutgoingName {
+                name: topic.name.clone(),
+                topic: partner_topic(topic),
+                is_from_earlier_rules: facts.bound_by == Some(BoundBy::Upgrade),
+            })
+        });
+        let mut outgoing: Vec<_> = outgoing.collect();
+        outgoing.sort_by(|left, right| left.name.cmp(&right.name));
+        outgoing
+    }
+
+    /// The full names that do not lead to their owner's topic, each with its alert. A prefix of ours has one for all its names.
+    pub(super) fn conflicts(&self) -> BTreeMap<String, Finding> {
+        let mut conflicts = BTreeMap::new();
+        for topic in self.system.topics().filter(|topic| topic.owner != *self.org) {
+            if !matches!(self.sharing(topic), Sharing::Shared { .. } | Sharing::Unaccepted)
+                || self.partners_topic(&topic.owner, &topic.name).is_none()
+            {
+                continue;
+            }
+            let full = partner_topic(topic);
+            let name = full.to_string();
+            let facts = self.look_up(&name, Use::Describe).facts;
+            let (key, remedy) = if facts.is_own {
+                (name.clone(), format!("delete your own {name}, or use `waybill access name {name} NAME`"))
+            } else if !facts.is_full {
+                (full.owner.to_string(), format!("`waybill partner accept {}` gives up your prefix", full.owner))
+            } else {
+                continue;
+            };
+            conflicts.insert(key, self.finding(Check::NameHidden, &name, &full).with("remedy", remedy));
+        }
+        for (name, _) in self.organisation.names().into_iter().filter(|(_, target)| target.topic().is_some()) {
+            if let Err(UnresolvedName::Suspended(bound)) = self.resolve(&name, Use::Describe) {
+                let finding = self.finding(Check::NameSuspended, &name, &bound);
+                let remedy = format!("`waybill access free {name}`; the other topic's full name is {bound}");
+                conflicts.insert(name, finding.with("remedy", remedy));
+            }
+        }
+        conflicts
+    }
+}
