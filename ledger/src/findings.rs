@@ -61,6 +61,7 @@ checks! {
     FileWithdrawn, "file-withdrawn", "A file was withdrawn, because its original changed or was removed before every reader had it.";
     SourceSkipped, "source-skipped", "A source cannot send, move or delete one of its files, and continues with the others.";
     SourcePaused, "source-paused", "A source cannot read its folder or bucket, or cannot write to its topic.";
+    SourceDeclined, "source-declined", "A reader has declined a source's topic. The originals that it lacks are kept.";
     SinkRefused, "sink-refused", "A sink has left out a file whose name is unsafe, or is taken by another file.";
     SinkPaused, "sink-paused", "A sink is full or cannot write, and will resume when it can.";
     MemberNearLimit, "member-near-limit", "A member uses most of what the core allows it: see `waybill network limit`.";

@@ -99,6 +99,14 @@ pub fn inflict(fault: &Fault, cluster: &mut Cluster<'_>, workload: &Workload<'_>
             sleep(lasts);
             topics.iter().for_each(|topic| set_read_acl(&acme, "Org:globex", topic, true));
         }
+        Fault::Decline(topics, lasts) => {
+            respond(cluster, "decline", topics);
+            sleep(lasts / 2);
+            stop_for(cluster, &Nodes { site: GLOBEX, slots: vec![0] }, || workload.on_fault());
+            cluster.wait_until_ready();
+            sleep(lasts / 2);
+            respond(cluster, "accept", topics);
+        }
         Fault::Reordering(name) => {
             let topic = cluster.plan.topics.iter().find(|topic| topic.name == name).expect("a topic of the plan");
             reorder(cluster, topic, !topic.is_ordered_by_owner);
@@ -108,6 +116,21 @@ pub fn inflict(fault: &Fault, cluster: &mut Cluster<'_>, workload: &Workload<'_>
         }
     }
     cluster.wait_until_ready();
+}
+
+/// Globex's operator accepts or declines these topics of acme's, or all if there are none.
+fn respond(cluster: &Cluster<'_>, verb: &str, topics: &[&str]) {
+    let node = cluster.organisations.http(cluster.nodes[GLOBEX][0]);
+    let run = |more: &[&str]| {
+        let words = [&["partner", verb, "acme", "--node", &node], more].concat();
+        eventually(&words.join(" "), LIMIT, || {
+            cluster.organisations.try_waybill(&words).status.success().then_some(())
+        });
+    };
+    if topics.is_empty() {
+        run(&[]);
+    }
+    topics.iter().for_each(|topic| run(&["--topic", topic]));
 }
 
 fn reorder(cluster: &Cluster<'_>, topic: &Topic, is_ordered_by_owner: bool) {

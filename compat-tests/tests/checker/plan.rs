@@ -74,6 +74,8 @@ pub enum Fault {
     StoreStalls { site: usize, lasts: Duration, kills: Option<usize> },
     /// Globex may not read these topics for a while.
     Revocation(&'static [&'static str], Duration),
+    /// Globex declines these topics, or acme as a whole if there are none, and accepts again. One of its nodes is killed in between.
+    Decline(&'static [&'static str], Duration),
     /// One of acme's topics gets the other ordering, and then its own again. A node is killed during the first change.
     Reordering(&'static str),
 }
@@ -89,6 +91,7 @@ impl Fault {
             Fault::StoreFails { .. } => "failing stores",
             Fault::StoreStalls { .. } => "stalling stores",
             Fault::Revocation(..) => "revocations",
+            Fault::Decline(..) => "declines",
             Fault::Reordering(..) => "changes of ordering",
         }
     }
@@ -227,6 +230,9 @@ impl Plan {
             let private = Topic { name: "_drafts", site: ACME, writer: Writer::Steady, ..topics[0].clone() };
             topics.push(Topic { is_ordered_by_owner: sites[ACME].nodes.len() == 3, ..private });
             faults.insert(random.below(faults.len()), (random.millis(1_500, 3_500), Fault::Reordering("orders")));
+            let declined: &[&str] = if seed % 4 < 2 { &[] } else { &["stock", "secrets", "payments", "sealed-scans"] };
+            let decline = Fault::Decline(declined, random.millis(4_000, 8_000));
+            faults.insert(random.below(faults.len()), (random.millis(1_500, 3_500), decline));
         }
         // Rounds that the network orders must also run on release 0.2, which has no members and no backup commands.
         let may_use_newest_rules = orderings != Orderings::Network;

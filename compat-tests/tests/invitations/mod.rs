@@ -2,6 +2,7 @@
 
 mod approvals;
 mod budgets;
+mod consent;
 mod encrypted_keys;
 mod from_afar;
 mod further_nodes;

@@ -4,7 +4,7 @@
 
 use crate::replica::ReplicaHandle;
 use std::collections::BTreeSet;
-use waybill_ledger::contract::SystemState;
+use waybill_ledger::contract::{SystemState, Unaccepted};
 use waybill_types::{Admission, LedgerId, NodeId, OrgId};
 
 /// The admission that brings a ledger in step with the system ledger, if it needs one.
@@ -14,13 +14,13 @@ pub(super) fn wanted(system: &SystemState, replica: &ReplicaHandle) -> Option<Ad
         (reader.submitters(), reader.membership(), reader.config()?, reader.involved());
     let organisations: BTreeSet<&OrgId> = match replica.ledger {
         LedgerId::SYSTEM => roster.organisations().collect(),
-        ledger => system
-            .topic(ledger.topic)?
-            .parties()
-            .chain(&config.readers)
-            .chain(&config.writers)
-            .chain(&involved.senders)
-            .collect(),
+        ledger => {
+            let topic = system.topic(ledger.topic)?;
+            // The first configuration also has the readers that have never accepted the topic.
+            let readers =
+                config.readers.iter().filter(|org| system.why_unaccepted(topic, org) != Some(Unaccepted::Unanswered));
+            topic.parties().chain(readers).chain(&config.writers).chain(&involved.senders).collect()
+        }
     };
     let theirs = organisations.into_iter().flat_map(|org| roster.nodes_of(org)).map(|node| node.id);
     let mut nodes: BTreeSet<NodeId> = theirs.chain(now.present().keys().copied()).collect();

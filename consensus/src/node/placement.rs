@@ -26,6 +26,7 @@ use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::partition::applied_heights;
 use waybill_tasks::{Tasks, spawn_blocking};
+use waybill_types::access::PartnerOperation;
 use waybill_types::{Body, ClusterId, LedgerId, Membership, NodeId, OrgId};
 
 /// How many replicas can be waiting for their first block at a time.
@@ -222,7 +223,8 @@ impl Placer {
                     continue;
                 }
                 let must_archive = is_unwanted && self.starter.recovered.needs_journal(ledger);
-                if !placed(ledger, &membership, &learners) && !self.has_uncopied_blocks(ledger) && !must_archive {
+                let has_work = must_archive || self.has_uncopied_blocks(ledger) || self.may_have_written(topic, ledger);
+                if !placed(ledger, &membership, &learners) && !has_work {
                     continue;
                 }
                 let (Some(body), Some(cluster)) =
@@ -289,6 +291,12 @@ impl Placer {
             self.starter.recovered.forget(*ledger);
             false
         });
+    }
+
+    /// Whether we could write to a ledger before we declined its topic. Ending our transactions and serving our batches needs a replica.
+    fn may_have_written(&self, topic: &Topic, ledger: LedgerId) -> bool {
+        topic.unaccepted.contains(&(self.network.org().clone(), PartnerOperation::Write))
+            && self.starter.recovered.certified_height(ledger) > 0
     }
 
     /// Whether the journal has certified blocks that our copy of the global ledger lacks, as after a crash. The feed copies them only

@@ -73,6 +73,13 @@ impl Uses {
         }
     }
 
+    /// Whether a client has used a topic, as far as this node knows.
+    pub fn contains(&self, ledgers: &Ledgers, topic: TopicId) -> bool {
+        // In this order, since a topic leaves the first set after it has entered the second.
+        let is_unrecorded = self.unrecorded.lock().contains(&topic);
+        is_unrecorded || ledgers.organisation().partners().used.contains(&topic)
+    }
+
     /// Records them until the node stops.
     pub async fn follow(self: Arc<Self>, node: Node) {
         loop {

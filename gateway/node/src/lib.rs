@@ -18,6 +18,7 @@
 //! | [`policy`] | topics' settings, ordering and placement |
 //! | [`registry`] | which ledger a change of topics or access goes to |
 //! | [`joining`] | invitations, and changes of the network that wait for signatures |
+//! | [`participation`] | whether we read a partition, and whether this node still follows it |
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
 //! | [`budgets`] | how much each partner can make our nodes hold |
 //! | [`delivery`] | permission checks, evidence and claims |
@@ -57,6 +58,7 @@ pub mod lookup;
 pub mod misbehave;
 pub mod names;
 mod newest;
+pub mod participation;
 pub mod payloads;
 pub mod policy;
 pub mod reconcile;

@@ -52,6 +52,7 @@ async fn by_id(call: &Call, asked: &Asked, id: SchemaId, of: OfId) -> Result<Str
     ));
     let found = scope.known(|listed| listed.has(id), missing).await?;
     let one = the_one(&found, &id.to_string())?;
+    call.broker.schemas.note_use(one.topic);
     let versions = found.iter().map(|found| (subject_of(call, found), found.listed.version));
     let json = match of {
         OfId::Subjects => json!(versions.map(|(subject, _)| subject).collect::<BTreeSet<_>>()),

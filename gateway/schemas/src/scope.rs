@@ -4,7 +4,7 @@
 //! |---|---|
 //! | a context, `.acme` | acme's schemas, in all topics that the user may read |
 //! | a subject such as `orders-value` | those of the topic that the user's consumers call `orders` |
-//! | neither | those of the only registry that the organisation has to do with, if there is only one |
+//! | neither | those of the only registry whose topics the organisation's clients use, if there is only one |
 
 use crate::error::{Code, Error};
 use crate::route::split_context;
@@ -63,8 +63,8 @@ impl Call {
         let Some(context) = context else {
             return match self.topic_in(subject) {
                 Some((name, _)) => self.of_topic(name, Filter::All).await,
-                None if subject.is_empty() && matches!(id, SchemaId::Guid(_)) => Ok(self.all()),
-                None => self.of_only_registry(subject),
+                None if subject.is_empty() && matches!(id, SchemaId::Guid(_)) => Ok(self.of_guid(id).await),
+                None => self.of_only_registry(subject).await,
             };
         };
         // The application may read another party's topic with the same client.
@@ -92,7 +92,7 @@ impl Call {
             }
             (Some(context), _) => Ok(self.within(Some(context), Filter::Subject(subject.into()))),
             (None, None) if subject.is_empty() => Err(no_subject(given)),
-            (None, None) => self.of_only_registry(subject),
+            (None, None) => self.of_only_registry(subject).await,
         }
     }
 
@@ -132,8 +132,8 @@ impl Call {
         Ok(Scope { topics: vec![topic], filter })
     }
 
-    fn of_only_registry(&self, subject: &str) -> Result<Scope, Error> {
-        let registries = self.broker.schemas.registries();
+    async fn of_only_registry(&self, subject: &str) -> Result<Scope, Error> {
+        let registries = self.broker.schemas.registries().await;
         if registries.len() > 1 {
             return Err(Code::Ambiguous.because(
                 "several organisations' registries serve topics here: send a topic's subject, such as orders-value, or put \
@@ -142,6 +142,15 @@ impl Call {
         }
         let filter = if subject.is_empty() { Filter::All } else { Filter::Subject(subject.into()) };
         Ok(self.within(Some(registries.first().map_or("", OrgId::as_str)), filter))
+    }
+
+    /// The topics in use if they have this GUID, and else all. A partner can give its schema any GUID.
+    async fn of_guid(&self, id: SchemaId) -> Scope {
+        let mut used = self.all();
+        used.topics.retain(|it| self.broker.schemas.is_in_use(&it.topic.topic));
+        let has_it = || used.listed().iter().any(|found| found.listed.has(id));
+        let is_elsewhere = !has_it() && used.catch_up().await.is_empty() && !has_it();
+        if is_elsewhere { self.all() } else { used }
     }
 
     fn within(&self, context: Option<&str>, filter: Filter) -> Scope {

@@ -56,6 +56,7 @@ impl HoldHistory {
                 let story =
                     HoldStory { paused: hold.scope.name(), reason: hold.reason.clone(), ended: None, end_reason: None };
                 let row = Permission {
+                    unaccepted: None,
                     topic: topic.name.clone(),
                     owner: topic.owner.to_string(),
                     organisation: placed.partner.to_string(),

@@ -3,13 +3,14 @@
 use super::AuditError;
 use super::partner_holds::{HoldHistory, HoldStory};
 use crate::calendar::utc;
-use crate::contract::{SystemEvent, SystemState, Topic};
+use crate::contract::{SystemEvent, SystemState, Topic, Unaccepted};
 use crate::global::{GlobalLedger, KnownTopic};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use waybill_types::access::PartnerOperation;
-use waybill_types::{OrgId, TopicId};
+use waybill_types::transaction::SystemChange;
+use waybill_types::{Leaf, OrgId, TopicId, Transaction};
 
 /// Selects the permissions to report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,13 +36,16 @@ pub struct Permission {
     pub from: String,
     /// When it ended, or `None` if it is still in force.
     pub until: Option<String>,
+    /// Set for a time in which the access was granted, and the organisation did not accept it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unaccepted: Option<Unaccepted>,
     /// With `hold`: what was paused, and why.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold: Option<HoldStory>,
 }
 
 /// One kind of access. The operation is `None` for the owner.
-type Key = (TopicId, OrgId, Option<PartnerOperation>);
+type Key = (TopicId, OrgId, Option<PartnerOperation>, Option<Unaccepted>);
 
 /// When the access began, and when it expires if it was granted for a limited time.
 type Since = (u64, Option<u64>);
@@ -66,11 +70,13 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
     for leaves in global.system_leaves() {
         for leaf in leaves? {
             let time_ms = leaf.time_ms;
+            let accepts = state.as_ref().is_some_and(|state| accepts_by_creating(state, &leaf));
             let events = SystemState::replay(&mut state, std::slice::from_ref(&leaf));
             state.iter().for_each(|state| holds.note(state, &leaf, is_asked));
             // Most transactions concern one topic and change nothing for the others.
             let about = events.first().map(SystemEvent::topic);
             let Some(about) = about else { continue };
+            let about = about.filter(|_| !accepts);
             let only = about.map(|topic| topic.id);
             if about.is_some_and(|topic| !is_asked(topic)) {
                 continue;
@@ -81,13 +87,17 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
             let mut now = BTreeMap::new();
             for topic in topics {
                 names.entry(topic.id).or_insert_with(|| (topic.name.clone(), topic.owner.clone()));
-                now.insert((topic.id, topic.owner.clone(), None), None);
+                now.insert((topic.id, topic.owner.clone(), None, None), None);
                 let of = |orgs: &[OrgId], operation| -> Vec<(Key, Option<u64>)> {
-                    let key = |org: &OrgId| ((topic.id, org.clone(), Some(operation)), topic.end(org, operation));
+                    let key = |org: &OrgId| ((topic.id, org.clone(), Some(operation), None), topic.end(org, operation));
                     orgs.iter().map(key).collect()
                 };
                 now.extend(of(&topic.policy.readers, PartnerOperation::Read));
                 now.extend(of(&topic.policy.writers, PartnerOperation::Write));
+                for (org, operation) in topic.unaccepted.iter() {
+                    let why = state.as_ref().and_then(|state| state.why_unaccepted(topic, org));
+                    now.insert((topic.id, org.clone(), Some(*operation), why), topic.end(org, *operation));
+                }
             }
             let concerned = |key: &&Key| only.is_none_or(|only| only == key.0);
             // Expired access has ended, even if its rule is still there.
@@ -128,6 +138,7 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
             access,
             from,
             until,
+            unaccepted: key.3,
             hold: None,
         })
     };
@@ -137,6 +148,13 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
     Ok(rows)
 }
 
+/// Whether a leaf creates a topic for a partner that its owner has not answered yet. That accepts the partner's own topics.
+fn accepts_by_creating(state: &SystemState, leaf: &Leaf) -> bool {
+    let Transaction::System(SystemChange::CreateTopic(new)) = &leaf.transaction else { return false };
+    let Some(owner) = leaf.origin.as_ref().and_then(|(header, _)| state.org_of(header.origin)) else { return false };
+    new.readers.iter().chain(&new.writers).any(|partner| state.response(owner, partner).is_none())
+}
+
 /// Writes the rows as a table, and returns their number.
 pub fn write_permissions_table(rows: &[Permission], out: &mut dyn Write) -> io::Result<u64> {
     if rows.is_empty() {
@@ -144,9 +162,11 @@ pub fn write_permissions_table(rows: &[Permission], out: &mut dyn Write) -> io::
         return Ok(0);
     }
     writeln!(out, "{:<32} {:<20} {:<6} {:<24}  UNTIL (UTC)", "TOPIC", "ORGANISATION", "ACCESS", "FROM (UTC)")?;
-    for Permission { topic, owner, organisation, access, from, until, hold } in rows {
+    for Permission { topic, owner, organisation, access, from, until, unaccepted, hold } in rows {
         let topic = format!("{owner}.{topic}");
-        writeln!(out, "{topic:<32} {organisation:<20} {access:<6} {from:<24}  {}", until.as_deref().unwrap_or("now"))?;
+        let until = until.as_deref().unwrap_or("now");
+        let remark = unaccepted.map(|why| format!(" ({why})")).unwrap_or_default();
+        writeln!(out, "{topic:<32} {organisation:<20} {access:<6} {from:<24}  {until}{remark}")?;
         if let Some(hold) = hold {
             writeln!(out, "{:<32} {hold}", "")?;
         }

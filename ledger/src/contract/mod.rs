@@ -49,6 +49,7 @@ mod topic;
 mod topic_table;
 mod topics;
 mod txns;
+mod unaccepted;
 mod uploads;
 
 pub use acceptance::TOPIC_RESPONSES_MAX;
@@ -79,6 +80,7 @@ pub use system::{SystemEvent, SystemState};
 pub use topic::Topic;
 pub use topics::{TopicNameError, check_topic_name};
 pub use txns::{PendingTxns, TXN_OPEN_MAX_MS};
+pub use unaccepted::Unaccepted;
 pub use uploads::{UPLOADS_PER_ORGANISATION_MAX, Upload, UploadStage, Uploads};
 
 use crate::epochs::Terms;

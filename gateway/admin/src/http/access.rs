@@ -6,8 +6,10 @@ use super::query::{is_json, pairs, time};
 use crate::orders::{describe, verb};
 use crate::reply::{JSON, Refused, Reply, TEXT, json, text, typed};
 use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use waybill_ledger::audit::{self, PermissionQuery};
+use waybill_ledger::contract::Unaccepted;
 use waybill_ledger::receipt::utc;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry::forwarding;
@@ -40,6 +42,8 @@ struct Listed {
     organisation: String,
     /// This organisation's rules for partners, in words.
     rules: Vec<String>,
+    /// The partners that do not accept topics which this organisation owns or writes to.
+    unaccepted: Vec<UnacceptedGrants>,
     offers: Vec<Offer>,
     /// Unapproved requests from and to this organisation.
     requests: Vec<Request>,
@@ -49,6 +53,31 @@ struct Listed {
     reserved: Vec<String>,
     /// This organisation's changes that are not in force everywhere.
     pending: Vec<Pending>,
+}
+
+/// How many topics a line of the table names.
+const TOPICS_SHOWN: usize = 5;
+
+#[derive(Serialize)]
+struct UnacceptedGrants {
+    partner: String,
+    state: Unaccepted,
+    /// By their full names.
+    topics: BTreeSet<String>,
+}
+
+fn unaccepted(ledgers: &Ledgers) -> Vec<UnacceptedGrants> {
+    let system = ledgers.system();
+    let now_ms = ledgers.now_ms();
+    let mut all = BTreeMap::<_, BTreeSet<String>>::new();
+    for topic in system.topics().filter(|topic| topic.allows(&ledgers.org, PartnerOperation::Write, now_ms)) {
+        let readers = system.unaccepted_grants(topic, PartnerOperation::Read, now_ms);
+        let writers = system.unaccepted_grants(topic, PartnerOperation::Write, now_ms);
+        for (partner, state) in readers.chain(writers.filter(|_| topic.owner == ledgers.org)) {
+            all.entry((partner.to_string(), state)).or_default().insert(format!("{}.{}", topic.owner, topic.name));
+        }
+    }
+    all.into_iter().map(|((partner, state), topics)| UnacceptedGrants { partner, state, topics }).collect()
 }
 
 #[derive(Serialize)]
@@ -112,6 +141,7 @@ fn listed(ledgers: &Ledgers) -> Listed {
     Listed {
         organisation: ledgers.org.to_string(),
         rules: Vec::new(),
+        unaccepted: Vec::new(),
         offers: offers.collect(),
         requests: requests.collect(),
         names: names.collect(),
@@ -125,6 +155,7 @@ pub(super) async fn tell(call: Call) -> Reply {
     let mut listed = listed(call.ledgers());
     if call.is_insider() {
         listed.rules = call.ledgers().system().partner_rules(&call.ledgers().org).iter().map(describe).collect();
+        listed.unaccepted = unaccepted(call.ledgers());
         listed.pending = pending(call.ledgers()).await;
     } else {
         // Local names are private to the organisation.
@@ -135,7 +166,7 @@ pub(super) async fn tell(call: Call) -> Reply {
 }
 
 fn table(listed: &Listed) -> String {
-    let Listed { organisation, rules, offers, requests, names, reserved, pending } = listed;
+    let Listed { organisation, rules, unaccepted, offers, requests, names, reserved, pending } = listed;
     let mut out = String::new();
     if offers.is_empty() {
         out += "nobody offers topics\n";
@@ -163,6 +194,17 @@ fn table(listed: &Listed) -> String {
     }
     if !rules.is_empty() {
         let _ = writeln!(out, "\nRULES FOR PARTNERS\n{}", rules.join("\n"));
+    }
+    if !unaccepted.is_empty() {
+        let _ = writeln!(out, "\n{:<20} {:<12} TOPICS", "NOT ACCEPTED BY", "STATE");
+    }
+    for UnacceptedGrants { partner, state, topics } in unaccepted {
+        let shown = Vec::from_iter(topics.iter().take(TOPICS_SHOWN).map(String::as_str)).join(", ");
+        let _ = write!(out, "{partner:<20} {state:<12} {shown}");
+        let _ = match topics.len().saturating_sub(TOPICS_SHOWN) {
+            0 => writeln!(out),
+            more => writeln!(out, " and {more} more: see --json"),
+        };
     }
     if !names.is_empty() {
         let _ = writeln!(out, "\n{:<32} STANDS FOR", "NAME");

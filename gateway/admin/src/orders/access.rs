@@ -11,6 +11,7 @@ use waybill_broker::access::rules::{check_partner, replaced};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_broker::observe::detector::Signal;
+use waybill_ledger::contract::Unaccepted;
 use waybill_ledger::organisation::PartnerTopic;
 use waybill_ledger::receipt::{parse_utc, utc};
 use waybill_node::ledgers::Ledgers;
@@ -303,9 +304,28 @@ fn grant(
         (false, true) => may,
         (false, false) => format!("{may}, once there is such a topic"),
     };
+    let done = done + &if_unaccepted(ledgers, &partner, &rule.topics);
     let added = vec![rule];
     let change = SystemChange::AlterAccess(AlterAccess { removed: replaced(ledgers, &added), added });
     Ok(Proposal { change, done, rejected: AccessError::RuleRejected })
+}
+
+/// What the result of a grant must add while the partner does not accept these topics.
+fn if_unaccepted(ledgers: &Ledgers, partner: &OrgId, topics: &TopicPattern) -> String {
+    let system = ledgers.system();
+    let owner = &ledgers.org;
+    let why = match Unaccepted::of(system.response_to_topic(partner, owner, &topics.to_string())) {
+        Some(Unaccepted::Unanswered) => format!("has not accepted {owner} yet"),
+        Some(Unaccepted::Declined) => "has declined it".to_owned(),
+        None => {
+            let mut responses = system.topic_responses(partner, owner);
+            let declined = responses.find(|(name, response)| topics.matches(name) && !response.accepts());
+            return declined
+                .map(|(name, _)| format!("\n{partner} has declined {name}: see `waybill access`"))
+                .unwrap_or_default();
+        }
+    };
+    format!("\n{partner} {why}: ask its operator to run `waybill partner accept {owner}`")
 }
 
 fn revoke(

@@ -8,8 +8,8 @@ mod batches;
 mod error;
 mod holds;
 mod invitations;
-mod partners;
 mod names;
+mod partners;
 
 pub use access::AccessChange;
 pub(crate) use access::{describe, verb};

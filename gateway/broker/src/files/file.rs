@@ -1,5 +1,6 @@
-//! Reads a complete file, and says who has it.
+//! Reads a complete file.
 
+use super::delivery::{Delivery, deliveries};
 use super::layout::{Layout, Note, Run};
 use super::log::Log;
 use super::{FileError, FileTopic, TIMEOUT, checking};
@@ -10,7 +11,6 @@ use futures_util::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use waybill_ledger::evidence::Level;
 use waybill_ledger::manifest::Manifest;
 use waybill_ledger::partition::Entry;
 use waybill_node::ledgers::Partition;
@@ -41,19 +41,6 @@ pub struct File {
     pub(super) first_chunk: Option<(Arc<Entry>, Bytes)>,
 }
 
-/// Whether a reader has a file, by certified evidence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Delivery {
-    /// It signed at this time, in milliseconds since 1970, that it had checked the whole file.
-    Checked(u64),
-    /// It refuses the file, which fails the contract's `check` or does not match its manifest.
-    Refused,
-    /// It pulls ahead, and has not signed yet.
-    Due,
-    /// The topic is lazy, and nobody there has read the whole file.
-    Unread,
-}
-
 impl File {
     pub(super) fn new(topic: FileTopic, entry: Arc<Entry>, manifest: Manifest) -> Self {
         File { manifest: Arc::new(manifest), entry, topic, first_chunk: None }
@@ -70,7 +57,7 @@ impl File {
         Ok(())
     }
 
-    /// Each organisation but the sender that may read the topic, or has signed for the file when it could.
+    /// Each organisation but the sender for which the file is meant, or that has signed for the file when it could.
     pub fn deliveries(&self) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
         deliveries(&self.topic.log, &self.topic.log.partition()?, self.entry.base_offset, &self.entry.sender)
     }
@@ -272,30 +259,4 @@ pub(super) async fn compute<T: Send + 'static>(
         return Ok(work());
     }
     waybill_tasks::spawn_blocking("hashing", work).await.map_err(|_| Refusal::Internal.into())
-}
-
-pub(super) fn deliveries(
-    log: &Log,
-    Partition { topic, replica }: &Partition,
-    manifest: Offset,
-    sender: &OrgId,
-) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
-    let (node, involved, mut deliveries) = (&log.ledgers().consensus, replica.reader.involved(), BTreeMap::new());
-    let (roster, now_ms) = (node.roster(), log.ledgers().now_ms());
-    for org in
-        topic.policy.readers.iter().chain([&topic.owner]).chain(&involved.former_readers).filter(|org| *org != sender)
-    {
-        let stated = |level| node.global().stated(log.ledger, level, org, manifest);
-        let can_read = topic.allows(org, PartnerOperation::Read, now_ms)
-            && roster.nodes_of(org).iter().any(|node| node.connector_address.is_some());
-        let delivery = match stated(Level::Checked)? {
-            Some(checked) => Delivery::Checked(checked.time_ms),
-            None if !can_read => continue,
-            None if stated(Level::FailedCheck)?.is_some() => Delivery::Refused,
-            None if topic.is_lazy() && *org != topic.owner => Delivery::Unread,
-            None => Delivery::Due,
-        };
-        deliveries.insert(org.clone(), delivery);
-    }
-    Ok(deliveries)
 }

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `topic` | who may do what; finding and listing files |
 //! | `writer`, `upload` | cutting bytes into chunks; parts, resuming, and the manifest |
-//! | `file` | reading a file, and who has it |
+//! | `file`, `delivery` | reading a file; for whom it is meant, and who has it |
 //! | `removal` | deleting, erasing and withdrawing |
 //! | `sources` | sending in place, and finding out what was sent |
 //! | `follower`, `catalogue` | which file each name stands for |
@@ -25,6 +25,7 @@
 mod backlog;
 mod catalogue;
 mod checking;
+mod delivery;
 mod error;
 mod file;
 mod follower;
@@ -39,8 +40,9 @@ mod writer;
 
 pub use backlog::Backlog;
 pub use catalogue::{FILES_MAX, Listed, Listing, Page};
+pub use delivery::Delivery;
 pub use error::FileError;
-pub use file::{Content, Delivery, File};
+pub use file::{Content, File};
 pub use layout::{Description, PARTS_MAX, Part};
 pub use removal::Erased;
 pub use topic::{Condition, FileTopic, SinkGuard};

@@ -1,9 +1,10 @@
 //! What a source needs of its topic. None of it needs `Read`, which a partner that only sends lacks.
 
 use super::layout::Note;
-use super::{Delivery, FileError, FileTopic, file};
+use super::{Delivery, FileError, FileTopic, delivery};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use waybill_ledger::contract::Unaccepted;
 use waybill_types::{Offset, OrgId};
 
 impl FileTopic {
@@ -22,8 +23,24 @@ impl FileTopic {
         }
     }
 
+    /// The readers that have declined the topic, and so hold up the organisation's new files.
+    pub fn decliners(&self) -> Result<Vec<OrgId>, FileError> {
+        let recipients = delivery::recipients(&self.log, &self.log.partition()?, self.log.org()).into_iter();
+        Ok(recipients.filter(|(_, delivery)| *delivery == Delivery::Declined).map(|(org, _)| org).collect())
+    }
+
+    /// Whether every reader has signed for a file of the organisation's, and one can be expected to have it still. One that has declined
+    /// the topic since may have dropped its copy.
+    pub fn is_delivered(&self, manifest: Offset) -> Result<bool, FileError> {
+        let deliveries = self.deliveries_of_own(manifest)?;
+        let topic = self.log.partition()?.topic;
+        let system = self.log.ledgers().system();
+        Ok(deliveries.values().all(|delivery| matches!(delivery, Delivery::Checked(_)))
+            && deliveries.keys().any(|org| system.why_unaccepted(&topic, org) != Some(Unaccepted::Declined)))
+    }
+
     /// Who has the organisation's file whose manifest is at this offset. Reads no payload.
     pub fn deliveries_of_own(&self, manifest: Offset) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
-        file::deliveries(&self.log, &self.log.partition()?, manifest, self.log.org())
+        delivery::deliveries(&self.log, &self.log.partition()?, manifest, self.log.org())
     }
 }

@@ -1,7 +1,7 @@
 //! A topic of files as one user may use it: authorisation, and finding files.
 
 use super::log::{AT_ONCE, Log};
-use super::{Delivery, File, FileError, Files, Listed, Listing, Page, TIMEOUT, file};
+use super::{Delivery, File, FileError, Files, Listed, Listing, Page, TIMEOUT, delivery};
 use crate::access::Session;
 use crate::observe::detector::Signal;
 use std::collections::BTreeMap;
@@ -77,7 +77,7 @@ impl FileTopic {
 
     /// Who has a file of a listing. See [`File::deliveries`].
     pub fn deliveries(&self, listed: &Listed) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
-        file::deliveries(&self.log, &self.allow(PartnerOperation::Read)?, listed.offset, &listed.sender)
+        delivery::deliveries(&self.log, &self.allow(PartnerOperation::Read)?, listed.offset, &listed.sender)
     }
 
     /// The file that a name stands for. Needs `Read`.

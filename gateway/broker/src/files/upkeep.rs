@@ -2,7 +2,7 @@
 
 use super::catalogue::Version;
 use super::log::Log;
-use super::{Delivery, FileError, TIMEOUT, checking, file};
+use super::{Delivery, FileError, TIMEOUT, checking, delivery};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,8 +97,8 @@ async fn drop_superseded(log: &Log, partition: &Partition, after: &mut Option<Ar
         refused.extend(history.refused.iter().map(|version| version.file));
         let successors = history.replaced.iter().skip(1).chain([&current]);
         for (version, _) in history.replaced.iter().zip(successors).take_while(|(_, next)| next.time_ms <= old_ms) {
-            let mut deliveries = file::deliveries(log, partition, version.manifest, &version.sender)?.into_iter();
-            if !deliveries.any(|(_, delivery)| delivery == Delivery::Due) {
+            let mut deliveries = delivery::deliveries(log, partition, version.manifest, &version.sender)?.into_iter();
+            if !deliveries.any(|(_, delivery)| matches!(delivery, Delivery::Due | Delivery::Unanswered)) {
                 replaced.push(version.file);
             }
         }

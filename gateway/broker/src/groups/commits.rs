@@ -13,6 +13,7 @@ use tokio::sync::{Notify, watch};
 use waybill_consensus::node::Node;
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::names::events_topic;
+use waybill_node::participation;
 use waybill_tasks::{Tasks, contain_now};
 use waybill_types::transaction::Commit;
 use waybill_types::{Digest, LedgerId, Offset, TopicId, Transaction};
@@ -87,7 +88,9 @@ impl Commits {
             // The outcome is not awaited. The receipt will show it.
             if let Err(error) = replica.submit(Transaction::Commit(commit)) {
                 tracing::debug!(%ledger, %error, "a commit was not submitted; the next one will cover it");
-                self.passed(&group, ledger.topic, ledger.partition, offset);
+                if participation::reads(node, &replica) {
+                    self.passed(&group, ledger.topic, ledger.partition, offset);
+                }
             }
         }
     }

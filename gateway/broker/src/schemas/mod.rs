@@ -38,6 +38,7 @@ use dashmap::DashMap;
 use log::Log;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 use waybill_ledger::contract::{Topic, registry_in};
 use waybill_ledger::organisation::PartnerTopic;
 use waybill_node::log_limiter::LogLimiter;
@@ -45,6 +46,9 @@ use waybill_node::names::NamedTopic;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::BoxFuture;
 use waybill_types::{OrgId, TopicId};
+
+/// How long the organisation's ledger may take to say which topics are in use.
+const USES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The schemas of all topics at this node.
 pub struct Schemas {
@@ -78,21 +82,45 @@ impl Schemas {
         fixed.or_else(|| registry_in(&topic.policy.settings))
     }
 
-    /// The organisations whose ids our clients may have met: also in topics that were read, and are no longer shared.
-    pub fn registries(&self) -> BTreeSet<OrgId> {
+    /// The organisations whose ids our clients may have met: those that serve the topics [in use](Self::is_in_use). Before the first use,
+    /// those that serve any topic which is shared with us.
+    pub async fn registries(&self) -> BTreeSet<OrgId> {
         let ledgers = &self.exchange.ledgers;
-        let concerns_us = |topic: &Topic| {
-            let named = || PartnerTopic { owner: topic.owner.clone(), name: topic.name.clone() };
-            topic.parties().any(|party| *party == ledgers.org) || !ledgers.organisation().names_of(&named()).is_empty()
-        };
-        let system = ledgers.system();
-        let described = system.topics().filter_map(|topic| system.described_topic(topic));
-        described.filter(|topic| concerns_us(topic)).filter_map(|topic| self.registry_of(topic)).collect()
+        let all =
+            self.registries_of(|topic| self.is_in_use(topic) || topic.parties().any(|party| *party == ledgers.org));
+        // A client may just have read a topic through another of our nodes.
+        if all.len() < 2 || ledgers.consensus.organisation_barrier(USES_TIMEOUT).await.is_err() {
+            return all;
+        }
+        let used = self.registries_of(|topic| self.is_in_use(topic));
+        if used.is_empty() { all } else { used }
+    }
+
+    /// Whether a topic is ours, or our clients have used it. It may no longer be shared.
+    pub fn is_in_use(&self, topic: &Topic) -> bool {
+        let ledgers = &self.exchange.ledgers;
+        let named = || PartnerTopic { owner: topic.owner.clone(), name: topic.name.clone() };
+        let are_uses_recorded = ledgers.system().rules().know_acceptance();
+        topic.owner == ledgers.org
+            || self.exchange.uses.contains(ledgers, topic.id)
+            || !ledgers.organisation().names_of(&named()).is_empty()
+            || !are_uses_recorded && topic.parties().any(|party| *party == ledgers.org)
+    }
+
+    /// A client has got a schema of this topic by its id, and relies on getting the same again.
+    pub fn note_use(&self, topic: &TopicSchemas) {
+        self.exchange.uses.note(&self.exchange.ledgers, &topic.topic.topic);
     }
 
     /// A topic's schemas, if it has ever asked for them. `topic` must be authorised for reading.
     pub fn of(&self, topic: Authorised<NamedTopic>) -> Option<TopicSchemas> {
         Some(TopicSchemas { registry: self.registry_of(&topic.topic)?, log: self.log(&topic.topic), topic })
+    }
+
+    fn registries_of(&self, counts: impl Fn(&Topic) -> bool) -> BTreeSet<OrgId> {
+        let system = self.exchange.ledgers.system();
+        let described = system.topics().filter_map(|topic| system.described_topic(topic));
+        described.filter(|topic| counts(topic)).filter_map(|topic| self.registry_of(topic)).collect()
     }
 
     fn log(&self, topic: &Topic) -> Option<Arc<Log>> {

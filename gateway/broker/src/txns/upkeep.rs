@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::Selection;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::may_read;
 use waybill_ledger::organisation::{Txn, TxnPhase, TxnStep};
 use waybill_node::coordination::CoordinatorState;
-use waybill_node::ledgers;
+use waybill_node::{ledgers, participation};
 use waybill_types::txn::TxnId;
 use waybill_types::{Outcome, Rejection, Transaction};
 
@@ -80,9 +79,8 @@ impl TxnCoordinator {
 
     async fn end_partners(&self) {
         let node = &self.ledgers.consensus;
-        let mut read_by_us = Selection::new(node, |node, ReplicaHandle { reader, .. }| {
-            !reader.is_empty() && reader.config().is_some_and(|config| may_read(&config, node.org()))
-        });
+        let mut read_by_us =
+            Selection::new(node, |node, replica| !replica.reader.is_empty() && participation::reads(node, replica));
         loop {
             waybill_tasks::tick(CHECK_PARTNERS_EVERY).await;
             let mut overdue = Vec::new();

@@ -84,6 +84,7 @@ async fn run(status: &Arc<Status>, origin: &Arc<Origin>, jobs: &Tasks) -> Result
         failed = source.drive_scans() => failed,
         failed = source.drive_tasks(jobs) => failed,
         failed = source.drive_deliveries() => failed,
+        failed = source.drive_declines() => failed,
         failed = source.drive_syncs() => failed,
     }
 }

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 use waybill_broker::files::{Delivery, File, FileError};
 use waybill_ledger::findings::Check;
 use waybill_tasks::tick;
-use waybill_types::Offset;
 use waybill_types::files::DropReason;
+use waybill_types::{Offset, OrgId};
 
 /// A reader has a file a moment before its signature is certified here.
 const SIGNED_WITHIN: Duration = Duration::from_secs(2);
@@ -66,13 +66,25 @@ impl Source {
     /// Whether a reader lacks the file. A topic without readers may get one.
     fn is_owed(&self, manifest: Offset) -> Result<bool, Failure> {
         let deliveries = self.session.topic.deliveries_of_own(manifest)?;
-        let lacks = |delivery: &Delivery| matches!(delivery, Delivery::Due | Delivery::Unread);
+        let lacks = |delivery: &Delivery| !matches!(delivery, Delivery::Checked(_) | Delivery::Refused);
         Ok((deliveries.is_empty() || deliveries.values().any(lacks)) && self.dropped(manifest)?.is_none())
     }
 
-    fn is_delivered(&self, manifest: Offset) -> Result<bool, FileError> {
-        let deliveries = self.session.topic.deliveries_of_own(manifest)?;
-        Ok(!deliveries.is_empty() && deliveries.values().all(|it| matches!(it, Delivery::Checked(_))))
+    /// Raises an alert when a reader declines the topic, and at each start while that lasts.
+    pub(super) async fn drive_declines(&self) -> Result<Infallible, Failure> {
+        let mut changes = self.session.status.broker.ledgers.consensus.system_changed();
+        let mut known = Vec::new();
+        loop {
+            let decliners = self.session.topic.decliners()?;
+            if decliners.iter().any(|org| !known.contains(org)) {
+                let names = Vec::from_iter(decliners.iter().map(OrgId::as_str)).join(", ");
+                self.session.status.alert(Check::SourceDeclined, &format!("declined by {names}"), None);
+            }
+            known = decliners;
+            if changes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
     }
 
     /// Goes round the files whose originals go after delivery.
@@ -85,7 +97,7 @@ impl Source {
             let Some(page) = page else { return std::future::pending().await };
             from = page.get(DELIVERIES_AT_ONCE - 1).map_or(0, |(last, _)| last + 1);
             for (manifest, key) in page {
-                if self.is_delivered(manifest)? {
+                if self.session.topic.is_delivered(manifest)? {
                     self.tracker.lock().on_delivered(key, manifest, Instant::now());
                     self.queued.notify_one();
                 }
@@ -101,7 +113,7 @@ impl Source {
             return Ok(Outcome::Leave);
         };
         // A reader may have been added while the task was queued.
-        if !self.is_delivered(sent.manifest)? {
+        if !self.session.topic.is_delivered(sent.manifest)? {
             return Ok(Outcome::Postpone(sent.stamp));
         }
         // A check can be signed a moment before the reader's copy is durable.

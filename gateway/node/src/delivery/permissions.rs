@@ -55,7 +55,13 @@ impl OwnLedgers {
         let entry = replica.reader.entry_at(offset).ok().flatten().filter(|entry| entry.base_offset <= offset);
         // A sender may get its own batches back, even from a topic that it may not read.
         let is_sender = entry.as_ref().is_some_and(|entry| entry.sender == *org);
+        // A partner that declines or accepts may have pulls under way before we know, or before it has seen the partition's configuration.
+        let is_granted = || {
+            let topic = topic.map(|topic| system.described_topic(topic).unwrap_or(topic));
+            topic.is_some_and(|topic| topic.grants(org, PartnerOperation::Read, now_ms))
+        };
         match entry {
+            _ if !is_reader && !is_sender && is_granted() => Err(Refusal::NotReached),
             _ if !is_reader && !is_sender => Err(Refusal::Denied),
             _ if is_held && !is_sender => Err(Refusal::PartnerHeld),
             None if offset < deleted.before => Err(Refusal::Gone),

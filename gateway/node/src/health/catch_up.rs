@@ -9,6 +9,7 @@
 use super::Peer;
 use crate::ledgers::Ledgers;
 use crate::newest::{self, PROGRESS_INTERVAL, STALL_MAX};
+use crate::participation;
 use futures_util::stream::{self, StreamExt};
 use std::pin::pin;
 use std::time::Duration;
@@ -164,10 +165,9 @@ pub(super) async fn catch_up(node: &Node, leader_timeout: Duration) {
 /// Whether we keep a ledger, lack blocks up to this height, and one of these peers may have them.
 fn can_get_more(node: &Node, ledger: LedgerId, height: Height, peers: &[NodeId]) -> bool {
     let Some(replica) = node.replica(ledger) else { return false };
-    let progress = *replica.progress().borrow();
-    progress.takes_part()
-        && !progress.halted
-        && progress.executed < height
+    let executed = replica.progress().borrow().executed;
+    participation::follows(node, &replica)
+        && executed < height
         && match node.is_member() {
             true => node.sources(ledger).iter().any(|source| peers.contains(source)),
             false => replica.membership().members.iter().any(|member| peers.contains(&member.node)),

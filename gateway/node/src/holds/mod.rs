@@ -17,6 +17,7 @@ pub use orders::{place, release, revoke};
 pub use waybill_types::holds::HoldScope;
 
 use crate::ledgers::Ledgers;
+use crate::participation;
 use std::sync::Arc;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
@@ -106,8 +107,5 @@ pub fn pulls_lazily(node: &Node, ledger: LedgerId) -> bool {
 
 /// Whether we may pull others' batches that no consumer has asked for, as far as their senders [have room](waybill_connector::Tally::has_room).
 pub fn pulls_ahead(node: &Node, replica: &ReplicaHandle) -> bool {
-    // Only the owner tells the partition that we have declined, and it may be away.
-    let system = node.global().system();
-    let has_part = system.topic(replica.ledger.topic).is_none_or(|it| it.parties().any(|party| party == node.org()));
-    has_part && !pulls_lazily(node, replica.ledger) && !pauses_our_pulls(node, replica)
+    participation::reads(node, replica) && !pulls_lazily(node, replica.ledger) && !pauses_our_pulls(node, replica)
 }

@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::contract::{Topic, described_by};
+use waybill_types::access::PartnerOperation;
 use waybill_types::transaction::Config;
 use waybill_types::{LedgerId, OrgId, Outcome, TopicId, Transaction};
 
@@ -28,11 +29,12 @@ const TURN: Duration = Duration::from_secs(3);
 /// exempt, or by a rule for many topics. They stay shared until the owner revokes that.
 fn warn_of_shared_state(node: &Node, warned: &mut BTreeSet<(TopicId, OrgId)>) {
     let system = node.global().system();
-    let shared = system.topics().filter(|topic| topic.owner == *node.org() && !topic.policy.readers.is_empty());
+    let shared = system.topics().filter(|topic| topic.owner == *node.org() && topic.grantees().next().is_some());
     let shared = shared.filter(|topic| described_by(&topic.name).is_none());
     for topic in shared.filter(|topic| is_own_state(&topic.name, &topic.policy.settings)) {
         let name = &topic.name;
-        for reader in topic.policy.readers.iter().filter(|reader| warned.insert((topic.id, (*reader).clone()))) {
+        let readers = topic.grantees().filter(|org| topic.grants(org, PartnerOperation::Read, node.clock().now_ms()));
+        for reader in readers.filter(|reader| warned.insert((topic.id, (*reader).clone()))) {
             tracing::warn!(topic = %name, %reader, "a partner can read what looks like an application's own state; \
                 `kafka-acls --remove --allow-principal Org:{reader} --operation Read --topic {name}` ends that");
         }

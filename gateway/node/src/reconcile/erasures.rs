@@ -11,7 +11,7 @@ use super::source::{AT_ONCE, Source};
 use super::{Reconciler, StepError, Work, orphans};
 use crate::ledgers::order;
 use crate::payloads::{canonical, with_records};
-use crate::siblings;
+use crate::{participation, siblings};
 use futures_util::future::join_all;
 use std::collections::{HashMap, HashSet};
 use std::future::ready;
@@ -24,7 +24,7 @@ use waybill_connector::store::{Disposal, Label, Origin, StoreError};
 use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::audit::{self, Copies};
-use waybill_ledger::contract::{ERASURES_MAX, Erasure, authorise_sender, may_read};
+use waybill_ledger::contract::{ERASURES_MAX, Erasure, authorise_sender};
 use waybill_ledger::global::SentBatch;
 use waybill_ledger::partition::{Entry, Reader};
 use waybill_protocol::batch::{Canonical, WholeRecords};
@@ -183,7 +183,7 @@ impl Work<'_> {
 
     fn standing(self, source: &Source) -> Result<Standing, StepError> {
         let (Some(replica), org) = (source.replica(), self.node.org()) else { return Ok(Standing::NotFollowing) };
-        Ok(if replica.reader.config().is_some_and(|config| may_read(&config, org)) {
+        Ok(if participation::reads(self.node, replica) {
             Standing::Reader
         } else if self.node.global().last_received(self.ledger, org)?.is_some() {
             Standing::FormerReader

@@ -8,7 +8,7 @@ use super::source::{AT_ONCE, Source};
 use super::{Filling, Shortfall, StepError, Work};
 use crate::delivery::unsigned;
 use crate::payloads::at_once;
-use crate::{holds, siblings};
+use crate::{holds, participation, siblings};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::{BTreeMap, HashMap};
@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 use waybill_connector::{Lack, Tally};
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::{authorise_sender, may_read};
+use waybill_ledger::contract::authorise_sender;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::partition::{Entry, Reader};
 use waybill_types::{Offset, OrgId};
@@ -99,7 +99,7 @@ impl Work<'_> {
             (replica.progress(), self.partition.wake.subscribe(), self.all.hurry.subscribe());
         let mut noted: Cursor = notes.read(self.ledger)?.unwrap_or_default();
         *self.partition.filling.lock() = Filling::from(&noted);
-        if !holds::pulls_ahead(self.node, replica) {
+        if participation::reads(self.node, replica) && !holds::pulls_ahead(self.node, replica) {
             Box::pin(unsigned::sign_for_stored(self.node, self.connector, replica)).await;
         }
         let (mut paces, mut running) = (HashMap::<OrgId, Pace>::new(), FuturesUnordered::new());
@@ -196,7 +196,6 @@ impl Work<'_> {
         let reader = &replica.reader;
         sender == self.node.org()
             || lane.start().is_some_and(|start| start < reader.high_watermark())
-                && reader.config().is_some_and(|config| may_read(&config, self.node.org()))
                 && !reader.awaits_contract()
                 && holds::pulls_ahead(self.node, replica)
                 && self.connector.tally().has_room(sender, self.ledger)

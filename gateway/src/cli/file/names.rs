@@ -61,7 +61,10 @@ pub(super) async fn list(
 }
 
 fn cells(row: Row) -> [String; 5] {
-    let receivers = if row.received_by.is_empty() { "-".to_owned() } else { row.received_by.join(",") };
+    let mut receivers = row.received_by;
+    receivers.extend(row.declined_by.iter().map(|org| format!("({org}:declined)")));
+    receivers.extend(row.unanswered_by.iter().map(|org| format!("({org}:unanswered)")));
+    let receivers = if receivers.is_empty() { "-".to_owned() } else { receivers.join(",") };
     [row.time, grouped(row.size), row.sender, receivers, plain(&row.name)]
 }
 

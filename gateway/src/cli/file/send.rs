@@ -124,7 +124,9 @@ async fn wait(remote: &mut Remote, topic: &str, done: &[Done<'_>], progress: &Pr
             match fate {
                 Fate::Received(by) if by.is_empty() => {
                     let grant = format!("waybill access grant PARTNER {}", word(topic));
-                    return Err(format!("no partner may read {topic}, so there is nobody to wait for: see `{grant}`"));
+                    return Err(format!(
+                        "no partner may read {topic}, or none has accepted it, so there is nobody to wait for: see `waybill access` and `{grant}`"
+                    ));
                 }
                 Fate::Received(by) => receivers.extend(by),
                 Fate::Failed(reason) => progress.fail(file.name, &reason),

@@ -185,6 +185,12 @@ pub struct Row {
     pub time: String,
     /// The organisations that have signed for it.
     pub received_by: Vec<String>,
+    /// Those that lack it because they have declined the topic.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub declined_by: Vec<String>,
+    /// Those that are granted the topic by name, and have not answered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unanswered_by: Vec<String>,
 }
 
 /// Asks for a file's bytes. An error after the first of them breaks the connection.

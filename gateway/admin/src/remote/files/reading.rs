@@ -36,9 +36,21 @@ pub(in crate::remote) async fn list(call: Call, List { topic, prefix, after }: L
     let (topic, mut files) = (call.files(&topic).await?, Vec::new());
     let page = topic.list(Listing { prefix: &prefix, delimiter: "", after: &after, limit: FILES_AT_ONCE }).await?;
     for file in page.files {
-        let received_by = those(&topic.deliveries(&file)?, |it| matches!(it, Delivery::Checked(_)));
+        let deliveries = topic.deliveries(&file)?;
+        let received_by = those(&deliveries, |it| matches!(it, Delivery::Checked(_)));
+        let declined_by = those(&deliveries, |it| it == Delivery::Declined);
+        let unanswered_by = those(&deliveries, |it| it == Delivery::Unanswered);
         let (name, sender, time) = (file.name.to_string(), file.sender.to_string(), utc(file.time_ms));
-        files.push(Row { name, size: file.size, sender, offset: file.offset, time, received_by });
+        files.push(Row {
+            name,
+            size: file.size,
+            sender,
+            offset: file.offset,
+            time,
+            received_by,
+            declined_by,
+            unanswered_by,
+        });
         tokio::task::coop::consume_budget().await;
     }
     Ok(Listed { files, next: page.next })
@@ -98,15 +110,22 @@ fn fate(file: &mut File) -> Result<Fate, FileError> {
     file.refresh()?;
     let deliveries = file.deliveries()?;
     let received = those(&deliveries, |it| matches!(it, Delivery::Checked(_)));
-    let [refusing, due, unread] =
-        [Delivery::Refused, Delivery::Due, Delivery::Unread].map(|it| those(&deliveries, |is| is == it).join(", "));
+    let [refusing, declining, unanswered, due, unread] =
+        [Delivery::Refused, Delivery::Declined, Delivery::Unanswered, Delivery::Due, Delivery::Unread]
+            .map(|it| those(&deliveries, |is| is == it).join(", "));
     Ok(match (file.entry.dropped, file.entry.withheld) {
         (Some(DropReason::Refused), _) => Fate::Failed("another organisation's file has its name".into()),
         _ if !refusing.is_empty() => Fate::Failed(format!("it was refused by {refusing}")),
         _ if !received.is_empty() && received.len() == deliveries.len() => Fate::Received(received),
         (Some(DropReason::Abandoned), _) | (None, Some(Withheld::Rejected)) => Fate::Failed("it was rejected".into()),
         (Some(reason), _) => Fate::Failed(format!("it was {reason} before every partner had it")),
+        _ if !declining.is_empty() => Fate::Failed(format!(
+            "the topic was declined by {declining}: the file arrives after `waybill partner accept` there"
+        )),
         (None, Some(Withheld::Held)) => Fate::Awaits("a release (see `waybill contract holds`)".into()),
+        _ if !unanswered.is_empty() => {
+            Fate::Awaits(format!("{unanswered} to accept the topic, with `waybill partner accept`"))
+        }
         _ if !due.is_empty() => Fate::Awaits(due),
         _ if !unread.is_empty() => Fate::Awaits(format!("a reader at {unread}, since the topic is lazy")),
         _ => Fate::Received(received),

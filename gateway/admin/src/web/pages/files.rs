@@ -83,6 +83,8 @@ fn row(name: &str, topic: &FileTopic, file: &Listed) -> Row<6> {
         let state = match delivery {
             Delivery::Checked(_) => badge(Tone::Good, "received"),
             Delivery::Refused => badge(Tone::Bad, "refused"),
+            Delivery::Declined => badge(Tone::Bad, "declined"),
+            Delivery::Unanswered => badge(Tone::Warning, "unanswered"),
             Delivery::Due => badge(Tone::Warning, "not yet"),
             Delivery::Unread => badge(Tone::Neutral, "not read"),
         };

@@ -1,6 +1,6 @@
 //! Holds on partners. The page also lists the batches that contracts have quarantined.
 
-use super::{Page, Visit, batches};
+use super::{Page, Visit, batches, topics};
 use crate::web::actions::{HOLD, RELEASE, REVOKE};
 use crate::web::lists::{List, search};
 use crate::web::widgets::{Tone, ago, badge, form, no_default_button, section, text, topic_link};
@@ -46,7 +46,7 @@ fn card(visit: &Visit, named: &NamedTopic, held: &Held) -> Markup {
         @if !is_ours {
             p.quiet { "Our clients retry until " (text(&held.topic.owner)) " ends the hold." }
         } @else {
-            @if named.topic.allows(&held.partner, PartnerOperation::Read, visit.now_ms) {
+            @if named.topic.grants(&held.partner, PartnerOperation::Read, visit.now_ms) {
                 (reach(visit, named, &held.partner))
                 p.quiet { "Neither a hold nor a revocation takes back data that was delivered." }
             }
@@ -69,7 +69,14 @@ pub(super) fn partners(visit: &Visit, named: &NamedTopic) -> Markup {
     let partners: Vec<_> = visit.system.roster().organisations().filter(is_partner).collect();
     let list = List::new(visit, "partners", &partners).text("Partner", ToString::to_string);
     let list = list.table(["Partner", "Data", "Hold"], "No partner has access.", |org| {
-        (org.to_string(), [text(org), reach(visit, named, org), control(visit, named, org, HoldScope::Pulls)])
+        (
+            org.to_string(),
+            [
+                topics::partner(visit, topic, org),
+                reach(visit, named, org),
+                control(visit, named, org, HoldScope::Pulls),
+            ],
+        )
     });
     html! {
         (list)
@@ -102,7 +109,7 @@ pub(super) fn control(visit: &Visit, named: &NamedTopic, partner: &OrgId, prefer
 
 /// The holds that would pause something which the partner may do.
 fn scopes(visit: &Visit, named: &NamedTopic, partner: &OrgId) -> Vec<HoldScope> {
-    let may = |operation: &PartnerOperation| named.topic.allows(partner, *operation, visit.now_ms);
+    let may = |operation: &PartnerOperation| named.topic.grants(partner, *operation, visit.now_ms);
     let all = [HoldScope::Pulls, HoldScope::Writes, HoldScope::Both];
     all.into_iter().filter(|scope| scope.operations().iter().all(may)).collect()
 }

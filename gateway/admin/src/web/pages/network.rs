@@ -35,7 +35,7 @@ pub(super) fn organisations(visit: &Visit, topics: &[NamedTopic]) -> Markup {
     let owned = |org: &OrgId| topics.iter().filter(|named| named.topic.owner == *org).count() as u64;
     let may = |org: &OrgId, operation| {
         let ours = topics.iter().filter(|named| named.topic.owner == *own && org != own);
-        ours.filter(|named| named.topic.allows(org, operation, visit.now_ms)).count() as u64
+        ours.filter(|named| named.topic.grants(org, operation, visit.now_ms)).count() as u64
     };
     let role = |org: &OrgId| {
         let is_witness = roster.nodes_of(org).iter().all(|node| node.connector_address.is_none());

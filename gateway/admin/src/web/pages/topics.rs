@@ -4,10 +4,11 @@ use super::partitions::{Usage, rate};
 use super::{Page, Visit};
 use crate::web::actions::CREATE_TOPIC;
 use crate::web::lists::{List, search};
-use crate::web::widgets::{choice, count, folded, form, number, panel, size, text, topic_link};
+use crate::web::widgets::{Tone, badge, choice, count, folded, form, number, panel, size, text, topic_link};
 use maud::{Markup, html};
-use waybill_ledger::contract::Topic;
+use waybill_ledger::contract::{Topic, Unaccepted};
 use waybill_node::names::NamedTopic;
+use waybill_types::OrgId;
 use waybill_types::access::PartnerOperation;
 
 pub(super) fn page(visit: &Visit) -> Page {
@@ -41,12 +42,22 @@ pub(super) fn page(visit: &Visit) -> Page {
     Page::new("Topics", html! { div.tools { (search) @if may_try { (creating(visit)) } } (list) })
 }
 
-/// The organisations besides the owner that may do this now, if there are any.
+/// The organisations besides the owner that are granted this now, if there are any.
 pub(super) fn partners(visit: &Visit, topic: &Topic, operation: PartnerOperation) -> Option<Markup> {
     let others = visit.system.roster().organisations().filter(|org| **org != topic.owner);
-    let allowed: Vec<_> = others.filter(|org| topic.allows(org, operation, visit.now_ms)).map(text).collect();
+    let allowed: Vec<_> =
+        others.filter(|org| topic.grants(org, operation, visit.now_ms)).map(|org| partner(visit, topic, org)).collect();
     let summary = count(allowed.len(), "partner");
     (!allowed.is_empty()).then(|| folded(allowed, summary))
+}
+
+/// A partner's name, marked if it does not accept the topic.
+pub(super) fn partner(visit: &Visit, topic: &Topic, org: &OrgId) -> Markup {
+    let tone = |why| if why == Unaccepted::Declined { Tone::Bad } else { Tone::Neutral };
+    html! {
+        (text(org))
+        @if let Some(why) = visit.system.why_unaccepted(topic, org) { " " (badge(tone(why), &why.to_string())) }
+    }
 }
 
 fn creating(visit: &Visit) -> Markup {

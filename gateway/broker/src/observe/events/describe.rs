@@ -6,6 +6,7 @@ use waybill_ledger::contract::{Notice, NoticeKind};
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::events::Event;
 use waybill_ledger::receipt::{refusal, utc};
+use waybill_types::acceptance::Respond;
 use waybill_types::access::PartnerOperation;
 use waybill_types::transaction::SystemChange;
 use waybill_types::{Leaf, Offset, OrgId, Outcome, Transaction};
@@ -104,6 +105,9 @@ fn recorded(transaction: &Transaction) -> Option<(&'static str, Offset, Offset, 
 /// The event of a leaf of the system ledger, if it concerns `us`.
 pub(super) fn of_system_leaf(leaf: &Leaf, actor: &OrgId, us: &OrgId) -> Option<Event> {
     let (Transaction::System(change), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) else { return None };
+    if let SystemChange::Respond(respond) = change.unnumbered() {
+        return of_response(respond, leaf.time_ms, actor, us);
+    }
     let (kind, owner, partner, topics, operation, mut data) = match change {
         SystemChange::AskAccess(ask) => {
             let (kind, data) = match &ask.purpose {
@@ -124,6 +128,20 @@ pub(super) fn of_system_leaf(leaf: &Leaf, actor: &OrgId, us: &OrgId) -> Option<E
     let topic = if owner == us { topics.to_string() } else { full_name.clone() };
     (owner == us || partner == us)
         .then(|| Subject { topic, full_name, partition: None }.event(kind, leaf.time_ms, data))
+}
+
+/// The event of an operator's response to grants, if we are their owner or their receiver.
+fn of_response(respond: &Respond, time_ms: u64, receiver: &OrgId, us: &OrgId) -> Option<Event> {
+    let Respond { owner, topic, response } = respond;
+    if !response.is_explicit() || owner != us && receiver != us {
+        return None;
+    }
+    let kind = if response.accepts() { "grant_accepted" } else { "grant_declined" };
+    let name = topic.as_deref().unwrap_or("*");
+    let full_name = format!("{owner}.{name}");
+    let topic = if owner == us { name.to_owned() } else { full_name.clone() };
+    let data = json!({ "organisation": receiver.as_str(), "owner": owner.as_str() });
+    Some(Subject { topic, full_name, partition: None }.event(kind, time_ms, data))
 }
 
 /// The event of a hold on a partner or its end, if we are the owner or that partner.

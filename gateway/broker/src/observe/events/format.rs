@@ -33,6 +33,8 @@ pub(super) const TYPES: &[&str] = &[
     "access_asked",
     "access_withdrawn",
     "access_declined",
+    "grant_accepted",
+    "grant_declined",
     ALERT,
     "partner_held",
     "partner_released",

@@ -155,6 +155,9 @@ impl<'a> Source<'a> {
             return Ok(self.skip_gap(subject, *cursor));
         };
         let (system, us, mut events) = (self.node.global().system(), self.node.org(), Vec::new());
+        // The configuration names us until the owner changes it, also if we do not accept the topic.
+        let known = self.node.global().topic_by_id(self.ledger.topic);
+        let is_unaccepted = known.is_some_and(|known| system.why_unaccepted(&known.topic, us).is_some());
         for leaf in &leaves {
             if let (Transaction::Config(config), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) {
                 after.is_party = is_party(config, us);
@@ -165,11 +168,12 @@ impl<'a> Source<'a> {
             let actor = system.org_of(envelope.origin).ok_or("a block names a node that is not known yet")?;
             events.extend(match self.ledger {
                 LedgerId::SYSTEM => of_system_leaf(leaf, actor, us).or(of_hold(self.node.global(), leaf, actor, us)?),
+                _ if is_unaccepted && actor != us => None,
                 _ => subject.of_leaf(leaf, actor),
             });
         }
         match notices {
-            _ if !cursor.is_party && !after.is_party => {}
+            _ if is_unaccepted || !cursor.is_party && !after.is_party => {}
             Some(notices) => events.extend(notices.iter().map(|notice| subject.of_notice(notice))),
             // Only a running replica has a contract's notices.
             None if cursor.has_contract

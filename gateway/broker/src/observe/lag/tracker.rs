@@ -4,7 +4,7 @@ use super::{Backlog, PartitionBacklog, Reader, Snapshot, position};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use waybill_consensus::node::Activity;
-use waybill_ledger::contract::Topic;
+use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::global::StoreError;
 use waybill_node::names::Naming;
 use waybill_types::access::PartnerOperation;
@@ -87,7 +87,7 @@ impl Tracker {
         };
         // Asked first: what arrives during the look-ups must not be missed.
         let is_anchored = node.global().whole_height(ledger) >= replica.progress().borrow().stable;
-        for partner in partners(topic, &ledgers.org, ledgers.now_ms()) {
+        for partner in partners(&system, topic, &ledgers.org, ledgers.now_ms()) {
             let reader = Reader::Partner(partner.clone());
             let known = self.backlogs.get(&topic.id).and_then(|readers| readers.get(&reader));
             let from = known.and_then(|known| known.partition(ledger.partition)).map_or(0, |known| known.next);
@@ -140,9 +140,9 @@ impl Tracker {
     }
 }
 
-/// The other organisations that may read a topic, if ours may write to it.
-fn partners<'a>(topic: &'a Topic, org: &OrgId, now_ms: u64) -> BTreeSet<&'a OrgId> {
+/// The other organisations that may read a topic or whose answer is awaited, if ours may write to it.
+fn partners<'a>(system: &'a SystemState, topic: &'a Topic, org: &OrgId, now_ms: u64) -> BTreeSet<&'a OrgId> {
     let we_write = topic.allows(org, PartnerOperation::Write, now_ms);
     let reads = |party: &&OrgId| *party != org && topic.allows(party, PartnerOperation::Read, now_ms);
-    topic.parties().filter(|_| we_write).filter(reads).collect()
+    topic.parties().filter(reads).chain(system.awaited_answers(topic, now_ms)).filter(|_| we_write).collect()
 }

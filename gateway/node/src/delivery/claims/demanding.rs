@@ -4,8 +4,8 @@
 use super::skip::{has_left, is_served_once_received};
 use super::{Next, READING, Watch, WatchError, is_senders_fault, order};
 use crate::delivery::permissions::OwnLedgers;
-use crate::holds;
 use crate::payloads::at_once;
+use crate::{holds, participation};
 use futures_util::future::join_all;
 use metrics::counter;
 use std::ops::Range;
@@ -34,7 +34,10 @@ impl Watch {
         let Some(deadline_ms) = config.and_then(|config| config.conditions.delivery_deadline_ms) else {
             return Ok(Next::AfterABlock);
         };
-        if !self.node.looks_after(ledger) || self.replica.progress().borrow().behind {
+        if !participation::follows(&self.node, &self.replica)
+            || !self.node.looks_after(ledger)
+            || self.replica.progress().borrow().behind
+        {
             return Ok(Next::AfterABlock);
         }
         // Taken before the pull: a claim rests on an attempt that began after the deadline.
@@ -79,8 +82,8 @@ impl Watch {
                 missing.push((entry.base_offset.max(offsets.start), entry.last_offset()));
             }
         }
-        // A hold may have begun during the pull. Only our own ledgers count: any sender could say that we are held.
-        if holds::pauses_our_pulls(&self.node, &self.replica) {
+        // A hold or a decline may have come during the pull. Only our own ledgers count: any sender could say that we are held.
+        if holds::pauses_our_pulls(&self.node, &self.replica) || !participation::reads(&self.node, &self.replica) {
             missing.clear();
         }
         Ok((missing, next))

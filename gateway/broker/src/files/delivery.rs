@@ -1,0 +1,95 @@
+//! For whom a file is meant, and who has it.
+//!
+//! | a reader that | is granted by name | is granted only by `Org:*` |
+//! |---|---|---|
+//! | accepts the topic | counts | counts |
+//! | has not answered | counts | does not count |
+//! | has declined | counts | counts if it was a reader before, or if nobody else counts |
+//!
+//! So a stranger that declines what everybody is offered holds up nothing.
+
+use super::FileError;
+use super::log::Log;
+use std::collections::{BTreeMap, BTreeSet};
+use waybill_ledger::contract::Unaccepted;
+use waybill_ledger::evidence::Level;
+use waybill_node::ledgers::Partition;
+use waybill_types::access::PartnerOperation;
+use waybill_types::{Offset, OrgId};
+
+/// Whether a reader has a file, by certified evidence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// It signed at this time, in milliseconds since 1970, that it had checked the whole file.
+    Checked(u64),
+    /// It refuses the file, which fails the contract's `check` or does not match its manifest.
+    Refused,
+    /// It pulls ahead, and has not signed yet.
+    Due,
+    /// The topic is lazy, and nobody there has read the whole file.
+    Unread,
+    /// It is granted the topic by name, and has neither accepted nor declined.
+    Unanswered,
+    /// It has declined the topic or its owner.
+    Declined,
+}
+
+/// The [`recipients`] of a file, and the former readers that have signed for it.
+pub(super) fn deliveries(
+    log: &Log,
+    partition: &Partition,
+    manifest: Offset,
+    sender: &OrgId,
+) -> Result<BTreeMap<OrgId, Delivery>, FileError> {
+    let global = log.ledgers().consensus.global();
+    let mut deliveries = recipients(log, partition, sender);
+    let mut signers = readers_ever(partition);
+    signers.extend(deliveries.keys().cloned());
+    for org in signers.into_iter().filter(|org| org != sender) {
+        let stated = |level| global.stated(log.ledger, level, &org, manifest);
+        if let Some(checked) = stated(Level::Checked)? {
+            deliveries.insert(org, Delivery::Checked(checked.time_ms));
+        } else if deliveries.contains_key(&org) && stated(Level::FailedCheck)?.is_some() {
+            deliveries.insert(org, Delivery::Refused);
+        }
+    }
+    Ok(deliveries)
+}
+
+/// Those for whom a sender's files are meant now, each with the state of a file that it has not signed for.
+pub(super) fn recipients(log: &Log, partition: &Partition, sender: &OrgId) -> BTreeMap<OrgId, Delivery> {
+    let system = log.ledgers().system();
+    // The topic and the responses must be of one moment, or a reader that has just accepted would be in neither.
+    let topic = system.topic(partition.topic.id).unwrap_or(&partition.topic);
+    let now_ms = log.ledgers().now_ms();
+    let can_pull = |org: &&OrgId| {
+        *org != sender && system.roster().nodes_of(org).iter().any(|node| node.connector_address.is_some())
+    };
+    let mut recipients = BTreeMap::new();
+    for org in topic.parties().filter(|org| topic.allows(org, PartnerOperation::Read, now_ms)).filter(can_pull) {
+        let is_lazy = topic.is_lazy() && *org != topic.owner;
+        recipients.insert(org.clone(), if is_lazy { Delivery::Unread } else { Delivery::Due });
+    }
+    if topic.unaccepted.is_empty() {
+        return recipients;
+    }
+    let awaited = system.awaited_answers(topic, now_ms).filter(can_pull);
+    recipients.extend(awaited.map(|org| (org.clone(), Delivery::Unanswered)));
+    let has_nobody = recipients.is_empty();
+    let earlier = readers_ever(partition);
+    for (org, why) in system.unaccepted_grants(topic, PartnerOperation::Read, now_ms) {
+        let counts =
+            || has_nobody || earlier.contains(org) || system.is_granted_by_name(topic, org, PartnerOperation::Read);
+        if why == Unaccepted::Declined && can_pull(&org) && counts() {
+            recipients.insert(org.clone(), Delivery::Declined);
+        }
+    }
+    recipients
+}
+
+/// The partners that the partition has, or has had, as readers.
+fn readers_ever(Partition { replica, .. }: &Partition) -> BTreeSet<OrgId> {
+    let config = replica.reader.config();
+    let involved = replica.reader.involved();
+    config.iter().flat_map(|config| &config.readers).chain(&involved.former_readers).cloned().collect()
+}

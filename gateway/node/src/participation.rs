@@ -1,0 +1,29 @@
+//! What our organisation's part in a partition is now.
+//!
+//! The partition's configuration alone does not say. It begins with readers that may never accept the topic, only the owner changes it,
+//! and a node that stops following the ledger keeps the last one that it saw. So the directory must agree.
+
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::contract::may_read;
+use waybill_types::access::PartnerOperation;
+
+/// Whether we read a partition: its owner lets us, and we accept that.
+pub fn reads(node: &Node, replica: &ReplicaHandle) -> bool {
+    let system = node.global().system();
+    let topic = system.topic(replica.ledger.topic);
+    topic.is_none_or(|topic| topic.allows(node.org(), PartnerOperation::Read, node.clock().now_ms()))
+        && replica.reader.config().is_some_and(|config| may_read(&config, node.org()))
+}
+
+/// Whether a replica can count on getting new blocks. A former writer takes itself for a learner until it sees the configuration
+/// without it, which it may never get.
+pub(crate) fn follows(node: &Node, replica: &ReplicaHandle) -> bool {
+    let progress = *replica.progress().borrow();
+    let is_wanted = || {
+        let system = node.global().system();
+        system.topic(replica.ledger.topic).is_none_or(|topic| topic.parties().any(|party| party == node.org()))
+            || system.wanted(replica.ledger).is_some_and(|nodes| nodes.contains(&node.id()))
+    };
+    !progress.halted && (progress.member || progress.learner && is_wanted())
+}
