@@ -1,6 +1,7 @@
 //! Applies one command: validates it, stages its rows, writes them atomically, then makes them visible.
 
 use super::command::{Anchor, Answer, BLOCKS_PER_ANCHOR_MAX, Command, Reason, Rejected, Skip};
+use super::cut::may_be_shared_from_a_cut;
 use super::deliveries::Indexer;
 use super::epochs::{KnownEpoch, stage_epoch};
 use super::equivocations::stage_equivocation;
@@ -303,7 +304,7 @@ impl GlobalLedger {
         change: &mut Change,
     ) -> Decided {
         let rules = self.memory.read().shared.rules();
-        if !rules.know_owner_ordering() || !terms.at(0).membership.is_of_one_organisation() {
+        if !rules.know_owner_ordering() || !may_be_shared_from_a_cut(terms) {
             return Ok(Err((Reason::Gap, "this ledger must be anchored from its first block".into())));
         }
         match self.share_cut(new.cut.clone(), (row, terms), stage, change) {

@@ -153,7 +153,7 @@ impl GlobalLedger {
     /// Returns `None` if the limits allow no later cut, or a proof for it has not arrived yet.
     fn next_cut(&self, row: &LedgerRow, terms: &Terms, limits: CutLimits) -> Result<Option<VerifiedCut>, CutError> {
         let ledger = row.tip.ledger;
-        let Some((header, certificate)) = self.last_to_cut(row, limits)? else { return Ok(None) };
+        let Some((header, certificate)) = self.last_to_cut(row, terms, limits)? else { return Ok(None) };
         let last = self.cut_of(ledger)?;
         let reaches = |advance: &Proved| advance.log_start() >= Some(header.next_offset);
         let mut advance = last.as_ref().and_then(|last| last.advance.clone()).filter(reaches);
@@ -185,10 +185,17 @@ impl GlobalLedger {
     }
 
     /// The last certified block that the next step can cut off.
-    fn last_to_cut(&self, row: &LedgerRow, limits: CutLimits) -> Result<Option<(Header, Certificate)>, StoreError> {
+    fn last_to_cut(
+        &self,
+        row: &LedgerRow,
+        terms: &Terms,
+        limits: CutLimits,
+    ) -> Result<Option<(Header, Certificate)>, StoreError> {
         let (ledger, mut found) = (row.tip.ledger, None);
-        // Blocks that all nodes are to get stay until they have.
-        let is_awaited = self.is_known_to_all(ledger) && self.visibility(ledger) == Visibility::Network;
+        // Blocks that all nodes are to get stay until they have. That they do not know the ledger yet does not make it private: Raft
+        // may be behind.
+        let may_be_private = !self.is_known_to_all(ledger) && may_be_shared_from_a_cut(terms);
+        let is_awaited = !may_be_private && self.visibility(ledger) == Visibility::Network;
         let last = if is_awaited { row.shared().height } else { row.tip.height };
         if last <= row.cut.height {
             return Ok(None);
@@ -260,6 +267,11 @@ impl CutLimits {
     fn allow(self, time_ms: u64, next_offset: Offset) -> bool {
         time_ms <= self.time_ms && next_offset <= self.offset
     }
+}
+
+/// Whether a ledger may have begun at its owner's home. Other nodes take any other only from its first block.
+pub(super) fn may_be_shared_from_a_cut(terms: &Terms) -> bool {
+    terms.at(0).membership.is_of_one_organisation()
 }
 
 pub(super) fn ordered_by(row: &LedgerRow, terms: &Terms) -> Cluster {

@@ -6,7 +6,7 @@ use super::*;
 use crate::audit::{self, AuditError, PermissionQuery};
 use crate::contract::home::{Home, HomeCommand, HomeStep};
 use crate::receipt::ExportError;
-use crate::receipt::fixture::{advance, among_parties, create_orders, handed_over};
+use crate::receipt::fixture::{advance, among_parties, create_orders, four_upgraded, handed_over};
 use waybill_types::NodeId;
 
 /// Feeds a node what it lacks of a chain, up to a height.
@@ -79,6 +79,21 @@ fn a_node_that_is_ahead_accepts_only_what_the_others_do() {
     }
     assert_eq!(heights(&good), [Some(4); 2]);
     assert_eq!([ahead.shared_height(ORDERS_0), ahead.height(ORDERS_0)], [4, 6]);
+}
+
+#[test]
+fn blocks_are_not_cut_before_they_are_shared_although_raft_has_not_brought_their_topic_yet() {
+    let genesis = four_upgraded();
+    let (system, mut orders) = handed_over(&genesis);
+    orders.execute(START_MS + 7_000, vec![(1, vec![advance(16)])]);
+    orders.certify(&[0, 1, 2]);
+    let [ahead, other] = [(); 2].map(|()| open(&Archive::temporary(), &genesis));
+    [&system, &orders].into_iter().for_each(|chain| feed(&ahead, chain, Height::MAX));
+    for ledger in [LedgerId::SYSTEM, ORDERS_0] {
+        assert_eq!(cut(&ahead, "acme", ALL), 0, "before {ledger} is shared");
+        share(&[&ahead, &other], ledger);
+    }
+    assert_eq!([&ahead, &other].map(|node| cut(node, "acme", ALL)), [16; 2]);
 }
 
 #[test]
