@@ -54,9 +54,9 @@ latest:
 package *options:
     docker/package {{options}}
 
-# A data directory that all later versions must open, made by the release that WAYBILL_BIN names: `just fixture format-3`.
-fixture name:
-    cargo run --release -p waybill-compat-tests --features programs --bin fixture -- {{name}}
+# A data directory that all later versions must open, made by the release that WAYBILL_BIN names: `just fixture format-3 joined`, or `dev`.
+fixture name kind:
+    cargo run --release -p waybill-compat-tests --features programs --bin fixture -- {{name}} {{kind}}
 
 # Formatting and lints.
 lint:

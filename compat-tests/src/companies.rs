@@ -87,7 +87,12 @@ impl Machine {
 
     /// `waybill` with these words, which are split at white space.
     pub fn command(&self, words: &str) -> Command {
-        let mut command = binary::command(&words.split_whitespace().collect::<Vec<_>>());
+        self.command_of(binary::waybill(), words)
+    }
+
+    fn command_of(&self, program: &Path, words: &str) -> Command {
+        let mut command = Command::new(program);
+        command.args(words.split_whitespace());
         at_home(&mut command, self.home.path());
         command.envs(self.variables.iter().cloned());
         command
@@ -177,7 +182,13 @@ impl Machine {
 
     /// Starts the node.
     pub fn launch(&mut self) {
-        self.node = Some(self.spawn("node --config node/node.toml"));
+        self.launch_release(binary::waybill());
+    }
+
+    /// Starts the node with this program. Commands still use the one under test.
+    pub fn launch_release(&mut self, program: &Path) {
+        let mut command = self.command_of(program, "node --config node/node.toml");
+        self.node = Some(Running::start(&mut command, self.path("node.log")));
     }
 
     /// Waits for `/readyz`.

@@ -27,7 +27,7 @@
 //! - [`schemas`] runs Apicurio, and Confluent's serialisers and deserialisers.
 //! - [`browser`] clicks through the web page in Chromium.
 //! - [`events`] reads event streams, and receives webhooks.
-//! - [`fixture`] holds data stored by an earlier version, and what its users saw.
+//! - [`fixture`] holds data stored by an earlier version, and what its users saw; a [`switchboard`] connects its nodes.
 //! - [`http`] and [`process`] look at a running node from outside, and so does a real [`prometheus`]; [`audit_log`] reads its log of users.
 //!
 //! # Deliberately absent
@@ -62,6 +62,7 @@ pub mod release;
 pub mod s3;
 pub mod schemas;
 pub mod suite;
+pub mod switchboard;
 pub mod transactions;
 pub mod turn;
 pub mod wait;

@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -69,12 +69,8 @@ impl Data {
 
     /// Sets the clock of the processes on this directory. It keeps running from there.
     pub fn set_clock(&mut self, now: SystemTime) {
-        let seconds = |time: SystemTime| {
-            let since = time.duration_since(UNIX_EPOCH).expect("after 1970");
-            i64::try_from(since.as_secs()).expect("a time")
-        };
         let library = self.beside("clock.so");
-        clock::wrong_by(seconds(now) - seconds(SystemTime::now()), &library);
+        clock::set_to(now, &library);
         self.clock = Some(library);
     }
 

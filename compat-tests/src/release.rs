@@ -21,6 +21,11 @@ pub struct Release {
 pub const FIRST: Release = Release { rules: "0.1", commit: "dc735be" };
 /// Release 0.2.0.
 pub const SECOND: Release = Release { rules: "0.2", commit: "60d15d8" };
+/// Release 0.3.0.
+pub const THIRD: Release = Release { rules: "0.3", commit: "fb9d5ae" };
+
+/// The newest rules of the program under test.
+pub const NEWEST_RULES: &str = "0.4";
 
 /// Long enough to compile everything beside other tests.
 const BUILD_LIMIT: Duration = Duration::from_secs(1800);

@@ -31,11 +31,17 @@ fn a_root_of_debian_is_made() {
 #[test]
 #[ignore = "needs git and the repository's history"]
 fn earlier_releases_are_built() {
-    [release::FIRST, release::SECOND].into_iter().for_each(|release| _ = release.binary());
+    [release::FIRST, release::SECOND, release::THIRD].into_iter().for_each(|release| _ = release.binary());
 }
 
 #[test]
 #[ignore = "needs libssl-dev, libcurl4-openssl-dev, zlib1g-dev and rapidjson-dev"]
 fn librdkafkas_suite_is_built() {
     suites::build();
+}
+
+#[test]
+#[ignore = "TEMP"]
+fn temp_make() {
+    waybill_compat_tests::fixture::joined::store::into_archive(&waybill_compat_tests::fixture::archive("format-3"));
 }

@@ -1,6 +1,7 @@
-//! Creates a data directory that all later versions must be able to open: `just fixture format-3`.
+//! Creates a data directory that all later versions must be able to open: `just fixture format-3 joined`.
 //!
-//! It runs the version that `WAYBILL_BIN` names, with real clients. Two organisations send to each other in every
+//! It runs the version that `WAYBILL_BIN` names, with real clients. [`joined`] makes a network by `init` and `join`.
+//! The other kind is one of `waybill dev`: two organisations send to each other in every
 //! codec, ledgers reject invalid transactions, and the network is killed twice. [`later`] adds what came with format 2.
 
 use std::process::ExitCode;
@@ -10,7 +11,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::Producer as _;
 use waybill_compat_tests::binary;
 use waybill_compat_tests::command;
-use waybill_compat_tests::fixture::{self, Known, Producer, TRADERS, Topic, later};
+use waybill_compat_tests::fixture::{self, Known, Producer, TRADERS, Topic, joined, later};
 use waybill_compat_tests::librdkafka::{
     Record, commit, create_partitions, create_topic, create_topic_on, delete_topic, produce, producer, read_in_group,
     send,
@@ -28,19 +29,25 @@ const USERS: [(&str, &str, &str); 2] = [("acme", "alice", "open sesame"), ("glob
 const ENOUGH_FOR_A_CHECKPOINT: usize = 45;
 
 fn main() -> ExitCode {
-    let Some(name) = std::env::args().nth(1) else {
-        eprintln!("what is the fixture's name?");
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [name, kind @ ("dev" | "joined")] = arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] else {
+        eprintln!("give the fixture's name, and its kind: dev or joined");
         return ExitCode::FAILURE;
     };
-    let archive = fixture::archive(&name);
+    let archive = fixture::archive(name);
     if archive.exists() {
         eprintln!("{} is there already, and stays as it is", archive.display());
         return ExitCode::FAILURE;
     }
-    let data = Data::new();
-    let known = store(&data);
-    known.pack(&data, &archive);
-    println!("what {} has stored is in {}", known.version, archive.display());
+    let version = if kind == "joined" {
+        joined::store::into_archive(&archive).version
+    } else {
+        let data = Data::new();
+        let known = store(&data);
+        known.pack(&data, &archive);
+        known.version
+    };
+    println!("what {version} has stored is in {}", archive.display());
     ExitCode::SUCCESS
 }
 

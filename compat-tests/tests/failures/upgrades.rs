@@ -8,16 +8,13 @@ use waybill_compat_tests::command::Finished;
 use waybill_compat_tests::librdkafka::{create_topic, text, try_produce, try_produce_record};
 use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{Organisations, take};
-use waybill_compat_tests::release::{self, Release};
+use waybill_compat_tests::release::{self, NEWEST_RULES, Release};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{binary, http, turn, wire};
 
 use crate::failures::exchange::{over, under_load};
 use crate::failures::organisations::MISCONFIGURED;
 use waybill_compat_tests::records::Record;
-
-/// The rules of the program under test.
-const NEWEST: &str = "0.4";
 
 /// Settings that take effect with rules 0.3.
 const LOOSENED: [(&str, &str); 3] = [
@@ -79,6 +76,12 @@ fn one_organisation_after_the_other_upgrades_under_load_from_0_2() {
 
 #[test]
 #[ignore = "needs git and the repository's history; slow: builds earlier releases"]
+fn one_organisation_after_the_other_upgrades_under_load_from_0_3() {
+    upgrade_under_load(release::THIRD);
+}
+
+#[test]
+#[ignore = "needs git and the repository's history; slow: builds earlier releases"]
 fn operators_go_ahead_without_a_node_that_is_away_from_0_1() {
     go_ahead_without_a_node(release::FIRST);
 }
@@ -87,6 +90,12 @@ fn operators_go_ahead_without_a_node_that_is_away_from_0_1() {
 #[ignore = "needs git and the repository's history; slow: builds earlier releases"]
 fn operators_go_ahead_without_a_node_that_is_away_from_0_2() {
     go_ahead_without_a_node(release::SECOND);
+}
+
+#[test]
+#[ignore = "needs git and the repository's history; slow: builds earlier releases"]
+fn operators_go_ahead_without_a_node_that_is_away_from_0_3() {
+    go_ahead_without_a_node(release::THIRD);
 }
 
 #[test]
@@ -100,7 +109,7 @@ fn three_releases_side_by_side_follow_the_newest_rules_that_all_know() {
     nodes.iter().for_each(|node| node.wait_until_open());
     under_load(&organisations, "orders", 1, |exchange| {
         let mut waiting = BTreeSet::from(["globex", "observer"]);
-        for (name, before, after) in [("observer", "0.1", "0.2"), ("globex", "0.2", NEWEST)] {
+        for (name, before, after) in [("observer", "0.1", "0.2"), ("globex", "0.2", NEWEST_RULES)] {
             eventually(&format!("acme knows that its rules wait for {waiting:?}"), LIMIT, || {
                 (outdated(&rules(&organisations, "acme")) == waiting).then_some(())
             });
@@ -121,6 +130,7 @@ fn three_releases_side_by_side_follow_the_newest_rules_that_all_know() {
 /// Newer rules come into force when the last organisation has upgraded.
 fn upgrade_under_load(release: Release) {
     let earlier = &*release.binary();
+    let lacks_third_rules = release.rules < release::THIRD.rules;
     let _turn = turn::take();
     let organisations = Organisations::made_by(earlier);
     let mut nodes: Vec<_> = ORGANISATIONS.map(|name| organisations.spawn_release(name, earlier)).into();
@@ -155,12 +165,14 @@ fn upgrade_under_load(release: Release) {
                 });
                 assert_eq!(rules(&organisations, asked)["in_force"], release.rules);
             }
-            if waiting.len() == 1 {
+            if waiting.len() == 1 && lacks_third_rules {
                 create_topic(&organisations.kafka("acme"), "loosened", 1, &LOOSENED).expect("a new topic");
                 assert_eq!(in_effect(&organisations.kafka("acme")), [false; 3], "{waiting:?} could not follow");
                 assert!(
                     create_topic(&organisations.kafka("acme"), "scans", 1, &[("waybill.content", "files")]).is_err()
                 );
+            }
+            if waiting.len() == 1 {
                 let refused = go_ahead(&organisations, "acme", "4").stderr;
                 assert!(refused.contains("node 4 is connected: its organisation has to upgrade it"), "{refused}");
             }
@@ -172,14 +184,17 @@ fn upgrade_under_load(release: Release) {
                 assert_eq!(refused.unwrap_or_default(), 0.0, "{old} has refused messages");
             }
         }
-        exchange.during("newer rules come into force", || come_into_force(&organisations, &ORGANISATIONS, NEWEST));
+        exchange
+            .during("newer rules come into force", || come_into_force(&organisations, &ORGANISATIONS, NEWEST_RULES));
         exchange.is_read("by the newer rules");
     });
-    eventually("the settings take effect", LIMIT, || {
-        (in_effect(&organisations.kafka("acme")) == [true; 3]).then_some(())
-    });
+    if lacks_third_rules {
+        eventually("the settings take effect", LIMIT, || {
+            (in_effect(&organisations.kafka("acme")) == [true; 3]).then_some(())
+        });
+    }
     let told = fs::read_to_string(organisations.log("acme")).expect("a log");
-    assert!(told.contains(&format!("rules {NEWEST} need these nodes to be upgraded")), "{told}");
+    assert!(told.contains(&format!("rules {NEWEST_RULES} need these nodes to be upgraded")), "{told}");
     // What was there before, and what comes now.
     over(&organisations, ("globex", "acme"), "of-the-earlier-release", 1, |exchange| {
         exchange.goes_on("on an old topic")
@@ -209,11 +224,11 @@ fn go_ahead_without_a_node(release: Release) {
         assert_eq!(rules(&organisations, name)["in_force"], release.rules, "a quorum has not agreed yet");
         go_ahead(&organisations, name, "4").expect_success("going ahead without node 4");
     }
-    come_into_force(&organisations, &there, NEWEST);
+    come_into_force(&organisations, &there, NEWEST_RULES);
     nodes.push(organisations.spawn("observer"));
     nodes[3].wait_until_open();
     under_load(&organisations, "orders", 1, |exchange| exchange.goes_on("with all four"));
-    assert_eq!(rules(&organisations, "observer")["in_force"], NEWEST);
+    assert_eq!(rules(&organisations, "observer")["in_force"], NEWEST_RULES);
     nodes.into_iter().for_each(|node| node.terminate());
 }
 

@@ -1,5 +1,7 @@
 //! What an earlier version has stored, this one opens whole, goes on with, and still has after a kill.
 
+mod joined;
+
 use std::time::{Duration, SystemTime};
 
 use waybill_compat_tests::fixture::{self, Known, TRADERS};
