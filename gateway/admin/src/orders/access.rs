@@ -197,7 +197,7 @@ async fn change_access(naming: &Naming, change: AccessChange) -> Result<String, 
             decline(organisation(partner)?, own(ledgers, &topics), operation(write), reason)
         }
         AccessChange::Consent { owner, topic, withdraw } => {
-            consent(ledgers, partners_topic(names, owner, topic)?, !withdraw)?
+            consent(ledgers, partners_topic(naming, owner, topic)?, !withdraw)?
         }
         AccessChange::Reserve { name } => return names::reserve(naming, name).await,
         AccessChange::Free { name } => return names::free(naming, name).await,
