@@ -36,7 +36,7 @@ fn a_member_stops_at_its_limits_keeps_its_private_topics_and_goes_on_when_the_co
     }
     delete_topic(&globex.kafka(), "drafts").expect("a topic that waits for room can be deleted");
 
-    acme.says("network limit globex ledger-bytes 1000");
+    acme.says("network limit globex ledger-bytes 1kB");
     prints(&acme, "alerts", "member-over-limit");
     prints(&globex, "network limit", "1,000 (exceeded)");
     assert!(try_produce(&globex.kafka(), "invoices", &[("retries", "0")], "refused").is_err());

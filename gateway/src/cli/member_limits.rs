@@ -11,7 +11,7 @@ pub(super) struct Arguments {
     member: Option<String>,
     /// partitions, system-bytes or ledger-bytes.
     measure: Option<String>,
-    /// What this organisation allows: a number, or `default`. What most of the core allows is in force.
+    /// What this organisation allows: a number, a size such as 500GB, or `default`. What most of the core allows is in force.
     amount: Option<String>,
     /// Print JSON instead of a table.
     #[arg(long, conflicts_with = "member")]
@@ -28,8 +28,8 @@ pub(super) fn run(Arguments { member, measure, amount, json, node }: Arguments) 
         let listed = runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?;
         return say(format_args!("{}", listed.trim_end()));
     };
-    let limit = (amount != "default").then(|| amount.parse()).transpose();
-    let limit = limit.map_err(|_| format!("{amount:?} is neither a number nor `default`"))?;
+    let limit = (amount != "default").then(|| super::partner::bytes(&amount)).transpose();
+    let limit = limit.map_err(|_| format!("{amount:?} is not a whole number, a size such as 500GB, or `default`"))?;
     let told = runtime.block_on(post_json(&address, Limiting::PATH, &Limiting { member, measure, limit }))?;
     say(format_args!("{}", told.trim_end()))
 }
