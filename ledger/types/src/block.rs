@@ -234,11 +234,11 @@ mod tests {
 
     #[test]
     fn rejections_keep_their_numbers() {
-        for number in 1..=27 {
+        for number in 1..=28 {
             assert_eq!(Rejection::from_repr(number).map(|rejection| rejection as u16), Some(number));
         }
         assert_eq!(Rejection::from_repr(0), None);
-        assert_eq!(Rejection::from_repr(28), None);
+        assert_eq!(Rejection::from_repr(29), None);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use super::*;
 use crate::contract::{ORDERING, Orderer, SystemState};
 use crate::epochs::may_follow;
 use crate::roster::tests::{part, signed};
+use waybill_types::acceptance::{Respond, Response};
 use waybill_types::network::Role;
 use waybill_types::transaction::{CreateTopic, MovePartitions, SystemChange};
 
@@ -90,7 +91,6 @@ fn the_system_ledger_grows_and_shrinks_with_the_core_and_never_goes_to_a_member(
 
 #[test]
 fn a_voter_has_a_seat_only_while_it_is_a_party_that_accepts_the_topic() {
-    use waybill_types::acceptance::{Respond, Response};
     let mut network = Network::new();
     for (number, role) in [(2, Role::Core), (3, Role::Core), (4, Role::Member), (5, Role::Voter)] {
         network.set(number, &[number], role);
@@ -142,6 +142,9 @@ fn a_topic_has_seats_at_its_owner_the_core_and_voters_and_its_creation_does_not_
     network.set(6, &[6], Role::Voter);
     assert_eq!(due(&network), (None, 1), "that voter is no party");
     network.set(4, &[4], Role::Voter);
+    assert_eq!(due(&network), (None, 1), "this one has not accepted");
+    let accept = Respond { owner: org("org-3"), topic: None, response: Response::Accepted };
+    assert_eq!(network.execute(4, SystemChange::Respond(accept)), Outcome::Recorded);
     assert_eq!(due(&network), (Some(Orderer::Network), 1));
     (7..12).for_each(|number| drop(network.set(number, &[number], Role::Core)));
     assert_eq!(due(&network), (Some(Orderer::Network), 7));
