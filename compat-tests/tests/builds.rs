@@ -39,9 +39,3 @@ fn earlier_releases_are_built() {
 fn librdkafkas_suite_is_built() {
     suites::build();
 }
-
-#[test]
-#[ignore = "TEMP"]
-fn temp_make() {
-    waybill_compat_tests::fixture::joined::store::into_archive(&waybill_compat_tests::fixture::archive("format-3"));
-}
