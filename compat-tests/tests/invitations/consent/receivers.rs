@@ -40,7 +40,8 @@ fn a_default_reader_gets_nothing_until_it_accepts_and_resumes_after_a_decline() 
     assert!(try_read_all(&initech.kafka(), "globex.orders", &[]).is_err());
     produce_texts(&broker, "orders", &["LATER-MARK"]);
     produce_texts(&broker, "secrets", &["two"]);
-    produce(&broker, "stock", &[], &[keyed("nuts", None), keyed("bolts", Some("new"))]);
+    produce(&broker, "stock", &[], &[keyed("nuts", None)]);
+    produce(&broker, "stock", &[], &[keyed("bolts", Some("new"))]);
     await_values(&globex, "stock", &["new"]);
     initech.kill();
     globex.says("payload erase --topic orders --partition 0 --offsets 0 --reason asked");
