@@ -165,7 +165,6 @@ fn a_strangers_grant_shows_in_the_status_and_on_the_page_until_it_is_answered() 
 }
 
 fn share(globex: &Machine, acme: &Machine, topic: &str, partitions: i32, settings: &[(&str, &str)]) {
-    acme.says("partner accept globex");
     create_topic(&globex.kafka(), topic, partitions, settings).unwrap();
     globex.says(&format!("access grant acme {topic}"));
     await_topic(acme, topic);

@@ -16,6 +16,7 @@ use waybill_ledger::partition::Entry;
 use waybill_node::ledgers::Partition;
 use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;
+use waybill_types::conditions::Sealing;
 use waybill_types::digest::Hasher;
 use waybill_types::merkle::leaf_hash;
 use waybill_types::{Offset, OrgId};
@@ -100,15 +101,18 @@ impl File {
         let unstored = || tally.map_or(0, |tally| tally.unstored(sender));
         let is_received = async || self.is_received_by(log.org()).await.map_err(|error| self.failed(error));
         let before = unstored();
-        if tally.is_some_and(|tally| tally.room(sender) <= self.manifest.size) && !is_received().await? {
+        // Reading such a chunk signs for it, stored or not. Any other file uses up the room, which raises the alert.
+        let needed = if self.entry.send.sealing() == Some(Sealing::KeyOnReceipt) { self.manifest.size } else { 0 };
+        if tally.is_some_and(|tally| tally.room(sender) <= needed) && !is_received().await? {
             return Err(no_room());
         }
         // The chunk that came with the manifest may have found no room.
         let file = File { first_chunk: self.first_chunk.clone().filter(|_| before == 0), ..self.clone() };
         let mut content = file.stream(0..u64::MAX, false);
-        while content.try_next().await?.is_some() {}
-        if unstored() != before && !is_received().await? {
-            return Err(no_room());
+        while content.try_next().await?.is_some() {
+            if unstored() != before && !is_received().await? {
+                return Err(no_room());
+            }
         }
         checking::pass(log, &self.entry);
         Ok(())

@@ -6,12 +6,15 @@ use crate::budgets;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 use waybill_connector::{BySender, Removal, Tally};
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::organisation::partners::PartnerChange;
 use waybill_types::{LedgerId, Offset, OrgId};
 
+/// A crash loses the last seconds of the saved counts, so pulling ahead waits this long for new ones. A node that needs longer has
+/// so much that those seconds do not matter.
+pub(super) const FIRST_COUNT_AWAITED: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LOADING_TIMEOUT: Duration = Duration::from_secs(10);
 /// After each ledger the count rests this many times as long, so it takes at most 5 % of the stores' time.
@@ -22,7 +25,6 @@ const ALERT_EVERY: Duration = Duration::from_secs(600);
 /// Counts every ledger after a start, and then those that have lost payloads.
 pub(super) async fn follow(all: Arc<Reconciler>) {
     let (node, tally) = (&all.node, all.connector.tally());
-    waybill_tasks::tick(LOOK_EVERY).await;
     let mut due: BTreeSet<_> = node.global().ledgers().into_iter().map(|(ledger, _)| ledger).collect();
     due.extend(node.replicas().iter().map(|replica| replica.ledger));
     due.retain(|ledger| *ledger != LedgerId::SYSTEM && !node.global().system().is_at_home(ledger.topic));
@@ -33,10 +35,11 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
             if let Err(error) = all.work(&Partition::new(ledger)).count().await {
                 tracing::debug!(%ledger, %error, "partners' payloads cannot be counted now");
                 due.insert(ledger);
-            } else {
+            } else if began >= all.counted_by {
                 sleep(began.elapsed() * REST).await;
             }
         }
+        all.is_counted.send_replace(true);
         if due.is_empty()
             && budgets::owes_measurement(node)
             && node.global().system().rules().know_acceptance()
@@ -75,6 +78,12 @@ pub(super) async fn watch(all: Arc<Reconciler>) {
 }
 
 impl Reconciler {
+    /// See [`FIRST_COUNT_AWAITED`].
+    pub(super) async fn await_first_count(&self) {
+        let mut is_counted = self.is_counted.subscribe();
+        let _ = timeout_at(self.counted_by, is_counted.wait_for(|is_counted| *is_counted)).await;
+    }
+
     fn finding(&self, sender: &OrgId, ledger: LedgerId) -> Finding {
         let stored = self.connector.tally().totals().get(sender).copied().unwrap_or(0);
         let (limit, remedy) = match budgets::bytes_max(&self.node, sender) {

@@ -248,6 +248,7 @@ impl Work<'_> {
         let mut needs = if is_ours {
             self.sort_own(&entries, attempt).await
         } else {
+            self.all.await_first_count().await;
             self.sort_partners(replica, &entries).await?
         };
         let mut wanted: Vec<_> =

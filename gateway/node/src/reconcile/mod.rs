@@ -107,6 +107,10 @@ pub struct Reconciler {
     hurry: watch::Sender<()>,
     /// The pages of batches that may be under way from each organisation.
     pulling: Mutex<HashMap<OrgId, Arc<Semaphore>>>,
+    /// Whether the first count of partners' payloads is done.
+    is_counted: watch::Sender<bool>,
+    /// Until when pulling ahead waits for that.
+    counted_by: Instant,
     disposing: Semaphore,
     replacing: Semaphore,
     status: Mutex<status::Known>,
@@ -174,6 +178,8 @@ impl Reconciler {
             partitions: Mutex::default(),
             hurry: watch::Sender::new(()),
             pulling: Mutex::default(),
+            is_counted: watch::Sender::new(false),
+            counted_by: Instant::now() + counting::FIRST_COUNT_AWAITED,
             disposing: Semaphore::new(DISPOSING_AT_ONCE),
             replacing: Semaphore::new(REPLACING_AT_ONCE),
         })
