@@ -17,7 +17,7 @@ const COUNT: i64 = 40;
 pub fn two_members_share_and_one_takes_over(client: &Client, network: &Network<'_>) {
     let (topic, group) = (format!("{}-shared", client.name), format!("{}-members", client.name));
     create_topic(network.kafka("acme"), &topic, 4, &[]).expect("a new topic");
-    run_group(client, network, (&topic, &topic), &group);
+    assert_eq!(run_group(client, network, (&topic, &topic), &group), 0, "alone: once each");
 }
 
 /// The placeholder that it sees first has one partition. The topic has four, and another id.
@@ -45,7 +45,8 @@ pub fn a_group_that_starts_before_the_grant_gets_every_record(client: &Client, n
     });
 }
 
-fn run_group(client: &Client, network: &Network<'_>, (at_acme, topic): (&str, &str), group: &str) {
+/// Returns how many records the first member read again, as it does after a rebalance before its first commit.
+fn run_group(client: &Client, network: &Network<'_>, (at_acme, topic): (&str, &str), group: &str) -> usize {
     let files = tempfile::tempdir().expect("a temporary directory");
     let out = files.path().join("out");
     client.task(&json!({
@@ -61,7 +62,10 @@ fn run_group(client: &Client, network: &Network<'_>, (at_acme, topic): (&str, &s
     assert_eq!(&first | &second, all, "nothing is left over: {told}");
     assert_eq!(partitions(&told["after"]), all, "the one that stays takes over: {told}");
 
-    let read: Vec<Vec<i64>> = (0..4).map(|step| numbers(&told["read"][step])).collect();
+    let mut read: Vec<Vec<i64>> = (0..4).map(|step| numbers(&told["read"][step])).collect();
+    let delivered = read[0].len();
+    let mut seen = BTreeSet::new();
+    read[0].retain(|number| seen.insert(*number));
     assert_eq!(sorted(&read[0]), (0..COUNT).collect::<Vec<_>>(), "alone");
     assert_eq!(
         sorted(&[&read[1][..], &read[2]].concat()),
@@ -80,6 +84,7 @@ fn run_group(client: &Client, network: &Network<'_>, (at_acme, topic): (&str, &s
     }
     let end = 3 * COUNT / PARTITIONS;
     assert_eq!(committed(network.kafka("globex"), group, topic, 4), vec![Some(end); 4], "commits of all members");
+    delivered - seen.len()
 }
 
 fn partitions(told: &Value) -> BTreeSet<i64> {

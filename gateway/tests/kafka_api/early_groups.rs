@@ -42,6 +42,22 @@ fn a_classic_group_renews_its_metadata_and_rebalances_once() {
 }
 
 #[test]
+fn a_client_whose_first_fetch_comes_after_the_grant_renews_its_metadata_too() {
+    let name = "early-metadata";
+    let client = &mut Client::connect(globex());
+    let id = client.ask(12, &named(name)).topics[0].topic_id;
+    share(client, name);
+    let epoch = described(client, name).partitions[0].leader_epoch;
+    let mut fetch = |epoch| {
+        let request = fetch_request(name, vec![fetch_partition(0, 0).with_current_leader_epoch(epoch)]);
+        fetched(client, 13, &with_topic_id(request, id)).error_code
+    };
+    eventually("the partition is served", || fetch(epoch) == 0);
+    assert_eq!([-1; 3].map(&mut fetch), [code::NOT_LEADER_OR_FOLLOWER; 3]);
+    assert_eq!(fetch(-1), 0, "a client need not send epochs");
+}
+
+#[test]
 fn only_a_group_that_was_early_begins_at_the_start() {
     let name = "acme.early-consumers";
     let client = &mut Client::connect(globex());

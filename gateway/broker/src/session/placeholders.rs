@@ -1,28 +1,44 @@
-//! The awaited topics that a connection has fetched from.
+//! Whether a connection still fetches by the metadata of an awaited topic, after a real one has taken its place.
 
+use kafka_protocol::messages::fetch_request::FetchTopic;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_node::names::NamedTopic;
 
-/// A client learns of further ones when it renews its metadata by itself.
-const PLACEHOLDERS_MAX: usize = 1000;
+/// A client learns of further topics when it renews its metadata by itself.
+const NAMES_MAX: usize = 1000;
+/// Java drops an error that comes during a rebalance. A client that never sends leader epochs must get through in the end.
+const REMINDERS_MAX: u8 = 3;
 
-/// How many partitions each had, by its name. Clones share them.
+/// What is known of a connection's topics, by their names. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Placeholders(Arc<Mutex<BTreeMap<String, usize>>>);
+pub struct Placeholders(Arc<Mutex<BTreeMap<String, Fetched>>>);
+
+#[derive(Debug, Default)]
+struct Fetched {
+    /// How many partitions the placeholder had, if the last fetch was from that.
+    awaited_partitions: Option<usize>,
+    reminders: u8,
+}
 
 impl Placeholders {
-    /// Notes a fetch. True for the first one after a placeholder has become a topic with other partitions.
-    pub fn is_outdated_by(&self, named: &NamedTopic) -> bool {
-        let mut fetched = self.0.lock();
+    /// Notes a fetch, and says whether its client should be made to renew its metadata.
+    pub fn is_outdated(&self, named: &NamedTopic, asked: &FetchTopic) -> bool {
         let partitions = named.topic.partitions.len();
-        if !named.is_awaited() {
-            return fetched.remove(&named.name).is_some_and(|before| before != partitions);
+        // The client may have seen the placeholder on another connection. It then has that id, and no leader epoch.
+        let looks_outdated = partitions > 1
+            && !asked.topic_id.is_nil()
+            && named.id() != named.topic.id
+            && asked.partitions.iter().all(|partition| partition.current_leader_epoch < 0);
+        let mut all = self.0.lock();
+        if (named.is_awaited() || looks_outdated) && all.len() < NAMES_MAX {
+            all.entry(named.name.clone()).or_default();
         }
-        if fetched.len() < PLACEHOLDERS_MAX {
-            fetched.insert(named.name.clone(), partitions);
-        }
-        false
+        let Some(fetched) = all.get_mut(&named.name) else { return false };
+        let before = std::mem::replace(&mut fetched.awaited_partitions, named.is_awaited().then_some(partitions));
+        let is_reminded = looks_outdated && fetched.reminders < REMINDERS_MAX;
+        fetched.reminders += u8::from(is_reminded);
+        is_reminded || before.is_some_and(|before| before != partitions)
     }
 }

@@ -69,7 +69,7 @@ impl Plan {
         let mut plan = Plan { topics: Vec::with_capacity(request.topics.len()), isolation, bytes: 0, refused: false };
         for topic in &request.topics {
             let known = session.topic_by_name_or_id(&topic.topic, topic.topic_id, AclOperation::Read);
-            let is_outdated = known.as_ref().is_ok_and(|topic| session.context.placeholders.is_outdated_by(topic));
+            let is_outdated = known.as_ref().is_ok_and(|named| session.context.placeholders.is_outdated(named, topic));
             let partitions = topic.partitions.iter().map(|wanted| {
                 let left = limit(wanted.partition_max_bytes).min(bytes_max.saturating_sub(plan.bytes));
                 let found = match &known {
