@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use waybill_broker::schemas::{REFERENCES_MAX, Schema};
 use waybill_node::lookup;
 use waybill_protocol::batch::SchemaId;
+use waybill_tasks::blocking;
 
 /// One answer to `/schemas`.
 pub const LISTED_BYTES_MAX: usize = 16 << 20;
@@ -118,7 +119,7 @@ async fn look_up(call: &Call, asked: &Asked, subject: &str, body: &[u8]) -> Resu
         ))
     })?;
     let scope = call.scope_of_subject(subject).await?;
-    let as_json = Fingerprint::of(&wanted.schema);
+    let as_json = fingerprint(wanted.schema.clone()).await;
     let references = |schema: &Schema, registry: &str| {
         let unqualified = |subject: &str| match split_context(subject) {
             (Some(context), name) if context == registry => name.to_owned(),
@@ -132,12 +133,17 @@ async fn look_up(call: &Call, asked: &Asked, subject: &str, body: &[u8]) -> Resu
         let (schema, registry) = (call.read(found).await?, found.topic.registry.as_str());
         let has_text = schema.schema == wanted.schema
             || schema.serialized.as_ref() == Some(&wanted.schema)
-            || as_json.is_some() && Fingerprint::of(&schema.schema) == as_json;
+            || as_json.is_some() && fingerprint(schema.schema.clone()).await == as_json;
         if has_text && references(&schema, registry) == references(&wanted, registry) {
             return versioned(asked, subject, found, &schema);
         }
     }
     Err(Code::NoSchema.because("Schema not found"))
+}
+
+/// Megabytes of JSON would hold up the worker's other tasks.
+async fn fingerprint(text: String) -> Option<Fingerprint> {
+    blocking(move || Fingerprint::of(&text)).await
 }
 
 async fn schemas(call: &Call, asked: &Asked) -> Result<String, Error> {
