@@ -52,10 +52,7 @@ fn names_of_release_0_3_carry_writes_only_where_they_did_at_the_upgrade() {
     let (mut companies, _) = unpack();
     upgrade(&mut companies);
     let Companies { acme, globex, initech, .. } = &companies;
-    eventually("the upgrade is in the log", LIMIT, || {
-        let log = fs::read_to_string(globex.path("node.log")).expect("a log");
-        log.contains("waybill access name initech.tickets tickets").then_some(())
-    });
+    logs_upgraded_names(globex);
     assert_eq!(outgoing_names(globex), ["tickets", "umbrella.plans"]);
 
     // Initech is accepted only because it has shared before: no client has used a full name yet.
@@ -93,6 +90,12 @@ fn names_of_release_0_3_carry_writes_only_where_they_did_at_the_upgrade() {
     reads(globex, "initech.acme.reports", &["first"]);
     reads(globex, "news", &["first", "tried"]);
     assert_eq!(outgoing_names(globex), ["tickets"]);
+
+    // The backup has the names as release 0.3 left them, and the write grant for `news` is there already.
+    companies.restore("globex");
+    logs_upgraded_names(&companies.globex);
+    assert_eq!(outgoing_names(&companies.globex), ["tickets"]);
+    assert_eq!(write(&companies.globex, "news"), TOPIC_AUTHORIZATION_FAILED);
 }
 
 #[test]
@@ -138,6 +141,13 @@ fn follow_newest_rules(companies: &Companies) {
 
 fn rules(machine: &Machine) -> Value {
     serde_json::from_str(&machine.says("network rules --json")).expect("JSON")
+}
+
+fn logs_upgraded_names(globex: &Machine) {
+    eventually("the log lists the names that carry writes", LIMIT, || {
+        let log = fs::read_to_string(globex.path("node.log")).expect("a log");
+        log.contains("waybill access name initech.tickets tickets").then_some(())
+    });
 }
 
 /// The plain names under which writes reach a partner, as `waybill status` lists them.
