@@ -18,6 +18,7 @@ use waybill_types::transaction::SystemChange;
 
 /// Each look goes over all topics, so changes gather for this long.
 const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How long the request that accepts a partner waits for its topic. Clients retry after that.
 const USE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -30,7 +31,7 @@ pub async fn follow(naming: &Naming, invitations: &Invitations, inviter: Option<
         for (owner, response) in due(naming, invitations, inviter) {
             is_complete &= accept(&naming.ledgers, owner, response).await.is_ok();
         }
-        sleep(PAUSE).await;
+        sleep(if is_complete { PAUSE } else { RETRY_PAUSE }).await;
         if is_complete && changes.changed().await.is_err() {
             return;
         }
@@ -53,8 +54,9 @@ pub async fn on_use(naming: &Naming, name: &str) -> Result<(), Failure> {
 /// Queues the acceptance of an owner, unless the organisation has responded to it.
 pub async fn accept(ledgers: &Ledgers, owner: OrgId, response: Response) -> Result<(), Failure> {
     if ledgers.system().response(&ledgers.org, &owner).is_none() {
-        tracing::info!(partner = %owner, reason = ?response, "accepting what a partner shares");
-        registry::order_at_home(ledgers, SystemChange::Respond(Respond { owner, topic: None, response })).await?;
+        let respond = Respond { owner: owner.clone(), topic: None, response };
+        registry::order_at_home(ledgers, SystemChange::Respond(respond)).await?;
+        tracing::info!(partner = %owner, reason = ?response, "what a partner shares is accepted");
     }
     Ok(())
 }

@@ -50,7 +50,7 @@ pub(crate) enum AccessError {
     #[error("{} does not have our consent for {}. If it has used one, only it can change the ordering back", .0.owner, .0.name)]
     NoConsent(PartnerTopic),
 
-    #[error("{0} is not bound to a partner's topic, nor reserved")]
+    #[error("{0} is not bound to a partner's topic")]
     NameNotBound(String),
     #[error("{} is {}'s own topic, and already has a name", .0.name, .0.owner)]
     OwnTopic(PartnerTopic),
