@@ -152,6 +152,11 @@ async def group(task):
     first = await Member.join(task)
     alone = first.read
     await poll_until([first], lambda: seen(alone) == count, "the first member's records")
+    if task["alone"]:
+        await first.consumer.stop()
+        await producer.stop()
+        write_lines(task["out"], [{"read": [alone]}])
+        return
     result = {"first": first.partitions()}
     await first.consumer.commit()
 

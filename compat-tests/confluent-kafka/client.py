@@ -178,6 +178,10 @@ def group(task):
     first = Member(task)
     alone = first.read
     poll_until([first], lambda: seen(alone) == count, "the first member's records")
+    if task["alone"]:
+        first.consumer.close()
+        write_lines(task["out"], [{"read": [alone]}])
+        return
     result = {"first": first.partitions()}
     first.commit()
 

@@ -27,6 +27,9 @@ func group(t task) error {
 		return err
 	}
 	await(func() bool { return holdsAll(0, count, first) })
+	if t.Alone {
+		return writeLines(t.Out, []any{map[string]any{"read": [][]int{first.takeNumbers()}}})
+	}
 	if err := first.commit(); err != nil {
 		return err
 	}

@@ -33,6 +33,7 @@ type task struct {
 	Partitions       int               `json:"partitions"`
 	Count            int               `json:"count"`
 	Group            string            `json:"group"`
+	Alone            bool              `json:"alone"`
 	Config           map[string]string `json:"config"`
 	Records          string            `json:"records"`
 	Out              string            `json:"out"`

@@ -133,8 +133,13 @@ def group(task):
     with ThreadPoolExecutor(max_workers=2) as threads:
         produce_numbers(range(count))
         first = Member(task)
-        threads.submit(first.take, lambda: count).result()
+        threads.submit(first.take, lambda: count, commits=not task["alone"]).result()
         alone, first.read = first.read, []
+        if task["alone"]:
+            first.consumer.close()
+            producer.close()
+            write_lines(task["out"], [{"read": [alone]}])
+            return
         result = {"first": first.partitions()}
 
         second = Member(task)
@@ -168,14 +173,15 @@ class Member:
     def partitions(self):
         return sorted(each.partition for each in self.consumer.assignment())
 
-    def take(self, expected):
+    def take(self, expected, commits=True):
         """Reads until as many different numbers have come as are expected by then, and commits."""
         while not self.read or len(set(self.read)) < expected():
             records = next_records(self.consumer, timeout_ms=STALL_S * 1000)
             if not records:
                 raise TimeoutError(f"no records in {STALL_S} s, after {len(self.read)}")
             self.read.extend(int(record.value) for record in records)
-        self.consumer.commit()
+        if commits:
+            self.consumer.commit()
 
 
 def wait_until(done, takes, what):

@@ -172,6 +172,11 @@ async function group(task) {
   const first = await Member.join(task)
   const alone = first.read
   await until(() => seen(alone) === count, "the first member's records", () => alone.length)
+  if (task.alone) {
+    await first.consumer.disconnect()
+    await producer.disconnect()
+    return writeLines(task.out, [{ read: [alone] }])
+  }
   const result = { first: first.partitions }
   await first.commit()
 

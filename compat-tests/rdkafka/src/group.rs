@@ -22,6 +22,9 @@ pub fn run(config: &ClientConfig, produce_config: ClientConfig, job: &Group) -> 
     poll_until("the first member to read the first records", &mut [(&first, &mut read[0])], |read| {
         covers(read, 0..job.count)
     })?;
+    if job.alone {
+        return task::write_answer(&job.out, &json!({"read": read}));
+    }
     first.commit()?;
     let first_partitions = first.partitions()?;
 

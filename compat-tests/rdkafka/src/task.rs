@@ -74,6 +74,7 @@ pub struct Consume {
 pub struct Group {
     pub produce_bootstrap: String,
     pub produce_topic: String,
+    pub alone: bool,
     pub topic: String,
     pub partitions: i32,
     pub group: String,

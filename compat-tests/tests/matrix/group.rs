@@ -17,7 +17,35 @@ const COUNT: i64 = 40;
 pub fn two_members_share_and_one_takes_over(client: &Client, network: &Network<'_>) {
     let (topic, group) = (format!("{}-shared", client.name), format!("{}-members", client.name));
     create_topic(network.kafka("acme"), &topic, 4, &[]).expect("a new topic");
-    assert_eq!(run_group(client, network, (&topic, &topic), &group), 0, "alone: once each");
+    let told =
+        run_group(client, network, json!({"produce_topic": topic, "topic": topic, "group": group, "alone": false}));
+
+    let all: BTreeSet<i64> = (0..PARTITIONS).collect();
+    assert_eq!(partitions(&told["first"]), all, "the only member has everything: {told}");
+    let [first, second] = [&told["shared"][0], &told["shared"][1]].map(partitions);
+    assert!(!first.is_empty() && !second.is_empty() && first.is_disjoint(&second), "the two share: {told}");
+    assert_eq!(&first | &second, all, "nothing is left over: {told}");
+    assert_eq!(partitions(&told["after"]), all, "the one that stays takes over: {told}");
+
+    let read: Vec<Vec<i64>> = (0..4).map(|step| numbers(&told["read"][step])).collect();
+    assert_eq!(sorted(&read[0]), (0..COUNT).collect::<Vec<_>>(), "alone");
+    assert_eq!(
+        sorted(&[&read[1][..], &read[2]].concat()),
+        (COUNT..2 * COUNT).collect::<Vec<_>>(),
+        "together: once each"
+    );
+    assert_eq!(sorted(&read[3]), (2 * COUNT..3 * COUNT).collect::<Vec<_>>(), "after the other has left");
+    for (numbers, own) in [(&read[1], &first), (&read[2], &second)] {
+        assert!(numbers.iter().all(|number| own.contains(&(number % PARTITIONS))), "each reads its own: {told}");
+    }
+    for numbers in &read {
+        for partition in 0..PARTITIONS {
+            let of_partition = numbers.iter().filter(|&number| number % PARTITIONS == partition);
+            assert!(of_partition.is_sorted(), "the order of partition {partition}: {told}");
+        }
+    }
+    let end = 3 * COUNT / PARTITIONS;
+    assert_eq!(committed(network.kafka("globex"), &group, &topic, 4), vec![Some(end); 4], "commits of all members");
 }
 
 /// The placeholder that it sees first has one partition. The topic has four, and another id.
@@ -38,53 +66,33 @@ pub fn a_group_that_starts_before_the_grant_gets_every_record(client: &Client, n
             // Not every consumer asks for a missing topic to be created, but any other client may have.
             Wire::ask(globex, &metadata_request(1, &name));
             let at_acme = topic.clone();
-            scope.spawn(move || run_group(client, network, (&at_acme, &name), &at_acme));
+            scope.spawn(move || {
+                let told = run_group(
+                    client,
+                    network,
+                    json!({"produce_topic": at_acme, "topic": name, "group": at_acme, "alone": true}),
+                );
+                // It has committed nothing, so it may read the first partition again after the rebalance.
+                assert_eq!(BTreeSet::from_iter(numbers(&told["read"][0])), BTreeSet::from_iter(0..COUNT), "{name}");
+            });
             eventually("the group has the placeholder", LIMIT, || is_stable(&topic));
             set_read_acl(acme, "Org:globex", &topic, true);
         }
     });
 }
 
-/// Returns how many records the first member read again, as it does after a rebalance before its first commit.
-fn run_group(client: &Client, network: &Network<'_>, (at_acme, topic): (&str, &str), group: &str) -> usize {
+/// Completes the task, and returns what the program wrote.
+fn run_group(client: &Client, network: &Network<'_>, mut task: Value) -> Value {
     let files = tempfile::tempdir().expect("a temporary directory");
     let out = files.path().join("out");
-    client.task(&json!({
-        "do": "group", "bootstrap": network.kafka("globex"), "produce_bootstrap": network.kafka("acme"), "topic": topic,
-        "produce_topic": at_acme, "partitions": PARTITIONS, "group": group, "count": COUNT, "out": out,
-    }));
-    let told: Value = serde_json::from_slice(&fs::read(&out).expect("what the program wrote")).expect("JSON");
-
-    let all: BTreeSet<i64> = (0..PARTITIONS).collect();
-    assert_eq!(partitions(&told["first"]), all, "the only member has everything: {told}");
-    let [first, second] = [&told["shared"][0], &told["shared"][1]].map(partitions);
-    assert!(!first.is_empty() && !second.is_empty() && first.is_disjoint(&second), "the two share: {told}");
-    assert_eq!(&first | &second, all, "nothing is left over: {told}");
-    assert_eq!(partitions(&told["after"]), all, "the one that stays takes over: {told}");
-
-    let mut read: Vec<Vec<i64>> = (0..4).map(|step| numbers(&told["read"][step])).collect();
-    let delivered = read[0].len();
-    let mut seen = BTreeSet::new();
-    read[0].retain(|number| seen.insert(*number));
-    assert_eq!(sorted(&read[0]), (0..COUNT).collect::<Vec<_>>(), "alone");
-    assert_eq!(
-        sorted(&[&read[1][..], &read[2]].concat()),
-        (COUNT..2 * COUNT).collect::<Vec<_>>(),
-        "together: once each"
-    );
-    assert_eq!(sorted(&read[3]), (2 * COUNT..3 * COUNT).collect::<Vec<_>>(), "after the other has left");
-    for (numbers, own) in [(&read[1], &first), (&read[2], &second)] {
-        assert!(numbers.iter().all(|number| own.contains(&(number % PARTITIONS))), "each reads its own: {told}");
-    }
-    for numbers in &read {
-        for partition in 0..PARTITIONS {
-            let of_partition = numbers.iter().filter(|&number| number % PARTITIONS == partition);
-            assert!(of_partition.is_sorted(), "the order of partition {partition}: {told}");
-        }
-    }
-    let end = 3 * COUNT / PARTITIONS;
-    assert_eq!(committed(network.kafka("globex"), group, topic, 4), vec![Some(end); 4], "commits of all members");
-    delivered - seen.len()
+    task["do"] = json!("group");
+    task["bootstrap"] = json!(network.kafka("globex"));
+    task["produce_bootstrap"] = json!(network.kafka("acme"));
+    task["partitions"] = json!(PARTITIONS);
+    task["count"] = json!(COUNT);
+    task["out"] = json!(out);
+    client.task(&task);
+    serde_json::from_slice(&fs::read(&out).expect("what the program wrote")).expect("JSON")
 }
 
 fn partitions(told: &Value) -> BTreeSet<i64> {

@@ -36,6 +36,9 @@ final class Group {
             produce(producer, 0, count);
             pollUntil("the first member reads all", () -> hasRead(0, count, first), first);
             List<Integer> whole = first.partitions();
+            if (task.alone()) {
+                return new Story(whole, List.of(), List.of(), List.of(first.take()));
+            }
             first.commit();
             List<Integer> readAlone = first.take();
 

@@ -17,6 +17,7 @@ record Task(
         boolean idempotent,
         int count,
         String group,
+        boolean alone,
         Map<String, String> config,
         Path records,
         Path out) {
