@@ -62,7 +62,6 @@ fn an_access_key_works_at_every_node_until_it_or_its_user_goes() {
     let organisations = Organisations::with_nodes(&NODES);
     let lines = "s3.tls.enable = false\nsuper.users = 'User:ANONYMOUS;User:root'";
     let [first, second, third] = ACME_NODES.map(|name| s3::configure(&organisations, name, lines));
-    organisations.configure("acme-2", "s3.anonymous.enable = true");
     let limits =
         "s3.tls.enable = false\ns3.anonymous.enable = true\ns3.max.connections = 4\ns3.connections.max.idle.ms = 1000";
     let limited = s3::configure(&organisations, "globex", limits);
@@ -92,11 +91,6 @@ fn an_access_key_works_at_every_node_until_it_or_its_user_goes() {
     assert_eq!(Key { secret: "wrong".into(), ..bob.clone() }.status_at(&first), Some(403));
     assert_eq!(http::get(&first, "/").expect("an answer").0, 403);
     assert_eq!(Key { id: "anonymous".into(), secret: "anonymous".into() }.status_at(&first), Some(403));
-    let of_nobody = Key::create(&organisations.kafka("acme-2"), "ANONYMOUS");
-    gets(&of_nobody, &second, 200);
-    assert_eq!(of_nobody.status_at(&first), Some(403), "it is no login");
-    let unnamed = organisations.try_waybill(&["s3", "key", "create", "--bootstrap-server", &kafka]);
-    assert!(unnamed.stderr.contains("needs a user"), "{}", unnamed.stderr);
     refused("create --user nobody", "no such user");
     refused("create --user root", "only super users");
     refused("create --user ANONYMOUS", "only super users");

@@ -24,8 +24,6 @@ pub struct Settings {
     pub authentication_timeout: Duration,
     /// How clients log in with SASL.
     pub logins: LoginSettings,
-    /// Whether the S3 endpoint serves clients that do not log in: `s3.anonymous.enable`.
-    pub s3_admits_anonymous: bool,
     /// How long a client may be idle, or not read a response: Kafka's `connections.max.idle.ms`.
     pub connection_idle_max: Duration,
     /// Whether a topic that a client asks for is created (Kafka's `auto.create.topics.enable`).
@@ -89,7 +87,6 @@ impl Settings {
             authentication_timeout: Duration::from_secs(30),
             logins: LoginSettings::default(),
             connection_idle_max: Duration::from_secs(600),
-            s3_admits_anonymous: false,
             auto_create_topics: true,
             default_partitions: 1,
             default_readers: Vec::new(),

@@ -58,8 +58,8 @@ impl Door {
         check_signed(&visit, headers)?;
         visit.operation.get_or_init(|| operation.to_owned());
         let gate = &self.0.broker.gate;
-        if let Some(user) = principal.logged_in() {
-            gate.note_login(audit::Door::S3, visit.address.ip(), MECHANISM, Login::Done(user));
+        if credentials.is_some_and(|key| key.access_key != ANONYMOUS_KEY) {
+            gate.note_login(audit::Door::S3, visit.address.ip(), MECHANISM, Login::Done(principal.user()));
         }
         check_supported(&visit, operation, headers)?;
         let context = Context::outside(principal, visit.address, CLIENT_ID);
@@ -93,12 +93,10 @@ impl Door {
         let Endpoint { broker, settings, .. } = &*self.0;
         if let Some(key) = credentials.filter(|key| key.access_key != ANONYMOUS_KEY) {
             let principal = broker.access_keys.principal(&key.access_key).map_err(unusable)?;
-            // Such a key is no login: it gets only what the node gives to clients without one.
-            if principal == Principal::Anonymous && !settings.admits_anonymous {
+            if principal == Principal::Anonymous && broker.settings.listeners.iter().all(|it| it.protocol.uses_sasl()) {
                 return Err(s3_error!(
                     AccessDenied,
-                    "this access key is {principal}'s, and this node does not accept anonymous requests: create \
-                     another with `waybill s3 key create --user NAME`"
+                    "this access key is {principal}'s, and this node does not accept anonymous requests"
                 ));
             }
             return Ok(principal);

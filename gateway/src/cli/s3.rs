@@ -63,6 +63,9 @@ async fn ask(mut remote: Remote, command: KeyCommand) -> Result<String, Reason> 
         KeyCommand::Create { user, json: false } => {
             let Created { id, secret, user } = remote.ask(&Create { user }).await?;
             remark(&format!("This access key acts as User:{}. Its secret is not shown again.", plain(&user)));
+            if waybill_broker::security::is_anonymous(&user) {
+                remark("That is often a super user. For another machine, create a user and add --user NAME.");
+            }
             format!("AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY={secret}")
         }
         KeyCommand::List { user, all, json: true } => as_json(&remote.ask(&List { user, all }).await?),

@@ -320,7 +320,6 @@ impl NodeConfig {
             detector: self.process.detector,
             audit: self.process.audit.clone(),
             load_policy: self.process.load_policy,
-            s3_admits_anonymous: self.s3.settings.admits_anonymous,
             default_partitions: self.num_partitions,
             auto_create_topics: self.auto_create_topics,
             default_readers: self.default_readers.clone(),

@@ -519,7 +519,6 @@ async fn start_node(
     let mut settings = Settings {
         authentication_timeout: shared.authentication_timeout,
         connection_idle_max: shared.connection_idle_max,
-        s3_admits_anonymous: true,
         default_partitions: shared.default_partitions,
         default_ordering: shared.default_ordering,
         auto_create_topics: shared.auto_create_topics,

@@ -76,11 +76,6 @@ pub(super) async fn create(Call { broker, session, .. }: Call, Create { user }: 
     let by = &session.context.principal;
     let user = user.unwrap_or_else(|| by.user().to_owned());
     check_may_alter(&session, &user)?;
-    if user == ANONYMOUS && !broker.settings.s3_admits_anonymous {
-        return Err(Refused::conflict(
-            "an access key needs a user: create one with `waybill password NAME`, and add --user NAME",
-        ));
-    }
     if matches!(by, Principal::User(it) if !it.mechanism().uses_password())
         && session.cluster(AclOperation::Alter).is_err()
     {
