@@ -33,10 +33,16 @@ impl FileTopic {
     /// the topic since may have dropped its copy.
     pub fn is_delivered(&self, manifest: Offset) -> Result<bool, FileError> {
         let deliveries = self.deliveries_of_own(manifest)?;
-        let topic = self.log.partition()?.topic;
-        let system = self.log.ledgers().system();
         Ok(deliveries.values().all(|delivery| matches!(delivery, Delivery::Checked(_)))
-            && deliveries.keys().any(|org| system.why_unaccepted(&topic, org) != Some(Unaccepted::Declined)))
+            && deliveries.keys().any(|org| !self.is_declined_by(org)))
+    }
+
+    /// Whether a reader declines the topic now.
+    pub fn is_declined_by(&self, org: &OrgId) -> bool {
+        let system = self.log.ledgers().system();
+        system
+            .topic(self.ledger().topic)
+            .is_some_and(|topic| system.why_unaccepted(topic, org) == Some(Unaccepted::Declined))
     }
 
     /// Who has the organisation's file whose manifest is at this offset. Reads no payload.
