@@ -160,7 +160,7 @@ fn grants_between_globex_and_initech_are_refused(organisations: &Organisations) 
     // Its `default.readers` are all who were there when it joined.
     logs(organisations, "initech", "default.readers names globex");
     produce_texts(&initech, "parts", &["a bolt"]);
-    assert_eq!(texts(&read_all(&acme, "parts", &[0], 1)), ["a bolt"]);
+    assert_eq!(texts(&read_all(&acme, "initech.parts", &[0], 1)), ["a bolt"]);
     logs(organisations, "initech", "not shared with one of default.readers: globex and initech cannot exchange parts");
     assert!(!librdkafka::topics(&globex).keys().any(|topic| topic.ends_with("parts")));
 }

@@ -133,7 +133,7 @@ fn members_have_only_their_own_trade_and_change_nothing_for_the_others() {
     start(&organisations, &mut nodes, &LATER);
     wire::set_read_acl(&acme, "Org:initech", "orders", true);
     wire::set_write_acl(&acme, "Org:umbrella", "orders", true);
-    produce_texts(&umbrella, "orders", &["from a member"]);
+    produce_texts(&umbrella, "acme.orders", &["from a member"]);
     assert_eq!(texts(&read_all(&initech, "orders", &[0], 2)), [SECRET, "from a member"]);
     for format in ["1", "2"] {
         let second = format!("--topic orders --partition 0 --offset 1 --format {format}");
@@ -156,7 +156,7 @@ fn members_have_only_their_own_trade_and_change_nothing_for_the_others() {
         create_topic(&initech, topic, 1, &[("waybill.ordering", ordering)]).expect("a member's topic");
         wire::set_read_acl(&initech, "Org:umbrella", topic, true);
         produce_texts(&initech, topic, &["one"]);
-        assert_eq!(texts(&read_all(&umbrella, topic, &[0], 1)), ["one"]);
+        assert_eq!(texts(&read_all(&umbrella, &format!("initech.{topic}"), &[0], 1)), ["one"]);
         audits(&organisations, "observer", topic, 1);
     }
     let seats = replicas(&initech, "offers").remove(0);

@@ -9,6 +9,7 @@ use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{
     create_topic, delete_topic, produce_texts, producer, read_all, send, text, texts, topics, try_produce,
 };
+use waybill_compat_tests::records::Record;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{alerts, turn};
 
@@ -57,7 +58,7 @@ fn a_member_takes_no_plain_name(acme: &mut Machine, initech: &Machine) {
 }
 
 fn a_full_name_waits_for_its_grant(acme: &Machine, initech: &Machine) {
-    create_topic(&acme.kafka(), "invoices", 1, &[]).unwrap();
+    create_topic(&acme.kafka(), "invoices", 2, &[]).unwrap();
     let early = producer(&initech.kafka(), &[("enable.idempotence", "true")]);
     send(&early, "acme.invoices", 0, &text("early"));
     let impatient = try_produce(&initech.kafka(), "acme.invoices", &[("message.timeout.ms", "2000")], "given up");
@@ -68,6 +69,9 @@ fn a_full_name_waits_for_its_grant(acme: &Machine, initech: &Machine) {
     acme.says("access grant initech invoices --write");
     early.flush(LIMIT).unwrap();
     assert_eq!(early.context().failures(), []);
+    send(&early, "acme.invoices", 1, &Record { partition: 1, ..text("to a partition that it did not know") });
+    early.flush(LIMIT).unwrap();
+    assert_eq!(early.context().acknowledged_count(), 2);
     assert_eq!(read(acme, "invoices", 1), ["early"]);
     assert_eq!(
         initech.status()["outgoing_names"],
@@ -81,6 +85,13 @@ fn a_full_name_waits_for_its_grant(acme: &Machine, initech: &Machine) {
     for name in ["invoices", "acme.invoices"] {
         assert_eq!(create_topic(&initech.kafka(), name, 1, &[]).unwrap_err().1, RDKafkaErrorCode::TopicAlreadyExists);
     }
+
+    acme.says("access grant initech later --write");
+    // Initech then knows the grant before this one too.
+    acme.trade(("initech", initech), "news");
+    assert_eq!(create_topic(&initech.kafka(), "later", 1, &[]).unwrap_err().1, RDKafkaErrorCode::TopicAlreadyExists);
+    try_produce(&initech.kafka(), "later", &[("message.timeout.ms", "2000")], "early")
+        .expect_err("it is not created at home");
 
     create_topic(&initech.kafka(), "acme.orders", 1, &[]).expect("as MirrorMaker does");
     acme.says("access grant initech orders");

@@ -54,7 +54,7 @@ pub(crate) enum AccessError {
     NameNotBound(String),
     #[error("{} is {}'s own topic, and already has a name", .0.name, .0.owner)]
     OwnTopic(PartnerTopic),
-    #[error("{0} is already in use: choose a name without an organisation prefix")]
+    #[error("{0} is internal, or begins with another organisation's name: choose another name")]
     NameReserved(String),
     #[error("{name} stands for {}.{}: `waybill access free {name}` frees the name", .topic.owner, .topic.name)]
     NameBound { name: String, topic: PartnerTopic },

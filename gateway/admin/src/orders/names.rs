@@ -32,7 +32,10 @@ pub(super) async fn give(naming: &Naming, topic: PartnerTopic, name: String) -> 
     }
     let done = match system.response_to_topic(&org, &topic.owner, &topic.name) {
         Some(Response::Declined) => {
-            format!("clients find {topic} as {name} after `waybill partner accept {}`", topic.owner)
+            format!(
+                "clients find {topic} as {name} after `waybill partner accept {} --topic {}`",
+                topic.owner, topic.name
+            )
         }
         response => {
             if response.is_none() {

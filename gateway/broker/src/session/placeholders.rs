@@ -1,4 +1,4 @@
-//! Whether a connection still fetches by the metadata of an awaited topic, after a real one has taken its place.
+//! Whether a connection still fetches or writes by the metadata of an awaited topic, after a real one has taken its place.
 
 use kafka_protocol::messages::fetch_request::FetchTopic;
 use parking_lot::Mutex;
@@ -13,16 +13,32 @@ const REMINDERS_MAX: u8 = 3;
 
 /// What is known of a connection's topics, by their names. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Placeholders(Arc<Mutex<BTreeMap<String, Fetched>>>);
+pub struct Placeholders(Arc<Mutex<BTreeMap<String, Seen>>>);
 
 #[derive(Debug, Default)]
-struct Fetched {
+struct Seen {
     /// How many partitions the placeholder had, if the last fetch was from that.
     awaited_partitions: Option<usize>,
     reminders: u8,
+    /// Whether the last write was refused, because the grant had not come.
+    is_write_refused: bool,
 }
 
 impl Placeholders {
+    /// Notes a write that must wait for its grant.
+    pub fn note_refused_write(&self, name: String) {
+        let mut all = self.0.lock();
+        if all.len() < NAMES_MAX {
+            all.entry(name).or_default().is_write_refused = true;
+        }
+    }
+
+    /// True for the next write after that, if the topic has more partitions than the producer knows.
+    pub fn is_write_outdated(&self, named: &NamedTopic) -> bool {
+        named.topic.partitions.len() > 1
+            && self.0.lock().get_mut(&named.name).is_some_and(|seen| std::mem::take(&mut seen.is_write_refused))
+    }
+
     /// Notes a fetch, and says whether its client should be made to renew its metadata.
     pub fn is_outdated(&self, named: &NamedTopic, asked: &FetchTopic) -> bool {
         let partitions = named.topic.partitions.len();

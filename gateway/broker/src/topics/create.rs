@@ -30,10 +30,7 @@ impl Topics {
     /// Without the system ledger, a topic that may be private begins so. The second value then has the readers that it lacks.
     fn plan_with(&self, new: &NewTopic, reaches_system: bool) -> Result<(CreateTopic, Option<Vec<OrgId>>), Failure> {
         self.check_new_name(&new.name)?;
-        let is_state = is_own_state(&new.name, &new.settings);
-        self.naming
-            .names()
-            .check_free(&new.name, if new.is_implicit { Use::Write } else { Use::Create { is_state } })?;
+        self.naming.names().check_free(&new.name, use_of(new))?;
         self.check_conditions(&new.settings)?;
         self.check_schemas(None, &new.settings)?;
         let chosen = new.assigned.as_ref().map(|assigned| i32::try_from(assigned.len()).unwrap_or(i32::MAX));
@@ -54,7 +51,8 @@ impl Topics {
             Some(awaited) => awaited.id,
             None => random_id()?,
         };
-        let mut readers: Vec<OrgId> = if is_state { Vec::new() } else { self.default_readers(&new.name).collect() };
+        let mut readers: Vec<OrgId> =
+            if is_own_state(&new.name, &new.settings) { Vec::new() } else { self.default_readers(&new.name).collect() };
         let system = self.ledgers.system();
         let mut settings = settings::stored(&[], new.settings.clone(), self.copy_rule.is_in_force());
         // An assignment to other organisations' nodes says more than our default does.
@@ -167,11 +165,13 @@ impl Topics {
     /// Creates a topic, and waits until this node serves its partitions.
     pub async fn create(&self, new: &NewTopic, timeout: Duration) -> Result<Arc<Topic>, Failure> {
         let deadline = Instant::now() + timeout;
+        let binding = self.naming.names().bind_existing(&new.name, use_of(new));
+        self.naming.alter(Vec::from_iter(binding)).await?;
         let (id, outcome) = loop {
             let (planned, later_readers) = self.plan_with(new, registry::reaches_system(&self.ledgers))?;
             let id = planned.id;
             let awaited = self.ledgers.organisation().meaning(&new.name).is_some_and(|it| it.awaited().is_some());
-            if awaited && new.is_implicit {
+            if new.is_implicit {
                 self.naming.report_hiding(&new.name);
             }
             let outcome = match later_readers {
@@ -259,4 +259,8 @@ impl Topics {
         }
         Ok(())
     }
+}
+
+fn use_of(new: &NewTopic) -> Use {
+    if new.is_implicit { Use::Write } else { Use::Create { is_state: is_own_state(&new.name, &new.settings) } }
 }

@@ -1,8 +1,8 @@
 //! Plans the changes of names on the organisation's ledger. Under rules 0.4 each replaces only the entry that it was planned from, so a
 //! gateway that is behind cannot undo another's.
 
-use super::facts::{granted_name, prefix_entry};
-use super::rules::{Meaning, Use, decide};
+use super::facts::{Found, granted_name, prefix_entry};
+use super::rules::{Facts, Meaning, Use, decide};
 use super::{By, NamedTopic, Names, partner_topic};
 use std::collections::BTreeSet;
 use waybill_ledger::contract::described_by;
@@ -27,8 +27,19 @@ impl Names<'_> {
         if !is_unchanged || would_permit_writes || !self.system.rules().names_belong_to_organisations() {
             return None;
         }
-        let by = if found.facts.is_awaited { BoundBy::WaitingClient } else { BoundBy::Client };
-        Some(self.binding(&used.name, found.target, partner_topic(&used.topic), by))
+        Some(self.binding(&used.name, found.target, partner_topic(&used.topic), by_client(&found.facts)))
+    }
+
+    /// Binds a plain name for which CreateTopics answers that it exists, because of an exact grant. The client's first write must not
+    /// create a topic of ours after that.
+    pub fn bind_existing(&self, name: &str, wanted: Use) -> Option<NameChange> {
+        let Found { facts, target, .. } = self.look_up(name, wanted);
+        let is_due = decide(&facts, wanted) == Meaning::Taken
+            && !facts.is_full
+            && facts.bound_by.is_none()
+            && self.system.rules().know_acceptance();
+        let topic = is_due.then(|| self.exact_grant(name, None, None))??;
+        Some(self.binding(name, target, topic, by_client(&facts)))
     }
 
     /// Binds a name at an operator's order, for writes too.
@@ -148,6 +159,10 @@ fn reserve_unless_bound(organisation: &Organisation, name: &str) -> Option<NameC
         Some(_) => return None,
     };
     Some(replacement(name, was, NameTarget::Reserved(awaited)))
+}
+
+fn by_client(facts: &Facts) -> BoundBy {
+    if facts.is_awaited { BoundBy::WaitingClient } else { BoundBy::Client }
 }
 
 fn replacement(name: &str, was: Option<NameTarget>, with: NameTarget) -> NameChange {

@@ -48,7 +48,8 @@ impl Names<'_> {
                 _ => bound.map(|_| BoundBy::Upgrade),
             },
             is_bound_to_third_party: bound.zip(full.as_ref()).is_some_and(|(bound, full)| bound.owner != full.owner),
-            is_granted_exactly: matches!(wanted, Use::Create { .. }) && self.is_granted_exactly(name, full.as_ref()),
+            is_granted_exactly: matches!(wanted, Use::Create { .. })
+                && self.exact_grant(name, full.as_ref(), None).is_some(),
             sharing: topic.map_or(Sharing::Absent, |topic| self.sharing(topic)),
             trust: topic.map_or(Trust::None, |topic| self.trust(&topic.owner)),
         };
@@ -129,21 +130,30 @@ impl Names<'_> {
             .min_by_key(|topic| (self.system.shared_since(topic, self.org), topic.id))
     }
 
-    /// A grant counts before its topic exists, since a topic of ours would hide that.
-    fn is_granted_exactly(&self, name: &str, full: Option<&PartnerTopic>) -> bool {
+    /// The topic of this name that a partner's rule grants to us by name, for one operation or any. It need not exist yet.
+    pub(super) fn exact_grant(
+        &self,
+        name: &str,
+        full: Option<&PartnerTopic>,
+        operation: Option<PartnerOperation>,
+    ) -> Option<PartnerTopic> {
         let is_exact = |rule: &PartnerRule| {
             granted_name(rule).is_some()
                 && rule.partner.as_ref() == Some(self.org)
+                && operation.is_none_or(|operation| operation == rule.operation)
                 && rule.until_ms.is_none_or(|until_ms| self.now_ms < until_ms)
         };
         if let Some(full) = full {
-            return self.system.rules_about(&full.owner, &full.name).any(is_exact);
+            return self.system.rules_about(&full.owner, &full.name).any(is_exact).then(|| full.clone());
         }
-        self.system.roster().organisations().any(|owner| {
+        let owners = self.system.roster().organisations().filter(|owner| {
             self.plain.shows(owner)
                 && self.system.rules_about(owner, name).any(is_exact)
                 && self.system.response_to_topic(self.org, owner, name).is_some_and(Response::accepts)
-        })
+        });
+        let listed = self.first_shared(name).map(|topic| &topic.owner);
+        let owner = owners.min_by_key(|owner| Some(*owner) != listed)?;
+        Some(PartnerTopic { owner: owner.clone(), name: name.to_owned() })
     }
 }
 

@@ -167,7 +167,7 @@ pub enum UnresolvedName {
     /// It is bound to a topic that this partner no longer shares.
     Withdrawn(OrgId),
     /// We have declined this partner's topic.
-    Declined(OrgId),
+    Declined(PartnerTopic),
     /// A write must wait until this partner grants it.
     NotGranted(OrgId),
     /// It is a plain name of this topic that carries no writes.
@@ -226,7 +226,7 @@ impl<'a> Names<'a> {
             (Meaning::NotForWrites, Some(topic), _) => Err(UnresolvedName::NotForWrites(partner_topic(topic))),
             (Meaning::Suspended, _, Some(bound)) => Err(UnresolvedName::Suspended(bound)),
             (Meaning::Taken, _, Some(meant)) if facts.sharing == Sharing::Declined => {
-                Err(UnresolvedName::Declined(meant.owner))
+                Err(UnresolvedName::Declined(meant))
             }
             (Meaning::Taken, _, Some(meant)) if is_bound && facts.sharing == Sharing::NotGranted => {
                 Err(UnresolvedName::Withdrawn(meant.owner))

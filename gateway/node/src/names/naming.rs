@@ -13,6 +13,7 @@ use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::organisation::{Answer, Command, NameChange, PartnerTopic};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::TopicId;
+use waybill_types::access::PartnerOperation;
 
 /// How long a Fetch waits for its names to be bound. After that it continues, and the next Fetch tries again.
 const BINDING_TIMEOUT: Duration = Duration::from_millis(500);
@@ -116,15 +117,16 @@ impl Naming {
                 (Refusal::UnknownTopicOrPartition, format!("there is no topic '{name:.QUOTED_MAX$}'"))
             }
             // Producers retry this, and ask for the topic's partitions again.
-            UnresolvedName::NotGranted(owner) => {
-                (Refusal::NotLeader, format!("{owner} has not granted us writing to '{name:.QUOTED_MAX$}' yet"))
-            }
+            UnresolvedName::NotGranted(owner) => (
+                Refusal::NotLeader,
+                format!("{owner} has not granted us writing to '{name:.QUOTED_MAX$}', or has not created it yet"),
+            ),
             UnresolvedName::Withdrawn(owner) => {
                 (Refusal::TopicDenied, format!("{owner} no longer shares topic '{name}'"))
             }
-            UnresolvedName::Declined(owner) => (
+            UnresolvedName::Declined(PartnerTopic { owner, name: theirs }) => (
                 Refusal::TopicDenied,
-                format!("topic '{name}' is declined: `waybill partner accept {owner}` undoes that"),
+                format!("topic '{name}' is declined: `waybill partner accept {owner} --topic {theirs}` undoes that"),
             ),
             UnresolvedName::Suspended(bound) => {
                 let reason = format!(
@@ -158,8 +160,9 @@ impl Naming {
         let names = self.names();
         let found = names.look_up(name, Use::Write);
         let is_writable = matches!(found.facts.sharing, Sharing::Shared { writes: true, .. });
-        if let Some(topic) = found.topic.filter(|_| is_writable && !found.facts.is_reserved) {
-            let topic = partner_topic(topic);
+        let shared = found.topic.filter(|_| is_writable).map(|topic| partner_topic(topic));
+        let hidden = shared.or_else(|| names.exact_grant(name, None, Some(PartnerOperation::Write)));
+        if let Some(topic) = hidden.filter(|_| !found.facts.is_reserved) {
             let remedy = format!("to send to {}, write to {topic}", topic.owner);
             self.ledgers
                 .consensus

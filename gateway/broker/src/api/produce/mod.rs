@@ -199,7 +199,18 @@ pub(super) async fn writable(
     name: &str,
     id: Uuid,
 ) -> Result<Authorised<NamedTopic>, Failure> {
-    let mut topic = session.topic_by_name_or_id(name, id, AclOperation::Write)?;
+    let placeholders = &session.context.placeholders;
+    let mut topic = session.topic_by_name_or_id(name, id, AclOperation::Write).inspect_err(|failure| {
+        if failure.refusal == Refusal::NotLeader
+            && let Ok(awaited) = session.topic_by_name_or_id(name, id, AclOperation::Describe)
+        {
+            placeholders.note_refused_write(awaited.name.clone());
+        }
+    })?;
+    // Otherwise it would send every key to partition 0 for minutes.
+    if placeholders.is_write_outdated(&topic) {
+        return Err(Failure::new(Refusal::NotLeader, "the topic has been granted, and has further partitions"));
+    }
     if topic.is_unbound() {
         // Later writes then go to the same topic, whatever partners share meanwhile.
         topics.naming.bind_names(std::iter::once(&*topic)).await;

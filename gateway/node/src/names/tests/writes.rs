@@ -95,6 +95,16 @@ fn create_topics_finds_what_was_meant_for_us_and_never_a_partners_state() {
 }
 
 #[test]
+fn after_create_topics_has_found_a_granted_topic_no_write_creates_ours() {
+    let mut network = network();
+    network.grant("globex", "orders", Write);
+    network.plan(|names| names.bind_existing("orders", CREATE));
+    assert_eq!(network.write_reaches("orders"), None);
+    network.create("globex", "orders", 1, &[]);
+    assert_eq!(network.write_reaches("orders"), Some(org("globex")));
+}
+
+#[test]
 fn a_newcomer_gets_our_prefix_only_by_command_and_suspends_a_third_partys() {
     let mut network = network();
     network.create("acme", "umbrella.sales", 1, &[]);
