@@ -16,8 +16,7 @@ pub(super) async fn give(naming: &Naming, topic: PartnerTopic, name: String) -> 
     check_plain(naming, &name)?;
     let system = ledgers.system();
     // Such a binding would be suspended, even if the prefix is ours.
-    let prefix = name.split_once('.').map(|(prefix, _)| prefix);
-    if system.roster().organisations_ever().any(|other| prefix == Some(other.as_str()) && *other != org) {
+    if ledgers.consensus.global().split_full_name(&name).is_some_and(|(other, _)| other != org) {
         return Err(AccessError::NameReserved(name));
     }
     // Repeating it is no error: a consumer may have bound the name to the same topic already.
@@ -30,22 +29,14 @@ pub(super) async fn give(naming: &Naming, topic: PartnerTopic, name: String) -> 
     if system.topic_of(&topic.owner, &topic.name).is_none_or(|known| known.grantees().all(|other| *other != org)) {
         return Err(AccessError::NotShared { topic, org });
     }
-    let done = match system.response_to_topic(&org, &topic.owner, &topic.name) {
-        Some(Response::Declined) => {
-            format!(
-                "clients find {topic} as {name} after `waybill partner accept {} --topic {}`",
-                topic.owner, topic.name
-            )
-        }
-        response => {
-            if response.is_none() {
-                acceptance::accept(ledgers, topic.owner.clone(), Response::Used)
-                    .await
-                    .map_err(AccessError::NotOrdered)?;
-            }
-            format!("clients find {topic} as {name}")
-        }
-    };
+    let response = system.response_to_topic(&org, &topic.owner, &topic.name);
+    if response.is_none() {
+        acceptance::accept(ledgers, topic.owner.clone(), Response::Used).await.map_err(AccessError::NotOrdered)?;
+    }
+    let mut done = format!("clients find {topic} as {name}");
+    if response == Some(Response::Declined) {
+        done += &format!(" after `waybill partner accept {} --topic {}`", topic.owner, topic.name);
+    }
     let changes = naming.names().bind(&name, topic);
     naming.alter(changes).await.map_err(AccessError::NotOrdered)?;
     Ok(done)

@@ -10,7 +10,7 @@ use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::contract::TOPIC_RESPONSES_MAX;
-use waybill_ledger::organisation::PartnerTopic;
+use waybill_ledger::organisation::NameTarget;
 use waybill_ledger::organisation::partners::{Limit, PartnerChange};
 use waybill_node::budgets::{self, ChangeError};
 use waybill_node::ledgers::Ledgers;
@@ -139,12 +139,9 @@ impl<'a> Scope<'a> {
             system.topic_of(&owner, name).is_some()
                 || system.topic_responses(&ledgers.org, &owner).any(|(answered, _)| answered == *name)
         };
-        let bound = system.topics().filter(|topic| topic.owner == owner).find(|topic| {
-            ledgers
-                .organisation()
-                .names_of(&PartnerTopic { owner: owner.clone(), name: topic.name.clone() })
-                .contains(&asked)
-        });
+        let target = ledgers.organisation().meaning(&asked);
+        let bound = target.as_ref().and_then(NameTarget::topic);
+        let bound = bound.filter(|bound| bound.owner == owner && system.topic_of(&owner, &bound.name).is_some());
         let meant = [asked.strip_prefix(&format!("{owner}.")), bound.map(|it| it.name.as_str()), Some(asked.as_str())];
         match meant.into_iter().flatten().find(is_known) {
             Some(name) => Ok(Scope { ledgers, owner, topic: Some(name.to_owned()) }),
