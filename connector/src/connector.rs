@@ -373,6 +373,16 @@ impl Connector {
         Box::pin(self.rewrites.end(ledger, unused))
     }
 
+    /// Reads and unseals what is [listed](Self::list) for a batch of ours, and is none of its payloads on the ledger. `None` for a
+    /// data key, and for a sealed payload without one.
+    pub fn unnamed_rewrite<'a>(
+        &'a self,
+        batch: &'a Entry,
+        listed: Commitment,
+    ) -> BoxFuture<'a, Result<Option<Bytes>, StoreError>> {
+        Box::pin(self.rewrites.unnamed(batch, listed))
+    }
+
     /// For each rewritten batch of which the inbox has an earlier copy: that copy, and the current payload, which is pulled.
     pub fn replacements<'a>(
         &'a self,

@@ -2,11 +2,12 @@
 //! is valid.
 //!
 //! A new payload is noted before it is stored, and the note stays until the ledger has decided. So a crash in between
-//! leaves no untracked copy of any record.
+//! leaves no untracked copy of any record. A bucket, a database or a backup can outlive the note, so an erasure also looks for
+//! payloads that [the ledger does not name](Rewrites::unnamed).
 
 use crate::deliver::Delivery;
 use crate::model::{Consignment, DeliverError, Fate, KeepError, Removal, Verified};
-use crate::sealing::Slot;
+use crate::sealing::{Slot, cipher};
 use crate::store::{Disposal, Notes, StoreError};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
@@ -87,6 +88,19 @@ impl Rewrites {
             storage.dispose(&unused, &[], Disposal::Destroy).await?;
         }
         self.pending.remove(ledger)
+    }
+
+    pub async fn unnamed(&self, batch: &Entry, listed: Commitment) -> Result<Option<Bytes>, StoreError> {
+        let storage = &self.delivery.storage;
+        let Some(payload) = storage.outbox.shelf.read(vec![listed]).await.pop().transpose()?.flatten() else {
+            return Ok(None);
+        };
+        if batch.send.sealing().is_none() {
+            return Ok(Some(payload.to_bytes()));
+        }
+        let slot = Slot::new(&storage.org, listed);
+        let Some(key) = storage.keyring.read(vec![slot]).await.pop().transpose()?.flatten() else { return Ok(None) };
+        cipher::open(key, payload.parts().to_vec()).await.map_err(|error| StoreError::Unavailable(error.to_string()))
     }
 
     pub async fn replacements(

@@ -53,6 +53,7 @@ mod configs;
 mod connection;
 mod consumer_groups;
 mod early_groups;
+mod erasures;
 mod events;
 mod fetch;
 mod fetch_sessions;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::Removal;
-use waybill_connector::store::{Disposal, Label, Origin, StoreError};
+use waybill_connector::store::{Disposal, Label, Labelled, Origin, StoreError};
 use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::audit::{self, Copies};
@@ -280,14 +280,14 @@ impl Work<'_> {
             entries.retain(|entry| entry.base_offset <= erasure.last);
             let offsets = entries.first().map_or(next, |first| first.base_offset.min(next));
             next = entries.last().map_or(erasure.last, |last| last.last_offset()) + 1;
-            let mut spared = HashSet::new();
+            let mut staying = Vec::new();
             for entry in entries.iter().filter(|entry| !entry.is_marker()) {
                 is_ours |= entry.sender == *self.node.org();
                 if erasure.sender.is_none() || !reader.is_live(entry) {
                     pending.payloads.extend(Removal::all_of(entry));
                 } else if self.is_replaced(reader, erasure, entry).await? {
                     pending.payloads.extend(Removal::former_of(entry));
-                    spared.extend(self.connector.keys_of(entry, entry.send.commitment));
+                    staying.push(entry);
                 } else {
                     stage = Stage::Seen;
                 }
@@ -296,9 +296,14 @@ impl Work<'_> {
                 pending.payloads.extend(pieces?.iter().flat_map(|piece| self.discarded(piece)));
                 self.destroy(pending, AT_ONCE).await?;
             }
-            // A batch that stays may be rewritten again at any time. The cleaner destroys such payloads itself, if they are not used.
-            if spared.is_empty() && stage != Stage::Seen {
-                pending.listed.extend(self.listed_within(offsets..next).await?);
+            if stage != Stage::Seen {
+                for listed in self.listed_within(offsets..next).await? {
+                    let Origin::Ordered { first, .. } = listed.label.origin else { continue };
+                    match staying.binary_search_by_key(&first, |entry| entry.base_offset) {
+                        Ok(at) => pending.payloads.extend(self.unused_rewrite(staying[at], listed.key, erasure).await?),
+                        Err(_) => pending.listed.push(listed.key),
+                    }
+                }
             }
             self.destroy(pending, AT_ONCE).await?;
         }
@@ -354,21 +359,46 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// The keys of all that the stores have of the batches at these offsets.
-    async fn listed_within(self, offsets: Range<Offset>) -> Result<Vec<Commitment>, StepError> {
+    /// All that the stores have of the batches at these offsets.
+    async fn listed_within(self, offsets: Range<Offset>) -> Result<Vec<Labelled>, StepError> {
         let mut at = Label { ledger: self.ledger, origin: Origin::Ordered { first: offsets.start, last: 0 } }.start();
-        let (mut keys, limit) = (Vec::new(), (4 * (offsets.end - offsets.start) as usize).min(LISTED_AT_ONCE));
+        let (mut found, limit) = (Vec::new(), (4 * (offsets.end - offsets.start) as usize).min(LISTED_AT_ONCE));
         loop {
             let listed = self.connector.list(at, limit).await?;
             let within = listed
                 .iter()
                 .take_while(|it| matches!(it.label.origin, Origin::Ordered { last, .. } if last < offsets.end));
-            let count = within.inspect(|listed| keys.push(listed.key)).count();
+            let count = within.inspect(|listed| found.push(**listed)).count();
             match listed.last() {
                 Some(last) if count == limit => at = *last,
-                _ => return Ok(keys),
+                _ => return Ok(found),
             }
         }
+    }
+
+    /// The payload listed under `key`, if it is a rewrite that was never ordered and has erased records. The batch is replaced already.
+    ///
+    /// That the ledger does not name it is no evidence: after a restore our replica is behind the stores, and the cleaner may have
+    /// just stored it. But no later rewrite has these records.
+    async fn unused_rewrite(
+        self,
+        entry: &Entry,
+        key: Commitment,
+        erasure: &Erasure,
+    ) -> Result<Option<Removal>, StepError> {
+        if entry.sender != *self.node.org() || Removal::all_of(entry).any(|named| named.commitment == key) {
+            return Ok(None);
+        }
+        let goes = match self.connector.unnamed_rewrite(entry, key).await {
+            Ok(stored) => match stored.and_then(|stored| Canonical::from_stored(stored).ok()) {
+                Some(batch) => has_erased_records(&batch, entry, erasure).await == Some(true),
+                None => false,
+            },
+            // Nobody can use it, and parts of it may be legible.
+            Err(StoreError::Corrupt(_)) => true,
+            Err(error) => return Err(error.into()),
+        };
+        Ok(goes.then(|| Removal { sender: entry.sender.clone(), commitment: key }))
     }
 
     /// Whether the only copy of a batch that is left here, if any, has no erased record.
@@ -388,12 +418,7 @@ impl Work<'_> {
         };
         let payload = self.connector.payload(&grant, Instant::now() + READ_TIMEOUT).await;
         let Ok(Ok(batch)) = payload.map(|payload| canonical(&payload)) else { return Ok(false) };
-        let erased = erasure.first - entry.base_offset..=erasure.last - entry.base_offset;
-        let is_clean = move |batch: &Canonical| {
-            let Ok(mut records) = WholeRecords::of(batch) else { return false };
-            records.all(|record| record.is_ok_and(|record| !erased.contains(&record.offset_delta.into())))
-        };
-        Ok(with_records(&batch, is_clean).await.unwrap_or(false))
+        Ok(has_erased_records(&batch, entry, erasure).await == Some(false))
     }
 
     /// Whether the ledger has our organisation's answer, or would not take one.
@@ -427,4 +452,18 @@ impl Work<'_> {
         }
         erasures
     }
+}
+
+/// Whether a payload of this entry has any record of an erasure. `None` if its records cannot be read.
+async fn has_erased_records(batch: &Canonical, entry: &Entry, erasure: &Erasure) -> Option<bool> {
+    let erased = erasure.first - entry.base_offset..=erasure.last - entry.base_offset;
+    let search = move |batch: &Canonical| {
+        for record in WholeRecords::of(batch).ok()? {
+            if erased.contains(&record.ok()?.offset_delta.into()) {
+                return Some(true);
+            }
+        }
+        Some(false)
+    };
+    with_records(batch, search).await.unwrap_or(None)
 }
