@@ -54,3 +54,23 @@ fn a_member_stops_at_its_limits_keeps_its_private_topics_and_goes_on_when_the_co
     eventually("the topic that has waited is shared", LIMIT, || topics(&acme.kafka()).remove("notes"));
     assert_eq!(texts(&read_all(&acme.kafka(), "notes", &[0], 2)), ["one", "two"]);
 }
+
+#[test]
+fn a_member_that_only_writes_to_the_cores_topic_stops_at_its_limit_and_the_owner_does_not() {
+    let _turn = turn::take();
+    let acme = Machine::founder("acme");
+    let globex = Machine::guest(&acme.invite("globex"), false);
+    acme.says("access grant globex invoices --write");
+    produce_texts(&acme.kafka(), "invoices", &["acme's first"]);
+    produce_texts(&globex.kafka(), "acme.invoices", &["globex's first"]);
+
+    acme.says("network limit globex ledger-bytes 1kB");
+    prints(&globex, "network limit", "1,000 (exceeded)");
+    assert!(try_produce(&globex.kafka(), "acme.invoices", &[("retries", "0")], "refused").is_err());
+    produce_texts(&acme.kafka(), "invoices", &["acme's second"]);
+
+    acme.says("network limit globex ledger-bytes default");
+    produce_texts(&globex.kafka(), "acme.invoices", &["globex's second"]);
+    let expected = ["acme's first", "globex's first", "acme's second", "globex's second"];
+    assert_eq!(texts(&read_all(&acme.kafka(), "invoices", &[0], 4)), expected);
+}

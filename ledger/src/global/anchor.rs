@@ -8,7 +8,7 @@ use super::equivocations::stage_equivocation;
 use super::hashes::stage_hashes;
 use super::keys::Key;
 use super::rows::{KnownTopic, LedgerRow};
-use super::sizes::stage_excess;
+use super::sizes::{stage_excess, stage_writers};
 use super::stage::Stage;
 use super::{CutError, GlobalLedger, StoreError, check_rules};
 use crate::contract::{SystemEvent, SystemState, Visibility};
@@ -371,6 +371,7 @@ impl GlobalLedger {
                 stage.put(&key, &BlockRow { block: block.clone(), skipped: verified.skipped.clone() });
             }
             stage_excess(stage, ledger, block, verified.leaves.len());
+            stage_writers(stage, ledger, &system, verified)?;
             let first_leaf = header.tree_size - verified.leaves.len() as u64;
             if !verified.leaves.is_empty() {
                 stage.put(&Key::BlockOfLeaf(ledger, first_leaf), &header.height);

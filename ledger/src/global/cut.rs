@@ -14,6 +14,7 @@ use super::epochs::stage_epoch;
 use super::keys::Key;
 use super::rows::{Gap, LedgerRow};
 use super::sift::Sift;
+use super::sizes::writers_key;
 use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
 use crate::contract::{Cluster, Visibility};
@@ -244,6 +245,7 @@ impl GlobalLedger {
         let remove = |first: Key, end: Key| self.archive.remove(first.encode()..end.encode());
         remove(Key::Block(ledger, 0), Key::Block(ledger, cut.height + 1))?;
         remove(Key::Excess(ledger, 0), Key::Excess(ledger, cut.height + 1))?;
+        remove(writers_key(ledger, 0), writers_key(ledger, cut.tree_size))?;
         remove(Key::Countersigned(ledger, 0), Key::Countersigned(ledger, cut.height))?;
         remove(Key::BlockOfLeaf(ledger, 0), Key::BlockOfLeaf(ledger, cut.tree_size))?;
         remove(Key::Rewritten(ledger, 0, 0), Key::Rewritten(ledger, cut.next_offset, 0))?;

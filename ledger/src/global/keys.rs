@@ -29,6 +29,7 @@ const OWN_TXN: u8 = GLOBAL + 21;
 pub(super) const HOME_TOPIC: u8 = GLOBAL + 22;
 const COUNTERSIGNED: u8 = GLOBAL + 27;
 pub(super) const EXCESS: u8 = GLOBAL + 28;
+pub(super) const WRITERS: u8 = GLOBAL + 29;
 
 /// A key of the global ledger. Except for the first four kinds, a row is written once and stays unchanged until its
 /// ledger is cut.
@@ -85,6 +86,9 @@ pub(super) enum Key<'a> {
     Countersigned(LedgerId, Height),
     /// A block that is [unusually large](super::sizes). The value is its ledger, and by how many bytes.
     Excess(LedgerId, Height),
+    /// What the batches of other organisations than the owner [take](super::sizes) in a range of leaves, by its number. Rewritten
+    /// until the range is full.
+    Writers(LedgerId, u64),
 }
 
 /// One organisation's evidence of one level on a ledger.
@@ -120,7 +124,7 @@ impl Key<'_> {
             Key::Hashes(_, _, number) | Key::BlockOfLeaf(_, number) | Key::Equivocation(_, number) => {
                 number.encode(&mut key);
             }
-            Key::Excess(_, height) => height.encode(&mut key),
+            Key::Excess(_, number) | Key::Writers(_, number) => number.encode(&mut key),
             Key::Epoch(_, epoch) => u64::from(*epoch).encode(&mut key),
             // Offsets of batches are never negative.
             Key::Sent(_, offset) | Key::Delivered(_, _, offset) | Key::Own(_, offset) => offset.encode(&mut key),
@@ -139,6 +143,7 @@ impl Key<'_> {
             Key::Certificate(ledger, _) => of(CERTIFICATE, ledger),
             Key::Countersigned(ledger, _) => of(COUNTERSIGNED, ledger),
             Key::Excess(ledger, _) => of(EXCESS, ledger),
+            Key::Writers(ledger, _) => of(WRITERS, ledger),
             Key::Hashes(ledger, level, _) => of(HASHES, &(*ledger, *level)),
             Key::BlockOfLeaf(ledger, _) => of(BLOCK_OF_LEAF, ledger),
             Key::Topic(topic) => of(TOPIC, topic),

@@ -1,14 +1,16 @@
-//! Estimates how much this node stores of each organisation's ledgers, without reading their blocks.
+//! Estimates how much this node stores for each organisation, without reading any block.
 //!
 //! Nearly all entries are about the same size, so counting them is enough. The few blocks that are much larger, such as those that load
-//! a contract, get a row of their own.
+//! a contract, get a row of their own. A batch in another organisation's topic counts for both its sender and the owner.
 
 use super::keys::{self, Key};
 use super::rows::LedgerRow;
 use super::stage::Stage;
 use super::{GlobalLedger, StoreError};
+use crate::contract::SystemState;
+use crate::partition::VerifiedBlock;
 use std::collections::BTreeMap;
-use waybill_types::{Block, LedgerId, OrgId};
+use waybill_types::{Block, LedgerId, OrgId, Transaction};
 
 /// What stays of every ledger, even after a cut.
 const LEDGER_BYTES: u64 = 4096;
@@ -18,23 +20,47 @@ const BLOCK_BYTES: u64 = 400;
 const LEAF_BYTES: u64 = 300;
 /// A block that is at least this much larger than its number of entries suggests is counted by its size.
 const EXCESS_BYTES_MIN: u64 = 2048;
+/// What a writer's batches in one block bring besides their entries: that block, and two with the evidence of their delivery.
+const DELIVERY_BYTES: u64 = 3 * BLOCK_BYTES + 2 * LEAF_BYTES;
+/// Writers' bytes are summed up for so many leaves, a few megabytes, and a cut frees them together.
+const LEAVES_PER_ROW: u64 = if cfg!(test) { 64 } else { 4096 };
+
+type BytesByOrg = BTreeMap<OrgId, u64>;
 
 impl GlobalLedger {
-    /// About how many bytes the ledgers of each organisation's topics take here, deleted ones included. Reads a row of every ledger.
-    pub fn bytes_by_owner(&self) -> Result<BTreeMap<OrgId, u64>, StoreError> {
+    /// About how many bytes each organisation takes here: the ledgers of its topics, and its batches in those of others. Deleted topics
+    /// count too. Reads a row of every ledger.
+    pub fn bytes_by_organisation(&self) -> Result<BTreeMap<OrgId, u64>, StoreError> {
         let stage = Stage::new(&self.archive);
-        let system = self.system();
         let usual = stage.each::<LedgerRow>(keys::LEDGER).map(|row| row.map(|row| (row.tip.ledger, usual_bytes(&row))));
-        let mut by_owner = BTreeMap::<OrgId, u64>::new();
+        let mut by_ledger = BTreeMap::new();
         for part in usual.chain(stage.each(keys::EXCESS)) {
             let (ledger, bytes) = part?;
-            if let Some(owner) = system.on_ledger().owner_of(ledger.topic) {
-                let sum = by_owner.entry(owner.clone()).or_default();
-                *sum = sum.saturating_add(bytes);
+            add(&mut by_ledger, ledger, bytes);
+        }
+        let mut writers = BTreeMap::<LedgerId, BytesByOrg>::new();
+        for row in stage.each::<(LedgerId, BytesByOrg)>(keys::WRITERS) {
+            let (ledger, written) = row?;
+            written.into_iter().for_each(|(writer, bytes)| add(writers.entry(ledger).or_default(), writer, bytes));
+        }
+
+        let system = self.system();
+        let mut by_organisation = BTreeMap::new();
+        for (ledger, ledger_bytes) in by_ledger {
+            let Some(owner) = system.on_ledger().owner_of(ledger.topic) else { continue };
+            add(&mut by_organisation, owner.clone(), ledger_bytes);
+            for (writer, bytes) in writers.remove(&ledger).unwrap_or_default() {
+                // A cut leaves the row in which it ends, and deliveries can share blocks.
+                add(&mut by_organisation, writer, bytes.min(ledger_bytes));
             }
         }
-        Ok(by_owner)
+        Ok(by_organisation)
     }
+}
+
+fn add<K: Ord>(sums: &mut BTreeMap<K, u64>, key: K, bytes: u64) {
+    let sum = sums.entry(key).or_default();
+    *sum = sum.saturating_add(bytes);
 }
 
 fn usual_bytes(row: &LedgerRow) -> u64 {
@@ -49,4 +75,35 @@ pub(super) fn stage_excess(stage: &mut Stage<'_>, ledger: LedgerId, block: &Bloc
     if excess >= EXCESS_BYTES_MIN && ledger != LedgerId::SYSTEM {
         stage.put(&Key::Excess(ledger, block.header.height), &(ledger, excess));
     }
+}
+
+/// Counts a block's batches from other organisations than the owner, rejected ones included. Readers' entries are not counted, or an
+/// owner could use up their limits.
+pub(super) fn stage_writers(
+    stage: &mut Stage<'_>,
+    ledger: LedgerId,
+    system: &SystemState,
+    block: &VerifiedBlock,
+) -> Result<(), StoreError> {
+    let Some(owner) = system.owner_of(ledger.topic) else { return Ok(()) };
+    let batches = block.leaves.iter().filter(|leaf| matches!(leaf.transaction, Transaction::Send(_)));
+    let senders = batches.filter_map(|leaf| system.org_of(leaf.origin.as_ref()?.0.origin));
+    let mut in_block = BTreeMap::new();
+    for writer in senders.filter(|sender| *sender != owner) {
+        *in_block.entry(writer).or_insert(DELIVERY_BYTES) += LEAF_BYTES;
+    }
+    if in_block.is_empty() {
+        return Ok(());
+    }
+
+    let key = writers_key(ledger, block.header.tree_size);
+    let mut written = stage.get::<(LedgerId, BytesByOrg)>(&key)?.map(|(_, written)| written).unwrap_or_default();
+    in_block.into_iter().for_each(|(writer, bytes)| add(&mut written, writer.clone(), bytes));
+    stage.put(&key, &(ledger, written));
+    Ok(())
+}
+
+/// The row for the block after which a ledger has so many leaves.
+pub(super) fn writers_key(ledger: LedgerId, tree_size: u64) -> Key<'static> {
+    Key::Writers(ledger, tree_size / LEAVES_PER_ROW)
 }

@@ -12,7 +12,7 @@ pub enum Measure {
     Partitions,
     /// All its entries on the system ledger, which is never cut.
     SystemBytes,
-    /// The ledgers of its topics, as far as the core keeps them.
+    /// The ledgers of its topics, and its batches' entries in other topics, as far as the core keeps them.
     LedgerBytes,
 }
 codec_enum!(Measure { 1 => Partitions, 2 => SystemBytes, 3 => LedgerBytes });

@@ -308,7 +308,7 @@ fn the_cut_of_a_ledger_for_its_parties_goes_to_them_alone() {
 #[test]
 fn an_owners_bytes_count_batches_and_large_entries_until_they_are_cut() {
     let mut story = Story::new();
-    let bytes = |global: &GlobalLedger| global.bytes_by_owner().unwrap()[&org("acme")];
+    let bytes = |global: &GlobalLedger| global.bytes_by_organisation().unwrap()[&org("acme")];
     let of_batches = bytes(&story.node());
     assert!((300_000..400_000).contains(&of_batches), "{of_batches} for a thousand");
     story.orders.execute(START_MS + 900_000, vec![(1, vec![Transaction::LoadContract(vec![0; 200_000].into())])]);
@@ -317,4 +317,20 @@ fn an_owners_bytes_count_batches_and_large_entries_until_they_are_cut() {
     assert!((200_000..205_000).contains(&(bytes(&global) - of_batches)));
     cut(&global, "notary", ALL);
     assert!(bytes(&global) < 10_000);
+}
+
+#[test]
+fn batches_in_anothers_topic_count_for_their_sender_until_they_are_cut_and_receipts_do_not() {
+    let mut story = Story::new();
+    let bytes = |global: &GlobalLedger| global.bytes_by_organisation().unwrap().get(&org("globex")).copied();
+    assert_eq!(bytes(&story.node()), None, "it has only read");
+    for _ in 0..10 {
+        story.orders.execute(START_MS + 900_000, vec![(2, vec![send(2, 1); 10])]);
+    }
+    story.trade(2, false);
+    story.block(vec![(1, vec![advance(1120)])]);
+    let global = story.node();
+    assert_eq!(bytes(&global), Some(100 * 300 + 10 * 1800));
+    cut(&global, "notary", ALL);
+    assert_eq!(bytes(&global), None);
 }

@@ -58,7 +58,7 @@ pub(super) async fn follow(ledgers: &Ledgers, dir: &Path) {
 async fn measure(ledgers: &Ledgers, dir: &Path) -> Result<(), Box<dyn Error + Send + Sync>> {
     let global = ledgers.consensus.global().clone();
     let began = Instant::now();
-    let held = blocking(move || global.bytes_by_owner()).await?;
+    let held = blocking(move || global.bytes_by_organisation()).await?;
     let rest = began.elapsed() * REST;
     let disk_bytes = DiskSpace::of(dir)?.total_bytes;
     let system = ledgers.system();

@@ -35,12 +35,14 @@ pub(crate) fn overtaken() -> Failure {
     Failure::new(Refusal::LimitReached, "this member has just reached a limit of the core: see `waybill network limit`")
 }
 
-/// Refuses new batches for a topic whose owner's ledgers take more than the core allows. Producers retry, as on a full disk.
+/// Refuses new batches while the topic's owner, or we, take more of the core's ledgers than it allows. Producers retry, as on a full disk.
 pub fn check_room(ledgers: &Ledgers, topic: &Topic) -> Result<(), Failure> {
     if topic.is_at_home() {
         return Ok(());
     }
-    let exceeded = ledgers.system().usage(&topic.owner, Measure::LedgerBytes).filter(Usage::is_over);
+    let system = ledgers.system();
+    let usages = [&topic.owner, &ledgers.org].map(|org| system.usage(org, Measure::LedgerBytes));
+    let exceeded = usages.into_iter().flatten().find(Usage::is_over);
     exceeded.map_or(Ok(()), |usage| {
         alert(ledgers, &usage);
         Err(Failure::new(Refusal::StoreUnavailable, explain(&usage)))
@@ -91,7 +93,7 @@ fn explain(Usage { member, measure, used, limit }: &Usage) -> String {
     let (what, remedy) = match measure {
         Measure::Partitions => ("partitions in shared topics", "delete some, or ask"),
         Measure::SystemBytes => ("bytes on the system ledger", "ask"),
-        Measure::LedgerBytes => ("bytes at the core for the ledgers of its topics", "ask"),
+        Measure::LedgerBytes => ("bytes of the core's ledgers for its topics and batches", "ask"),
     };
     format!(
         "{member} needs {} {what}, and the core allows it {}: {remedy} the core to run `waybill network limit {member} {measure} AMOUNT`",
