@@ -165,6 +165,13 @@ impl Medium {
         Ok(Destroyed { removed, segments: condemned, newest })
     }
 
+    /// Continues failed destructions in the segments that have left the disk. They stay condemned until one is confirmed.
+    pub fn reclaim_condemned_objects(self: &Arc<Self>) -> Result<(), StoreError> {
+        let _alone = self.changing.lock();
+        let mut objects = self.index.condemned().into_iter().filter(|segment| self.object(*segment).is_some());
+        objects.try_for_each(|segment| self.reclaim_segment(segment))
+    }
+
     /// Ends the newest segment. The journal does not end an empty one, and the index takes one for full only after a record in the
     /// next. So there is a record on either side, which removes nothing.
     fn seal(self: &Arc<Self>) -> Result<(), StoreError> {

@@ -9,8 +9,8 @@
 
 use super::bucket::{Bucket, Contents};
 use super::recent::{self, Recent};
-use crate::store::disk::{DiskStore, Located};
-use crate::store::{Record, StoreError, unavailable};
+use crate::store::disk::{DiskStore, Medium};
+use crate::store::{Presence, Record, Store, StoreError, unavailable};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use metrics::{Gauge, gauge};
@@ -149,10 +149,12 @@ impl Moving {
     /// Imports a recent copy that belongs to a lost journal. Returns how many of its payloads were new.
     async fn import(&self, name: &str) -> Result<u64, StoreError> {
         let records = recent::payloads(self.bucket.read_recent(name).await?.unwrap_or_default());
-        let located = self.disk.locate(records.iter().map(|record| record.commitment).collect()).await;
+        let found = self.disk.find(records.iter().map(|record| record.commitment).collect()).await?;
         let mut keeping = Vec::new();
-        for (record, located) in records.into_iter().zip(located) {
-            keeping.extend(matches!(located?, Located::Nowhere).then(|| self.keep(record)));
+        for (record, found) in records.into_iter().zip(found) {
+            // Its label may have ended a segment that was reclaimed.
+            let lacks_label = found == Presence::Unlabelled && record.label.is_some();
+            keeping.extend((found == Presence::Absent || lacks_label).then(|| self.keep(record)));
         }
         let taken = try_join_all(keeping).await?.len() as u64;
         self.bucket.delete_recent(name).await?;
@@ -204,6 +206,11 @@ impl Moving {
         let next = self.disk.medium().index.to_move(&self.unmovable.lock());
         // Mostly dead segments are reclaimed instead of moved, and have copies too.
         let Some(segment) = next else { return self.forget_spent_copies().await.map(|()| false) };
+        // This segment may hold the removal records of a failed destruction. After a loss of the disk, nothing would then lead to
+        // those bytes. An object that cannot be deleted must not fill the disk, though.
+        if let Err(error) = self.disk.on_medium(Medium::reclaim_condemned_objects).await {
+            tracing::debug!(store = self.name, %error, "condemned objects cannot be reclaimed yet");
+        }
         let bucket = self.bucket.clone();
         let image = self.disk.on_medium(move |medium| {
             Ok(medium.begin_move(segment, || bucket.begin_upload(segment)).then(|| medium.journal.image(segment)))

@@ -497,3 +497,35 @@ async fn object_copies_go_also_if_their_segment_is_reclaimed_instead_of_moved() 
     store.destroy(vec![records[0].commitment]).await.unwrap();
     assert!(!is_below(&[s3.root()], &records[0]) && moved(&s3).is_empty());
 }
+
+#[tokio::test]
+async fn object_a_label_whose_segment_was_reclaimed_before_its_payloads_survives_the_loss_of_the_disk() {
+    let (s3, dir, empty) = (S3::start(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let options = ObjectOptions { wait_for_bucket: true, ..options(&s3) };
+    let store = open(dir.path(), &options).await;
+    // A segment has room for one of them, and for the next one's label. So a label is apart from its payload.
+    let [first, second] = [1, 2].map(|number| labelled(number, small().segment_bytes as usize * 2 / 3));
+    for record in [&first, &second, &record(3, small().segment_bytes as usize * 2 / 3)] {
+        store.keep(record.clone()).await.unwrap();
+    }
+    until_moved(dir.path()).await;
+    until_destroyed(&store, &first).await;
+    store.close().await;
+    lists_exactly(&open(empty.path(), &options).await, [&second]).await;
+}
+
+#[tokio::test]
+async fn object_a_failed_destruction_is_finished_before_the_bucket_learns_of_the_removal() {
+    let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
+    let store = open(dir.path(), &options(&s3)).await;
+    let records = keep_labelled(&store, 0..100).await;
+    until_moved(dir.path()).await;
+    s3.go_away();
+    assert!(store.destroy(vec![records[0].commitment]).await.is_err());
+    s3.come_back();
+    // Full, so that the removal is in the bucket. No listing there would show the payload again.
+    keep_all(&store, 100..200).await;
+    until_moved(dir.path()).await;
+    assert!(!is_below(&[dir.path(), s3.root()], &records[0]));
+    all_are_kept(&store, &records[1..]).await;
+}
