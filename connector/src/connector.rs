@@ -373,8 +373,8 @@ impl Connector {
         Box::pin(self.rewrites.end(ledger, unused))
     }
 
-    /// Reads and unseals what is [listed](Self::list) for a batch of ours, and is none of its payloads on the ledger. `None` for a
-    /// data key, and for a sealed payload without one.
+    /// Reads and unseals a rewrite of our batch that is [listed](Self::list) but not on the ledger. Returns `None` if `listed` is no
+    /// payload, or its data key is missing.
     pub fn unnamed_rewrite<'a>(
         &'a self,
         batch: &'a Entry,

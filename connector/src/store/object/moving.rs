@@ -206,8 +206,8 @@ impl Moving {
         let next = self.disk.medium().index.to_move(&self.unmovable.lock());
         // Mostly dead segments are reclaimed instead of moved, and have copies too.
         let Some(segment) = next else { return self.forget_spent_copies().await.map(|()| false) };
-        // This segment may hold the removal records of a failed destruction. After a loss of the disk, nothing would then lead to
-        // those bytes. An object that cannot be deleted must not fill the disk, though.
+        // Finish failed destructions before their removal records reach the bucket: an index rebuilt from it would no longer list
+        // those payloads. An error does not stop the upload, or an object that cannot be deleted would fill the disk.
         if let Err(error) = self.disk.on_medium(Medium::reclaim_condemned_objects).await {
             tracing::debug!(store = self.name, %error, "condemned objects cannot be reclaimed yet");
         }

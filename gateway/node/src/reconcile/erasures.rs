@@ -378,8 +378,8 @@ impl Work<'_> {
 
     /// The payload listed under `key`, if it is a rewrite that was never ordered and has erased records. The batch is replaced already.
     ///
-    /// That the ledger does not name it is no evidence: after a restore our replica is behind the stores, and the cleaner may have
-    /// just stored it. But no later rewrite has these records.
+    /// The content decides, because the ledger may still name the payload: the cleaner may have just stored it, or our replica may be
+    /// behind after a restore. No later rewrite can contain erased records.
     async fn unused_rewrite(
         self,
         entry: &Entry,

@@ -41,8 +41,9 @@ pub fn check_room(ledgers: &Ledgers, topic: &Topic) -> Result<(), Failure> {
         return Ok(());
     }
     let system = ledgers.system();
-    let usages = [&topic.owner, &ledgers.org].map(|org| system.usage(org, Measure::LedgerBytes));
-    let exceeded = usages.into_iter().flatten().find(Usage::is_over);
+    let writer = (ledgers.org != topic.owner).then_some(&ledgers.org);
+    let charged = std::iter::once(&topic.owner).chain(writer);
+    let exceeded = charged.filter_map(|org| system.usage(org, Measure::LedgerBytes)).find(Usage::is_over);
     exceeded.map_or(Ok(()), |usage| {
         alert(ledgers, &usage);
         Err(Failure::new(Refusal::StoreUnavailable, explain(&usage)))
