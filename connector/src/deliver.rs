@@ -108,34 +108,44 @@ impl Delivery {
     /// Several batches, in the order asked for, and opened if they are sealed.
     pub async fn granted(self: &Arc<Self>, grants: &[Grant], deadline: Instant) -> Vec<Result<Verified, DeliverError>> {
         let payloads = self.payloads(grants.iter().map(|grant| self.consignment(grant)).collect(), deadline).await;
+        let tried: Vec<_> = payloads.iter().map(|payload| payload.as_ref().ok().map(Verified::commitment)).collect();
         let mut payloads = self.unseal(grants, payloads, |grant| self.consignment(grant), deadline).await;
-        for (grant, payload) in grants.iter().zip(&mut payloads) {
-            if matches!(payload, Err(DeliverError::KeyLost))
-                && let Some(earlier) = self.open_earlier(grant, deadline).await
-            {
-                *payload = earlier;
-            }
+        if payloads.iter().any(lacks_own_key) {
+            self.open_earlier(grants, &tried, &mut payloads, deadline).await;
         }
         payloads
     }
 
-    /// The newest earlier payload of a batch of ours that is here and has a key. A rewrite is not copied before it is ordered, so its
-    /// key can be lost with one disk while a bucket or a database keeps its payload.
+    /// For each batch of ours whose key is lost, opens the newest earlier payload that is here and has a key. `tried` names the payloads
+    /// that had none. A rewrite is not copied before it is ordered, so its key can be lost with one disk while its payload survives.
     async fn open_earlier(
         self: &Arc<Self>,
-        grant: &Grant,
+        grants: &[Grant],
+        tried: &[Option<Commitment>],
+        payloads: &mut [Result<Verified, DeliverError>],
         deadline: Instant,
-    ) -> Option<Result<Verified, DeliverError>> {
-        let batch = Some(self.consignment(grant)).filter(|batch| !self.has_absent_receiver(batch))?;
-        for earlier in batch.payloads().rev().skip(1).collect::<Vec<_>>() {
-            let Some(Ok(payload)) = self.read_here(vec![(&batch, earlier)]).await.pop() else { continue };
-            let opened =
-                self.unseal(std::slice::from_ref(grant), vec![Ok(payload)], |_| batch.clone(), deadline).await.pop()?;
-            if !matches!(opened, Err(DeliverError::KeyLost)) {
-                return Some(opened);
+    ) {
+        let batches: Vec<_> = grants.iter().map(|grant| self.consignment(grant)).collect();
+        let mut open: Vec<_> = (0..batches.len()).filter(|place| lacks_own_key(&payloads[*place])).collect();
+        open.retain(|place| !self.has_absent_receiver(&batches[*place]));
+        for back in 1..=open.iter().map(|place| batches[*place].revision()).max().unwrap_or(0) {
+            let (mut places, mut granted, mut sealed) = (Vec::new(), Vec::new(), Vec::new());
+            for &place in &open {
+                let batch = &batches[place];
+                if let Some(earlier) = batch.payloads().nth_back(back)
+                    && Some(earlier) != tried[place]
+                    && let Some(Ok(payload)) = self.read_here(vec![(batch, earlier)]).await.pop()
+                {
+                    places.push(place);
+                    granted.push(grants[place].clone());
+                    sealed.push(Ok(payload));
+                }
             }
+            // Together, because each search for keys asks all nodes that may have them.
+            let opened = self.unseal(&granted, sealed, |grant| self.consignment(grant), deadline).await;
+            places.into_iter().zip(opened).for_each(|(place, opened)| payloads[place] = opened);
+            open.retain(|place| lacks_own_key(&payloads[*place]));
         }
-        None
     }
 
     /// The inbox lookup for one of a batch's payloads.
@@ -404,6 +414,10 @@ impl Delivery {
             self.evidence.note(Event::Received { ledger, sender, first: batch.first, last: batch.last, salt }).await;
         }
     }
+}
+
+fn lacks_own_key(payload: &Result<Verified, DeliverError>) -> bool {
+    matches!(payload, Err(DeliverError::KeyLost))
 }
 
 async fn wait_until(deadline: Instant, waiting: Option<Waiting>, node: NodeId) -> Result<Verified, DeliverError> {

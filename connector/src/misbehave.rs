@@ -16,6 +16,8 @@ pub static SERVE_WRONG_BYTES: AtomicBool = AtomicBool::new(false);
 pub static REFUSE_PULLS: AtomicBool = AtomicBool::new(false);
 /// Serves sealed batches, but not their keys.
 pub static WITHHOLD_KEYS: AtomicBool = AtomicBool::new(false);
+/// Answers every request for keys with "not yet".
+pub static DELAY_KEYS: AtomicBool = AtomicBool::new(false);
 
 tokio::task_local! {
     pub(crate) static REPLAYED: Option<SignedPullRequest>;
@@ -48,6 +50,11 @@ pub(crate) fn refuse() -> Result<(), ErrorCode> {
 /// Whether to refuse the key of a batch that was served.
 pub(crate) fn withholds_key() -> bool {
     WITHHOLD_KEYS.load(Ordering::Relaxed)
+}
+
+/// Whether to claim that a request for keys is too early.
+pub(crate) fn delays_key() -> bool {
+    DELAY_KEYS.load(Ordering::Relaxed)
 }
 
 /// The request to send instead of our own.

@@ -1,13 +1,18 @@
-//! A trading node is lost with its disk. A node with another number and other keys gets the payloads from a backup, and the others
-//! get from it what they had not fetched.
+//! Payloads come back from a backup that was made by hand.
 
 use std::fs;
+use std::process::Command;
 
+use waybill_compat_tests::command;
 use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all, texts};
 use waybill_compat_tests::organisations::{Organisations, take};
+use waybill_compat_tests::wait::{LIMIT, eventually};
+
+use crate::failures::forgetting::Story;
 
 const COUNT: usize = 300;
 
+/// A node with another number and other keys gets the payloads, and the others get from it what they had not fetched.
 #[test]
 fn what_a_lost_node_has_sent_is_served_by_the_one_that_gets_its_payloads() {
     let organisations = Organisations::with_latecomers(&[("acme-2", "acme")]);
@@ -41,4 +46,45 @@ fn what_a_lost_node_has_sent_is_served_by_the_one_that_gets_its_payloads() {
     produce(&organisations.kafka("acme"), "orders", &[("enable.idempotence", "true")], &[record(COUNT)]);
     assert_eq!(texts(&read_all(&organisations.kafka("globex"), "orders", &[0], COUNT + 1)), numbers(COUNT + 1));
     nodes.into_iter().for_each(|node| node.terminate());
+}
+
+#[test]
+fn a_rewrite_whose_key_is_lost_is_made_again_although_the_search_for_the_key_is_slow() {
+    let organisations = Organisations::new();
+    let mut story = Story { organisations: &organisations, nodes: organisations.start() };
+    let sealed = [("waybill.sealing", "key-on-pull")];
+    create_topic(&organisations.kafka("acme"), "patients", 1, &sealed).expect("a new topic");
+    story.send("acme", "patients", "a=erased b=kept");
+    story.receipt_says("acme", "patients", 0, "received globex");
+
+    let (data, backup) = (organisations.data("acme"), organisations.path().join("backup"));
+    take(&mut story.nodes, "acme").terminate();
+    command::run(Command::new("cp").arg("-a").args([&data, &backup]), b"", LIMIT).expect_success("cp");
+    story.nodes.push(organisations.spawn("acme"));
+    story.nodes.iter().for_each(|node| node.wait_until_open());
+    let erase =
+        ["payload", "erase", "--topic", "patients", "--partition", "0", "--offsets", "0", "--reason", "asked for"];
+    organisations.waybill(&[&erase[..], &["--node", &organisations.http("acme")]].concat());
+    story.receipt_says("acme", "patients", 0, "destroyed globex");
+
+    // Globex gives the rewritten payload back, but keeps acme waiting for its key.
+    take(&mut story.nodes, "globex").terminate();
+    organisations.misbehave("globex", "delay-keys");
+    story.nodes.push(organisations.spawn_corruptible("globex"));
+    story.nodes.iter().for_each(|node| node.wait_until_open());
+    take(&mut story.nodes, "acme").terminate();
+    for store in ["outbox", "data-keys"] {
+        fs::remove_dir_all(data.join(store)).expect("a store");
+        fs::rename(backup.join(store), data.join(store)).expect("its backup");
+    }
+    story.nodes.push(organisations.spawn("acme"));
+    story.nodes.iter().for_each(|node| node.wait_until_open());
+
+    // The scrub finds the batch, and on a busy machine it rests for long.
+    eventually("acme rewrites its earlier payload", 3 * LIMIT, || {
+        (story.metric("acme", "waybill_cleaner_rewritten_batches_total") > 0.0).then_some(())
+    });
+    for reader in ["acme", "globex"] {
+        story.reads(reader, "patients", "1:b=kept");
+    }
 }

@@ -82,6 +82,8 @@ async fn try_answer(
         Route::OutboxKeys => return keys::keep(&server, body).await,
         #[cfg(feature = "misbehave")]
         Route::Keys(_) if crate::misbehave::withholds_key() => return Err(ErrorCode::Refused(Refusal::Denied)),
+        #[cfg(feature = "misbehave")]
+        Route::Keys(_) if crate::misbehave::delays_key() => return Err(ErrorCode::Refused(Refusal::NotReached)),
         Route::Keys(ledger) => return keys::release(&server, &caller, ledger, body).await,
         Route::Sends(ledger) => return handover::order(&server, &caller, ledger, body).await,
     };

@@ -191,6 +191,31 @@ async fn a_rewrite_whose_key_is_lost_gives_way_to_the_earlier_payload() {
 }
 
 #[tokio::test]
+async fn batches_that_are_read_together_each_fall_back_to_their_newest_payload_with_a_key() {
+    let pair @ Pair { sender, .. } = &Pair::new();
+    // For each batch, whether its payloads have keys, oldest first.
+    let batches: [&[bool]; 5] = [&[true, false, false], &[true], &[true, true, false], &[false, false], &[true, false]];
+    let text = |offset, version| format!("{BATCH}: version {version} at {offset}");
+    for (offset, has_keys) in (0..).zip(batches) {
+        let mut versions = Vec::new();
+        for has_key in has_keys {
+            let (batch, keeping) = (text(offset, versions.len()), if *has_key { SEALED } else { PLAIN });
+            let stored = sender.connector.keep(vec![batch.into()], keeping).await.unwrap();
+            let sent = entry(&sender.org, offset, Send { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) });
+            versions.push(sent.version());
+            pair.append(&Arc::new(Entry { versions: Some(versions.clone().into()), ..sent }));
+        }
+    }
+    let grants: Vec<_> = (0..5).map(|offset| sender.grant(offset)).collect();
+    let (read, ()) = tokio::join!(sender.connector.payloads(&grants, soon()), pair.publish(sender));
+    let read = read.into_iter().map(|read| Ok(String::from_utf8_lossy(read?.plaintext().unwrap()).into_owned()));
+    assert_eq!(
+        read.collect::<Vec<_>>(),
+        [Ok(text(0, 0)), Ok(text(1, 0)), Ok(text(2, 1)), Err(DeliverError::KeyLost), Ok(text(4, 0))]
+    );
+}
+
+#[tokio::test]
 async fn a_batch_without_a_key_is_a_named_error_on_both_sides_and_on_the_ledger() {
     let pair @ Pair { sender, receiver, .. } = &Pair::new();
     pair.announce(0, KeyOnPull, &sender.connector.keep(vec![BATCH.into()], PLAIN).await.unwrap());

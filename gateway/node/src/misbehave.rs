@@ -31,6 +31,7 @@ const MISDEEDS: &[(&str, &AtomicBool)] = &[
     ("serve-wrong-bytes", &connector::SERVE_WRONG_BYTES),
     ("refuse-pulls", &connector::REFUSE_PULLS),
     ("withhold-keys", &connector::WITHHOLD_KEYS),
+    ("delay-keys", &connector::DELAY_KEYS),
     ("seize-topics", &SEIZE_TOPICS),
     ("compact-too-much", &COMPACT_TOO_MUCH),
     ("skip-checks", &SKIP_CHECKS),

@@ -1,8 +1,8 @@
 //! Reads a partition's batches with their records, in order and in bounded pieces.
 
 use super::{CleanError, Log};
-use crate::holds;
 use crate::payloads::{at_once, canonical};
+use crate::{holds, siblings};
 use ring::digest::{SHA256, digest};
 use std::collections::HashSet;
 use std::ops::Range;
@@ -22,6 +22,8 @@ pub(super) const KEYS_MAX: usize = 800_000;
 pub(super) const ENTRIES_AT_ONCE: usize = 256;
 /// How long to wait for another connector, at most once per walk.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for the end of a search for payloads and keys of our own. Each of its steps has a shorter limit.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A hash of a record's key. It is cryptographic, because partners choose keys too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -75,6 +77,8 @@ pub(super) struct Batches<'a, Wanted> {
     wanted: Wanted,
     /// Connectors that did not answer in time: they are not asked again.
     away: HashSet<NodeId>,
+    /// How long to wait for the batches that are read together.
+    timeout: Duration,
     /// If set, a rewrite of these batches ends when there is an erasure after this block.
     pub erased_through: Option<Height>,
 }
@@ -86,7 +90,7 @@ impl<'a> Log<'a> {
         offsets: Range<Offset>,
         wanted: Wanted,
     ) -> Batches<'a, Wanted> {
-        Batches { log: self, left: offsets, wanted, away: HashSet::new(), erased_through: None }
+        Batches { log: self, left: offsets, wanted, away: HashSet::new(), timeout: TIMEOUT, erased_through: None }
     }
 
     /// All batches in which our consumers may find records. That includes a partner's emptied batches, of which we may
@@ -108,6 +112,18 @@ impl<'a> Log<'a> {
 }
 
 impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
+    /// For a walk that must learn which of our batches are [lost](Opened::is_lost). A search that finds nothing leaves nothing behind,
+    /// so attempts that are shorter than the search would fail for ever.
+    ///
+    /// While another of our nodes is down nothing counts as lost, and waiting would only hold up other partitions.
+    pub fn awaiting_searches(mut self) -> Self {
+        let node = self.log.node;
+        if siblings::connectors(node).into_iter().all(|sibling| node.responds(sibling)) {
+            self.timeout = SEARCH_TIMEOUT;
+        }
+        self
+    }
+
     /// The next batches, or `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Vec<Opened>>, CleanError> {
         let reader = &self.log.replica.reader;
@@ -157,7 +173,7 @@ impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
                 grants.push(grant);
             }
         }
-        let payloads = self.log.connector.payloads(&grants, Instant::now() + TIMEOUT).await;
+        let payloads = self.log.connector.payloads(&grants, Instant::now() + self.timeout).await;
         let mut opened: Vec<_> =
             entries.into_iter().map(|entry| Opened { entry, batch: None, is_lost: false }).collect();
         for (place, payload) in places.into_iter().zip(payloads) {

@@ -29,7 +29,8 @@ impl Log<'_> {
                     && (self.connector.holds(entry)
                         || stands_in && holder != self.node.id() && !self.node.responds(holder))
             };
-            self.rewrite(self.batches(erasure.first..erasure.last + 1, is_due), (), |(), _, _, _| false).await?;
+            let batches = self.batches(erasure.first..erasure.last + 1, is_due).awaiting_searches();
+            self.rewrite(batches, (), |(), _, _, _| false).await?;
         }
         Ok(is_complete.into_inner())
     }
@@ -42,7 +43,7 @@ impl Log<'_> {
         let (is_compacted, erasures) = (reader.config().is_some_and(|config| config.compacted), self.erasures()?);
         let is_due =
             |entry: &Entry| batches.contains(&entry.base_offset) && (is_compacted || erasures.newest_in(entry) > 0);
-        self.rewrite(self.batches(*first..last + 1, is_due), (), |(), _, _, _| false).await
+        self.rewrite(self.batches(*first..last + 1, is_due).awaiting_searches(), (), |(), _, _, _| false).await
     }
 
     /// Removes from these batches the erased records, the aborted ones of a compacted topic, and those selected by
