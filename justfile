@@ -12,6 +12,10 @@ dev *options:
 ci:
     .ci/run
 
+# The same, and the slower tests.
+ci-full:
+    .ci/full
+
 # The tests that need only Rust and a C compiler.
 test:
     cargo test --workspace
