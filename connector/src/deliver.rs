@@ -126,11 +126,11 @@ impl Delivery {
         deadline: Instant,
     ) {
         let batches: Vec<_> = grants.iter().map(|grant| self.consignment(grant)).collect();
-        let mut open: Vec<_> = (0..batches.len()).filter(|place| lacks_own_key(&payloads[*place])).collect();
-        open.retain(|place| !self.has_absent_receiver(&batches[*place]));
-        for back in 1..=open.iter().map(|place| batches[*place].revision()).max().unwrap_or(0) {
+        let mut keyless: Vec<_> = (0..batches.len()).filter(|place| lacks_own_key(&payloads[*place])).collect();
+        keyless.retain(|place| !self.has_absent_receiver(&batches[*place]));
+        for back in 1..=keyless.iter().map(|place| batches[*place].revision()).max().unwrap_or(0) {
             let (mut places, mut granted, mut sealed) = (Vec::new(), Vec::new(), Vec::new());
-            for &place in &open {
+            for &place in &keyless {
                 let batch = &batches[place];
                 if let Some(earlier) = batch.payloads().nth_back(back)
                     && Some(earlier) != tried[place]
@@ -144,7 +144,7 @@ impl Delivery {
             // Together, because each search for keys asks all nodes that may have them.
             let opened = self.unseal(&granted, sealed, |grant| self.consignment(grant), deadline).await;
             places.into_iter().zip(opened).for_each(|(place, opened)| payloads[place] = opened);
-            open.retain(|place| lacks_own_key(&payloads[*place]));
+            keyless.retain(|place| lacks_own_key(&payloads[*place]));
         }
     }
 

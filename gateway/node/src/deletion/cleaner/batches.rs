@@ -112,8 +112,8 @@ impl<'a> Log<'a> {
 }
 
 impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
-    /// For a walk that must learn which of our batches are [lost](Opened::is_lost). A search that finds nothing leaves nothing behind,
-    /// so attempts that are shorter than the search would fail for ever.
+    /// Waits long enough to learn which of our batches are [lost](Opened::is_lost). Failed searches are not cached, so every attempt
+    /// with a timeout shorter than the search would fail.
     ///
     /// While another of our nodes is down nothing counts as lost, and waiting would only hold up other partitions.
     pub fn awaiting_searches(mut self) -> Self {
