@@ -7,6 +7,9 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+/// The pauses before the further attempts of a [`download`].
+const DOWNLOAD_PAUSES: [Duration; 3] = [Duration::from_secs(2), Duration::from_secs(15), Duration::from_secs(60)];
+
 /// The result of a command.
 #[derive(Debug)]
 pub struct Finished {
@@ -100,6 +103,24 @@ pub fn run(command: &mut Command, stdin: &[u8], limit: Duration) -> Finished {
     }
 }
 
+/// Runs a command that fetches from a package registry, and again if it fails: registries drop connections, and Maven
+/// gives up at once. It must be safe to repeat. `limit` is for each attempt. Returns the result of the last one.
+pub fn download(command: &mut Command, limit: Duration) -> Finished {
+    run_until_success(command, limit, &DOWNLOAD_PAUSES)
+}
+
+fn run_until_success(command: &mut Command, limit: Duration, pauses: &[Duration]) -> Finished {
+    for &pause in pauses {
+        let attempt = run(command, b"", limit);
+        if attempt.status.success() {
+            return attempt;
+        }
+        eprintln!("{command:?}: {}; trying again\n{}\n{}", attempt.status, attempt.text(), attempt.stderr);
+        thread::sleep(pause);
+    }
+    run(command, b"", limit)
+}
+
 fn read_all(from: &mut impl Read) -> Vec<u8> {
     let mut bytes = Vec::new();
     from.read_to_end(&mut bytes).expect("a pipe of ours");
@@ -112,4 +133,24 @@ pub fn into_closed_pipe(command: &mut Command) -> (Option<i32>, String) {
     drop(reader);
     let ended = command.stdout(writer).output().expect("the command starts");
     (ended.status.code(), String::from_utf8_lossy(&ended.stderr).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wait::LIMIT;
+
+    #[test]
+    fn a_download_is_repeated_until_it_succeeds_or_its_attempts_are_used_up() {
+        let script = r#"printf x >>attempts; cat attempts; [ "$(wc -c <attempts)" -gt "$0" ]"#;
+        for (failures, attempts, succeeds) in [(0, 1, true), (1, 2, true), (2, 3, true), (3, 3, false)] {
+            let folder = tempfile::tempdir().unwrap();
+            let mut command = Command::new("sh");
+            command.args(["-c", script, &failures.to_string()]).current_dir(&folder);
+
+            let last = run_until_success(&mut command, LIMIT, &[Duration::ZERO; 2]);
+
+            assert_eq!((last.stdout.len(), last.status.success()), (attempts, succeeds), "{failures} failures");
+        }
+    }
 }

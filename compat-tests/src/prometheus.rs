@@ -101,6 +101,6 @@ fn program(name: &str) -> PathBuf {
 fn unpack(package: &str, folder: &Path) {
     let script = r#"apt-get download "$1" && dpkg-deb -x "$1"_*.deb root && rm "$1"_*.deb"#;
     let mut unpack = Command::new("sh");
-    command::run(unpack.args(["-c", script, "sh", package]).current_dir(folder), b"", Duration::from_secs(300))
+    command::download(unpack.args(["-c", script, "sh", package]).current_dir(folder), Duration::from_secs(300))
         .expect_success(&format!("this test needs Debian's package {package}, which apt-get finds after an update"));
 }

@@ -66,7 +66,7 @@ pub fn installed() -> PathBuf {
             .args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"])
             .arg(&prefix)
             .args(PACKAGES.lines());
-        command::run(&mut create, b"", INSTALL_LIMIT).expect_success("the installation of S3's clients");
+        command::download(&mut create, INSTALL_LIMIT).expect_success("the installation of S3's clients");
         fs::write(stamp, PACKAGES).expect("a file of ours");
     }
     prefix.join("bin")

@@ -1,11 +1,18 @@
 //! What the ignored stories download and build below `target/` on first use.
 //!
-//! As tests of their own these can run early, beside other work: `.ci/run` does that.
+//! As tests of their own these can run before the stories, which a build would slow down: `.ci/run` does that.
 
 use waybill_compat_tests::client::CLIENTS;
 use waybill_compat_tests::{release, s3, schemas};
 
 use crate::{logins, matrix, suites};
+
+#[test]
+#[ignore = "needs a JDK, Maven and libssl-dev"]
+fn librdkafka_and_java_are_installed() {
+    let clients = CLIENTS.iter().filter(|client| client.name == "rdkafka" || client.name.starts_with("java-"));
+    clients.for_each(|client| _ = client.installed());
+}
 
 #[test]
 #[ignore = "needs Python, Node.js, Go, a JDK, Maven and libssl-dev"]

@@ -153,7 +153,7 @@ fn has_openssl() -> bool {
 
 fn finished(command: &mut Command) -> Result<(), String> {
     let words = format!("{command:?}");
-    let done = command::run(command, b"", INSTALL_LIMIT);
+    let done = command::download(command, INSTALL_LIMIT);
     if done.status.success() {
         Ok(())
     } else {

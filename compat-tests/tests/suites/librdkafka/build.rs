@@ -144,7 +144,9 @@ impl Suite {
         }
         let folder = self.folder.join("rapidjson");
         fs::create_dir_all(&folder).expect("a folder in target/");
-        finish(Command::new("apt-get").args(["download", "-q", "rapidjson-dev"]).current_dir(&folder));
+        let mut apt = Command::new("apt-get");
+        apt.args(["download", "-q", "rapidjson-dev"]).current_dir(&folder).env_remove("LD_LIBRARY_PATH");
+        command::download(&mut apt, BUILD_LIMIT).expect_success("the download of rapidjson-dev");
         let files = fs::read_dir(&folder).expect("a folder of ours").filter_map(Result::ok).map(|entry| entry.path());
         for package in files.filter(|file| file.extension().is_some_and(|extension| extension == "deb")) {
             finish(Command::new("dpkg-deb").arg("-x").arg(package).arg(folder.join("root")));
