@@ -16,7 +16,7 @@ use crate::in_place::Recipe;
 use crate::inbox::{self, Inbox};
 use crate::intake::Intake;
 use crate::model::{
-    Acks, Consignment, DeliverError, KeepError, Keeping, Labelled, NetworkContext, NodeLedgers, Originals, Permissions,
+    Acks, BatchRef, DeliverError, KeepError, Keeping, Labelled, NetworkContext, NodeLedgers, Originals, Permissions,
     Removal, Verified,
 };
 use crate::options::Options;
@@ -38,11 +38,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::Grant;
 use waybill_ledger::identity::Peer;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::ReadPermit;
 use waybill_tasks::{BoxFuture, Tasks};
-use waybill_types::transaction::Rewrite;
+use waybill_types::entry::Rewrite;
 use waybill_types::{Commitment, Digest, Height, LedgerId, NodeId, Offset, OrgId};
 
 /// The connector of one node.
@@ -154,7 +154,7 @@ impl Connector {
 
     /// Says where batches [in place](Keeping::in_place) are read. Until then they are unavailable. The first call counts.
     pub fn use_originals(&self, originals: Arc<dyn Originals>) {
-        if let Some(rebuilder) = &self.outbox().shelf.rebuilder {
+        if let Some(rebuilder) = &self.outbox().verified_store.rebuilder {
             let _ = rebuilder.originals.set(originals);
         }
     }
@@ -205,7 +205,7 @@ impl Connector {
     }
 
     /// Whether our organisation has sent this batch, and this connector stored it first or is that one's heir.
-    pub fn holds(&self, entry: &Entry) -> bool {
+    pub fn holds(&self, entry: &BatchEntry) -> bool {
         let Delivery { org, node, puller, .. } = &*self.delivery;
         entry.sender == *org && puller.context.directory.holder(entry.send.connector, org) == *node
     }
@@ -220,11 +220,15 @@ impl Connector {
         Box::pin(self.delivery.storage.has(sender, payload))
     }
 
-    /// Gets a granted batch from the outbox, the inbox or the sender's connector. A pull that misses the deadline
+    /// Gets a permitted batch from the outbox, the inbox or the sender's connector. A pull that misses the deadline
     /// continues in the background, for the benefit of the next caller.
-    pub fn payload<'a>(&'a self, grant: &'a Grant, deadline: Instant) -> BoxFuture<'a, Result<Verified, DeliverError>> {
+    pub fn payload<'a>(
+        &'a self,
+        permit: &'a ReadPermit,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Verified, DeliverError>> {
         Box::pin(async move {
-            let mut payloads = self.delivery.granted(std::slice::from_ref(grant), deadline).await;
+            let mut payloads = self.delivery.permitted(std::slice::from_ref(permit), deadline).await;
             payloads.pop().unwrap_or(Err(DeliverError::ShuttingDown))
         })
     }
@@ -233,15 +237,15 @@ impl Connector {
     /// [plaintext](Verified::plaintext).
     pub fn payloads<'a>(
         &'a self,
-        grants: &'a [Grant],
+        permits: &'a [ReadPermit],
         deadline: Instant,
     ) -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>> {
-        Box::pin(self.delivery.granted(grants, deadline))
+        Box::pin(self.delivery.permitted(permits, deadline))
     }
 
     /// Starts to read batches that will probably be asked for next. Never blocks, and never pulls: a pull is a delivery.
-    pub fn read_ahead(&self, grants: &[Grant]) {
-        self.delivery.read_ahead(grants.iter().map(|grant| self.delivery.consignment(grant)).collect());
+    pub fn read_ahead(&self, permits: &[ReadPermit]) {
+        self.delivery.read_ahead(permits.iter().map(|permit| self.delivery.batch_ref(permit)).collect());
     }
 
     /// Keeps a pull open for the batches that a partner's connector will add to a ledger, until `linger` after the result is dropped.
@@ -266,19 +270,19 @@ impl Connector {
 /// Making the stores agree with the ledgers.
 impl Connector {
     /// What the stores have of each batch. Reads no payload.
-    pub fn holdings<'a>(&'a self, batches: &[Arc<Entry>]) -> BoxFuture<'a, Result<Vec<Holding>, StoreError>> {
-        let batches: Vec<_> = batches.iter().map(|entry| Consignment::from(&**entry)).collect();
+    pub fn holdings<'a>(&'a self, batches: &[Arc<BatchEntry>]) -> BoxFuture<'a, Result<Vec<Holding>, StoreError>> {
+        let batches: Vec<_> = batches.iter().map(|entry| BatchRef::from(&**entry)).collect();
         Box::pin(async move { self.delivery.storage.holdings(&batches).await })
     }
 
     /// Resolves when batches of one ledger and one sender are durable here with their keys, or says why not. Those that were here
     /// already are read and verified, and a partner's are signed for. They must fit into memory together.
-    pub fn obtain(&self, grants: &[Grant]) -> BoxFuture<'_, Vec<Result<(), Lack>>> {
-        Box::pin(self.delivery.obtain(grants.iter().map(|grant| self.delivery.consignment(grant)).collect()))
+    pub fn obtain(&self, permits: &[ReadPermit]) -> BoxFuture<'_, Vec<Result<(), Lack>>> {
+        Box::pin(self.delivery.obtain(permits.iter().map(|permit| self.delivery.batch_ref(permit)).collect()))
     }
 
     /// Compares the payloads that are on our own disk with their commitments, which reads of it do not. Hands out and pulls nothing.
-    pub fn examine(&self, batches: &[Arc<Entry>]) -> BoxFuture<'_, Result<(), StoreError>> {
+    pub fn examine(&self, batches: &[Arc<BatchEntry>]) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(
             self.delivery.examine(batches.iter().map(|entry| self.delivery.addressed((&**entry).into())).collect()),
         )
@@ -286,7 +290,10 @@ impl Connector {
 
     /// The current payloads of batches of ours, verified and with their keys, for a backup. `None` for one that is not whole here.
     /// They must fit into memory together.
-    pub fn export<'a>(&'a self, batches: &'a [Arc<Entry>]) -> BoxFuture<'a, Result<Vec<Option<Exported>>, StoreError>> {
+    pub fn export<'a>(
+        &'a self,
+        batches: &'a [Arc<BatchEntry>],
+    ) -> BoxFuture<'a, Result<Vec<Option<Exported>>, StoreError>> {
         Box::pin(backup::export(&self.delivery, batches))
     }
 
@@ -312,11 +319,11 @@ impl Connector {
 
     /// Like [`list`](Self::list), for the copies of partners' batches alone.
     pub fn list_inbox(&self, after: Labelled, limit: usize) -> BoxFuture<'_, Result<Vec<Labelled>, StoreError>> {
-        self.inbox().shelf.store().list(after, limit)
+        self.inbox().verified_store.store().list(after, limit)
     }
 
     /// The keys under which one of a batch's payloads, and its data key, are [listed](Self::list).
-    pub fn keys_of(&self, batch: &Entry, payload: Commitment) -> impl Iterator<Item = Commitment> + use<> {
+    pub fn keys_of(&self, batch: &BatchEntry, payload: Commitment) -> impl Iterator<Item = Commitment> + use<> {
         let stored = if batch.sender == self.delivery.org {
             Some(payload)
         } else {
@@ -358,7 +365,7 @@ impl Connector {
         &self,
         ledger: LedgerId,
         erased_through: Height,
-        batches: Vec<(Arc<Entry>, Vec<Bytes>)>,
+        batches: Vec<(Arc<BatchEntry>, Vec<Bytes>)>,
     ) -> BoxFuture<'_, Result<(), KeepError>> {
         Box::pin(self.rewrites.begin(ledger, erased_through, batches))
     }
@@ -377,7 +384,7 @@ impl Connector {
     /// payload, or its data key is missing.
     pub fn unnamed_rewrite<'a>(
         &'a self,
-        batch: &'a Entry,
+        batch: &'a BatchEntry,
         listed: Commitment,
     ) -> BoxFuture<'a, Result<Option<Bytes>, StoreError>> {
         Box::pin(self.rewrites.unnamed(batch, listed))
@@ -386,10 +393,10 @@ impl Connector {
     /// For each rewritten batch of which the inbox has an earlier copy: that copy, and the current payload, which is pulled.
     pub fn replacements<'a>(
         &'a self,
-        grants: &'a [Grant],
+        permits: &'a [ReadPermit],
         deadline: Instant,
     ) -> BoxFuture<'a, Vec<Result<Option<Replacement>, DeliverError>>> {
-        Box::pin(self.rewrites.replacements(grants, deadline))
+        Box::pin(self.rewrites.replacements(permits, deadline))
     }
 }
 
@@ -399,7 +406,7 @@ impl Connector {
     pub fn check_receive<'a>(
         &'a self,
         receiver: &'a OrgId,
-        batches: &'a [Grant],
+        batches: &'a [ReadPermit],
         salts: &'a Digest,
         deadline: Instant,
     ) -> BoxFuture<'a, Option<bool>> {
@@ -418,12 +425,12 @@ impl Connector {
     /// Asks any node of the network for a batch, on our own request or on a replayed one.
     pub async fn pull_from(
         &self,
-        grant: &Grant,
+        permit: &ReadPermit,
         from: waybill_types::NodeId,
         replayed: Option<SignedPullRequest>,
     ) -> Option<Result<Verified, crate::pull::PullError>> {
-        use crate::{misbehave, model::Consignment, pull::Pulled};
-        let (wanted, mut outcome) = ([Consignment { connector: from, ..Consignment::from(grant) }], None);
+        use crate::{misbehave, model::BatchRef, pull::Pulled};
+        let (wanted, mut outcome) = ([BatchRef { connector: from, ..BatchRef::from(permit) }], None);
         let take = |_, pulled: Result<Pulled, _>| outcome = Some(pulled.map(|pulled| pulled.payload));
         let deadline = Instant::now() + std::time::Duration::from_secs(20);
         misbehave::REPLAYED.scope(replayed, self.delivery.puller.pull(&wanted, deadline, take)).await;

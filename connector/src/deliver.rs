@@ -1,4 +1,4 @@
-//! Turns a grant into bytes, from our own outbox, the inbox, or a pull from the sender's connector.
+//! Turns a permit into bytes, from our own outbox, the inbox, or a pull from the sender's connector.
 //!
 //! | module | holds |
 //! |---|---|
@@ -20,13 +20,13 @@ pub(crate) use unseal::Seal;
 
 use crate::evidence::{Event, Evidence};
 use crate::inbox::{self, Lookup};
-use crate::model::{Consignment, DeliverError, Fate, NetworkContext, NodeLedgers, PullError, Verified, read_groups};
+use crate::model::{BatchRef, DeliverError, Fate, NetworkContext, NodeLedgers, PullError, Verified, read_groups};
 use crate::options::Options;
 use crate::pull::{Pulled, Puller};
-use crate::shelf::{Expected, Shelf};
 use crate::storage::Storage;
 use crate::store::Disposal;
 use crate::store::StoreError;
+use crate::verified_store::{Expected, VerifiedStore};
 use flights::{FlightGuard, Flights, Waiting};
 use keys::KeyQueues;
 use metrics::counter;
@@ -34,7 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
-use waybill_ledger::contract::Grant;
+use waybill_ledger::state_machine::ReadPermit;
 use waybill_tasks::Tasks;
 use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId};
@@ -95,23 +95,27 @@ impl Delivery {
     }
 
     /// The ledger's description of a batch, with the connector to ask for it. Each of our nodes answers for all our own batches.
-    pub fn consignment(&self, grant: &Grant) -> Consignment {
-        self.addressed(Consignment::from(grant))
+    pub fn batch_ref(&self, permit: &ReadPermit) -> BatchRef {
+        self.addressed(BatchRef::from(permit))
     }
 
     /// Fills in the connectors of a batch.
-    pub fn addressed(&self, batch: Consignment) -> Consignment {
+    pub fn addressed(&self, batch: BatchRef) -> BatchRef {
         let holder = self.puller.context.directory.holder(batch.connector, &batch.sender);
-        Consignment { holder, connector: if batch.sender == self.org { self.node } else { holder }, ..batch }
+        BatchRef { holder, connector: if batch.sender == self.org { self.node } else { holder }, ..batch }
     }
 
     /// Several batches, in the order asked for, and opened if they are sealed.
-    pub async fn granted(self: &Arc<Self>, grants: &[Grant], deadline: Instant) -> Vec<Result<Verified, DeliverError>> {
-        let payloads = self.payloads(grants.iter().map(|grant| self.consignment(grant)).collect(), deadline).await;
+    pub async fn permitted(
+        self: &Arc<Self>,
+        permits: &[ReadPermit],
+        deadline: Instant,
+    ) -> Vec<Result<Verified, DeliverError>> {
+        let payloads = self.payloads(permits.iter().map(|permit| self.batch_ref(permit)).collect(), deadline).await;
         let tried: Vec<_> = payloads.iter().map(|payload| payload.as_ref().ok().map(Verified::commitment)).collect();
-        let mut payloads = self.unseal(grants, payloads, |grant| self.consignment(grant), deadline).await;
+        let mut payloads = self.unseal(permits, payloads, |permit| self.batch_ref(permit), deadline).await;
         if payloads.iter().any(lacks_own_key) {
-            self.open_earlier(grants, &tried, &mut payloads, deadline).await;
+            self.open_earlier(permits, &tried, &mut payloads, deadline).await;
         }
         payloads
     }
@@ -120,16 +124,16 @@ impl Delivery {
     /// that had none. A rewrite is not copied before it is ordered, so its key can be lost with one disk while its payload survives.
     async fn open_earlier(
         self: &Arc<Self>,
-        grants: &[Grant],
+        permits: &[ReadPermit],
         tried: &[Option<Commitment>],
         payloads: &mut [Result<Verified, DeliverError>],
         deadline: Instant,
     ) {
-        let batches: Vec<_> = grants.iter().map(|grant| self.consignment(grant)).collect();
+        let batches: Vec<_> = permits.iter().map(|permit| self.batch_ref(permit)).collect();
         let mut keyless: Vec<_> = (0..batches.len()).filter(|place| lacks_own_key(&payloads[*place])).collect();
         keyless.retain(|place| !self.has_absent_receiver(&batches[*place]));
         for back in 1..=keyless.iter().map(|place| batches[*place].revision()).max().unwrap_or(0) {
-            let (mut places, mut granted, mut sealed) = (Vec::new(), Vec::new(), Vec::new());
+            let (mut places, mut permitted, mut sealed) = (Vec::new(), Vec::new(), Vec::new());
             for &place in &keyless {
                 let batch = &batches[place];
                 if let Some(earlier) = batch.payloads().nth_back(back)
@@ -137,19 +141,19 @@ impl Delivery {
                     && let Some(Ok(payload)) = self.read_here(vec![(batch, earlier)]).await.pop()
                 {
                     places.push(place);
-                    granted.push(grants[place].clone());
+                    permitted.push(permits[place].clone());
                     sealed.push(Ok(payload));
                 }
             }
             // Together, because each search for keys asks all nodes that may have them.
-            let opened = self.unseal(&granted, sealed, |grant| self.consignment(grant), deadline).await;
+            let opened = self.unseal(&permitted, sealed, |permit| self.batch_ref(permit), deadline).await;
             places.into_iter().zip(opened).for_each(|(place, opened)| payloads[place] = opened);
             keyless.retain(|place| lacks_own_key(&payloads[*place]));
         }
     }
 
     /// The inbox lookup for one of a batch's payloads.
-    fn lookup<'a>(&self, batch: &'a Consignment, commitment: Commitment) -> Lookup<'a> {
+    fn lookup<'a>(&self, batch: &'a BatchRef, commitment: Commitment) -> Lookup<'a> {
         let is_old = self.ledgers.sent_under_first_rules(batch.ledger, batch.first) == Some(commitment);
         Lookup { sender: &batch.sender, commitment, is_old }
     }
@@ -160,7 +164,7 @@ impl Delivery {
     /// one, as after a restore.
     pub async fn payloads(
         self: &Arc<Self>,
-        batches: Vec<Consignment>,
+        batches: Vec<BatchRef>,
         deadline: Instant,
     ) -> Vec<Result<Verified, DeliverError>> {
         if batches.iter().all(|batch| batch.former.is_empty()) {
@@ -186,8 +190,8 @@ impl Delivery {
     /// For each batch that is `wanted`, the oldest of its replaced payloads that is in the inbox.
     pub(crate) async fn former_payloads(
         &self,
-        batches: &[Consignment],
-        wanted: impl Fn(&Consignment) -> bool,
+        batches: &[BatchRef],
+        wanted: impl Fn(&BatchRef) -> bool,
     ) -> Vec<Result<Option<Verified>, DeliverError>> {
         let (mut places, mut lookups) = (Vec::new(), Vec::new());
         for (place, batch) in batches.iter().enumerate().filter(|(_, batch)| wanted(batch)) {
@@ -206,7 +210,7 @@ impl Delivery {
     /// The payloads that the ledger currently names, ignoring earlier copies.
     pub(crate) async fn current_payloads(
         self: &Arc<Self>,
-        batches: Vec<Consignment>,
+        batches: Vec<BatchRef>,
         deadline: Instant,
     ) -> Vec<Result<Verified, DeliverError>> {
         let (own, others): (Vec<_>, Vec<_>) = batches.iter().partition(|batch| self.is_ours(batch));
@@ -216,7 +220,7 @@ impl Delivery {
             cached.push(timeout_at(deadline, reading).await.ok().flatten().or_else(|| self.storage.unstored(batch)));
         }
         let missing = others.iter().zip(&cached).filter(|(_, cached)| cached.is_none());
-        let missing: Vec<Consignment> = missing.map(|(batch, _)| (*batch).clone()).collect();
+        let missing: Vec<BatchRef> = missing.map(|(batch, _)| (*batch).clone()).collect();
         // Start all fetches before awaiting the first.
         let mut waiting = self.fetch(missing, Instant::now() + self.pull_deadline, Cause::Asked).into_iter();
         let mut own = self.read_own(own, deadline).await.into_iter();
@@ -238,7 +242,7 @@ impl Delivery {
     /// Reads our own batches from our stores, and restores those that are not there.
     async fn read_own(
         self: &Arc<Self>,
-        batches: Vec<&Consignment>,
+        batches: Vec<&BatchRef>,
         deadline: Instant,
     ) -> Vec<Result<Verified, DeliverError>> {
         let (mut payloads, mut places, mut missing) = (Vec::with_capacity(batches.len()), Vec::new(), Vec::new());
@@ -259,36 +263,38 @@ impl Delivery {
     }
 
     /// Starts to read those of the batches that are in our own stores.
-    pub fn read_ahead(&self, batches: Vec<Consignment>) {
-        self.by_shelf(&batches).into_iter().for_each(|(shelf, expected)| shelf.read_ahead(expected, &self.tasks));
+    pub fn read_ahead(&self, batches: Vec<BatchRef>) {
+        self.by_store(&batches)
+            .into_iter()
+            .for_each(|(verified_store, expected)| verified_store.read_ahead(expected, &self.tasks));
     }
 
-    /// See [`Shelf::examine`]. A damaged copy in the inbox is removed, or it would be believed again after a restart. One in the outbox
+    /// See [`VerifiedStore::examine`]. A damaged copy in the inbox is removed, or it would be believed again after a restart. One in the outbox
     /// is replaced when it is next read.
-    pub async fn examine(&self, batches: Vec<Consignment>) -> Result<(), StoreError> {
-        let [(outbox, sent), (inbox, received)] = self.by_shelf(&batches);
+    pub async fn examine(&self, batches: Vec<BatchRef>) -> Result<(), StoreError> {
+        let [(outbox, sent), (inbox, received)] = self.by_store(&batches);
         outbox.examine(sent).await;
         let damaged = inbox.examine(received).await;
         if damaged.is_empty() { Ok(()) } else { inbox.remove(damaged, Disposal::Remove).await.map(drop) }
     }
 
     /// Outbox and inbox, each with the current payloads that belong there.
-    fn by_shelf(&self, batches: &[Consignment]) -> [(&Shelf, Vec<Expected>); 2] {
+    fn by_store(&self, batches: &[BatchRef]) -> [(&VerifiedStore, Vec<Expected>); 2] {
         let own =
             batches.iter().filter(|batch| self.is_ours(batch)).map(|batch| Expected::under(batch.commitment, batch));
         let others = batches.iter().filter(|batch| !self.is_ours(batch)).map(inbox::expected);
-        [(&self.storage.outbox.shelf, own.collect()), (&self.storage.inbox.shelf, others.collect())]
+        [(&self.storage.outbox.verified_store, own.collect()), (&self.storage.inbox.verified_store, others.collect())]
     }
 
     /// Whether the payload belongs in this node's outbox.
-    fn is_ours(&self, batch: &Consignment) -> bool {
+    fn is_ours(&self, batch: &BatchRef) -> bool {
         batch.connector == self.node
     }
 
     /// Starts fetching the batches that are not in flight yet, from the inbox or their senders. Returns a waiter for
     /// each.
-    fn fetch(self: &Arc<Self>, batches: Vec<Consignment>, deadline: Instant, cause: Cause) -> Vec<Waiting> {
-        let mut groups: BTreeMap<(NodeId, LedgerId), Vec<(Consignment, FlightGuard)>> = BTreeMap::new();
+    fn fetch(self: &Arc<Self>, batches: Vec<BatchRef>, deadline: Instant, cause: Cause) -> Vec<Waiting> {
+        let mut groups: BTreeMap<(NodeId, LedgerId), Vec<(BatchRef, FlightGuard)>> = BTreeMap::new();
         let mut waiting = Vec::with_capacity(batches.len());
         for batch in batches {
             let (wait, flight) = self.flights.join(batch.ledger, batch.first, batch.revision());
@@ -305,7 +311,7 @@ impl Delivery {
     }
 
     /// Fetches batches of one ledger and one connector. Inbox hits resolve at once, and what no open pull brings is pulled.
-    async fn fetch_group(self: Arc<Self>, group: Vec<(Consignment, FlightGuard)>, deadline: Instant, cause: Cause) {
+    async fn fetch_group(self: Arc<Self>, group: Vec<(BatchRef, FlightGuard)>, deadline: Instant, cause: Cause) {
         let mut missing = Vec::new();
         for group in read_groups(group, |(batch, _)| batch.size_bytes) {
             let lookups = group.iter().map(|(batch, _)| self.lookup(batch, batch.commitment)).collect();
@@ -340,7 +346,7 @@ impl Delivery {
         }
     }
 
-    async fn pull(self: Arc<Self>, request: Vec<(Consignment, FlightGuard)>, deadline: Instant, cause: Cause) {
+    async fn pull(self: Arc<Self>, request: Vec<(BatchRef, FlightGuard)>, deadline: Instant, cause: Cause) {
         let (wanted, landings): (Vec<_>, Vec<_>) = request.into_iter().unzip();
         let mut landings: Vec<_> = landings.into_iter().map(Some).collect();
         let hand_over = |index: usize, outcome: Result<Pulled, PullError>| {
@@ -354,7 +360,7 @@ impl Delivery {
     }
 
     /// Gives a pulled payload to its waiters, and has it stored if its sender's budget allows.
-    fn land(self: &Arc<Self>, batch: Consignment, pulled: Pulled, flight: FlightGuard, cause: Cause) {
+    fn land(self: &Arc<Self>, batch: BatchRef, pulled: Pulled, flight: FlightGuard, cause: Cause) {
         let is_admitted = self.storage.admit(&batch, &pulled.payload);
         flight.resolve(Ok(pulled.payload.clone()));
         if is_admitted {
@@ -372,7 +378,7 @@ impl Delivery {
     /// Stores a pulled payload, which waiters already have. The flight ends only once it is in the inbox, so that it is
     /// not pulled twice, and only durable payloads are acknowledged. The hold is released last, so that a backlog of
     /// reports stops further pulls.
-    async fn keep(self: Arc<Self>, batch: Consignment, pulled: Pulled, flight: FlightGuard) {
+    async fn keep(self: Arc<Self>, batch: BatchRef, pulled: Pulled, flight: FlightGuard) {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
         // Otherwise a sender could get our earlier copy removed without a check, by delivering it again.
         if !batch.former.is_empty() && self.storage.has(&batch.sender, pulled.payload.commitment()).await != Ok(false) {
@@ -405,7 +411,7 @@ impl Delivery {
     }
 
     /// Our own batches need no receipt. With `key-on-pull`, the receipt waits until the key is stored too.
-    async fn acknowledge(self: &Arc<Self>, batch: &Consignment, payload: &Verified) {
+    async fn acknowledge(self: &Arc<Self>, batch: &BatchRef, payload: &Verified) {
         if batch.sealing.is_some() {
             self.fetch_key(Seal::new(&batch.sender, batch, payload), true);
         }

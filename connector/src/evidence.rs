@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
-use waybill_ledger::contract::RefuseReason;
+use waybill_ledger::state_machine::RefuseReason;
 use waybill_types::codec::Codec;
 use waybill_types::digest::Hasher;
-use waybill_types::transaction::{Receive, Refuse, Retrieve};
-use waybill_types::{Commitment, Digest, LedgerId, Offset, OrgId, Salt, Transaction};
+use waybill_types::entry::{Receive, Refuse, Retrieve};
+use waybill_types::{Commitment, Digest, LedgerEntry, LedgerId, Offset, OrgId, Salt};
 
 mod acknowledged;
 mod refusals;
@@ -113,12 +113,12 @@ impl Reporter {
             if gathered.is_empty() {
                 return;
             }
-            let mut transactions = self.keep_requests(&gathered).await;
-            transactions.extend(join_received(&self.receiver, &gathered, &mut acknowledged));
-            transactions.extend(gathered.into_iter().filter_map(|event| refused(event, &mut refusals)));
-            if !transactions.is_empty() {
-                counter!("waybill_connector_evidence_total").increment(transactions.len() as u64);
-                self.ledgers.report(transactions).await;
+            let mut entries = self.keep_requests(&gathered).await;
+            entries.extend(join_received(&self.receiver, &gathered, &mut acknowledged));
+            entries.extend(gathered.into_iter().filter_map(|event| refused(event, &mut refusals)));
+            if !entries.is_empty() {
+                counter!("waybill_connector_evidence_total").increment(entries.len() as u64);
+                self.ledgers.report(entries).await;
             }
         }
     }
@@ -148,12 +148,12 @@ impl Reporter {
     }
 
     /// Makes signed requests durable before referring to them: a `Retrieve` whose request is lost would prove nothing.
-    async fn keep_requests(&self, events: &[Event]) -> Vec<(LedgerId, Transaction)> {
+    async fn keep_requests(&self, events: &[Event]) -> Vec<(LedgerId, LedgerEntry)> {
         // All at once, so that they share a sync.
         join_all(events.iter().map(|event| self.keep_request(event))).await.into_iter().flatten().collect()
     }
 
-    async fn keep_request(&self, event: &Event) -> Option<(LedgerId, Transaction)> {
+    async fn keep_request(&self, event: &Event) -> Option<(LedgerId, LedgerEntry)> {
         let Event::Retrieved { first, last, request } = event else { return None };
         let (ledger, receiver) = (request.request.ledger, &request.request.receiver);
         if !self.ledgers.records_requests(ledger) {
@@ -167,12 +167,12 @@ impl Reporter {
             kept.inspect_err(|error| tracing::error!(%error, %receiver, "failed to store a signed pull request"))
                 .ok()?;
         }
-        Some((ledger, Transaction::Retrieve(Retrieve::requested(*first, *last, request))))
+        Some((ledger, LedgerEntry::Retrieve(Retrieve::requested(*first, *last, request))))
     }
 }
 
 /// Merges consecutive received batches of one sender into ranges.
-fn join_received(receiver: &OrgId, events: &[Event], acknowledged: &mut Acknowledged) -> Vec<(LedgerId, Transaction)> {
+fn join_received(receiver: &OrgId, events: &[Event], acknowledged: &mut Acknowledged) -> Vec<(LedgerId, LedgerEntry)> {
     let mut received: Vec<_> = events
         .iter()
         .filter_map(|event| match event {
@@ -192,15 +192,15 @@ fn join_received(receiver: &OrgId, events: &[Event], acknowledged: &mut Acknowle
         .filter_map(|range| {
             let ((ledger, first, ..), (_, _, last, ..)) = (range.first()?, range.last()?);
             let salts = receive_digest(receiver, range.iter().map(|batch| batch.4));
-            Some((*ledger, Transaction::Receive(Receive { first: *first, last: *last, salts })))
+            Some((*ledger, LedgerEntry::Receive(Receive { first: *first, last: *last, salts })))
         })
         .collect()
 }
 
-fn refused(event: Event, recent: &mut RecentRefusals) -> Option<(LedgerId, Transaction)> {
+fn refused(event: Event, recent: &mut RecentRefusals) -> Option<(LedgerId, LedgerEntry)> {
     let Event::Refused { ledger, to, offset, reason } = event else { return None };
     let news = recent.is_new(ledger, &to, reason as u16, Instant::now());
-    news.then_some((ledger, Transaction::Refuse(Refuse { to, offset, reason: reason as u16 })))
+    news.then_some((ledger, LedgerEntry::Refuse(Refuse { to, offset, reason: reason as u16 })))
 }
 
 #[cfg(test)]

@@ -4,12 +4,12 @@
 //! keyed by sender and commitment, and such a batch can neither read nor delete the other sender's copy. Release 0.1
 //! keyed them by commitment alone.
 
-use crate::model::{Consignment, Verified};
-use crate::shelf::{Expected, PayloadCache, Shelf};
+use crate::model::{BatchRef, Verified};
 use crate::store::{Label, Store, StoreError};
+use crate::verified_store::{Expected, PayloadCache, VerifiedStore};
 use std::sync::Arc;
-use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::Findings;
+use waybill_ledger::state_machine::ReadPermit;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Commitment, NodeId, OrgId};
 
@@ -22,8 +22,8 @@ const MARK_AT: std::ops::Range<usize> = 11..16;
 /// Stores received payloads. Losing one only costs another pull.
 #[derive(Debug)]
 pub struct Inbox {
-    pub(crate) shelf: Shelf,
-    /// Payloads for which there was no room, for the fetch that has missed its deadline. They are not in the shelf's cache, which
+    pub(crate) verified_store: VerifiedStore,
+    /// Payloads for which there was no room, for the fetch that has missed its deadline. They are not in the store's cache, which
     /// has only what is durable.
     pub(crate) unstored: PayloadCache,
 }
@@ -40,40 +40,44 @@ pub(crate) struct Lookup<'a> {
 impl Inbox {
     /// An inbox on a store.
     pub fn new(store: Arc<dyn Store>, cache_bytes_limit: usize) -> Self {
-        Inbox { shelf: Shelf::new("inbox", store, cache_bytes_limit), unstored: PayloadCache::new(cache_bytes_limit) }
+        Inbox {
+            verified_store: VerifiedStore::new("inbox", store, cache_bytes_limit),
+            unstored: PayloadCache::new(cache_bytes_limit),
+        }
     }
 
     /// Reports damaged payloads as findings about `node`.
     pub(crate) fn reporting_to(mut self, findings: Findings, node: NodeId) -> Self {
-        self.shelf.findings = Some((findings, node));
+        self.verified_store.findings = Some((findings, node));
         self
     }
 
     /// Resolves when the payload is durable; only then may it be acknowledged on the ledger.
     pub async fn keep(&self, sender: &OrgId, verified: &Verified, label: Option<Label>) -> Result<(), StoreError> {
-        self.shelf.keep_under(key(sender, verified.commitment()), verified.clone(), label).await
+        self.verified_store.keep_under(key(sender, verified.commitment()), verified.clone(), label).await
     }
 
-    /// Reads a granted batch, if it is stored under its sender and intact. A damaged one counts as absent, and is
+    /// Reads a permitted batch, if it is stored under its sender and intact. A damaged one counts as absent, and is
     /// pulled again.
-    pub async fn read(&self, grant: &Grant) -> Result<Option<Verified>, StoreError> {
-        let lookup = Lookup { sender: &grant.entry().sender, commitment: grant.entry().send.commitment, is_old: false };
+    pub async fn read(&self, permit: &ReadPermit) -> Result<Option<Verified>, StoreError> {
+        let lookup =
+            Lookup { sender: &permit.entry().sender, commitment: permit.entry().send.commitment, is_old: false };
         self.read_all(vec![lookup]).await.pop().unwrap_or(Ok(None))
     }
 
-    /// See [`Shelf::at_hand`].
+    /// See [`VerifiedStore::at_hand`].
     pub(crate) async fn at_hand(&self, sender: &OrgId, commitment: Commitment) -> Option<Verified> {
-        self.shelf.at_hand(&key(sender, commitment)).await
+        self.verified_store.at_hand(&key(sender, commitment)).await
     }
 
     /// Several batches at once, in the order asked for.
     pub(crate) async fn read_all(&self, wanted: Vec<Lookup<'_>>) -> Vec<Result<Option<Verified>, StoreError>> {
         let filed = wanted.iter().map(|copy| (key(copy.sender, copy.commitment), copy.commitment)).collect();
-        let mut payloads = self.shelf.read_under(filed).await;
+        let mut payloads = self.verified_store.read_under(filed).await;
         let absent = wanted.iter().enumerate().filter(|(at, copy)| copy.is_old && matches!(payloads[*at], Ok(None)));
         let (old, commitments): (Vec<_>, Vec<_>) =
             absent.filter_map(|(at, copy)| Some((at, old_key(copy.commitment)?))).unzip();
-        for (at, payload) in old.into_iter().zip(self.shelf.read(commitments).await) {
+        for (at, payload) in old.into_iter().zip(self.verified_store.read(commitments).await) {
             payloads[at] = payload;
         }
         for payload in &mut payloads {
@@ -86,7 +90,7 @@ impl Inbox {
 }
 
 /// The copy of a batch's current payload.
-pub(crate) fn expected(batch: &Consignment) -> Expected {
+pub(crate) fn expected(batch: &BatchRef) -> Expected {
     Expected::under(key(&batch.sender, batch.commitment), batch)
 }
 
@@ -123,17 +127,26 @@ mod tests {
             matches!(inbox.read_all(vec![Lookup { sender, commitment, is_old }]).await[..], [Ok(Some(_))])
         };
         let destroy = async |sender: &OrgId| {
-            inbox.shelf.remove(keys(sender, commitment, true).collect(), Disposal::Destroy).await.unwrap().payloads
+            inbox
+                .verified_store
+                .remove(keys(sender, commitment, true).collect(), Disposal::Destroy)
+                .await
+                .unwrap()
+                .payloads
         };
 
         inbox.keep(&acme, &payload, None).await.unwrap();
         assert_eq!([finds(&acme, false).await, finds(&liar, true).await], [true, false]);
         let disguised = Lookup { sender: &liar, commitment: key(&acme, commitment), is_old: true };
         assert!(matches!(inbox.read_all(vec![disguised]).await[..], [Ok(None)]));
-        inbox.shelf.remove(keys(&liar, disguised.commitment, true).collect(), Disposal::Destroy).await.unwrap();
+        inbox
+            .verified_store
+            .remove(keys(&liar, disguised.commitment, true).collect(), Disposal::Destroy)
+            .await
+            .unwrap();
         assert_eq!([destroy(&liar).await, destroy(&acme).await], [0, 1]);
 
-        inbox.shelf.keep(payload, None).await.unwrap();
+        inbox.verified_store.keep(payload, None).await.unwrap();
         assert_eq!([finds(&acme, true).await, finds(&liar, false).await], [true, false]);
         assert_eq!(destroy(&acme).await, 1);
     }

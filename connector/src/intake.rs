@@ -7,7 +7,7 @@ use crate::deliver::Delivery;
 use crate::in_place::Recipe;
 use crate::model::{Acks, KeepError, Verified};
 use crate::proposals::{Proposal, Proposals};
-use crate::pull::courier::{Courier, Urgency};
+use crate::pull::replicator::{Replicator, Urgency};
 use crate::sealing::cipher::DataKey;
 use crate::wire::{Parcel, Route};
 use futures_util::StreamExt;
@@ -25,12 +25,12 @@ pub(crate) struct Intake {
     pub proposals: Proposals,
     /// Whether the outbox survives the loss of this machine.
     outlives_the_disk: bool,
-    couriers: Mutex<BTreeMap<NodeId, Arc<Courier>>>,
+    replicators: Mutex<BTreeMap<NodeId, Arc<Replicator>>>,
 }
 
 impl Intake {
     pub fn new(delivery: Arc<Delivery>, outlives_the_disk: bool) -> Self {
-        Intake { delivery, proposals: Proposals::default(), outlives_the_disk, couriers: Mutex::default() }
+        Intake { delivery, proposals: Proposals::default(), outlives_the_disk, replicators: Mutex::default() }
     }
 
     /// Resolves when the payload and its key are durable here, and on as many other nodes as `acks` asks for.
@@ -46,11 +46,14 @@ impl Intake {
         let proposal = self.proposals.open(ledger, || ledgers.position(ledger));
         let label = proposal.label(*node);
         let parcel = Parcel { payload: payload.clone(), key, label, acks: Acks::One };
-        let couriers = self.couriers(&others);
+        let replicators = self.replicators(&others);
         // With `acks=1` too, one other node gets it at once.
         let urgencies = repeat_n(Urgency::Awaited, needed.max(2) - 1).chain(repeat(Urgency::Spare));
-        let mut copies: FuturesUnordered<_> =
-            couriers.iter().zip(urgencies).map(|(courier, urgency)| courier.carry(parcel.clone(), urgency)).collect();
+        let mut copies: FuturesUnordered<_> = replicators
+            .iter()
+            .zip(urgencies)
+            .map(|(replicator, urgency)| replicator.carry(parcel.clone(), urgency))
+            .collect();
         let (mut here, mut is_here, mut missing) =
             (pin!(storage.keep_proposed(payload, None, key, label)), false, needed - 1);
         while !is_here || missing > 0 {
@@ -98,13 +101,13 @@ impl Intake {
     }
 
     /// The queues to these nodes, the quickest first. Those to all others end.
-    fn couriers(&self, nodes: &[NodeId]) -> Vec<Arc<Courier>> {
-        let mut couriers = self.couriers.lock();
-        couriers.retain(|node, _| nodes.contains(node));
-        let start = |node| Arc::new(Courier::start(self.delivery.puller.clone(), node, || Route::Copies));
+    fn replicators(&self, nodes: &[NodeId]) -> Vec<Arc<Replicator>> {
+        let mut replicators = self.replicators.lock();
+        replicators.retain(|node, _| nodes.contains(node));
+        let start = |node| Arc::new(Replicator::start(self.delivery.puller.clone(), node, || Route::Copies));
         let mut chosen: Vec<_> =
-            nodes.iter().map(|node| couriers.entry(*node).or_insert_with(|| start(*node)).clone()).collect();
-        chosen.sort_by_cached_key(|courier| courier.latency());
+            nodes.iter().map(|node| replicators.entry(*node).or_insert_with(|| start(*node)).clone()).collect();
+        chosen.sort_by_cached_key(|replicator| replicator.latency());
         chosen
     }
 }

@@ -8,7 +8,7 @@
 //! - **Nothing unverified.** Only what has matched its commitment goes into a store or a backup. Bytes that are read back are verified again: by their
 //!   commitment, or on our own disk by a checksum. A damaged payload causes an error, a log line and a metric, is never
 //!   served, and does not affect its neighbours.
-//! - **Trust only our own node.** Bytes are served only against a `Grant` from this connector's own node, whatever the
+//! - **Trust only our own node.** Bytes are served only against a `ReadPermit` from this connector's own node, whatever the
 //!   receiver's node says. Permission is checked for each batch, and again before each write to the socket.
 //! - **The salt comes last**, after the last byte of its batch, so knowing the salt proves that the batch was served.
 //! - **Bounded.** Every limit on connections, requests, queues and payloads in memory is in [`options`].
@@ -27,13 +27,13 @@
 //! | `sealing` | encrypted batches and their keys |
 //! | `in_place` | batches that are rebuilt from their originals |
 //! | `wire` | the protocol between connectors |
-//! | `shelf` | verified reads of a store, and the payloads that are in memory |
+//! | `verified_store` | verified reads of a store, and the payloads that are in memory |
 //! | [`outbox`], [`inbox`] | sent and received payloads |
 //! | [`evidence`] | reporting deliveries and refusals to the ledger |
 //! | `tally` | how much of each partner's is stored, and whether more fits |
 //! | `storage` | outbox, inbox and keys as one |
 //! | [`pull`] | fetching payloads from other connectors, with retries, resumption and limits; open pulls |
-//! | `deliver` | from a grant to bytes, on demand or in advance |
+//! | `deliver` | from a permit to bytes, on demand or in advance |
 //! | [`backup`] | payloads and keys for a backup, encryption to the root, and where a backup is kept |
 //! | `intake` | storing our clients' batches, here and on our other nodes |
 //! | `serve` | the HTTPS server: on its own port, on the node's, and on connections that it dials back |
@@ -80,10 +80,10 @@ pub mod request;
 mod sealing;
 mod separate;
 mod serve;
-mod shelf;
 mod storage;
 pub mod store;
 mod tally;
+mod verified_store;
 mod wire;
 
 pub use connector::{Connector, Replacement, Stores};

@@ -3,7 +3,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `payload` | unverified and verified batch bytes |
-//! | `consignment` | a batch as its ledger describes it |
+//! | `batch_ref` | a batch as its ledger describes it |
 //! | `acks` | how a producer's batch is to be kept |
 //! | `originals` | where the bytes of a batch in place are |
 //! | `label` | what is stored with a payload |
@@ -13,7 +13,7 @@
 //! | `groups` | lists of batches, cut to size |
 
 mod acks;
-mod consignment;
+mod batch_ref;
 mod errors;
 mod groups;
 mod label;
@@ -24,8 +24,8 @@ mod permissions;
 mod writes;
 
 pub use acks::{Acks, Keeping};
-pub(crate) use consignment::Consignment;
-pub use consignment::Removal;
+pub(crate) use batch_ref::BatchRef;
+pub use batch_ref::Removal;
 pub use errors::{DeliverError, KeepError, OutboxError, PullError, StoreError};
 pub(crate) use groups::{cut, gather, read_groups};
 pub use label::{Label, Labelled, Origin};

@@ -5,13 +5,13 @@ pub use crate::model::OutboxError;
 use crate::model::{KeepError, Payload, Verified};
 use crate::proposals::Proposal;
 use crate::sealing::cipher::{self, DataKey};
-use crate::shelf::Shelf;
 use crate::store::{Label, Store, StoreError};
+use crate::verified_store::VerifiedStore;
 use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::Arc;
-use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::Findings;
+use waybill_ledger::state_machine::ReadPermit;
 use waybill_types::{Commitment, NodeId, Salt};
 
 /// Proof that a batch is durable in the outbox. The metadata of a `Send` is built from it, and only a connector
@@ -52,7 +52,7 @@ impl Stored {
 /// Stores the payloads that this organisation sent.
 #[derive(Debug)]
 pub struct Outbox {
-    pub(crate) shelf: Shelf,
+    pub(crate) verified_store: VerifiedStore,
     node: NodeId,
     batch_bytes_limit: usize,
     random: SystemRandom,
@@ -61,14 +61,14 @@ pub struct Outbox {
 impl Outbox {
     /// The outbox of `node` on a store.
     pub fn new(node: NodeId, store: Arc<dyn Store>, cache_bytes_limit: usize, batch_bytes_limit: usize) -> Self {
-        let shelf = Shelf::new("outbox", store, cache_bytes_limit);
+        let verified_store = VerifiedStore::new("outbox", store, cache_bytes_limit);
         let batch_bytes_limit = batch_bytes_limit.min(u32::MAX as usize);
-        Outbox { shelf, node, batch_bytes_limit, random: SystemRandom::new() }
+        Outbox { verified_store, node, batch_bytes_limit, random: SystemRandom::new() }
     }
 
     /// Reports damaged payloads as findings.
     pub(crate) fn reporting_to(mut self, findings: Findings) -> Self {
-        self.shelf.findings = Some((findings, self.node));
+        self.verified_store.findings = Some((findings, self.node));
         self
     }
 
@@ -94,7 +94,7 @@ impl Outbox {
     /// Durably stores a batch. Concurrent calls share their syncs, and its parts are not copied.
     pub(crate) async fn keep(&self, batch: Verified, label: Option<Label>) -> Result<(), KeepError> {
         self.within_limit(batch.size_bytes())?;
-        Ok(self.shelf.keep(batch, label).await?)
+        Ok(self.verified_store.keep(batch, label).await?)
     }
 
     fn within_limit(&self, size_bytes: usize) -> Result<u32, KeepError> {
@@ -104,15 +104,15 @@ impl Outbox {
         Ok(size_bytes as u32)
     }
 
-    /// Reads a granted batch, verified against the ledger's commitment.
-    pub async fn read(&self, grant: &Grant) -> Result<Verified, OutboxError> {
-        let commitment = grant.entry().send.commitment;
+    /// Reads a permitted batch, verified against the ledger's commitment.
+    pub async fn read(&self, permit: &ReadPermit) -> Result<Verified, OutboxError> {
+        let commitment = permit.entry().send.commitment;
         self.read_committed(vec![commitment]).await.pop().unwrap_or(Err(OutboxError::Missing { commitment }))
     }
 
     /// Several batches at once, in the order asked for. They must fit into memory together.
     pub(crate) async fn read_committed(&self, commitments: Vec<Commitment>) -> Vec<Result<Verified, OutboxError>> {
-        let payloads = self.shelf.read(commitments.clone()).await;
+        let payloads = self.verified_store.read(commitments.clone()).await;
         commitments.into_iter().zip(payloads).map(|(commitment, payload)| found(commitment, payload)).collect()
     }
 }
@@ -158,7 +158,7 @@ mod tests {
         for stored in [first, second] {
             let read = read(&outbox, stored.commitment()).await.unwrap();
             assert_eq!(read.to_bytes(), "headbatch");
-            let salt = outbox.shelf.salts(&[stored.commitment()]).await.unwrap().unwrap()[0];
+            let salt = outbox.verified_store.salts(&[stored.commitment()]).await.unwrap().unwrap()[0];
             assert_eq!(Commitment::new(&[b"headbatch"], &salt), stored.commitment());
         }
     }
@@ -219,7 +219,9 @@ mod tests {
         let outbox = Outbox::new(NodeId(1), Arc::new(Lying(MemoryStore::default(), true)), 0, 1000);
         let store = async |batch| keep(&outbox, parts(&[batch])).await.unwrap().commitment();
         let (whole, spoilt, other) = (store("whole").await, store("spoil me").await, store("spoil it").await);
-        let examine = |key| outbox.shelf.examine(vec![crate::shelf::Expected { key, commitment: key, size_bytes: 8 }]);
+        let examine = |key| {
+            outbox.verified_store.examine(vec![crate::verified_store::Expected { key, commitment: key, size_bytes: 8 }])
+        };
         assert_eq!(examine(whole).await, []);
         assert!(read(&outbox, whole).await.unwrap().is_intact().await);
         assert!(!read(&outbox, spoilt).await.unwrap().is_intact().await);

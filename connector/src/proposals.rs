@@ -1,8 +1,8 @@
 //! The batches that this node has stored and may still put on a ledger.
 //!
 //! That no entry names a payload does not show that none ever will: its `Send` may be waiting in a queue, here or at a replica, even
-//! one from before a restart. But a node's transactions execute in the order in which it submitted them, and a later one shuts out
-//! all earlier ones that have not. So once any later transaction of ours has executed, a proposal's fate is on the ledger.
+//! one from before a restart. But a node's ledger entries execute in the order in which it submitted them, and a later one shuts out
+//! all earlier ones that have not. So once any later entry of ours has executed, a proposal's fate is on the ledger.
 
 use crate::model::{Label, Origin};
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ struct OfLedger {
     open: BTreeMap<Height, usize>,
     /// Counts the proposals that were dropped without an outcome. All of earlier processes count as the first.
     abandoned: u64,
-    /// How many of those a later transaction has shut out.
+    /// How many of those a later ledger entry has shut out.
     shut_out: u64,
     has_unused: bool,
 }
@@ -47,7 +47,7 @@ struct Parked {
     sweep_at: usize,
 }
 
-/// The right to submit one transaction. Nothing may be submitted in its name after it is dropped.
+/// The right to submit one ledger entry. Nothing may be submitted in its name after it is dropped.
 #[derive(Debug)]
 pub struct Proposal {
     ledgers: Arc<Mutex<HashMap<LedgerId, OfLedger>>>,
@@ -115,7 +115,7 @@ impl Parked {
 }
 
 impl Proposal {
-    /// Ends it: its transaction has executed, with whatever outcome. `is_used` says whether that has put its payload on the ledger.
+    /// Ends it: its entry has executed, with whatever outcome. `is_used` says whether that has put its payload on the ledger.
     pub fn executed(mut self, is_used: bool) {
         self.is_used = Some(is_used);
     }
@@ -149,7 +149,7 @@ mod tests {
     const LEDGER: LedgerId = LedgerId::SYSTEM;
 
     #[test]
-    fn nothing_is_decided_until_a_later_transaction_has_executed() {
+    fn nothing_is_decided_until_a_later_entry_has_executed() {
         let proposals = Proposals::default();
         let (open, decided) = (|after| proposals.open(LEDGER, || (after, 0)), || proposals.decided_below(LEDGER, || 9));
         assert_eq!(decided(), None, "an earlier process may have submitted something");

@@ -3,7 +3,7 @@
 //! A pull asks one connector for some batches of one ledger. Bytes are hashed as they arrive. A transfer that breaks
 //! off inside a batch resumes with a ranged `GET`. Payloads count against the in-flight limits until they are stored.
 
-use crate::model::{Consignment, Incoming, NetworkContext, Payload, Refusal, Verified, cut};
+use crate::model::{BatchRef, Incoming, NetworkContext, Payload, Refusal, Verified, cut};
 use crate::options::PullOptions;
 use crate::request::{HeaderEncoding, PULL_HEADER, Runs, SignedPullRequest};
 use crate::wire::{ERROR_HEADER, ErrorCode, REVISIONS_HEADER, Route, SALT_BYTES, etag};
@@ -20,7 +20,6 @@ use waybill_ledger::identity::complaint;
 use waybill_types::NodeId;
 
 pub(crate) mod allowance;
-pub(crate) mod courier;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub(crate) mod handover;
@@ -29,6 +28,7 @@ pub(crate) mod open;
 mod pieces;
 mod pool;
 pub(crate) mod reach;
+pub(crate) mod replicator;
 pub(crate) mod unpack;
 
 pub use crate::model::PullError;
@@ -126,7 +126,7 @@ impl Puller {
     /// as it is verified or has failed permanently.
     pub async fn pull(
         &self,
-        wanted: &[Consignment],
+        wanted: &[BatchRef],
         deadline: Instant,
         mut hand_over: impl FnMut(usize, Result<Pulled, PullError>),
     ) {
@@ -154,7 +154,7 @@ impl Puller {
     async fn pull_all(
         &self,
         pool: &PeerPool,
-        wanted: &[Consignment],
+        wanted: &[BatchRef],
         deadline: Instant,
         progress: &mut Progress,
         hand_over: &mut impl FnMut(usize, Result<Pulled, PullError>),
@@ -211,7 +211,7 @@ impl Puller {
     async fn attempt(
         &self,
         pool: &PeerPool,
-        wanted: &[Consignment],
+        wanted: &[BatchRef],
         progress: &mut Progress,
         mut hand_over: impl FnMut(usize, Result<Verified, PullError>),
     ) -> Result<(), Setback> {
@@ -262,7 +262,7 @@ impl Puller {
         &self,
         node: NodeId,
         response: &mut Response<hyper::body::Incoming>,
-        wanted: &[Consignment],
+        wanted: &[BatchRef],
         done: &mut usize,
         unpacker: &mut Unpacker<'_>,
         hand_over: &mut impl FnMut(usize, Result<Verified, PullError>),
@@ -295,7 +295,7 @@ impl Puller {
     }
 
     /// Raises an alert if a node has sent wrong bytes.
-    fn verify(&self, node: NodeId, expected: &Consignment, payload: Payload) -> Result<Verified, PullError> {
+    fn verify(&self, node: NodeId, expected: &BatchRef, payload: Payload) -> Result<Verified, PullError> {
         expected.verify(payload).map_err(|mismatch| {
             counter!("waybill_connector_wrong_payloads_total", "node" => node.to_string()).increment(1);
             tracing::error!(%node, ledger = %expected.ledger, offset = expected.first, %mismatch, "a connector sent wrong bytes");
@@ -341,12 +341,7 @@ impl Puller {
         Ok((connection, response))
     }
 
-    fn get_one(
-        &self,
-        node: NodeId,
-        batch: &Consignment,
-        partial: &Option<Incoming>,
-    ) -> Result<Request<Pieces>, Setback> {
+    fn get_one(&self, node: NodeId, batch: &BatchRef, partial: &Option<Incoming>) -> Result<Request<Pieces>, Setback> {
         let route = Route::Batch(batch.ledger, batch.first);
         let mut request = self.request(node, Method::GET, route, std::slice::from_ref(batch))?;
         if let Some(partial) = partial {
@@ -358,7 +353,7 @@ impl Puller {
         request.body(Pieces::default()).map_err(|error| own_fault(node, error))
     }
 
-    fn get_many(&self, node: NodeId, batches: &[Consignment]) -> Result<Request<Pieces>, Setback> {
+    fn get_many(&self, node: NodeId, batches: &[BatchRef]) -> Result<Request<Pieces>, Setback> {
         let ledger = batches.first().map(|batch| batch.ledger).unwrap_or(waybill_types::LedgerId::SYSTEM);
         let mut offsets = BytesMut::with_capacity(8 * batches.len());
         batches.iter().for_each(|batch| offsets.put_i64(batch.first));
@@ -372,7 +367,7 @@ impl Puller {
         node: NodeId,
         method: Method,
         route: Route,
-        batches: &[Consignment],
+        batches: &[BatchRef],
     ) -> Result<hyper::http::request::Builder, Setback> {
         let range = batches.first().zip(batches.last());
         let signed = range.and_then(|(first, last)| {
@@ -430,7 +425,7 @@ fn setback_of<B>(node: NodeId, response: &Response<B>) -> Option<Setback> {
 }
 
 /// The payload size that the response announces, if it matches one of the batch's payloads.
-fn announced_size<B>(response: &Response<B>, wanted: &Consignment) -> u32 {
+fn announced_size<B>(response: &Response<B>, wanted: &BatchRef) -> u32 {
     let length = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u32>().ok());
     let size_bytes = length.and_then(|length| length.checked_sub(SALT_BYTES as u32));
     size_bytes.filter(|size_bytes| wanted.can_have(*size_bytes)).unwrap_or(wanted.size_bytes)

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! keep:      salted and hashed here -> handed over with other queued batches -> durable there -> `Stored`
-//! order:     `Send` transactions -> submitted by the connector's node, because it holds the payloads
+//! order:     `Send` entries -> submitted by the connector's node, because it holds the payloads
 //! payloads:  local cache -> pulled from the connector, which has them or gets them from their senders
 //! ```
 //!
@@ -12,13 +12,13 @@ use crate::deliver::Delivery;
 use crate::evidence::Evidence;
 use crate::inbox::Inbox;
 use crate::model::{
-    Consignment, DeliverError, KeepError, Keeping, Label, NetworkContext, NodeLedgers, Origin, PullError, Verified,
+    BatchRef, DeliverError, KeepError, Keeping, Label, NetworkContext, NodeLedgers, Origin, PullError, Verified,
 };
 use crate::options::Options;
 use crate::outbox::{Outbox, Stored};
-use crate::pull::courier::{Courier, Urgency};
 use crate::pull::handover::NotOrdered;
 use crate::pull::reach::AskToDialBack;
+use crate::pull::replicator::{Replicator, Urgency};
 use crate::sealing::Keyring;
 use crate::storage::Storage;
 use crate::store::StoreError;
@@ -29,9 +29,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until};
-use waybill_ledger::contract::Grant;
+use waybill_ledger::state_machine::ReadPermit;
 use waybill_tasks::{Backoff, BoxFuture};
-use waybill_types::transaction::Send;
+use waybill_types::entry::SendEntry;
 use waybill_types::{LedgerId, NodeId, Outcome};
 
 /// Concurrent pulls from the connector. One that waits for a partner must not hold up the others.
@@ -70,7 +70,7 @@ impl Ordering {
 pub struct SeparateConnector {
     connector: NodeId,
     delivery: Arc<Delivery>,
-    courier: Courier,
+    replicator: Replicator,
     orders: Arc<Semaphore>,
     wait_limit: Duration,
 }
@@ -95,11 +95,11 @@ impl SeparateConnector {
         let storage = Storage::new(context.identity.org.clone(), (outbox, inbox, keyring), Arc::new(Nowhere), None);
         let delivery = Delivery::new(context, storage, evidence, Arc::new(Nowhere), &options);
         let route = move || if ledgers.lacks_labels(connector) { Route::Outbox } else { Route::Parcels };
-        let courier = Courier::start(delivery.puller.clone(), connector, route);
+        let replicator = Replicator::start(delivery.puller.clone(), connector, route);
         Arc::new(SeparateConnector {
             connector,
             delivery,
-            courier,
+            replicator,
             orders: Arc::new(Semaphore::new(ORDERS_AT_ONCE)),
             wait_limit: options.pull.handover_deadline,
         })
@@ -117,7 +117,7 @@ impl SeparateConnector {
             };
             let (payload, key, stored) = storage.outbox.commit(parts, is_sealed).await?;
             let label = Label { ledger, origin: Origin::Proposed { node: self.connector, after: 0, from: 0 } };
-            self.courier.carry(Parcel { payload: payload.clone(), key, label, acks }, Urgency::Awaited).await?;
+            self.replicator.carry(Parcel { payload: payload.clone(), key, label, acks }, Urgency::Awaited).await?;
             // Cache it for consumers at the end of the log.
             storage.inbox.keep(&storage.org, &payload, None).await?;
             Ok(stored)
@@ -136,7 +136,7 @@ impl SeparateConnector {
 
     /// Asks the connector's node to put stored batches on their ledger, in order. Resolves once they are submitted or
     /// have failed to be, so consecutive calls keep their order. Outcomes arrive later.
-    pub fn order(&self, ledger: LedgerId, sends: Vec<Send>) -> BoxFuture<'_, Vec<Ordering>> {
+    pub fn order(&self, ledger: LedgerId, sends: Vec<SendEntry>) -> BoxFuture<'_, Vec<Ordering>> {
         Box::pin(async move {
             let (mut tell, told): (Vec<_>, Vec<_>) =
                 sends.iter().map(|_| oneshot::channel()).map(|(tell, told)| (Some(tell), Ordering(told))).unzip();
@@ -144,7 +144,7 @@ impl SeparateConnector {
             let mut left: Vec<(usize, OrderError)> = (0..sends.len()).map(|at| (at, OrderError::Unsubmitted)).collect();
             let (deadline, mut backoff) = (Instant::now() + self.wait_limit, Backoff::new(RETRY_FIRST, RETRY_MAX));
             while !left.is_empty() {
-                let asked: Vec<Send> = left.iter().map(|(at, _)| sends[*at].clone()).collect();
+                let asked: Vec<SendEntry> = left.iter().map(|(at, _)| sends[*at].clone()).collect();
                 // The permit covers only submission, so that a slow partition does not hold up others.
                 let turn = self.orders.acquire().await;
                 let submitted = self.delivery.puller.order(self.connector, ledger, &asked).await;
@@ -169,7 +169,7 @@ impl SeparateConnector {
                     }
                     Err(NotOrdered::Unanswered(error)) => {
                         tracing::debug!(%ledger, %error, "batches may have been ordered");
-                        // Retry only idempotent batches, which the contract deduplicates. Others could be appended twice.
+                        // Retry only idempotent batches, which the state machine deduplicates. Others could be appended twice.
                         left.retain(|(at, _)| sends[*at].producer.is_some());
                         left.iter_mut().for_each(|(_, known)| *known = OrderError::FateUnknown);
                     }
@@ -187,23 +187,23 @@ impl SeparateConnector {
         })
     }
 
-    /// Gets granted batches in the order asked for, verified against our own ledger.
+    /// Gets permitted batches in the order asked for, verified against our own ledger.
     pub fn payloads<'a>(
         &'a self,
-        grants: &'a [Grant],
+        permits: &'a [ReadPermit],
         deadline: Instant,
     ) -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>> {
         Box::pin(async move {
             // Always ask our connector: it has the payload or pulls it, and it issues the receipt.
-            let from_connector = |grant: &Grant| Consignment {
+            let from_connector = |permit: &ReadPermit| BatchRef {
                 connector: self.connector,
                 // Keys are not fetched ahead here, and need no receipt.
                 sealing: None,
                 in_place: false,
-                ..Consignment::from(grant)
+                ..BatchRef::from(permit)
             };
-            let payloads = self.delivery.current_payloads(grants.iter().map(from_connector).collect(), deadline).await;
-            self.delivery.unseal(grants, payloads, from_connector, deadline).await
+            let payloads = self.delivery.current_payloads(permits.iter().map(from_connector).collect(), deadline).await;
+            self.delivery.unseal(permits, payloads, from_connector, deadline).await
         })
     }
 

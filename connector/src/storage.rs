@@ -5,9 +5,7 @@
 
 use crate::in_place::{Rebuilder, Recipe};
 use crate::inbox::{self, Inbox};
-use crate::model::{
-    Consignment, Fate, KeepError, Label, Labelled, NodeLedgers, Origin, Removal, Verified, Write, Writes,
-};
+use crate::model::{BatchRef, Fate, KeepError, Label, Labelled, NodeLedgers, Origin, Removal, Verified, Write, Writes};
 use crate::outbox::Outbox;
 use crate::sealing::cipher::DataKey;
 use crate::sealing::{Keyring, Slot};
@@ -69,7 +67,7 @@ impl Storage {
     ) -> Self {
         let keyring = Arc::new(keyring);
         let rebuilder = Rebuilder { org: org.clone(), keyring: keyring.clone(), originals: OnceLock::new() };
-        outbox.shelf.rebuilder = Some(Arc::new(rebuilder));
+        outbox.verified_store.rebuilder = Some(Arc::new(rebuilder));
         Storage {
             org,
             outbox,
@@ -100,7 +98,7 @@ impl Storage {
         }
         let keeping = async {
             match recipe {
-                Some(recipe) => Ok(self.outbox.shelf.keep_recipe(recipe.stored(key)?, payload, label).await?),
+                Some(recipe) => Ok(self.outbox.verified_store.keep_recipe(recipe.stored(key)?, payload, label).await?),
                 None => self.outbox.keep(payload, Some(label)).await,
             }
         };
@@ -115,20 +113,20 @@ impl Storage {
                 Err(error)
             }
             (Ok(()), Err(error)) => {
-                let _ = self.outbox.shelf.remove(vec![commitment], Disposal::Remove).await;
+                let _ = self.outbox.verified_store.remove(vec![commitment], Disposal::Remove).await;
                 Err(error.into())
             }
         }
     }
 
     /// Stores a payload of a batch, unless the ledger no longer wants it: ours in the outbox, a partner's in the inbox.
-    pub async fn keep_ordered(&self, batch: &Consignment, payload: &Verified) -> Result<Fate, StoreError> {
+    pub async fn keep_ordered(&self, batch: &BatchRef, payload: &Verified) -> Result<Fate, StoreError> {
         let (_write, fate) = self.begin_write(batch, payload.commitment());
         match fate {
             // Its original is its only copy in the organisation.
             Fate::Kept if batch.sender == self.org && batch.in_place => {}
             Fate::Kept if batch.sender == self.org => {
-                self.outbox.shelf.keep(payload.clone(), Some(batch.label())).await?
+                self.outbox.verified_store.keep(payload.clone(), Some(batch.label())).await?
             }
             Fate::Kept => self.inbox.keep(&batch.sender, payload, Some(batch.label())).await?,
             Fate::Deleted | Fate::Rewritten | Fate::Erased | Fate::Declined => {}
@@ -137,7 +135,7 @@ impl Storage {
     }
 
     /// Stores the key of one of a batch's payloads, unless the ledger no longer wants that.
-    pub async fn keep_key(&self, batch: &Consignment, payload: Commitment, key: DataKey) -> Result<(), StoreError> {
+    pub async fn keep_key(&self, batch: &BatchRef, payload: Commitment, key: DataKey) -> Result<(), StoreError> {
         let (_write, fate) = self.begin_write(batch, payload);
         // An earlier copy is served, and so needs its key, until its replacement is checked.
         if fate == Fate::Kept || fate == Fate::Rewritten && self.has(&batch.sender, payload).await? {
@@ -147,7 +145,7 @@ impl Storage {
     }
 
     /// Begins a write that concerns one of a batch's payloads, and says what the ledger wants of that.
-    pub fn begin_write(&self, batch: &Consignment, payload: Commitment) -> (Write, Fate) {
+    pub fn begin_write(&self, batch: &BatchRef, payload: Commitment) -> (Write, Fate) {
         let write = self.writes.begin();
         match self.ledgers.fate(batch.copy(payload)) {
             // Other readers may still need what we have sent.
@@ -183,11 +181,11 @@ impl Storage {
 
     /// Outbox, inbox and keys.
     pub fn stores(&self) -> [&dyn Store; 3] {
-        [self.outbox.shelf.store(), self.inbox.shelf.store(), self.keyring.store()]
+        [self.outbox.verified_store.store(), self.inbox.verified_store.store(), self.keyring.store()]
     }
 
     /// Counts a pulled payload against its sender's budget. If there is no room, it stays in memory for a while, and this is false.
-    pub fn admit(&self, batch: &Consignment, payload: &Verified) -> bool {
+    pub fn admit(&self, batch: &BatchRef, payload: &Verified) -> bool {
         let is_admitted = self.tally_of(batch).is_none_or(|it| it.admit(&batch.sender, batch.ledger, batch.size_bytes));
         if !is_admitted {
             self.inbox.unstored.keep(inbox::key(&batch.sender, payload.commitment()), payload.clone());
@@ -196,25 +194,25 @@ impl Storage {
     }
 
     /// An admitted payload was not stored after all.
-    pub fn refund(&self, batch: &Consignment) {
+    pub fn refund(&self, batch: &BatchRef) {
         self.tally_of(batch).inspect(|tally| tally.refund(&batch.sender, batch.ledger, batch.size_bytes));
     }
 
     /// A payload that was not admitted, while there is still no room. Afterwards it is pulled again, and so stored.
-    pub fn unstored(&self, batch: &Consignment) -> Option<Verified> {
+    pub fn unstored(&self, batch: &BatchRef) -> Option<Verified> {
         let tally = self.tally_of(batch).filter(|tally| tally.room(&batch.sender) == 0)?;
         let payload = self.inbox.unstored.read(&inbox::key(&batch.sender, batch.commitment));
         payload.inspect(|_| tally.note_unstored(&batch.sender))
     }
 
-    fn tally_of(&self, batch: &Consignment) -> Option<&Tally> {
+    fn tally_of(&self, batch: &BatchRef) -> Option<&Tally> {
         self.tally.as_deref().filter(|_| batch.sender != self.org)
     }
 
     /// Whether the inbox has each of these payloads.
     pub async fn in_inbox(&self, payloads: &[Removal]) -> Result<Vec<bool>, StoreError> {
         let [_, keys, _] = self.keys(payloads);
-        let found = self.inbox.shelf.store().find(keys.iter().map(|(key, _)| *key).collect()).await?;
+        let found = self.inbox.verified_store.store().find(keys.iter().map(|(key, _)| *key).collect()).await?;
         let mut are_there = vec![false; payloads.len()];
         keys.iter().zip(found).for_each(|((_, place), found)| are_there[*place] |= found != Presence::Absent);
         Ok(are_there)
@@ -231,7 +229,7 @@ impl Storage {
     }
 
     /// What the stores have of each batch. Reads no payload.
-    pub async fn holdings(&self, batches: &[Consignment]) -> Result<Vec<Holding>, StoreError> {
+    pub async fn holdings(&self, batches: &[BatchRef]) -> Result<Vec<Holding>, StoreError> {
         // For each store: the keys to look for, each with its batch and version.
         let mut wanted: [Vec<(Commitment, usize, usize)>; 3] = Default::default();
         for (place, batch) in batches.iter().enumerate() {
@@ -245,7 +243,7 @@ impl Storage {
                 keys.extend(batch.sealing.map(|_| (Slot::new(&batch.sender, payload).key(), place, version)));
             }
         }
-        let empty = |batch: &Consignment| Holding { has_key: batch.sealing.is_none(), ..Holding::default() };
+        let empty = |batch: &BatchRef| Holding { has_key: batch.sealing.is_none(), ..Holding::default() };
         let mut holdings: Vec<_> = batches.iter().map(empty).collect();
         let mut formers = BTreeSet::new();
         for ((store, wanted), has_keys) in self.stores().into_iter().zip(wanted).zip([false, false, true]) {
@@ -291,8 +289,8 @@ impl Storage {
         self.inbox.unstored.forget(&received);
         // All are tried, so that one failing store does not keep the others' bytes.
         let (sent, received, slots) = tokio::join!(
-            self.outbox.shelf.remove(sent, disposal),
-            self.inbox.shelf.remove(received, disposal),
+            self.outbox.verified_store.remove(sent, disposal),
+            self.inbox.verified_store.remove(received, disposal),
             self.keyring.remove(slots.into_iter().map(Slot::from_key).collect(), disposal),
         );
         let removed = slots.and(Ok(sent? + received?))?;

@@ -10,7 +10,7 @@
 //! | `POST /v2/copies`, with the same | the same, once it is durable |
 //! | `POST /v1/outbox/keys` with commitments and their data keys | nothing, once all of them are durable |
 //! | `POST /v1/outbox` with, for each batch, `commitment[32]`, `length u32`, `batch`, `salt[32]` | nothing, once all of them are durable |
-//! | `POST /v1/ledgers/{topic-hex}/{partition}/sends` with transactions about such batches, encoded as on the ledger | the outcome of each, once they are ordered |
+//! | `POST /v1/ledgers/{topic-hex}/{partition}/sends` with entries about such batches, encoded as on the ledger | the outcome of each, once they are ordered |
 //!
 //! The first two carry the header [`PULL_HEADER`](crate::request::PULL_HEADER). Offsets are those of batches' first
 //! records. A multi-get that cannot continue ends after a whole batch, and a new request from there gets the reason as
@@ -38,7 +38,7 @@ pub(crate) const ERROR_HEADER: &str = "waybill-error";
 /// all are 0. A caller that is behind could not verify a newer payload, and would report it as wrong.
 pub(crate) const REVISIONS_HEADER: &str = "waybill-revisions";
 
-/// The header that says how many transactions were submitted. It is sent at once, and the outcomes follow in the body.
+/// The header that says how many ledger entries were submitted. It is sent at once, and the outcomes follow in the body.
 pub(crate) const SUBMITTED_HEADER: &str = "waybill-submitted";
 
 /// `offset i64 | length u32` in front of each batch of a multi-get.

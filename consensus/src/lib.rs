@@ -14,7 +14,7 @@
 //!
 //! # Data flow
 //! ```text
-//! submit(transactions) -> replica task: envelope (one signature) -> core -> Persist -> journal (group commit)
+//! submit(entries) -> replica task: envelope (one signature) -> core -> Persist -> journal (group commit)
 //!        peers -> link -> replica inbox -> core -> Send -> peers (coalesced per peer, mutual TLS)
 //!                                          core -> Execute -> ledger::Partition::apply -> waiters, readers
 //!                                          core -> Stable  -> anchor -> Raft -> global ledger on every node
@@ -45,7 +45,7 @@
 //! | [`clock`] | the node's time |
 //!
 //! # Deliberately absent
-//! Kafka's protocol (in the gateway), payloads (in the connector) and permissions (in the ledger's contracts).
+//! Kafka's protocol (in the gateway), payloads (in the connector) and permissions (in the ledger's state machines).
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 

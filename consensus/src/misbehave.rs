@@ -113,7 +113,7 @@ pub(crate) fn ignores(config: &pbft::Config, view: View, message: &Bytes) -> boo
     config.primary(view) == config.me && SECOND_BODIES.lock().contains(&digest)
 }
 
-/// Submits a ledger's next blocks to the global ledger with their transactions removed, under the real blocks'
+/// Submits a ledger's next blocks to the global ledger with their entries removed, under the real blocks'
 /// signatures.
 pub(crate) async fn offer_forged(global: &Group, next: impl FnOnce() -> Option<Command>) {
     if !FORGE.load(Ordering::Relaxed) {

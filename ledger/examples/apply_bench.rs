@@ -6,11 +6,11 @@
 use bytes::Bytes;
 use std::time::{Duration, Instant};
 use waybill_ledger::archive::Archive;
-use waybill_ledger::contract::SystemState;
 use waybill_ledger::partition::{Partition, Reader};
+use waybill_ledger::state_machine::SystemState;
+use waybill_types::entry::{Config, CreateTopic, Producer, SendEntry, SystemChange};
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::merkle::{self, Frontier};
-use waybill_types::transaction::{Config, CreateTopic, Producer, Send, SystemChange};
 use waybill_types::*;
 
 const LEDGER: LedgerId = LedgerId::new(TopicId([7; 16]), 0);
@@ -39,13 +39,13 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Bodies of 100 transactions each, in envelopes of 1 and of 100; and one transaction per body.
+/// Bodies of 100 entries each, in envelopes of 1 and of 100; and one entry per body.
 fn apply() -> Result<(), Failure> {
-    for (envelopes, transactions) in [(1, 1), (100, 1), (1, 100), (10, 100)] {
+    for (envelopes, entries) in [(1, 1), (100, 1), (1, 100), (10, 100)] {
         for idempotent in [false, true] {
             let mut load = Load::new(idempotent, 100);
-            let bodies: Vec<Bytes> = (0..BLOCKS).map(|_| load.body(envelopes, transactions, false)).collect();
-            let count = envelopes * transactions;
+            let bodies: Vec<Bytes> = (0..BLOCKS).map(|_| load.body(envelopes, entries, false)).collect();
+            let count = envelopes * entries;
             let mut took = Vec::new();
             for _ in 0..RUNS {
                 let (mut partition, _) = started()?;
@@ -54,7 +54,7 @@ fn apply() -> Result<(), Failure> {
             let hashing = (0..RUNS).flat_map(|_| hashing(&bodies)).collect();
             let kind = if idempotent { "idempotent" } else { "plain" };
             println!(
-                "  {envelopes:>3} envelopes of {transactions:>3}, {kind:<10}: {:>5} ns per transaction, {:>5} ns of them SHA-256",
+                "  {envelopes:>3} envelopes of {entries:>3}, {kind:<10}: {:>5} ns per transaction, {:>5} ns of them SHA-256",
                 per(median(took), count),
                 per(median(hashing), count),
             );
@@ -82,7 +82,7 @@ fn checkpoints() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Taking, writing and dropping what 1,000 blocks of 100 transactions have led to.
+/// Taking, writing and dropping what 1,000 blocks of 100 entries have led to.
 fn flush() -> Result<(), Failure> {
     for idempotent in [false, true] {
         let mut best = [Duration::MAX; 3];
@@ -147,14 +147,14 @@ fn first_bodies() -> Result<(), Failure> {
             height: 1,
             time_ms: 1,
             origin: None,
-            transaction: Transaction::Config(config),
+            entry: LedgerEntry::Config(config),
             outcome: Outcome::Recorded,
         }];
         leaves.extend((0..1000).map(|number| Leaf {
             height: 2,
             time_ms: 1,
             origin: Some((header(ClusterId(Digest::ZERO), number, &[]), 0)),
-            transaction: create_topic(number),
+            entry: create_topic(number),
             outcome: Outcome::Recorded,
         }));
         let began = Instant::now();
@@ -169,7 +169,7 @@ fn first_bodies() -> Result<(), Failure> {
     Ok(())
 }
 
-/// The bodies' transactions, numbered on.
+/// The bodies' entries, numbered on.
 struct Load {
     idempotent: bool,
     producers: usize,
@@ -182,10 +182,10 @@ impl Load {
         Load { idempotent, producers, sent: 0, envelopes: 0 }
     }
 
-    fn body(&mut self, envelopes: usize, transactions: usize, checkpoint: bool) -> Bytes {
+    fn body(&mut self, envelopes: usize, entries: usize, checkpoint: bool) -> Bytes {
         let cluster = cluster(LEDGER, &first_body());
         let envelopes = (0..envelopes).map(|_| {
-            let sends: Vec<_> = (0..transactions).map(|_| self.send()).collect();
+            let sends: Vec<_> = (0..entries).map(|_| self.send()).collect();
             self.envelopes += 1;
             envelope(cluster, self.envelopes - 1, sends)
         });
@@ -194,11 +194,11 @@ impl Load {
         Body { proposed_time_ms, checkpoint, config: None, envelopes }.to_bytes()
     }
 
-    fn send(&mut self) -> Transaction {
+    fn send(&mut self) -> LedgerEntry {
         let (producer, round) = (self.sent % self.producers.max(1), self.sent / self.producers.max(1));
         self.sent += 1;
         let producer = Producer { id: producer as i64, epoch: 0, base_sequence: 10 * round as i32, txn_number: None };
-        Transaction::Send(Send {
+        LedgerEntry::Send(SendEntry {
             connector: NodeId(0),
             commitment: Commitment(Digest([self.sent as u8; 32])),
             size_bytes: 1000,
@@ -252,14 +252,14 @@ fn hashing(bodies: &[Bytes]) -> Vec<Duration> {
         let body = Body::from_bytes(body).unwrap_or_default();
         let of = |envelope: Envelope| {
             let header = envelope.header;
-            let leaf = move |transaction| Leaf {
+            let leaf = move |entry| Leaf {
                 height: 1,
                 time_ms: 1,
                 origin: Some((header, 0)),
-                transaction,
+                entry,
                 outcome: Outcome::Appended { base_offset: 1 },
             };
-            envelope.transactions.into_iter().map(move |transaction| leaf(transaction).to_bytes())
+            envelope.entries.into_iter().map(move |entry| leaf(entry).to_bytes())
         };
         body.envelopes.into_iter().flat_map(of).collect::<Vec<Bytes>>()
     };
@@ -274,27 +274,27 @@ fn hashing(bodies: &[Bytes]) -> Vec<Duration> {
     bodies.iter().zip(&leaves).map(timed).collect()
 }
 
-fn envelope(cluster: ClusterId, number: u64, transactions: Vec<Transaction>) -> Envelope {
-    let header = header(cluster, number, &transactions);
+fn envelope(cluster: ClusterId, number: u64, entries: Vec<LedgerEntry>) -> Envelope {
+    let header = header(cluster, number, &entries);
     // Signatures are PBFT's to check.
-    Envelope { header, signature: Signature([0; 64]), transactions }
+    Envelope { header, signature: Signature([0; 64]), entries }
 }
 
-fn header(cluster: ClusterId, number: u64, transactions: &[Transaction]) -> EnvelopeHeader {
-    let leaves: Vec<_> = transactions.iter().map(|transaction| merkle::leaf_hash(&transaction.to_bytes())).collect();
-    let (count, root) = (transactions.len() as u32, merkle::root(&leaves));
+fn header(cluster: ClusterId, number: u64, entries: &[LedgerEntry]) -> EnvelopeHeader {
+    let leaves: Vec<_> = entries.iter().map(|entry| merkle::leaf_hash(&entry.to_bytes())).collect();
+    let (count, root) = (entries.len() as u32, merkle::root(&leaves));
     EnvelopeHeader { cluster, origin: NodeId(0), incarnation: 0, number, count, root }
 }
 
-fn body(cluster: ClusterId, number: u64, transactions: Vec<Transaction>) -> Body {
-    let envelopes = vec![envelope(cluster, number, transactions)];
+fn body(cluster: ClusterId, number: u64, entries: Vec<LedgerEntry>) -> Body {
+    let envelopes = vec![envelope(cluster, number, entries)];
     Body { proposed_time_ms: 1000 + number, checkpoint: false, config: None, envelopes }
 }
 
-fn create_topic(number: u64) -> Transaction {
+fn create_topic(number: u64) -> LedgerEntry {
     let mut id = [0; 16];
     id.copy_from_slice(&merkle::leaf_hash(&number.to_be_bytes()).0[..16]);
-    Transaction::System(SystemChange::CreateTopic(CreateTopic {
+    LedgerEntry::System(SystemChange::CreateTopic(CreateTopic {
         name: format!("topic-{number}"),
         id: TopicId(id),
         partitions: vec![(0..4).map(NodeId).collect(); 10],

@@ -1,7 +1,7 @@
 //! The epochs of one ledger: which replicas order it, and from which height.
 //!
 //! A ledger's first replicas come from the system ledger or the genesis. Each later membership is decided by
-//! transactions on the ledger itself ([`Transaction::Reconfigure`]) and starts after the deciding block, which the
+//! entries on the ledger itself ([`LedgerEntry::Reconfigure`]) and starts after the deciding block, which the
 //! previous epoch certifies. If its replicas are lost, a [takeover](waybill_types::takeover) takes the place of their votes.
 
 use crate::placement::{OWN_FACTOR_MAX, REPLICATION_FACTORS, is_certifiable};
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{
-    Epoch, Height, Leaf, Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Takeover, Transaction,
+    Epoch, Height, Leaf, LedgerEntry, Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Takeover,
 };
 
 /// One epoch of a ledger. Unrelated to Raft's terms.
@@ -129,7 +129,7 @@ impl Terms {
         self.later.iter().flat_map(|term| term.origins.iter().chain(&term.membership.members))
     }
 
-    /// The nodes that may submit transactions now apart from admissions, given the ledger's first origins. If a node rejoined with a
+    /// The nodes that may submit entries now apart from admissions, given the ledger's first origins. If a node rejoined with a
     /// different key, the newest key applies.
     pub(crate) fn origins(&self, first: &[Member]) -> BTreeMap<NodeId, Member> {
         let by_node = |member: &Member| (member.node, member.clone());
@@ -154,29 +154,29 @@ impl Terms {
 
 /// The reconfiguration in a leaf, if it is the vote that ended its epoch.
 pub(crate) fn decided(leaf: &Leaf) -> Option<&Reconfiguration> {
-    match (&leaf.transaction, leaf.outcome) {
-        (Transaction::Reconfigure(next), Outcome::Reconfigured) => Some(next),
+    match (&leaf.entry, leaf.outcome) {
+        (LedgerEntry::Reconfigure(next), Outcome::Reconfigured) => Some(next),
         _ => None,
     }
 }
 
 /// The nodes that a leaf lets submit, if it is the vote that has decided an admission.
 pub(crate) fn admitted(leaf: &Leaf) -> &[Member] {
-    match (&leaf.transaction, leaf.outcome) {
-        (Transaction::Admit(admission), Outcome::Reconfigured) => &admission.origins,
+    match (&leaf.entry, leaf.outcome) {
+        (LedgerEntry::Admit(admission), Outcome::Reconfigured) => &admission.origins,
         _ => &[],
     }
 }
 
 /// The takeover in a leaf, if it has taken effect.
 pub fn taken_over(leaf: &Leaf) -> Option<&Takeover> {
-    takeover_in(&leaf.transaction, leaf.outcome)
+    takeover_in(&leaf.entry, leaf.outcome)
 }
 
 /// The same for the parts of a leaf.
-pub(crate) fn takeover_in(transaction: &Transaction, outcome: Outcome) -> Option<&Takeover> {
-    match (transaction, outcome) {
-        (Transaction::TakeOver(takeover), Outcome::Appended { .. }) => Some(takeover),
+pub(crate) fn takeover_in(entry: &LedgerEntry, outcome: Outcome) -> Option<&Takeover> {
+    match (entry, outcome) {
+        (LedgerEntry::TakeOver(takeover), Outcome::Appended { .. }) => Some(takeover),
         _ => None,
     }
 }

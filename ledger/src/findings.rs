@@ -52,7 +52,7 @@ checks! {
     FalseReceipt, "false-receipt", "A partner signed a receipt that does not match what it was served.";
     BadRequest, "bad-request", "A pull request does not carry a valid signature of its caller.";
     DeniedPull, "denied-pull", "A partner tried to pull a batch that it may not read.";
-    DeniedTransaction, "denied-transaction", "A node submitted a ledger entry that its organisation is not allowed to.";
+    DeniedEntry, "denied-transaction", "A node submitted a ledger entry that its organisation is not allowed to.";
     UnrequestedDelivery, "unrequested-delivery", "A node reported a delivery that the receiver did not request.";
     WrongContract, "wrong-contract", "A batch was not prepared with the topic's contract or sealing.";
     FailedCheck, "failed-check", "A partner's batch fails the contract's check, and is not delivered.";

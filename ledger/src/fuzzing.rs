@@ -2,7 +2,7 @@
 //!
 //! | target | what comes from another organisation |
 //! |---|---|
-//! | [`execute`] | transactions: executed, certified, verified, anchored, flushed, read |
+//! | [`execute`] | ledger entries: executed, certified, verified, anchored, flushed, read |
 //! | [`global`] | commands and snapshots of the global ledger |
 //! | [`head`] | a snapshot of a partition's certified state |
 //! | [`cut`] | a ledger's cut |

@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::digest::Hasher;
+use waybill_types::entry::{Config, Founders};
 use waybill_types::hex;
 use waybill_types::network::Founding;
 use waybill_types::rules::{decode_with_rules, encode_with_rules};
-use waybill_types::transaction::{Config, Founders};
 use waybill_types::{
     Body, ClusterId, LedgerId, Member, Membership, NetworkId, NodeEntry, NodeId, OrgEntry, OrgId, OrganisationNodes,
     PublicKey, Rules,

@@ -32,8 +32,8 @@ pub enum Key<'a> {
     /// Where the chain ends in the archive. Overwritten by each flush. Kept small, since startup reads it for every
     /// ledger.
     Applied(LedgerId),
-    /// The contract's state at that height. Overwritten by each flush.
-    Contract(LedgerId),
+    /// The state machine's state at that height. Overwritten by each flush.
+    StateMachine(LedgerId),
     /// A block, shared with the global ledger. Written once.
     Block(LedgerId, Height),
     /// A run of batches, by the base offset of the first. Written once.
@@ -54,7 +54,7 @@ pub enum Key<'a> {
     Aborted(LedgerId, Offset),
     /// The notices of the topic's contract in one block. Written once.
     Notices(LedgerId, Height),
-    /// A held batch that was rejected, by its first offset; the value is empty. Written once.
+    /// A quarantined batch that was rejected, by its first offset; the value is empty. Written once.
     Rejected(LedgerId, Offset),
     /// The drops of files in one block. Written once.
     Drops(LedgerId, Height),
@@ -156,7 +156,7 @@ impl Key<'_> {
         match self {
             Key::Applied(ledger) => start(kind::APPLIED, *ledger),
             Key::Block(ledger, height) => numbered(BLOCK, *ledger, *height),
-            Key::Contract(ledger) => start(kind::CONTRACT, *ledger),
+            Key::StateMachine(ledger) => start(kind::CONTRACT, *ledger),
             Key::Cut(ledger) => start(kind::CUT, *ledger),
             Key::Entries(ledger, offset) => numbered(kind::ENTRIES, *ledger, *offset as u64),
             Key::Aborted(ledger, offset) => numbered(kind::ABORTED, *ledger, *offset as u64),
@@ -310,7 +310,7 @@ mod tests {
         let delivered = Delivered { track, level: 3, index: 9, half: Half::Right, reach: 77 };
         let keys = [
             Key::Applied(LEDGER),
-            Key::Contract(LEDGER),
+            Key::StateMachine(LEDGER),
             Key::Entries(LEDGER, 1),
             Key::Tile(LEDGER, 1, 1),
             Key::BlockOfLeaf(LEDGER, 1),

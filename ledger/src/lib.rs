@@ -11,7 +11,7 @@
 //! | system ledger | the local ledger that defines organisations, nodes, topics and access rules |
 //! | global ledger | every node's copy of the certified blocks of all local ledgers, replicated with Raft |
 //! | organisation ledger | one organisation's private state, replicated with Raft among its own nodes |
-//! | leaf | one transaction and its outcome, in a ledger's Merkle tree |
+//! | leaf | one entry and its outcome, in a ledger's Merkle tree |
 //! | certificate | a checkpoint of a ledger, signed by a quorum of its replicas |
 //! | epoch | a range of heights with the same replicas and rules |
 //! | cut | a certified state that replaces a ledger's oldest blocks |
@@ -20,11 +20,11 @@
 //! - **The journal is written first.** Data covered by a stable checkpoint moves to the archive, and can then be
 //!   dropped from the journal. A missing or damaged archive is rebuilt from what is left in the journal and from other
 //!   nodes.
-//! - **Execution is deterministic.** [`partition`] and [`contract`] depend only on the ordered body and the chain, so
+//! - **Execution is deterministic.** [`partition`] and [`state_machine`] depend only on the ordered body and the chain, so
 //!   every replica gets the same block, outcomes and state root. They use the block's time, never the machine's clock.
-//! - **A contract reads only its own chain.** Configuration reaches it as an ordered transaction.
-//! - **Payloads need a [`Grant`](contract::Grant).** None is handed out without one, and only the permission checks,
-//!   such as [`authorise`](contract::authorise), can create one.
+//! - **A state machine reads only its own chain.** Configuration reaches it as an ordered entry.
+//! - **Payloads need a [`ReadPermit`](state_machine::ReadPermit).** None is handed out without one, and only the permission checks,
+//!   such as [`authorise`](state_machine::authorise), can create one.
 //!
 //! # Layout
 //! | module | holds |
@@ -46,11 +46,11 @@
 //! | `vital` | threads whose panic aborts the process |
 //! | [`archive`] | the rows of all ledgers of a node |
 //! | [`keys`] | every key in the archive |
-//! | [`entry`] | one batch or marker on a ledger |
+//! | [`batch_entry`] | one batch or marker on a ledger |
 //! | [`manifest`] | the record that commits a file |
 //! | [`evidence`] | what a leaf says about a batch, and its proof |
 //! | [`partition`] | applies one ledger's bodies in order; reads its entries, leaves and blocks |
-//! | [`contract`] | the deterministic rules: `exchange` for topics, `system` for the network itself |
+//! | [`state_machine`] | the deterministic rules: `exchange` for topics, `system` for the network itself |
 //! | [`epochs`] | which replicas order a ledger, from which height |
 //! | [`table`] | an on-disk sorted table, for data that grows with history |
 //! | [`text_file`] | text files that people edit or send, however an editor saved them |
@@ -75,10 +75,9 @@ extern crate alloc;
 pub mod address;
 pub mod archive;
 pub mod audit;
+pub mod batch_entry;
 pub mod calendar;
-pub mod contract;
 pub mod derived;
-pub mod entry;
 pub mod epochs;
 pub mod evidence;
 pub mod files;
@@ -104,6 +103,7 @@ pub mod receipt;
 pub mod roster;
 pub mod scrutiny;
 pub mod signatures;
+pub mod state_machine;
 pub mod table;
 pub mod text_file;
 pub mod tiles;

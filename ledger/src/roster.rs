@@ -12,7 +12,7 @@
 //! | a member becomes a voter, or the reverse | its own root |
 //! | it leaves | more than that same share of the core; its own signature counts like any other there |
 //!
-//! The same roster is maintained by the system ledger's contract, by every reader of that ledger, and in the file that
+//! The same roster is maintained by the system ledger's state machine, by every reader of that ledger, and in the file that
 //! a new node starts from ([`Agreement`](crate::genesis::Agreement)).
 
 mod roles;

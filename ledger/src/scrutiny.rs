@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use waybill_types::transaction::SystemChange;
+use waybill_types::entry::SystemChange;
 use waybill_types::{
-    Block, Body, Certificate, Codec, Header, Height, Leaf, LedgerId, Member, Membership, NetworkId, NodeId, Outcome,
-    PublicKey, Reconfiguration, Rules, Transaction,
+    Block, Body, Certificate, Codec, Header, Height, Leaf, LedgerEntry, LedgerId, Member, Membership, NetworkId,
+    NodeId, Outcome, PublicKey, Reconfiguration, Rules,
 };
 
 /// For this long an unknown key may only mean that our copy of the system ledger is behind.
@@ -34,7 +34,7 @@ pub enum Forgery {
     /// An envelope or a pull request is not by the node that it names.
     #[error("block {1} has something in the name of node {0} which that node has not signed")]
     NotSigned(NodeId, Height),
-    /// An envelope has other transactions than those that were signed.
+    /// An envelope has other ledger entries than those that were signed.
     #[error("block {0} has entries that differ from those that were signed")]
     Altered(Height),
 }
@@ -96,7 +96,7 @@ impl Scrutiny {
     /// Takes in the changes among these leaves of the system ledger.
     pub(crate) fn learn<'a>(&self, leaves: impl IntoIterator<Item = &'a Leaf>) {
         for leaf in leaves.into_iter().filter(|leaf| leaf.outcome == Outcome::Recorded) {
-            if let Transaction::System(SystemChange::ChangeNetwork(change)) = &leaf.transaction {
+            if let LedgerEntry::System(SystemChange::ChangeNetwork(change)) = &leaf.entry {
                 let mut keyring = self.shared.keyring.write();
                 let new: Vec<_> = change.part.nodes.iter().filter(|node| !keyring.certifies(&node.member())).collect();
                 keyring.learn(change);
@@ -137,7 +137,7 @@ impl Scrutiny {
         self.judge(first.header.ledger, |keyring| {
             self.check_keys(keyring, &orderers.members)?;
             for leaf in verified.iter().flat_map(|block| &block.leaves) {
-                if let (Transaction::Config(config), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) {
+                if let (LedgerEntry::Config(config), Outcome::Recorded) = (&leaf.entry, leaf.outcome) {
                     self.check_keys(keyring, &config.origins)?;
                 }
                 self.check_keys(keyring, admitted(leaf))?;
@@ -169,8 +169,8 @@ impl Scrutiny {
         }
         let mut steps = cut.epoch_ends.iter().filter_map(|end| decided(&end.signed.leaf));
         self.judge(cut.tip.ledger, |keyring| {
-            self.check_keys(keyring, &head.contract.submitters().keys().cloned().collect::<Vec<_>>())?;
-            self.check_keys(keyring, &head.contract.terms().at(0).membership.members)?;
+            self.check_keys(keyring, &head.state_machine.submitters().keys().cloned().collect::<Vec<_>>())?;
+            self.check_keys(keyring, &head.state_machine.terms().at(0).membership.members)?;
             steps.try_for_each(|next| self.check_step(keyring, next))
         })
     }
@@ -239,7 +239,7 @@ fn check_signatures(
     verified: &VerifiedBlock,
 ) -> Result<(), Forgery> {
     let Header { ledger, height, .. } = block.header;
-    // Unlike the decoding for execution, this compares each envelope's root with its transactions.
+    // Unlike the decoding for execution, this compares each envelope's root with its ledger entries.
     let body = Body::from_bytes(&block.body).map_err(|_| Forgery::Altered(height))?;
     for envelope in &body.envelopes {
         let has_signed =
@@ -249,7 +249,7 @@ fn check_signatures(
         }
     }
     for leaf in verified.leaves.iter().filter(|leaf| leaf.outcome == Outcome::Recorded) {
-        if let (Some((header, _)), Transaction::Retrieve(retrieve)) = (&leaf.origin, &leaf.transaction)
+        if let (Some((header, _)), LedgerEntry::Retrieve(retrieve)) = (&leaf.origin, &leaf.entry)
             && let Some(signed) = retrieve.signed_request(network, ledger, header.origin)
         {
             let asked = &signed.request;

@@ -1,21 +1,21 @@
 //! The versions of a batch's payload: the original, and those from its sender's [`Rewrite`]s.
 //!
-//! The contract records a rewrite without knowing every batch, so what a rewrite says about a batch is only a *claim*.
+//! The state machine records a rewrite without knowing every batch, so what a rewrite says about a batch is only a *claim*.
 //! A claim is valid if it comes from the batch's sender, matches the batch's offsets, and names the payload that was
 //! current until then.
 
 use crate::archive::{Archive, ReadError};
-use crate::entry::Entry;
+use crate::batch_entry::BatchEntry;
 use crate::keys;
 use crate::table::TableError;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use waybill_types::transaction::{Rewrite, Rewritten, Send};
+use waybill_types::entry::{Rewrite, Rewritten, SendEntry};
 use waybill_types::{Codec, Commitment, Height, LedgerId, NodeId, Offset, OrgId, codec_struct};
 
-pub use crate::entry::Version;
+pub use crate::batch_entry::Version;
 
 /// A recorded [`Rewrite`].
 #[derive(Clone, Debug)]
@@ -109,18 +109,18 @@ impl Claims {
     }
 
     /// Updates an entry from its original payload to its current one.
-    pub fn apply(&self, entry: Arc<Entry>) -> Arc<Entry> {
+    pub fn apply(&self, entry: Arc<BatchEntry>) -> Arc<BatchEntry> {
         let offsets = entry.base_offset..=entry.last_offset();
         let claims: Vec<_> = self.of_batch(offsets, &entry.sender, entry.send.commitment).collect();
         let Some(Claim { node, batch, .. }) = claims.last() else { return entry };
         let send =
-            Send { connector: *node, commitment: batch.after, size_bytes: batch.size_bytes, ..entry.send.clone() };
+            SendEntry { connector: *node, commitment: batch.after, size_bytes: batch.size_bytes, ..entry.send.clone() };
         let later = claims.iter().map(|Claim { batch, erased_through, .. }| Version {
             commitment: batch.after,
             size_bytes: batch.size_bytes,
             erased_through: *erased_through,
         });
         let versions = Some([entry.version()].into_iter().chain(later).collect());
-        Arc::new(Entry { send, versions, ..(*entry).clone() })
+        Arc::new(BatchEntry { send, versions, ..(*entry).clone() })
     }
 }

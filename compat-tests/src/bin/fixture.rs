@@ -2,7 +2,7 @@
 //!
 //! It runs the version that `WAYBILL_BIN` names, with real clients. [`joined`] makes a network by `init` and `join`.
 //! The other kind is one of `waybill dev`: two organisations send to each other in every
-//! codec, ledgers reject invalid transactions, and the network is killed twice. [`later`] adds what came with format 2.
+//! codec, ledgers reject invalid entries, and the network is killed twice. [`later`] adds what came with format 2.
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};

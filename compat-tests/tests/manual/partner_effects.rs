@@ -6,7 +6,7 @@ use super::read;
 fn every_ledger_entry_and_every_call_has_a_row() {
     let page = read("docs/reference/partner-effects.md");
     for (heading, file, name) in [
-        ("Entries of a partition", "ledger/types/src/transaction.rs", "Transaction"),
+        ("Entries of a partition", "ledger/types/src/entry.rs", "LedgerEntry"),
         ("Entries of the system ledger", "ledger/types/src/system.rs", "SystemChange"),
         ("Commands of the global ledger", "ledger/src/global/command.rs", "Command"),
         ("Calls between nodes", "consensus/src/peers/protocol.rs", "Service"),

@@ -1,14 +1,14 @@
 //! Payloads with their keys, on their way out of a node and into its successor.
 
 use crate::deliver::Delivery;
-use crate::model::{Consignment, Label, Origin, OutboxError, StoreError};
+use crate::model::{BatchRef, Label, Origin, OutboxError, StoreError};
 use crate::sealing::cipher::DataKey;
 use crate::sealing::{Secret, Slot};
 use crate::store::{Presence, Record, Store};
 use bytes::Bytes;
 use std::sync::Arc;
 use waybill_ledger::identity::Identity;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_types::{Commitment, LedgerId, Offset, OrgId, Salt, codec_struct};
 
 /// One of our batches, with all that is needed to serve it. Its key is not encrypted, so it goes only into a
@@ -36,14 +36,17 @@ impl Exported {
 }
 
 /// See [`Connector::export`](crate::Connector::export).
-pub(crate) async fn export(delivery: &Delivery, batches: &[Arc<Entry>]) -> Result<Vec<Option<Exported>>, StoreError> {
-    let batches: Vec<_> = batches.iter().map(|entry| Consignment::from(&**entry)).collect();
+pub(crate) async fn export(
+    delivery: &Delivery,
+    batches: &[Arc<BatchEntry>],
+) -> Result<Vec<Option<Exported>>, StoreError> {
+    let batches: Vec<_> = batches.iter().map(|entry| BatchRef::from(&**entry)).collect();
     let payloads = delivery.read_here(batches.iter().map(|batch| (batch, batch.commitment)).collect()).await;
     let sealed = batches.iter().filter(|batch| batch.sealing.is_some());
     let slots = sealed.map(|batch| Slot::new(&batch.sender, batch.commitment)).collect();
     let mut keys = delivery.storage.keyring.read(slots).await.into_iter();
     let mut exported = Vec::with_capacity(batches.len());
-    for (Consignment { first, last, commitment, sealing, .. }, payload) in batches.into_iter().zip(payloads) {
+    for (BatchRef { first, last, commitment, sealing, .. }, payload) in batches.into_iter().zip(payloads) {
         let key = sealing.and_then(|_| keys.next()).transpose()?.flatten();
         exported.push(match payload {
             Err(OutboxError::StoreUnavailable(error)) => return Err(error),

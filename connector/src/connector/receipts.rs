@@ -7,7 +7,7 @@ use crate::request::SignedPullRequest;
 use crate::store::{Store, StoreError};
 use std::sync::Arc;
 use tokio::time::Instant;
-use waybill_ledger::contract::Grant;
+use waybill_ledger::state_machine::ReadPermit;
 use waybill_types::{Codec, Commitment, Digest, OrgId};
 
 /// What a sender needs to stand by its deliveries.
@@ -23,22 +23,28 @@ impl Receipts {
     }
 
     /// Whether `salts` is the right digest for these batches of ours. `None` if we cannot be certain.
-    pub async fn check(&self, receiver: &OrgId, batches: &[Grant], salts: &Digest, deadline: Instant) -> Option<bool> {
+    pub async fn check(
+        &self,
+        receiver: &OrgId,
+        batches: &[ReadPermit],
+        salts: &Digest,
+        deadline: Instant,
+    ) -> Option<bool> {
         if self.proves(receiver, batches, salts).await == Ok(true) {
             return Some(true);
         }
         // A stored salt may be damaged, or be on another of our nodes. Accuse a partner only with salts that match the
         // ledger's commitments.
         let mut verified = Vec::with_capacity(batches.len());
-        let consignments = batches.iter().map(|grant| self.delivery.consignment(grant)).collect();
-        for group in read_groups(consignments, |batch| batch.size_bytes) {
+        let batch_refs = batches.iter().map(|permit| self.delivery.batch_ref(permit)).collect();
+        for group in read_groups(batch_refs, |batch| batch.size_bytes) {
             for payload in self.delivery.current_payloads(group, deadline).await {
                 verified.push(payload.ok()?.salt());
             }
         }
         let matches = receive_digest(receiver, &verified) == *salts;
         // The receiver may have got an earlier payload of a rewritten batch, whose salt is gone.
-        (matches || batches.iter().all(|grant| grant.entry().former().is_empty())).then_some(matches)
+        (matches || batches.iter().all(|permit| permit.entry().former().is_empty())).then_some(matches)
     }
 
     /// The signed request behind a `Retrieve` that has only its digest.
@@ -51,9 +57,9 @@ impl Receipts {
 
     /// Whether a `Receive` from `receiver` proves that it was served these batches. They must all be our own, in offset
     /// order.
-    async fn proves(&self, receiver: &OrgId, batches: &[Grant], salts: &Digest) -> Result<bool, StoreError> {
-        let commitments: Vec<_> = batches.iter().map(|grant| grant.entry().send.commitment).collect();
-        let known = self.delivery.storage.outbox.shelf.salts(&commitments).await?;
+    async fn proves(&self, receiver: &OrgId, batches: &[ReadPermit], salts: &Digest) -> Result<bool, StoreError> {
+        let commitments: Vec<_> = batches.iter().map(|permit| permit.entry().send.commitment).collect();
+        let known = self.delivery.storage.outbox.verified_store.salts(&commitments).await?;
         Ok(known.is_some_and(|known| receive_digest(receiver, &known) == *salts))
     }
 

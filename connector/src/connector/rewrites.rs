@@ -6,16 +6,16 @@
 //! payloads that [the ledger does not name](Rewrites::unnamed).
 
 use crate::deliver::Delivery;
-use crate::model::{Consignment, DeliverError, Fate, KeepError, Removal, Verified};
+use crate::model::{BatchRef, DeliverError, Fate, KeepError, Removal, Verified};
 use crate::sealing::{Slot, cipher};
 use crate::store::{Disposal, Notes, StoreError};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use std::sync::Arc;
 use tokio::time::Instant;
-use waybill_ledger::contract::Grant;
-use waybill_ledger::partition::Entry;
-use waybill_types::transaction::{Rewrite, Rewritten};
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::ReadPermit;
+use waybill_types::entry::{Rewrite, Rewritten};
 use waybill_types::{Commitment, Height, LedgerId};
 
 /// Our copy of a partner's batch, and the payload that is to replace it.
@@ -44,13 +44,13 @@ impl Rewrites {
         &self,
         ledger: LedgerId,
         erased_through: Height,
-        batches: Vec<(Arc<Entry>, Vec<Bytes>)>,
+        batches: Vec<(Arc<BatchEntry>, Vec<Bytes>)>,
     ) -> Result<(), KeepError> {
         let (mut rewrite, mut payloads, mut keys) =
             (Rewrite { erased_through, batches: Vec::new() }, Vec::new(), Vec::new());
         let (storage, mut writes) = (&self.delivery.storage, Vec::new());
         for (entry, parts) in batches {
-            let batch = Consignment::from(&*entry);
+            let batch = BatchRef::from(&*entry);
             // It may have been erased whole since it was read.
             let (write, Fate::Kept) = storage.begin_write(&batch, batch.commitment) else { continue };
             writes.push(write);
@@ -90,9 +90,9 @@ impl Rewrites {
         self.pending.remove(ledger)
     }
 
-    pub async fn unnamed(&self, batch: &Entry, listed: Commitment) -> Result<Option<Bytes>, StoreError> {
+    pub async fn unnamed(&self, batch: &BatchEntry, listed: Commitment) -> Result<Option<Bytes>, StoreError> {
         let storage = &self.delivery.storage;
-        let Some(payload) = storage.outbox.shelf.read(vec![listed]).await.pop().transpose()?.flatten() else {
+        let Some(payload) = storage.outbox.verified_store.read(vec![listed]).await.pop().transpose()?.flatten() else {
             return Ok(None);
         };
         if batch.send.sealing().is_none() {
@@ -105,20 +105,20 @@ impl Rewrites {
 
     pub async fn replacements(
         &self,
-        grants: &[Grant],
+        permits: &[ReadPermit],
         deadline: Instant,
     ) -> Vec<Result<Option<Replacement>, DeliverError>> {
-        let batches: Vec<_> = grants.iter().map(|grant| self.delivery.consignment(grant)).collect();
+        let batches: Vec<_> = permits.iter().map(|permit| self.delivery.batch_ref(permit)).collect();
         let former = self.delivery.former_payloads(&batches, |_| true).await;
-        let (outdated, copies): (Vec<_>, Vec<_>) = grants
+        let (outdated, copies): (Vec<_>, Vec<_>) = permits
             .iter()
             .zip(&former)
-            .filter_map(|(grant, former)| Some((grant.clone(), Ok(former.clone().ok()??))))
+            .filter_map(|(permit, former)| Some((permit.clone(), Ok(former.clone().ok()??))))
             .unzip();
-        let consign = |grant: &Grant| self.delivery.consignment(grant);
-        let current = self.delivery.current_payloads(outdated.iter().map(consign).collect(), deadline).await;
-        let current = self.delivery.unseal(&outdated, current, consign, deadline).await;
-        let mut pairs = self.delivery.unseal(&outdated, copies, consign, deadline).await.into_iter().zip(current);
+        let locate = |permit: &ReadPermit| self.delivery.batch_ref(permit);
+        let current = self.delivery.current_payloads(outdated.iter().map(locate).collect(), deadline).await;
+        let current = self.delivery.unseal(&outdated, current, locate, deadline).await;
+        let mut pairs = self.delivery.unseal(&outdated, copies, locate, deadline).await.into_iter().zip(current);
         let mut next_pair = || {
             let (former, current) = pairs.next().ok_or(DeliverError::ShuttingDown)?;
             Ok(Replacement { former: former?, current: current? })

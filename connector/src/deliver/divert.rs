@@ -2,7 +2,7 @@
 //! what the organisation sends.
 
 use super::Delivery;
-use crate::model::{Consignment, PullError};
+use crate::model::{BatchRef, PullError};
 use crate::pull::Pulled;
 use metrics::counter;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ impl Delivery {
     /// holder, and only the holder's failures are handed over.
     pub(crate) async fn pull_from_best(
         &self,
-        wanted: &[Consignment],
+        wanted: &[BatchRef],
         deadline: Instant,
         mut hand_over: impl FnMut(usize, Result<Pulled, PullError>),
     ) {
@@ -36,7 +36,7 @@ impl Delivery {
             () = from_holder => return,
         };
         counter!("waybill_connector_pulls_diverted_total").increment(1);
-        let diverted: Vec<_> = wanted[done..].iter().map(|batch| Consignment { connector, ..batch.clone() }).collect();
+        let diverted: Vec<_> = wanted[done..].iter().map(|batch| BatchRef { connector, ..batch.clone() }).collect();
         let (now, mut missing) = (Instant::now(), Vec::new());
         let take = |index, pulled| match pulled {
             Ok(pulled) => hand_over(done + index, Ok(pulled)),
@@ -51,7 +51,7 @@ impl Delivery {
     /// so our other nodes are asked for what it no longer has.
     async fn pull_in_place(
         &self,
-        wanted: &[Consignment],
+        wanted: &[BatchRef],
         deadline: Instant,
         mut hand_over: impl FnMut(usize, Result<Pulled, PullError>),
     ) {
@@ -63,7 +63,7 @@ impl Delivery {
         self.puller.pull(wanted, deadline, take).await;
         for connector in self.siblings(&wanted[0]).into_iter().filter(|node| self.ledgers.is_reachable(*node)) {
             let (places, asked): (Vec<_>, Vec<_>) =
-                gone.keys().map(|index| (*index, Consignment { connector, ..wanted[*index].clone() })).unzip();
+                gone.keys().map(|index| (*index, BatchRef { connector, ..wanted[*index].clone() })).unzip();
             let take = |index: usize, pulled: Result<_, _>| {
                 if pulled.is_ok() && gone.remove(&places[index]).is_some() {
                     hand_over(places[index], pulled);
@@ -75,7 +75,7 @@ impl Delivery {
     }
 
     /// Waits until there is one. A gateway asks only its own connector.
-    async fn better_source(&self, wanted: &[Consignment]) -> NodeId {
+    async fn better_source(&self, wanted: &[BatchRef]) -> NodeId {
         let may_divert = wanted.iter().all(|batch| batch.sender != self.org);
         let Some(newest) = wanted.last().filter(|_| may_divert) else { return std::future::pending().await };
         loop {

@@ -21,8 +21,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use waybill_tasks::{Backoff, contain};
 use waybill_types::conditions::Sealing;
-use waybill_types::transaction::Receive;
-use waybill_types::{Commitment, LedgerId, NodeId, Offset, Transaction};
+use waybill_types::entry::Receive;
+use waybill_types::{Commitment, LedgerEntry, LedgerId, NodeId, Offset};
 
 const TASK: &str = "key-fetch";
 /// Keys that wait in one queue. Further ones are fetched when a consumer asks again.
@@ -225,7 +225,7 @@ impl Fetcher {
         for run in overdue.chunk_by(|left, right| left.batch.last + 1 == right.batch.first) {
             let (first, last) = (run[0].batch.first, run[run.len() - 1].batch.last);
             let salts = receive_digest(org, run.iter().map(|seal| &seal.salt));
-            receipts.push((self.ledger, Transaction::Receive(Receive { first, last, salts })));
+            receipts.push((self.ledger, LedgerEntry::Receive(Receive { first, last, salts })));
         }
         ledgers.report(receipts).await;
     }

@@ -1,7 +1,7 @@
 //! Makes batches durable here, with their keys, although no consumer has asked for them.
 
 use super::{Cause, Delivery, Seal};
-use crate::model::{Consignment, DeliverError, Verified};
+use crate::model::{BatchRef, DeliverError, Verified};
 use futures_util::future::join_all;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -23,10 +23,10 @@ pub enum Lack {
 
 impl Delivery {
     /// Takes batches of one ledger and one sender. Those that are here are read, and so verified. A partner's are signed for.
-    pub async fn obtain(self: &Arc<Self>, batches: Vec<Consignment>) -> Vec<Result<(), Lack>> {
+    pub async fn obtain(self: &Arc<Self>, batches: Vec<BatchRef>) -> Vec<Result<(), Lack>> {
         let deadline = Instant::now() + self.pull_deadline;
         let seal =
-            |batch: &Consignment, payload: Verified| batch.sealing.map(|_| Seal::new(&batch.sender, batch, &payload));
+            |batch: &BatchRef, payload: Verified| batch.sealing.map(|_| Seal::new(&batch.sender, batch, &payload));
         let mut obtained: Vec<Result<Option<Seal>, DeliverError>> = if batches.iter().all(|batch| self.is_ours(batch)) {
             let payloads = self.read_own(batches.iter().collect(), deadline).await;
             batches.iter().zip(payloads).map(|(batch, payload)| Ok(seal(batch, payload?))).collect()
@@ -48,7 +48,7 @@ impl Delivery {
             return vec![Err(Lack::Unavailable); batches.len()];
         };
         let outcome =
-            |((batch, error), holding): ((&Consignment, Option<DeliverError>), crate::storage::Holding)| match error {
+            |((batch, error), holding): ((&BatchRef, Option<DeliverError>), crate::storage::Holding)| match error {
                 None if holding.is_whole() => Ok(()),
                 None => Err(Lack::Unavailable),
                 Some(error) if !self.is_ours(batch) => {

@@ -3,7 +3,7 @@
 
 use super::Delivery;
 use super::flights::{FlightGuard, Waiting};
-use crate::model::{Consignment, DeliverError, OutboxError, PullError, Refusal, StoreError, Verified};
+use crate::model::{BatchRef, DeliverError, OutboxError, PullError, Refusal, StoreError, Verified};
 use crate::pull::Pulled;
 use metrics::counter;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ const MISSED_MAX: usize = 4096;
 /// A payload to restore.
 #[derive(Debug)]
 struct Wanted {
-    batch: Consignment,
+    batch: BatchRef,
     /// The local error, unless a node that may have the payload has not answered. One of our own then counts before a partner's.
     error: DeliverError,
     /// Connectors that may have a copy and were not asked yet, the likeliest last.
@@ -31,7 +31,7 @@ struct Wanted {
 
 impl Delivery {
     /// Starts restoring batches of our own, and returns a waiter for each. A waiter gets only the payload that the ledger names now.
-    pub(crate) fn restore(self: &Arc<Self>, missing: Vec<(Consignment, OutboxError)>) -> Vec<Waiting> {
+    pub(crate) fn restore(self: &Arc<Self>, missing: Vec<(BatchRef, OutboxError)>) -> Vec<Waiting> {
         let mut ledgers: BTreeMap<LedgerId, Vec<Wanted>> = BTreeMap::new();
         let mut waiting = Vec::with_capacity(missing.len());
         for (batch, error) in missing {
@@ -51,7 +51,7 @@ impl Delivery {
     }
 
     /// Our other connectors, the one that the ledger names last.
-    pub(super) fn siblings(&self, batch: &Consignment) -> Vec<NodeId> {
+    pub(super) fn siblings(&self, batch: &BatchRef) -> Vec<NodeId> {
         let mut siblings = self.puller.context.directory.connectors_of(&self.org);
         siblings.retain(|node| *node != self.node);
         siblings.sort_by_key(|node| *node == batch.holder);
@@ -59,14 +59,14 @@ impl Delivery {
     }
 
     /// The connectors of the partners that have signed for a batch.
-    pub(super) fn receivers(&self, batch: &Consignment) -> Vec<NodeId> {
+    pub(super) fn receivers(&self, batch: &BatchRef) -> Vec<NodeId> {
         let receivers = self.ledgers.received_by(batch.ledger, batch.first);
         let partners = receivers.iter().filter(|org| **org != self.org);
         partners.flat_map(|org| self.puller.context.directory.connectors_of(org)).collect()
     }
 
     /// Whether one of those does not respond.
-    pub(super) fn has_absent_receiver(&self, batch: &Consignment) -> bool {
+    pub(super) fn has_absent_receiver(&self, batch: &BatchRef) -> bool {
         !self.receivers(batch).into_iter().all(|node| self.ledgers.is_reachable(node))
     }
 
@@ -120,7 +120,7 @@ impl Delivery {
 
     /// Asks one connector. Returns the payloads that it has not supplied.
     async fn restore_from(&self, node: NodeId, wanted: Vec<Wanted>) -> Vec<Wanted> {
-        let asked: Vec<_> = wanted.iter().map(|one| Consignment { connector: node, ..one.batch.clone() }).collect();
+        let asked: Vec<_> = wanted.iter().map(|one| BatchRef { connector: node, ..one.batch.clone() }).collect();
         let answers = self.pull_while_it_delivers(node, &asked).await;
         // Concurrently, so that they share syncs.
         let taken = wanted.into_iter().zip(answers).map(|(one, answer)| self.take(node, one, answer));
@@ -128,11 +128,7 @@ impl Delivery {
     }
 
     /// `None` for a batch about which the node has said nothing.
-    async fn pull_while_it_delivers(
-        &self,
-        node: NodeId,
-        asked: &[Consignment],
-    ) -> Vec<Option<Result<Pulled, PullError>>> {
+    async fn pull_while_it_delivers(&self, node: NodeId, asked: &[BatchRef]) -> Vec<Option<Result<Pulled, PullError>>> {
         let answers = parking_lot::Mutex::new(Vec::with_capacity(asked.len()));
         let patience = PATIENCE + PATIENCE_PER_BYTE * asked.iter().map(|batch| batch.size_bytes).max().unwrap_or(0);
         let stalled = async {
@@ -154,7 +150,7 @@ impl Delivery {
 
     /// Stores what a node has answered. Returns the payload if it is still wanted.
     async fn take(&self, node: NodeId, mut one: Wanted, answer: Option<Result<Pulled, PullError>>) -> Option<Wanted> {
-        let Consignment { ledger, first: offset, .. } = one.batch;
+        let BatchRef { ledger, first: offset, .. } = one.batch;
         let Pulled { payload, hold: _hold } = match answer {
             Some(Ok(pulled)) => pulled,
             // A batch that is gone there will be so here in a moment.
@@ -190,9 +186,9 @@ impl Delivery {
     }
 
     /// The newest payload of each batch that is in our own stores. Never pulls.
-    pub(crate) async fn copies(&self, batches: &[Consignment]) -> Vec<Result<Option<Verified>, StoreError>> {
+    pub(crate) async fn copies(&self, batches: &[BatchRef]) -> Vec<Result<Option<Verified>, StoreError>> {
         let mut copies = vec![Ok(None); batches.len()];
-        for back in 0..=batches.iter().map(Consignment::revision).max().unwrap_or(0) {
+        for back in 0..=batches.iter().map(BatchRef::revision).max().unwrap_or(0) {
             let open = batches.iter().enumerate().filter(|(place, _)| matches!(copies[*place], Ok(None)));
             let (places, wanted): (Vec<_>, Vec<_>) =
                 open.filter_map(|(place, batch)| Some((place, (batch, batch.payloads().nth_back(back)?)))).unzip();
@@ -207,13 +203,10 @@ impl Delivery {
     }
 
     /// Reads payloads from the outbox or the inbox. Releases up to 0.2 kept copies of our other nodes' batches in the inbox.
-    pub(crate) async fn read_here(
-        &self,
-        wanted: Vec<(&Consignment, Commitment)>,
-    ) -> Vec<Result<Verified, OutboxError>> {
+    pub(crate) async fn read_here(&self, wanted: Vec<(&BatchRef, Commitment)>) -> Vec<Result<Verified, OutboxError>> {
         let ours = wanted.iter().filter(|(batch, _)| batch.sender == self.org).map(|(_, payload)| *payload);
         let mut sent = self.storage.outbox.read_committed(ours.collect()).await.into_iter();
-        let from_outbox = |(batch, commitment): &(&Consignment, Commitment)| {
+        let from_outbox = |(batch, commitment): &(&BatchRef, Commitment)| {
             let read = if batch.sender == self.org { sent.next() } else { None };
             read.unwrap_or(Err(OutboxError::Missing { commitment: *commitment }))
         };

@@ -1,20 +1,20 @@
 //! Opens sealed payloads, with keys from the keyring or from other nodes.
 
 use super::Delivery;
-use crate::model::{Consignment, DeliverError, PullError, Verified};
+use crate::model::{BatchRef, DeliverError, PullError, Verified};
 use crate::sealing::Slot;
 use crate::sealing::cipher::{self, DataKey};
 use metrics::counter;
 use std::sync::Arc;
 use tokio::time::Instant;
-use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::state_machine::ReadPermit;
 use waybill_types::{Commitment, Digest, LedgerId, NodeId, OrgId, Salt};
 
 /// What is needed to find and check the key of one payload, without holding the payload in memory.
 #[derive(Clone, Debug)]
 pub(crate) struct Seal {
-    pub(super) batch: Consignment,
+    pub(super) batch: BatchRef,
     /// Which of the batch's payloads.
     pub(super) commitment: Commitment,
     pub(super) slot: Slot,
@@ -24,25 +24,25 @@ pub(crate) struct Seal {
 
 impl Seal {
     /// `sender` is the ledger's. In a gateway with a separate connector, `batch` names that connector instead.
-    pub fn new(sender: &OrgId, batch: &Consignment, payload: &Verified) -> Self {
+    pub fn new(sender: &OrgId, batch: &BatchRef, payload: &Verified) -> Self {
         let (commitment, key_hash) = (payload.commitment(), cipher::key_hash(payload.parts()));
         Seal { batch: batch.clone(), commitment, slot: Slot::new(sender, commitment), key_hash, salt: payload.salt() }
     }
 }
 
 impl Delivery {
-    /// Decrypts the payloads that are sealed. `consign` says which node to ask for a missing key.
+    /// Decrypts the payloads that are sealed. `locate` says which node to ask for a missing key.
     pub(crate) async fn unseal(
         self: &Arc<Self>,
-        grants: &[Grant],
+        permits: &[ReadPermit],
         mut payloads: Vec<Result<Verified, DeliverError>>,
-        consign: impl Fn(&Grant) -> Consignment,
+        locate: impl Fn(&ReadPermit) -> BatchRef,
         deadline: Instant,
     ) -> Vec<Result<Verified, DeliverError>> {
         let (mut sealed, mut seals) = (Vec::new(), Vec::new());
-        for (place, (grant, payload)) in grants.iter().zip(&payloads).enumerate() {
-            if let (Some(_), Ok(payload)) = (grant.entry().send.sealing(), payload) {
-                seals.push(Seal::new(&grant.entry().sender, &consign(grant), payload));
+        for (place, (permit, payload)) in permits.iter().zip(&payloads).enumerate() {
+            if let (Some(_), Ok(payload)) = (permit.entry().send.sealing(), payload) {
+                seals.push(Seal::new(&permit.entry().sender, &locate(permit), payload));
                 sealed.push((place, payload.clone()));
             }
         }

@@ -1,4 +1,4 @@
-//! Events become transactions: merged, in order and without duplicates.
+//! Events become ledger entries: merged, in order and without duplicates.
 
 use super::*;
 use crate::model::{BatchCopy, Fate};
@@ -11,11 +11,11 @@ const LEDGER: LedgerId = LedgerId::new(TopicId([1; 16]), 0);
 const OTHER: LedgerId = LedgerId::new(TopicId([1; 16]), 1);
 
 #[derive(Debug, Default)]
-struct Ledgers(Mutex<Vec<(LedgerId, Transaction)>>);
+struct Ledgers(Mutex<Vec<(LedgerId, LedgerEntry)>>);
 
 impl NodeLedgers for Ledgers {
-    fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()> {
-        Box::pin(async move { self.0.lock().extend(transactions) })
+    fn report(&self, entries: Vec<(LedgerId, LedgerEntry)>) -> Pending<'_, ()> {
+        Box::pin(async move { self.0.lock().extend(entries) })
     }
 
     fn received_by(&self, _: LedgerId, _: Offset) -> Vec<OrgId> {
@@ -35,8 +35,8 @@ fn received(ledger: LedgerId, sender: &str, first: Offset, last: Offset) -> Even
     Event::Received { ledger, sender: org(sender), first, last, salt: Salt([first as u8; 32]) }
 }
 
-/// Reports `events`. Returns the transactions that reached the ledgers, and the store of requests.
-async fn report(events: Vec<Event>) -> (Vec<(LedgerId, Transaction)>, Arc<MemoryStore>) {
+/// Reports `events`. Returns the entries that reached the ledgers, and the store of requests.
+async fn report(events: Vec<Event>) -> (Vec<(LedgerId, LedgerEntry)>, Arc<MemoryStore>) {
     let (sink, requests) = (Arc::new(Ledgers::default()), Arc::new(MemoryStore::default()));
     let (evidence, queue) = Evidence::queue(100);
     for event in events {
@@ -50,13 +50,13 @@ async fn report(events: Vec<Event>) -> (Vec<(LedgerId, Transaction)>, Arc<Memory
         batch_limit: 100,
     };
     reporter.drive(queue, async {}).await;
-    let transactions = std::mem::take(&mut *sink.0.lock());
-    (transactions, requests)
+    let entries = std::mem::take(&mut *sink.0.lock());
+    (entries, requests)
 }
 
-fn receive(first: Offset, last: Offset, salts: &[u8]) -> Transaction {
+fn receive(first: Offset, last: Offset, salts: &[u8]) -> LedgerEntry {
     let salts: Vec<_> = salts.iter().map(|salt| Salt([*salt; 32])).collect();
-    Transaction::Receive(Receive { first, last, salts: receive_digest(&org("globex"), &salts) })
+    LedgerEntry::Receive(Receive { first, last, salts: receive_digest(&org("globex"), &salts) })
 }
 
 #[tokio::test]
@@ -70,7 +70,7 @@ async fn what_follows_without_a_gap_and_from_one_sender_is_one_receive() {
         received(LEDGER, "acme", 15, 15),
         received(LEDGER, "acme", 5, 9),
     ];
-    let (transactions, _) = report(events).await;
+    let (entries, _) = report(events).await;
     let expected = vec![
         (LEDGER, receive(0, 9, &[0, 5])),
         (LEDGER, receive(10, 12, &[10])),
@@ -78,7 +78,7 @@ async fn what_follows_without_a_gap_and_from_one_sender_is_one_receive() {
         (LEDGER, receive(15, 15, &[15])),
         (OTHER, receive(10, 10, &[10])),
     ];
-    assert_eq!(transactions, expected);
+    assert_eq!(entries, expected);
 }
 
 #[test]
@@ -103,10 +103,10 @@ async fn a_retrieve_names_a_request_that_is_kept() {
         nonce: [9; 16],
     };
     let request = Arc::new(SignedPullRequest { request, signature: Signature([1; 64]) });
-    let (transactions, requests) = report(vec![Event::Retrieved { first: 3, last: 9, request: request.clone() }]).await;
+    let (entries, requests) = report(vec![Event::Retrieved { first: 3, last: 9, request: request.clone() }]).await;
     let digest = request.digest();
     let expected = Retrieve::requested(3, 9, &request);
-    assert_eq!(transactions, vec![(LEDGER, Transaction::Retrieve(expected))]);
+    assert_eq!(entries, vec![(LEDGER, LedgerEntry::Retrieve(expected))]);
     let kept = requests.read(vec![Commitment(digest)]).await.remove(0).unwrap().unwrap();
     assert_eq!(SignedPullRequest::from_bytes(&kept.batch).unwrap(), *request);
 }
@@ -117,7 +117,7 @@ async fn a_refusal_that_repeats_is_reported_once() {
         let reason = RefuseReason::NotAReader;
         Event::Refused { ledger: LEDGER, to: org("globex"), offset, reason }
     };
-    let (transactions, _) = report(vec![refused(1), refused(2), refused(1)]).await;
+    let (entries, _) = report(vec![refused(1), refused(2), refused(1)]).await;
     let expected = Refuse { to: org("globex"), offset: 1, reason: RefuseReason::NotAReader as u16 };
-    assert_eq!(transactions, vec![(LEDGER, Transaction::Refuse(expected))]);
+    assert_eq!(entries, vec![(LEDGER, LedgerEntry::Refuse(expected))]);
 }

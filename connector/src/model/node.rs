@@ -6,7 +6,7 @@ use waybill_ledger::findings::Findings;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::sealing::SealingKey;
-use waybill_types::{Commitment, Height, LedgerId, NetworkId, NodeId, Offset, OrgId, Transaction};
+use waybill_types::{Commitment, Height, LedgerEntry, LedgerId, NetworkId, NodeId, Offset, OrgId};
 
 /// This connector's identity and its view of the network.
 #[derive(Clone, Debug)]
@@ -54,11 +54,11 @@ pub enum Fate {
 
 /// How the connector writes evidence to its node's ledgers and looks it up.
 pub trait NodeLedgers: Send + Sync + 'static {
-    /// Submits transactions in the name of this connector's node.
+    /// Submits ledger entries in the name of this connector's node.
     ///
-    /// Resolves once the transactions are handed on. Until then the next report waits, and eventually pulls do too. An
+    /// Resolves once the ledger entries are handed on. Until then the next report waits, and eventually pulls do too. An
     /// implementation must therefore not wait for a stuck ledger, which would block the reports for all others.
-    fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> BoxFuture<'_, ()>;
+    fn report(&self, entries: Vec<(LedgerId, LedgerEntry)>) -> BoxFuture<'_, ()>;
 
     /// The organisations that state on the ledger that they verified and stored the batch at this offset.
     fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId>;

@@ -2,19 +2,19 @@
 //! No other node's answer is trusted.
 
 use std::sync::Arc;
-use waybill_ledger::contract::Grant;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::ReadPermit;
 use waybill_tasks::BoxFuture;
-use waybill_types::transaction::Send as SendTransaction;
+use waybill_types::entry::SendEntry;
 use waybill_types::{Height, LedgerId, Offset, OrgId, Outcome};
 
-/// A transaction's outcome and its block's time, in milliseconds since 1970. `None` if not known yet.
+/// A ledger entry's outcome and its block's time, in milliseconds since 1970. `None` if not known yet.
 pub type Ordered = Option<(Outcome, u64)>;
 
 /// The connector's view of its node's ledgers. Calls must be fast, and must reflect a revocation immediately.
 pub trait Permissions: Send + Sync + 'static {
     /// Whether `org` may have the batch whose first record has this offset, by the node's own copy of the ledger.
-    fn authorise(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<Grant, Refusal>;
+    fn authorise(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<ReadPermit, Refusal>;
 
     /// Whether `org` may go on receiving a batch that it was allowed. Asked again before every write.
     fn still_allows(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> bool {
@@ -29,7 +29,7 @@ pub trait Permissions: Send + Sync + 'static {
         _ledger: LedgerId,
         _from: Offset,
         _limit: usize,
-    ) -> BoxFuture<'a, Option<Vec<Arc<Entry>>>> {
+    ) -> BoxFuture<'a, Option<Vec<Arc<BatchEntry>>>> {
         Box::pin(async { None })
     }
 
@@ -39,16 +39,16 @@ pub trait Permissions: Send + Sync + 'static {
         0
     }
 
-    /// Submits batches that a gateway handed over, in order and in this node's name: the contract accepts a `Send` only
+    /// Submits batches that a gateway handed over, in order and in this node's name: the state machine accepts a `Send` only
     /// from the node that holds the payload.
-    fn order(&self, _ledger: LedgerId, _sends: Vec<SendTransaction>) -> Result<Submitted, Refusal> {
+    fn order(&self, _ledger: LedgerId, _sends: Vec<SendEntry>) -> Result<Submitted, Refusal> {
         Err(Refusal::UnknownLedger)
     }
 }
 
-/// Transactions that were submitted, in their order.
+/// Ledger entries that were submitted, in their order.
 pub struct Submitted {
-    /// How many of the requested transactions were submitted, counting from the first.
+    /// How many of the requested ledger entries were submitted, counting from the first.
     pub count: usize,
     /// The outcome of each.
     pub outcomes: BoxFuture<'static, Vec<Ordered>>,
@@ -57,7 +57,7 @@ pub struct Submitted {
 /// Why a batch is not served. The codes are part of the protocol between connectors: never change one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The contract does not allow this organisation to read it.
+    /// The state machine does not allow this organisation to read it.
     #[error("this organisation may not read this topic")]
     Denied,
     /// The topic's own contract does not allow it now.

@@ -2,7 +2,7 @@
 
 use super::unpack::Unpacker;
 use super::{Setback, resumed, setback_of};
-use crate::model::{Consignment, Incoming, Payload};
+use crate::model::{BatchRef, Incoming, Payload};
 use crate::wire::{ERROR_HEADER, FRAME_HEAD_BYTES, SALT_BYTES};
 use bytes::Bytes;
 use hyper::header::CONTENT_RANGE;
@@ -111,8 +111,8 @@ fn salt(offset: i64) -> Salt {
     Salt([offset as u8; 32])
 }
 
-fn wanted() -> Vec<Consignment> {
-    let consignment = |(offset, batch): (i64, &[u8])| Consignment {
+fn wanted() -> Vec<BatchRef> {
+    let batch_ref = |(offset, batch): (i64, &[u8])| BatchRef {
         ledger: LedgerId::SYSTEM,
         first: offset,
         last: offset,
@@ -125,7 +125,7 @@ fn wanted() -> Vec<Consignment> {
         in_place: false,
         former: Vec::new(),
     };
-    BATCHES.map(consignment).to_vec()
+    BATCHES.map(batch_ref).to_vec()
 }
 
 fn payload_seeds() -> Vec<Vec<u8>> {

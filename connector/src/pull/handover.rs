@@ -15,7 +15,7 @@ use metrics::counter;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use waybill_tasks::Backoff;
-use waybill_types::transaction::Send;
+use waybill_types::entry::SendEntry;
 use waybill_types::{Codec, LedgerId, NodeId};
 
 /// Pieces below this size are coalesced, so that many small batches take one write.
@@ -97,8 +97,8 @@ pub(crate) enum NotOrdered {
 }
 
 impl Puller {
-    /// Asks `node` to order transactions for batches that it stores. Does not retry. Resolves when they are submitted.
-    pub async fn order(&self, node: NodeId, ledger: LedgerId, sends: &[Send]) -> Result<Submitted, NotOrdered> {
+    /// Asks `node` to order ledger entries for batches that it stores. Does not retry. Resolves when they are submitted.
+    pub async fn order(&self, node: NodeId, ledger: LedgerId, sends: &[SendEntry]) -> Result<Submitted, NotOrdered> {
         let pool = self.pools.of(node, &self.options);
         let mut bytes = Vec::new();
         (sends.len() as u32).encode(&mut bytes);

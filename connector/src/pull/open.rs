@@ -1,11 +1,11 @@
 //! Keeps pulls open for the batches that consumers wait for, so that a payload arrives together with its block and not a round trip later.
 //!
-//! What arrives is only set aside. It is verified, stored and signed for when somebody asks for it with a grant, as if it had been
+//! What arrives is only set aside. It is verified, stored and signed for when somebody asks for it with a permit, as if it had been
 //! pulled then. Whatever goes wrong ends the connection for a while, and ordinary pulls do the work.
 
 use super::allowance::{ByteBudget, Hold};
 use super::{PullError, Pulled, Puller, broken_off, pool};
-use crate::model::{Consignment, NodeLedgers, Payload};
+use crate::model::{BatchRef, NodeLedgers, Payload};
 use crate::request::{HeaderEncoding, SignedPullRequest};
 use crate::wire::Route;
 use crate::wire::open::{CLOSED, Frame, LEDGERS_MAX, Opening, Order};
@@ -107,7 +107,7 @@ impl Puller {
     }
 
     /// The payload of a batch, if an open pull has brought it or is about to.
-    pub async fn take_arrived(&self, batch: &Consignment) -> Option<Pulled> {
+    pub async fn take_arrived(&self, batch: &BatchRef) -> Option<Pulled> {
         let open = self.open.get(&batch.connector).filter(|_| batch.former.is_empty())?.clone();
         let (payload, hold) = open.take(batch).await?;
         let payload = self.verify(open.node, batch, payload).ok()?;
@@ -117,7 +117,7 @@ impl Puller {
 }
 
 impl OpenPulls {
-    async fn take(&self, batch: &Consignment) -> Option<(Payload, Hold)> {
+    async fn take(&self, batch: &BatchRef) -> Option<(Payload, Hold)> {
         let (mut changed, late_at) = (self.changed.subscribe(), Instant::now() + LATE_AFTER);
         loop {
             {

@@ -1,7 +1,7 @@
 //! Incrementally parses payloads out of a response body. It does no I/O, so tests can split the stream in every
 //! possible way.
 
-use crate::model::{Consignment, Incoming, Payload};
+use crate::model::{BatchRef, Incoming, Payload};
 use crate::wire::{FRAME_HEAD_BYTES, SALT_BYTES};
 use bytes::Bytes;
 use waybill_types::Salt;
@@ -20,7 +20,7 @@ pub(super) enum Misframed {
 /// Reads the batches of `wanted`, in their order.
 #[derive(Debug)]
 pub(super) struct Unpacker<'w> {
-    wanted: &'w [Consignment],
+    wanted: &'w [BatchRef],
     framed: bool,
     stage: Stage,
 }
@@ -39,13 +39,13 @@ enum Stage {
 
 impl<'w> Unpacker<'w> {
     /// For the response to a multi-get.
-    pub fn multi(wanted: &'w [Consignment]) -> Self {
+    pub fn multi(wanted: &'w [BatchRef]) -> Self {
         let stage = if wanted.is_empty() { Stage::Done } else { Stage::Head(Fixed::new()) };
         Unpacker { wanted, framed: true, stage }
     }
 
     /// For a response that carries one batch, or the rest of one.
-    pub fn single(wanted: &'w Consignment, begun: Incoming) -> Self {
+    pub fn single(wanted: &'w BatchRef, begun: Incoming) -> Self {
         Unpacker { wanted: std::slice::from_ref(wanted), framed: false, stage: batch_stage(begun) }
     }
 
@@ -139,8 +139,8 @@ mod tests {
     use super::*;
     use waybill_types::{Commitment, LedgerId, NodeId, OrgId};
 
-    fn wanted(offset: i64, batch: &[u8], salt: &Salt) -> Consignment {
-        Consignment {
+    fn wanted(offset: i64, batch: &[u8], salt: &Salt) -> BatchRef {
+        BatchRef {
             ledger: LedgerId::SYSTEM,
             first: offset,
             last: offset,
@@ -155,7 +155,7 @@ mod tests {
         }
     }
 
-    fn sample() -> (Vec<Consignment>, Vec<u8>) {
+    fn sample() -> (Vec<BatchRef>, Vec<u8>) {
         let (mut list, mut stream) = (Vec::new(), Vec::new());
         for (offset, batch) in [(3, b"first".as_slice()), (4, b"x"), (9, b"third batch")] {
             let salt = Salt([offset as u8; 32]);

@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use waybill_ledger::identity::Identity;
 use waybill_types::digest::Hasher;
-use waybill_types::transaction::SystemChange;
-use waybill_types::{Codec, Commitment, LedgerId, NodeId, OrgId, Transaction};
+use waybill_types::entry::SystemChange;
+use waybill_types::{Codec, Commitment, LedgerEntry, LedgerId, NodeId, OrgId};
 
 /// Keys in the cache: about 2 MB.
 const CACHED_MAX: usize = 28_000;
@@ -134,7 +134,7 @@ impl Keyring {
             *published_at = Some(Instant::now());
         }
         tracing::info!("publishing this node's key for sealed topics");
-        let publish = Transaction::System(SystemChange::PublishSealingKey(recipient.public));
+        let publish = LedgerEntry::System(SystemChange::PublishSealingKey(recipient.public));
         // If the ledger's queue stays full, a later call tries again.
         let _ = timeout(REPUBLISH_AFTER, self.ledgers.report(vec![(LedgerId::SYSTEM, publish)])).await;
         None

@@ -7,7 +7,7 @@ use super::outgoing::Outgoing;
 use super::range::{self, Wanted};
 use super::{Server, handover, keys, open};
 use crate::evidence::Event;
-use crate::model::{Consignment, DeliverError, Fate, OutboxError, PullError, Refusal, Verified};
+use crate::model::{BatchRef, DeliverError, Fate, OutboxError, PullError, Refusal, Verified};
 use crate::request::{HeaderEncoding, PULL_HEADER, RequestError, SignedPullRequest};
 use crate::wire::{ERROR_HEADER, ErrorCode, FRAME_HEAD_BYTES, REVISIONS_HEADER, Route, SALT_BYTES, etag};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -24,9 +24,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
-use waybill_ledger::contract::RefuseReason;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::identity::Peer;
+use waybill_ledger::state_machine::RefuseReason;
 use waybill_types::{Height, LedgerId, Offset};
 
 /// The peer of one connection.
@@ -91,7 +91,7 @@ async fn try_answer(
         caller.blame(&server, &error);
         ErrorCode::BadPullRequest
     })?;
-    // With an open request a caller could get batches whose `Retrieve` the contract rejects.
+    // With an open request a caller could get batches whose `Retrieve` the state machine rejects.
     if signed.request.ledger != ledger || signed.request.is_open() {
         return Err(ErrorCode::BadPullRequest);
     }
@@ -132,7 +132,7 @@ fn signed_request(server: &Server, peer: &Peer, headers: &HeaderMap) -> Result<S
 impl Server {
     /// Whether the peer is a connector that asks for its own organisation's batch, or one of ours that asks for a batch in place.
     /// It gets our copy, if we have one, and no evidence is recorded. We do not fetch one: two connectors could wait for each other.
-    pub(super) fn is_restoring(&self, peer: &Peer, batch: &Consignment) -> bool {
+    pub(super) fn is_restoring(&self, peer: &Peer, batch: &BatchRef) -> bool {
         (batch.sender == peer.org || batch.in_place && peer.org == self.identity.org)
             && self.directory.connector_address(peer.node).is_some()
     }
@@ -159,7 +159,7 @@ pub(super) struct Pull {
 
 /// A batch that may be served.
 pub(super) struct Fetched {
-    pub batch: Consignment,
+    pub batch: BatchRef,
     payload: Verified,
     /// Accounts for the memory of all that was fetched together.
     _memory: Arc<Option<OwnedSemaphorePermit>>,
@@ -189,8 +189,8 @@ impl Pull {
     /// Authorises the first batches of `offsets` with our own node, then reads them from the outbox together. Stops
     /// before the first batch that cannot be served, and returns the error only if that is the very first.
     pub async fn fetch(&self, offsets: &[Offset]) -> Result<Vec<Fetched>, ErrorCode> {
-        let (mut batches, mut bytes): (Vec<Consignment>, u64) = (Vec::new(), 0);
-        let goes_with = |last: &Consignment, next: &Consignment, bytes: u64| {
+        let (mut batches, mut bytes): (Vec<BatchRef>, u64) = (Vec::new(), 0);
+        let goes_with = |last: &BatchRef, next: &BatchRef, bytes: u64| {
             bytes + u64::from(next.size_bytes) <= FETCH_BYTES_LIMIT
                 && self.was_sent_by_caller(last) == self.was_sent_by_caller(next)
         };
@@ -224,7 +224,7 @@ impl Pull {
     }
 
     /// An earlier payload with erased records is served only to our own gateways, which filter those records out.
-    fn unless_erased(&self, batch: &Consignment, payload: Verified) -> Result<Verified, ErrorCode> {
+    fn unless_erased(&self, batch: &BatchRef, payload: Verified) -> Result<Verified, ErrorCode> {
         let is_erased = payload.commitment() != batch.commitment
             && self.caller.peer.org != self.server.identity.org
             && self.server.delivery.ledgers.fate(batch.copy(payload.commitment())) == Fate::Erased;
@@ -232,32 +232,32 @@ impl Pull {
     }
 
     /// The caller must have sent either all of these batches or none of them.
-    async fn payloads(&self, batches: &[Consignment]) -> Vec<Result<Verified, ErrorCode>> {
+    async fn payloads(&self, batches: &[BatchRef]) -> Vec<Result<Verified, ErrorCode>> {
         let delivery = &self.server.delivery;
         if batches.iter().any(|batch| self.was_sent_by_caller(batch)) {
             let copies = delivery.copies(batches).await;
             // It may have been deleted or rewritten while it was read.
-            let missing = |batch: &Consignment| self.permitted(batch.first).err().unwrap_or(ErrorCode::Missing);
+            let missing = |batch: &BatchRef| self.permitted(batch.first).err().unwrap_or(ErrorCode::Missing);
             let outcome = |(batch, copy): (_, Result<Option<_>, _>)| {
                 copy.map_err(|_| ErrorCode::Unavailable)?.ok_or_else(|| missing(batch))
             };
             return batches.iter().zip(copies).map(outcome).collect();
         }
         let payloads = delivery.payloads(batches.to_vec(), Instant::now() + SENDER_TIMEOUT).await;
-        let outcome = |(batch, payload): (&Consignment, Result<_, _>)| {
+        let outcome = |(batch, payload): (&BatchRef, Result<_, _>)| {
             payload.map_err(|error| self.not_delivered(batch.first, error))
         };
         batches.iter().zip(payloads).map(outcome).collect()
     }
 
     /// The batch at this offset, if our own node allows it to the caller and it is ours to serve.
-    fn permitted(&self, offset: Offset) -> Result<Consignment, ErrorCode> {
+    fn permitted(&self, offset: Offset) -> Result<BatchRef, ErrorCode> {
         let signed = &self.signed.request;
         if !(signed.first..=signed.last).contains(&offset) {
             return Err(ErrorCode::BadPullRequest);
         }
         let org = &self.caller.peer.org;
-        let grant = self.server.permissions.authorise(org, self.ledger, offset).map_err(|refusal| {
+        let permit = self.server.permissions.authorise(org, self.ledger, offset).map_err(|refusal| {
             match refusal {
                 Refusal::Denied => self.note_refusal(offset, RefuseReason::NotAReader),
                 Refusal::ContractDenied => self.note_refusal(offset, RefuseReason::ContractDenied),
@@ -265,8 +265,8 @@ impl Pull {
             }
             ErrorCode::Refused(refusal)
         })?;
-        let batch = self.server.delivery.consignment(&grant);
-        if grant.reader() != org || batch.ledger != self.ledger || batch.first != offset {
+        let batch = self.server.delivery.batch_ref(&permit);
+        if permit.reader() != org || batch.ledger != self.ledger || batch.first != offset {
             return Err(ErrorCode::Refused(Refusal::NoBatch));
         }
         match batch.revision().cmp(self.revisions.get(&offset).unwrap_or(&0)) {
@@ -279,7 +279,7 @@ impl Pull {
         if ours || self.was_sent_by_caller(&batch) { Ok(batch) } else { Err(ErrorCode::Elsewhere) }
     }
 
-    fn was_sent_by_caller(&self, batch: &Consignment) -> bool {
+    fn was_sent_by_caller(&self, batch: &BatchRef) -> bool {
         self.server.is_restoring(&self.caller.peer, batch)
     }
 

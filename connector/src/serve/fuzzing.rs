@@ -27,15 +27,15 @@ use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex, split};
 use tokio::runtime::Runtime;
-use waybill_ledger::contract::{Grant, authorise};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity, Peer};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::{ReadPermit, authorise};
 use waybill_types::Codec;
+use waybill_types::entry::{Config, SendEntry};
 use waybill_types::fuzzing::{Choices, Target, org};
 use waybill_types::network::{NodeEntry, OrgEntry};
 use waybill_types::sealing::SealingKey;
-use waybill_types::transaction::{Config, Send};
 use waybill_types::{LedgerId, NodeId, Offset, OrgId, Rules, TopicId};
 
 /// `p` and a path, `r` and a range, `k` and a request for keys with its replies, `h` and the header of a signed pull request, or `o` and
@@ -181,7 +181,7 @@ fn identity(name: &str, node: u32) -> Identity {
     identity.unwrap_or_else(|error| unreachable!("{error}"))
 }
 
-async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<Entry>> {
+async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<BatchEntry>> {
     let mut entries = Vec::new();
     for (offset, batch) in (0..).zip(BATCHES) {
         let stored = async {
@@ -190,7 +190,7 @@ async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<Entry>> {
         };
         let stored = stored.await;
         let stored = stored.unwrap_or_else(|error| unreachable!("{error}"));
-        let send = Send {
+        let send = SendEntry {
             connector: stored.connector(),
             commitment: stored.commitment(),
             size_bytes: stored.size_bytes(),
@@ -202,7 +202,7 @@ async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<Entry>> {
             declaration: None,
             piece: None,
         };
-        entries.push(Arc::new(Entry {
+        entries.push(Arc::new(BatchEntry {
             ledger: LEDGER,
             base_offset: offset,
             height: 1,
@@ -222,10 +222,10 @@ async fn keep(outbox: &Outbox, owner: &Identity) -> Vec<Arc<Entry>> {
 }
 
 /// A ledger that has these batches and lets everyone read them.
-struct View(Vec<Arc<Entry>>);
+struct View(Vec<Arc<BatchEntry>>);
 
 impl Permissions for View {
-    fn authorise(&self, reader: &OrgId, ledger: LedgerId, offset: Offset) -> Result<Grant, Refusal> {
+    fn authorise(&self, reader: &OrgId, ledger: LedgerId, offset: Offset) -> Result<ReadPermit, Refusal> {
         if ledger != LEDGER {
             return Err(Refusal::UnknownLedger);
         }

@@ -18,10 +18,10 @@ use hyper::header::HeaderName;
 use std::time::Duration;
 use tokio::time::timeout;
 use waybill_ledger::identity::Peer;
-use waybill_types::transaction::Send;
+use waybill_types::entry::SendEntry;
 use waybill_types::{Codec, Commitment, Digest, LedgerId, Outcome, Salt};
 
-/// The limit on an order request. At about 100 bytes per transaction, it holds more than can be in flight.
+/// The limit on an order request. At about 100 bytes per ledger entry, it holds more than can be in flight.
 const SENDS_BYTES_MAX: usize = 1 << 20;
 
 /// Stores the batches in a request. While the memory budget is used up, requests wait here unread.
@@ -88,7 +88,7 @@ pub(super) async fn order(
     body: Incoming,
 ) -> Result<Response<AnswerBody>, ErrorCode> {
     let body = server.read(body, SENDS_BYTES_MAX).await?;
-    let mut sends = Vec::<Send>::from_bytes(&body).map_err(|_| ErrorCode::BadRequest)?;
+    let mut sends = Vec::<SendEntry>::from_bytes(&body).map_err(|_| ErrorCode::BadRequest)?;
     if sends.iter().any(|send| send.connector != server.identity.node) {
         return Err(ErrorCode::Elsewhere);
     }
@@ -119,11 +119,12 @@ pub(super) async fn order(
 
 /// The proposals of the first batches, as far as they may be ordered. A labelled payload without an open proposal may be destroyed at
 /// any time, so its producer has to send it again. One without a label needs none.
-async fn claim(server: &Server, sends: &[Send]) -> Result<Vec<(Commitment, Option<Proposal>)>, ErrorCode> {
-    let claim = |send: &Send| (send.commitment, server.intake.proposals.claim(&send.commitment));
+async fn claim(server: &Server, sends: &[SendEntry]) -> Result<Vec<(Commitment, Option<Proposal>)>, ErrorCode> {
+    let claim = |send: &SendEntry| (send.commitment, server.intake.proposals.claim(&send.commitment));
     let mut proposals: Vec<_> = sends.iter().map(claim).collect();
     if proposals.iter().any(|(_, proposal)| proposal.is_none()) {
-        let found = server.delivery.storage.outbox.shelf.store().find(proposals.iter().map(|it| it.0).collect()).await;
+        let found =
+            server.delivery.storage.outbox.verified_store.store().find(proposals.iter().map(|it| it.0).collect()).await;
         let found = proposals.iter().zip(found.map_err(|_| ErrorCode::Unavailable)?);
         let count =
             found.take_while(|((_, proposal), found)| proposal.is_some() || *found == Presence::Unlabelled).count();

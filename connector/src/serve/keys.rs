@@ -6,7 +6,7 @@ use super::body::AnswerBody;
 use super::limits::try_take;
 use crate::deliver::Seal;
 use crate::evidence::Event;
-use crate::model::{Consignment, DeliverError, Fate, Refusal, read_groups};
+use crate::model::{BatchRef, DeliverError, Fate, Refusal, read_groups};
 use crate::sealing::Slot;
 use crate::sealing::cipher::DataKey;
 use crate::sealing::messages::{KEYS_MAX, KeyReply, KeyRequest, MESSAGE_BYTES_MAX, NoKey};
@@ -17,8 +17,8 @@ use hyper::Response;
 use hyper::body::Incoming;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::RefuseReason;
 use waybill_ledger::identity::Peer;
+use waybill_ledger::state_machine::RefuseReason;
 use waybill_types::conditions::Sealing;
 use waybill_types::{Codec, Commitment, LedgerId, Offset};
 
@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 struct Allowed {
     /// Its index in the request.
     place: usize,
-    batch: Consignment,
+    batch: BatchRef,
     commitment: Commitment,
 }
 
@@ -100,13 +100,13 @@ fn permitted(
     ledger: LedgerId,
     offset: Offset,
     commitment: Commitment,
-) -> Result<Consignment, NoKey> {
+) -> Result<BatchRef, NoKey> {
     let delivery = &server.delivery;
-    let grant = server.permissions.authorise(&peer.org, ledger, offset).map_err(|refusal| match refusal {
+    let permit = server.permissions.authorise(&peer.org, ledger, offset).map_err(|refusal| match refusal {
         Refusal::UnknownLedger | Refusal::NotReached => NoKey::NotYet,
         _ => NoKey::Refused,
     })?;
-    let batch = delivery.consignment(&grant);
+    let batch = delivery.batch_ref(&permit);
     let is_partner = peer.org != delivery.org && !server.is_restoring(peer, &batch);
     if batch.sealing.is_none() || is_partner && batch.connector != delivery.node {
         return Err(NoKey::Refused);

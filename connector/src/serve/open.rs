@@ -19,18 +19,18 @@ use hyper::{Response, StatusCode};
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep_until};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_tasks::BoxFuture;
 use waybill_types::{LedgerId, Offset};
 
-/// How far from its time a request is used. The contract knows a batch's time only to the second, so this leaves a margin.
+/// How far from its time a request is used. The state machine knows a batch's time only to the second, so this leaves a margin.
 const USED_FOR_MS: u64 = PullRequest::OPEN_FOR_MS - 2_000;
 /// With this many batches waiting, or more than this many bytes, the connection is behind. Ordinary pulls are quicker then, since they use several.
 const BEHIND_BATCHES: usize = 1024;
 const BEHIND_BYTES: u64 = 4 << 20;
 
 /// A ledger and its next entries, unless its pull has to end.
-type Appended = (LedgerId, Option<Vec<Arc<Entry>>>);
+type Appended = (LedgerId, Option<Vec<Arc<BatchEntry>>>);
 
 /// Answers at once. The body follows for as long as the caller keeps sending orders.
 pub(super) fn answer(server: Arc<Server>, caller: Caller, orders: Incoming) -> Response<AnswerBody> {
@@ -114,7 +114,11 @@ impl OpenPulls {
         self.open.insert(ledger, (signed, handle));
     }
 
-    async fn on_appended(&mut self, ledger: LedgerId, entries: Option<Vec<Arc<Entry>>>) -> Result<(), ReceiverGone> {
+    async fn on_appended(
+        &mut self,
+        ledger: LedgerId,
+        entries: Option<Vec<Arc<BatchEntry>>>,
+    ) -> Result<(), ReceiverGone> {
         let Some((signed, _)) = self.open.remove(&ledger) else { return Ok(()) };
         let is_timely = |time_ms: u64| time_ms.abs_diff(signed.request.time_ms) <= USED_FOR_MS;
         let entries = entries.filter(|_| is_timely(now_ms())).unwrap_or_default();
@@ -122,7 +126,7 @@ impl OpenPulls {
         let entries = crate::misbehave::refuse().map_or(Vec::new(), |()| entries);
         let Some(newest) = entries.last() else { return self.pass(ledger, CLOSED).await };
         let Server { identity, directory, delivery, .. } = &*self.server;
-        let is_served = |entry: &&Arc<Entry>| {
+        let is_served = |entry: &&Arc<BatchEntry>| {
             entry.sender == identity.org
                 && directory.holder(entry.send.connector, &entry.sender) == identity.node
                 && !entry.is_marker()

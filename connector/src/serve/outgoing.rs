@@ -2,7 +2,7 @@
 
 use super::body::{ChunkSender, ReceiverGone};
 use super::gate::AccessCheck;
-use crate::model::Consignment;
+use crate::model::BatchRef;
 use bytes::{Bytes, BytesMut};
 use metrics::counter;
 use waybill_types::Offset;
@@ -70,7 +70,7 @@ impl Outgoing {
     }
 
     /// All of `batch` has been pushed.
-    pub fn note_end(&mut self, batch: &Consignment) {
+    pub fn note_end(&mut self, batch: &BatchRef) {
         let unsent = usize::from(!self.pending.is_empty());
         self.ends.push((batch.first, batch.last, self.sent_chunks + unsent));
     }

@@ -3,7 +3,7 @@
 use super::{Census, Labelled, Pending, Presence, Reading, Record, Removed, Store, StoreError};
 use crate::model::{BatchCopy, Fate, NodeLedgers};
 use bytes::Bytes;
-use waybill_types::{Commitment, LedgerId, Offset, OrgId, Salt, Transaction};
+use waybill_types::{Commitment, LedgerEntry, LedgerId, Offset, OrgId, Salt};
 
 /// Accepts every write and discards it.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl Store for Nowhere {
 
 /// A node that stores no payloads has no evidence to report.
 impl NodeLedgers for Nowhere {
-    fn report(&self, _: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()> {
+    fn report(&self, _: Vec<(LedgerId, LedgerEntry)>) -> Pending<'_, ()> {
         Box::pin(async {})
     }
 

@@ -4,10 +4,10 @@ use crate::network::*;
 use std::sync::Arc;
 use waybill_connector::store::{Disposal, Label, Origin};
 use waybill_connector::{Acks, KeepError, Keeping, Lack, Removal};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::versions::Version;
 use waybill_types::conditions::Sealing;
-use waybill_types::transaction::Send;
+use waybill_types::entry::SendEntry;
 
 fn three() -> [Site; 3] {
     let members = network(["acme"; 3]);
@@ -18,7 +18,7 @@ fn three() -> [Site; 3] {
     })
 }
 
-async fn whole_copies(sites: &[Site], entry: &Arc<Entry>) -> usize {
+async fn whole_copies(sites: &[Site], entry: &Arc<BatchEntry>) -> usize {
     let mut count = 0;
     for site in sites {
         count += usize::from(site.connector.holdings(std::slice::from_ref(entry)).await.unwrap()[0].is_whole());
@@ -34,7 +34,7 @@ async fn an_acknowledged_batch_and_its_key_are_on_as_many_nodes_as_asked_for() {
         for sealing in [None, Some(Sealing::KeyOnPull)] {
             let keeping = Keeping { acks, is_sealed: sealing.is_some(), ..PLAIN };
             let stored = sites[0].connector.keep(vec![bytes(1, 100_000).into()], keeping.clone()).await.unwrap();
-            let send = Send { attributes: sealing.map_or(0, Sealing::attributes), ..metadata(&stored, 1) };
+            let send = SendEntry { attributes: sealing.map_or(0, Sealing::attributes), ..metadata(&stored, 1) };
             let copies = whole_copies(&sites, &Arc::new(entry(&sites[0].org, 0, send))).await;
             assert!(copies >= at_least, "{copies} with {keeping:?}");
         }
@@ -70,7 +70,7 @@ async fn a_batch_is_lost_only_when_every_node_has_said_that_it_lacks_it() {
     let sites @ [first, second, third] = &three();
     first.reports.copy_takers.write().clear();
     let sent = first.send(0, 1, bytes(1, 1000), &[second, third]).await;
-    let obtain = async |site: &Site| site.connector.obtain(&[site.grant(0)]).await[0];
+    let obtain = async |site: &Site| site.connector.obtain(&[site.permit(0)]).await[0];
     second.reports.down.write().push(first.node);
     assert_eq!(obtain(second).await, Err(Lack::Unavailable));
     assert_eq!(obtain(third).await, Ok(()));
@@ -88,14 +88,14 @@ async fn a_restored_payload_of_a_batch_that_was_rewritten_since_is_not_called_lo
     let sent = site.send(0, 10, bytes(1, 1000), &[]).await;
     let commitment = waybill_types::Commitment(waybill_types::Digest([1; 32]));
     let versions = Some([sent.version(), Version { commitment, size_bytes: 500, erased_through: 0 }].into());
-    let send = Send { commitment, size_bytes: 500, ..sent.send.clone() };
-    site.view.append(Arc::new(Entry { send, versions, ..(*sent).clone() }));
-    assert_eq!(site.connector.obtain(&[site.grant(0)]).await, [Err(Lack::Outdated)]);
-    let read = async || site.connector.payload(&site.grant(0), soon()).await.map(|payload| payload.to_bytes());
+    let send = SendEntry { commitment, size_bytes: 500, ..sent.send.clone() };
+    site.view.append(Arc::new(BatchEntry { send, versions, ..(*sent).clone() }));
+    assert_eq!(site.connector.obtain(&[site.permit(0)]).await, [Err(Lack::Outdated)]);
+    let read = async || site.connector.payload(&site.permit(0), soon()).await.map(|payload| payload.to_bytes());
     assert_eq!(read().await.unwrap(), bytes(1, 1000));
 
     site.reports.received_by("globex");
     site.reports.down.write().push(globex.node());
-    assert_eq!(site.connector.obtain(&[site.grant(0)]).await, [Err(Lack::AtPartners)]);
+    assert_eq!(site.connector.obtain(&[site.permit(0)]).await, [Err(Lack::AtPartners)]);
     assert!(read().await.is_err(), "it may have records that the partner's has not");
 }

@@ -37,7 +37,7 @@ async fn one_port_serves_the_pulls_of_this_release_and_those_without_an_alpn_nam
     let [acme, globex] = network(["acme", "globex"]);
     let ((sender, _), (receiver, _)) = (start(&acme, true, &["globex"]), start(&globex, false, &["globex"]));
     sender.send(0, 1, bytes(1, 1000), &[&receiver]).await;
-    assert_eq!(receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap().to_bytes(), bytes(1, 1000));
+    assert_eq!(receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap().to_bytes(), bytes(1, 1000));
     let mut earlier_release = RawClient::connect(&globex, &acme).await.unwrap();
     assert_eq!(earlier_release.ask(&signed_get(&globex, &acme, 0, ""), b"").await.status(), 200);
 }
@@ -53,9 +53,9 @@ async fn pulls_run_side_by_side_on_connections_that_the_sender_opens_and_one_of_
     for number in 0..4 {
         sender.send(number, 1, batch(number), &[&receiver]).await;
     }
-    let (grants, idle_tasks) =
-        ((0..4).map(|number| receiver.grant(number)).collect::<Vec<_>>(), acme.context.tasks.running());
-    for (number, payload) in (0..).zip(receiver.connector.payloads(&grants, soon()).await) {
+    let (permits, idle_tasks) =
+        ((0..4).map(|number| receiver.permit(number)).collect::<Vec<_>>(), acme.context.tasks.running());
+    for (number, payload) in (0..).zip(receiver.connector.payloads(&permits, soon()).await) {
         assert!(payload.unwrap().to_bytes() == batch(number));
     }
     assert_eq!(asked.load(Ordering::Relaxed), 4);
@@ -67,7 +67,7 @@ async fn pulls_run_side_by_side_on_connections_that_the_sender_opens_and_one_of_
         sleep(Duration::from_millis(20)).await;
     }
     sender.send(4, 1, bytes(4, 10), &[&receiver]).await;
-    receiver.connector.payload(&receiver.grant(4), soon()).await.unwrap();
+    receiver.connector.payload(&receiver.permit(4), soon()).await.unwrap();
     assert_eq!(asked.load(Ordering::Relaxed), 4);
 }
 
@@ -81,7 +81,7 @@ async fn who_is_dialled_back_still_needs_the_permission_and_an_address() {
         let (receiver, port) = start(&member, listens, &["globex", "initech"]);
         receiver.connector.use_port(&port, link(&receiver, &sender, &Arc::default()));
         sender.send(0, 1, bytes(1, 10), &[&receiver]).await;
-        let refused = receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap_err().to_string();
+        let refused = receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap_err().to_string();
         assert!(refused.contains(reason), "{refused}");
     }
 }

@@ -12,11 +12,11 @@ use waybill_connector::pull::PullError;
 use waybill_connector::store::Disposal;
 use waybill_connector::store::disk::DiskOptions;
 use waybill_connector::{DeliverError, Lack, Options, Removal, Stores};
-use waybill_ledger::contract::RefuseReason;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::RefuseReason;
 use waybill_ledger::versions::Version;
-use waybill_types::transaction::{Receive, Refuse, Send};
-use waybill_types::{Digest, NodeId, Offset, Transaction};
+use waybill_types::entry::{Receive, Refuse, SendEntry};
+use waybill_types::{Digest, LedgerEntry, NodeId, Offset};
 
 fn pull_error(outcome: Result<waybill_connector::Verified, DeliverError>) -> PullError {
     match outcome {
@@ -31,27 +31,27 @@ async fn what_one_organisation_sends_another_receives_and_both_can_prove_it() {
     let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
     let batch = bytes(1, 300_000);
     sender.send(0, 10, batch.clone(), &[&receiver]).await;
-    let payload = receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap();
+    let payload = receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap();
     assert_eq!(payload.to_bytes(), batch);
 
     let received = receiver.reports.wait(|reports| !reports.is_empty()).await;
-    let [Transaction::Receive(Receive { first: 0, last: 9, salts })] = received[..] else { panic!("{received:?}") };
-    let (ours, theirs) = ([sender.grant(0)], org("globex"));
+    let [LedgerEntry::Receive(Receive { first: 0, last: 9, salts })] = received[..] else { panic!("{received:?}") };
+    let (ours, theirs) = ([sender.permit(0)], org("globex"));
     assert_eq!(sender.connector.check_receive(&theirs, &ours, &salts, soon()).await, Some(true));
     assert_eq!(sender.connector.check_receive(&org("initech"), &ours, &salts, soon()).await, Some(false));
     assert_eq!(sender.connector.check_receive(&theirs, &ours, &Digest([1; 32]), soon()).await, Some(false));
     assert_ne!(salts, receive_digest(&theirs, []));
 
     let served = sender.reports.wait(|reports| !reports.is_empty()).await;
-    let [Transaction::Retrieve(retrieve)] = &served[..] else { panic!("{served:?}") };
+    let [LedgerEntry::Retrieve(retrieve)] = &served[..] else { panic!("{served:?}") };
     assert_eq!((&retrieve.receiver, retrieve.first, retrieve.last), (&theirs, 0, 9));
     let signed = retrieve.signed_request(acme.context.network, LEDGER, acme.node()).unwrap();
     let request = sender.connector.pull_request(&signed.digest()).await.unwrap().unwrap();
     assert_eq!((request.request.signer, request.request.connector), (globex.node(), acme.node()));
 
     let questions = sender.view.questions();
-    assert_eq!(receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap().to_bytes(), batch);
-    assert_eq!(sender.connector.payload(&sender.grant(0), soon()).await.unwrap().to_bytes(), batch);
+    assert_eq!(receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap().to_bytes(), batch);
+    assert_eq!(sender.connector.payload(&sender.permit(0), soon()).await.unwrap().to_bytes(), batch);
     assert_eq!(sender.view.questions(), questions, "nothing was pulled twice, and nobody pulls from himself");
 }
 
@@ -61,30 +61,30 @@ async fn a_rewritten_batch_is_served_to_those_who_know_of_it_and_a_copy_counts_u
     let readers = ["globex", "initech"];
     let sender = Site::serve(&acme, &readers, quick());
     let [early, late] = [&globex, &initech].map(|member| Site::start(member, &readers, quick()));
-    let read = async |site: &Site| site.connector.payload(&site.grant(0), soon()).await;
+    let read = async |site: &Site| site.connector.payload(&site.permit(0), soon()).await;
     let (whole, thinned) = (bytes(1, 3000), bytes(2, 1000));
     let sent = sender.send(0, 10, whole.clone(), &[&early, &late]).await;
     read(&early).await.unwrap();
     let reports = early.reports.wait(|reports| !reports.is_empty()).await;
-    let [Transaction::Receive(Receive { salts, .. })] = &reports[..] else { panic!("{reports:?}") };
-    let check = async |name| sender.connector.check_receive(&org(name), &[sender.grant(0)], salts, soon()).await;
+    let [LedgerEntry::Receive(Receive { salts, .. })] = &reports[..] else { panic!("{reports:?}") };
+    let check = async |name| sender.connector.check_receive(&org(name), &[sender.permit(0)], salts, soon()).await;
     assert_eq!([check("globex").await, check("initech").await], [Some(true), Some(false)]);
 
     sender.connector.begin_rewrite(LEDGER, 0, vec![(sent.clone(), vec![thinned.clone().into()])]).await.unwrap();
     let commitment = sender.connector.pending_rewrite(LEDGER).unwrap().unwrap().batches[0].after;
     let versions = Some([sent.version(), Version { commitment, size_bytes: 1000, erased_through: 0 }].into());
-    let send = Send { commitment, size_bytes: 1000, ..sent.send.clone() };
-    let rewritten = Arc::new(Entry { send, versions, ..(*sent).clone() });
+    let send = SendEntry { commitment, size_bytes: 1000, ..sent.send.clone() };
+    let rewritten = Arc::new(BatchEntry { send, versions, ..(*sent).clone() });
     sender.view.append(rewritten.clone());
     assert_eq!(check("globex").await, None, "a receipt for the earlier payload is not called false");
     assert_eq!(pull_error(read(&late).await), PullError::Rewritten { node: acme.node() }, "nobody has misbehaved");
 
     early.view.append(rewritten.clone());
-    let pair = early.connector.replacements(&[early.grant(0)], soon()).await.remove(0).unwrap().unwrap();
+    let pair = early.connector.replacements(&[early.permit(0)], soon()).await.remove(0).unwrap().unwrap();
     assert!(pair.former.to_bytes() == whole && pair.current.to_bytes() == thinned);
     assert_eq!(read(&early).await.unwrap().to_bytes(), whole);
     let versions = Some([sent.version(), sent.version()].into());
-    let unchanged = Arc::new(Entry { versions, ..(*sent).clone() });
+    let unchanged = Arc::new(BatchEntry { versions, ..(*sent).clone() });
     assert_eq!(early.dispose(Removal::former_of(&unchanged), Disposal::Destroy).await, 0, "it replaces itself");
     early.dispose(Removal::former_of(&rewritten), Disposal::Destroy).await;
     assert_eq!(read(&early).await.unwrap().to_bytes(), thinned);
@@ -97,16 +97,16 @@ async fn many_small_batches_are_one_request_and_one_line_on_each_ledger() {
     for number in 0..500 {
         sender.send(2 * number, 2, bytes(number as u64, 100 + number as usize), &[&receiver]).await;
     }
-    let grants: Vec<_> = (0..500).map(|number| receiver.grant(2 * number)).collect();
-    let payloads = receiver.connector.payloads(&grants, soon()).await;
+    let permits: Vec<_> = (0..500).map(|number| receiver.permit(2 * number)).collect();
+    let payloads = receiver.connector.payloads(&permits, soon()).await;
     for (number, payload) in payloads.into_iter().enumerate() {
         assert_eq!(payload.unwrap().to_bytes(), bytes(number as u64, 100 + number));
     }
     let served = sender.reports.wait(|reports| !reports.is_empty()).await;
-    assert!(matches!(&served[..], [Transaction::Retrieve(retrieve)] if (retrieve.first, retrieve.last) == (0, 999)));
-    let covers = |reports: &[Transaction]| -> i64 {
+    assert!(matches!(&served[..], [LedgerEntry::Retrieve(retrieve)] if (retrieve.first, retrieve.last) == (0, 999)));
+    let covers = |reports: &[LedgerEntry]| -> i64 {
         let ranges = reports.iter().map(|report| match report {
-            Transaction::Receive(receive) => receive.last - receive.first + 1,
+            LedgerEntry::Receive(receive) => receive.last - receive.first + 1,
             other => panic!("{other:?}"),
         });
         ranges.sum()
@@ -119,11 +119,11 @@ async fn whoever_may_not_read_gets_nothing_whatever_his_own_node_says() {
     let [acme, initech] = network(["acme", "initech"]);
     let (sender, stranger) = (Site::serve(&acme, &["globex"], quick()), Site::start(&initech, &["initech"], quick()));
     sender.send(0, 1, bytes(1, 1000), &[&stranger]).await;
-    let error = pull_error(stranger.connector.payload(&stranger.grant(0), soon()).await);
+    let error = pull_error(stranger.connector.payload(&stranger.permit(0), soon()).await);
     assert_eq!(error, PullError::PeerRefused { node: acme.node(), reason: "denied" });
     let reports = sender.reports.wait(|reports| !reports.is_empty()).await;
     let refuse = Refuse { to: org("initech"), offset: 0, reason: RefuseReason::NotAReader as u16 };
-    assert_eq!(reports, vec![Transaction::Refuse(refuse)]);
+    assert_eq!(reports, vec![LedgerEntry::Refuse(refuse)]);
     assert!(stranger.reports.now().is_empty());
 }
 
@@ -135,13 +135,13 @@ async fn a_revocation_stops_a_pull_between_two_chunks() {
     let (sender, receiver) = (Site::serve(&acme, &["globex"], options), Site::start(&globex, &["globex"], quick()));
     sender.send(0, 1, bytes(1, 4 << 20), &[&receiver]).await;
     sender.view.at_question(10, |view| view.revoke("globex"));
-    let error = pull_error(receiver.connector.payload(&receiver.grant(0), soon()).await);
+    let error = pull_error(receiver.connector.payload(&receiver.permit(0), soon()).await);
     assert_eq!(error, PullError::PeerRefused { node: acme.node(), reason: "denied" });
     assert!(sender.view.questions() < 20, "it ended soon after");
     receiver.connector.shutdown().await;
     sender.connector.shutdown().await;
     assert!(receiver.reports.now().is_empty());
-    assert!(sender.reports.now().iter().all(|report| matches!(report, Transaction::Refuse(_))), "nothing was served");
+    assert!(sender.reports.now().iter().all(|report| matches!(report, LedgerEntry::Refuse(_))), "nothing was served");
 }
 
 #[tokio::test]
@@ -153,14 +153,14 @@ async fn a_revocation_at_any_question_but_the_last_keeps_the_salt_back() {
         let (sender, receiver) = (Site::serve(&acme, &["globex"], options), Site::start(&globex, &["globex"], quick()));
         sender.send(0, 1, bytes(1, 128 << 10), &[&receiver]).await;
         sender.view.at_question(question, |view| view.revoke("globex"));
-        let outcome = receiver.connector.payload(&receiver.grant(0), soon()).await;
+        let outcome = receiver.connector.payload(&receiver.permit(0), soon()).await;
         if outcome.is_ok() {
             assert!(question > 4, "one question for the batch, and at least one for each chunk and the salt");
             return;
         }
         assert_eq!(pull_error(outcome), PullError::PeerRefused { node: acme.node(), reason: "denied" });
         sender.connector.shutdown().await;
-        let served = |report: &Transaction| matches!(report, Transaction::Retrieve(_));
+        let served = |report: &LedgerEntry| matches!(report, LedgerEntry::Retrieve(_));
         assert!(!sender.reports.now().iter().any(served), "nothing was served: revoked at question {question}");
     }
 }
@@ -176,8 +176,8 @@ async fn a_broken_connection_is_taken_up_where_it_broke() {
     for (number, size) in sizes.into_iter().enumerate() {
         sender.send(number as i64, 1, bytes(number as u64, size), &[&receiver]).await;
     }
-    let grants: Vec<_> = (0..sizes.len()).map(|number| receiver.grant(number as i64)).collect();
-    let payloads = receiver.connector.payloads(&grants, soon()).await;
+    let permits: Vec<_> = (0..sizes.len()).map(|number| receiver.permit(number as i64)).collect();
+    let payloads = receiver.connector.payloads(&permits, soon()).await;
     for (number, (payload, size)) in payloads.into_iter().zip(sizes).enumerate() {
         assert_eq!(payload.unwrap().to_bytes(), bytes(number as u64, size));
     }
@@ -200,9 +200,9 @@ async fn wrong_bytes_are_never_delivered_kept_or_acknowledged() {
     announced_batch(&acme, &receiver, &bytes(1, 1000)).await;
     let forged = [bytes(2, 1000), vec![0; 32]].concat();
     Scripted::start(&acme, vec![answer("200 OK", "content-length: 1032\r\n", &forged)]);
-    let error = pull_error(receiver.connector.payload(&receiver.grant(0), soon()).await);
+    let error = pull_error(receiver.connector.payload(&receiver.permit(0), soon()).await);
     assert!(matches!(error, PullError::PeerMisbehaved { node: NodeId(1), .. }), "{error}");
-    assert!(receiver.connector.inbox().read(&receiver.grant(0)).await.unwrap().is_none());
+    assert!(receiver.connector.inbox().read(&receiver.permit(0)).await.unwrap().is_none());
     receiver.connector.shutdown().await;
     assert!(receiver.reports.now().is_empty());
 }
@@ -213,7 +213,7 @@ async fn more_bytes_than_the_ledger_says_are_not_taken() {
     let receiver = Site::start(&globex, &["globex"], quick());
     announced_batch(&acme, &receiver, &bytes(1, 1000)).await;
     Scripted::start(&acme, vec![answer("200 OK", "content-length: 5000\r\n", &[0; 5000])]);
-    let error = pull_error(receiver.connector.payload(&receiver.grant(0), soon()).await);
+    let error = pull_error(receiver.connector.payload(&receiver.permit(0), soon()).await);
     assert!(matches!(error, PullError::PeerMisbehaved { .. }), "{error}");
 }
 
@@ -226,7 +226,7 @@ async fn a_resumed_pull_asks_for_the_missing_range_of_the_same_payload() {
     let misplaced =
         answer("206 Partial Content", "content-range: bytes 7-1031/1032\r\ncontent-length: 1025\r\n", &[0; 1025]);
     let server = Scripted::start(&acme, vec![half, misplaced]);
-    let error = pull_error(receiver.connector.payload(&receiver.grant(0), soon()).await);
+    let error = pull_error(receiver.connector.payload(&receiver.permit(0), soon()).await);
     assert!(matches!(error, PullError::PeerMisbehaved { .. }), "{error}");
     let requests = server.requests.lock().clone();
     assert!(!requests[0].contains("range: "), "{}", requests[0]);
@@ -241,11 +241,11 @@ async fn many_who_ask_at_once_cause_one_pull() {
     sender.send(0, 1, bytes(1, 5000), &[&receiver]).await;
     let tasks: Vec<_> = (0..50)
         .map(|_| {
-            let (connector, grant) = (receiver.connector.clone(), receiver.grant(0));
-            tokio::spawn(async move { connector.payload(&grant, soon()).await })
+            let (connector, permit) = (receiver.connector.clone(), receiver.permit(0));
+            tokio::spawn(async move { connector.payload(&permit, soon()).await })
         })
         .collect();
-    assert_eq!(receiver.connector.obtain(&[receiver.grant(0)]).await, [Ok(())]);
+    assert_eq!(receiver.connector.obtain(&[receiver.permit(0)]).await, [Ok(())]);
     for task in tasks {
         assert_eq!(task.await.unwrap().unwrap().to_bytes(), bytes(1, 5000));
     }
@@ -263,15 +263,15 @@ async fn batches_that_are_obtained_ahead_are_kept_and_acknowledged() {
     for number in 0..100 {
         sender.send(number, 1, bytes(number as u64, 500), &[&receiver]).await;
     }
-    let grants: Vec<_> = (0..100).map(|number| receiver.grant(number)).collect();
-    assert_eq!(receiver.connector.obtain(&grants).await, [Ok(()); 100]);
-    let covers = |reports: &Vec<Transaction>| {
-        reports.iter().any(|report| matches!(report, Transaction::Receive(receive) if receive.last == 99))
+    let permits: Vec<_> = (0..100).map(|number| receiver.permit(number)).collect();
+    assert_eq!(receiver.connector.obtain(&permits).await, [Ok(()); 100]);
+    let covers = |reports: &Vec<LedgerEntry>| {
+        reports.iter().any(|report| matches!(report, LedgerEntry::Receive(receive) if receive.last == 99))
     };
     receiver.reports.wait(covers).await;
     sender.connector.shutdown().await;
     for number in 0..100 {
-        let kept = receiver.connector.inbox().read(&receiver.grant(number)).await.unwrap().unwrap();
+        let kept = receiver.connector.inbox().read(&receiver.permit(number)).await.unwrap().unwrap();
         assert_eq!(kept.to_bytes(), bytes(number as u64, 500));
     }
 }
@@ -284,12 +284,12 @@ async fn a_batch_that_cannot_be_obtained_says_whether_it_is_worth_asking_again()
     options.pull.deadline = Duration::from_millis(300);
     let receiver = Site::start(&globex, &["globex"], options);
     announced_batch(&acme, &receiver, &bytes(1, 10)).await;
-    assert_eq!(receiver.connector.obtain(&[receiver.grant(0)]).await, [Err(Lack::Unavailable)]);
+    assert_eq!(receiver.connector.obtain(&[receiver.permit(0)]).await, [Err(Lack::Unavailable)]);
     let sender = Site::serve(&initech, &[], quick());
     sender.send(1, 1, bytes(2, 10), &[&receiver]).await;
     // The short deadline may pass first.
     let deadline = soon();
-    while receiver.connector.obtain(&[receiver.grant(1)]).await != [Err(Lack::Refused)] {
+    while receiver.connector.obtain(&[receiver.permit(1)]).await != [Err(Lack::Refused)] {
         assert!(Instant::now() < deadline);
     }
 }
@@ -299,13 +299,13 @@ async fn a_batch_in_the_inbox_that_was_never_acknowledged_is_when_it_is_obtained
     let [acme, globex] = network(["acme", "globex"]);
     let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
     sender.send(0, 1, bytes(1, 500), &[&receiver]).await;
-    let payload = sender.connector.payload(&sender.grant(0), soon()).await.unwrap();
+    let payload = sender.connector.payload(&sender.permit(0), soon()).await.unwrap();
     receiver.connector.inbox().keep(&org("acme"), &payload, None).await.unwrap();
-    receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap();
+    receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap();
     assert!(receiver.reports.now().is_empty());
-    assert_eq!(receiver.connector.obtain(&[receiver.grant(0)]).await, [Ok(())]);
+    assert_eq!(receiver.connector.obtain(&[receiver.permit(0)]).await, [Ok(())]);
     let reports = receiver.reports.wait(|reports| !reports.is_empty()).await;
-    assert!(matches!(reports[..], [Transaction::Receive(Receive { first: 0, last: 0, .. })]));
+    assert!(matches!(reports[..], [LedgerEntry::Receive(Receive { first: 0, last: 0, .. })]));
     assert_eq!(sender.view.questions(), 0, "nothing was pulled");
 }
 
@@ -316,7 +316,7 @@ async fn a_node_that_lags_is_asked_again_until_it_has_the_batch() {
     let entry = sender.send(0, 1, bytes(1, 500), &[&receiver]).await;
     sender.view.forget(0);
     sender.view.at_question(4, move |view| view.append(entry));
-    assert!(receiver.connector.payload(&receiver.grant(0), soon()).await.is_ok());
+    assert!(receiver.connector.payload(&receiver.permit(0), soon()).await.is_ok());
     assert!(sender.view.questions() >= 4);
 }
 
@@ -328,7 +328,7 @@ async fn who_is_refused_for_its_certificate_is_told_why() {
     options.pull.deadline = Duration::from_secs(2);
     let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], options));
     sender.send(0, 1, bytes(1, 500), &[&receiver]).await;
-    let error = pull_error(receiver.connector.payload(&receiver.grant(0), soon()).await).to_string();
+    let error = pull_error(receiver.connector.payload(&receiver.permit(0), soon()).await).to_string();
     assert!(error.contains("it refuses our certificate: no organisation in its network has issued it"), "{error}");
 }
 
@@ -342,8 +342,8 @@ async fn a_connector_that_is_away_is_named_and_delays_nobody_else() {
     announced_batch(&acme, &receiver, &bytes(1, 10)).await;
     let sender = Site::serve(&initech, &["globex"], quick());
     sender.send(1, 1, bytes(2, 10), &[&receiver]).await;
-    let grants = [receiver.grant(0), receiver.grant(1)];
-    let mut payloads = receiver.connector.payloads(&grants, soon()).await;
+    let permits = [receiver.permit(0), receiver.permit(1)];
+    let mut payloads = receiver.connector.payloads(&permits, soon()).await;
     assert_eq!(payloads.pop().unwrap().unwrap().to_bytes(), bytes(2, 10));
     let error = pull_error(payloads.pop().unwrap());
     assert!(matches!(error, PullError::PeerUnavailable { node: NodeId(1), .. }), "{error}");
@@ -354,12 +354,12 @@ async fn a_pull_that_comes_late_goes_on_for_the_next_who_asks() {
     let [acme, globex] = network(["acme", "globex"]);
     let (sender, receiver) = (Site::start(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
     sender.send(0, 1, bytes(1, 10), &[&receiver]).await;
-    let outcome = receiver.connector.payload(&receiver.grant(0), Instant::now() + Duration::from_millis(20)).await;
+    let outcome = receiver.connector.payload(&receiver.permit(0), Instant::now() + Duration::from_millis(20)).await;
     assert_eq!(outcome.unwrap_err(), DeliverError::Late { node: acme.node() });
     sender.connector.serve(acme.listener(), sender.view.clone());
     receiver.reports.wait(|reports| !reports.is_empty()).await;
     sender.connector.shutdown().await;
-    assert!(receiver.connector.payload(&receiver.grant(0), soon()).await.is_ok());
+    assert!(receiver.connector.payload(&receiver.permit(0), soon()).await.is_ok());
 }
 
 #[tokio::test]
@@ -377,18 +377,18 @@ async fn a_payload_damaged_at_the_sender_is_never_served_and_its_neighbours_are(
         sender.send(number, 1, bytes(number as u64, 2000), &[&receiver]).await;
     }
     flip_a_byte(&dir.path().join("outbox"), &bytes(2, 2000));
-    let grants: Vec<_> = (0..5).map(|number| receiver.grant(number)).collect();
-    for (number, payload) in receiver.connector.payloads(&grants, soon()).await.into_iter().enumerate() {
+    let permits: Vec<_> = (0..5).map(|number| receiver.permit(number)).collect();
+    for (number, payload) in receiver.connector.payloads(&permits, soon()).await.into_iter().enumerate() {
         match number {
             2 => assert_eq!(pull_error(payload), PullError::PeerLost { node: acme.node(), reason: "corrupt" }),
             _ => assert_eq!(payload.unwrap().to_bytes(), bytes(number as u64, 2000)),
         }
     }
-    let own = sender.connector.payload(&sender.grant(2), soon()).await.unwrap_err();
+    let own = sender.connector.payload(&sender.permit(2), soon()).await.unwrap_err();
     assert!(matches!(own, DeliverError::Outbox(waybill_connector::outbox::OutboxError::Corrupt { .. })), "{own}");
-    let refused = |reports: &Vec<Transaction>| {
+    let refused = |reports: &Vec<LedgerEntry>| {
         let refuse = Refuse { to: org("globex"), offset: 2, reason: RefuseReason::PayloadCorrupt as u16 };
-        reports.contains(&Transaction::Refuse(refuse))
+        reports.contains(&LedgerEntry::Refuse(refuse))
     };
     sender.reports.wait(refused).await;
 }
@@ -412,8 +412,8 @@ async fn a_payload_lost_at_the_sender_comes_back_from_who_received_it() {
     for number in 0..4 {
         sender.send(number, 1, bytes(number as u64, 2000), &[&receiver, &late]).await;
     }
-    let grants: Vec<_> = (0..4).map(|number| receiver.grant(number)).collect();
-    assert!(receiver.connector.payloads(&grants, soon()).await.iter().all(Result::is_ok));
+    let permits: Vec<_> = (0..4).map(|number| receiver.permit(number)).collect();
+    assert!(receiver.connector.payloads(&permits, soon()).await.iter().all(Result::is_ok));
     receiver.reports.wait(|reports| !reports.is_empty()).await;
     sender.reports.received_by("globex");
     let evidence = receiver.reports.now();
@@ -421,7 +421,7 @@ async fn a_payload_lost_at_the_sender_comes_back_from_who_received_it() {
     for damaged in [1, 3] {
         flip_a_byte(&dir.path().join("outbox"), &bytes(damaged, 2000));
     }
-    let ours: Vec<_> = (0..4).map(|number| sender.grant(number)).collect();
+    let ours: Vec<_> = (0..4).map(|number| sender.permit(number)).collect();
     for (number, payload) in sender.connector.payloads(&ours, soon()).await.into_iter().enumerate() {
         assert_eq!(payload.unwrap().to_bytes(), bytes(number as u64, 2000));
     }
@@ -429,7 +429,7 @@ async fn a_payload_lost_at_the_sender_comes_back_from_who_received_it() {
 
     // It is in the outbox again, whoever has it besides.
     receiver.connector.shutdown().await;
-    assert_eq!(late.connector.payload(&late.grant(3), soon()).await.unwrap().to_bytes(), bytes(3, 2000));
+    assert_eq!(late.connector.payload(&late.permit(3), soon()).await.unwrap().to_bytes(), bytes(3, 2000));
 }
 
 #[tokio::test]
@@ -440,14 +440,14 @@ async fn what_the_ledger_has_deleted_is_not_kept_when_it_comes_late() {
     for number in 0..2 {
         sender.send(number, 1, bytes(number as u64, 2000), &[&receiver]).await;
     }
-    let grants = [receiver.grant(0), receiver.grant(1)];
+    let permits = [receiver.permit(0), receiver.permit(1)];
     receiver.reports.delete_before(1);
-    assert!(receiver.connector.payloads(&grants, soon()).await.iter().all(Result::is_ok));
-    let stored = |offset: Offset, reports: &[Transaction]| {
-        reports.iter().any(|report| matches!(report, Transaction::Receive(r) if (r.first..=r.last).contains(&offset)))
+    assert!(receiver.connector.payloads(&permits, soon()).await.iter().all(Result::is_ok));
+    let stored = |offset: Offset, reports: &[LedgerEntry]| {
+        reports.iter().any(|report| matches!(report, LedgerEntry::Receive(r) if (r.first..=r.last).contains(&offset)))
     };
     receiver.reports.wait(|reports| stored(0, reports) && stored(1, reports)).await;
-    let [deleted, kept] = grants.each_ref().map(|grant| receiver.connector.inbox().read(grant));
+    let [deleted, kept] = permits.each_ref().map(|permit| receiver.connector.inbox().read(permit));
     assert!(deleted.await.unwrap().is_none());
     assert!(kept.await.unwrap().is_some());
 }
@@ -459,11 +459,11 @@ async fn reading_ahead_pulls_nothing() {
     for number in 0..2 {
         sender.send(number, 1, bytes(number as u64, 2000), &[&receiver]).await;
     }
-    receiver.connector.read_ahead(&[receiver.grant(0), receiver.grant(1)]);
-    assert_eq!(receiver.connector.payload(&receiver.grant(1), soon()).await.unwrap().to_bytes(), bytes(1, 2000));
+    receiver.connector.read_ahead(&[receiver.permit(0), receiver.permit(1)]);
+    assert_eq!(receiver.connector.payload(&receiver.permit(1), soon()).await.unwrap().to_bytes(), bytes(1, 2000));
     let received = receiver.reports.wait(|reports| !reports.is_empty()).await;
-    assert!(matches!(received[..], [Transaction::Receive(Receive { first: 1, last: 1, .. })]), "{received:?}");
-    assert!(receiver.connector.inbox().read(&receiver.grant(0)).await.unwrap().is_none());
+    assert!(matches!(received[..], [LedgerEntry::Receive(Receive { first: 1, last: 1, .. })]), "{received:?}");
+    assert!(receiver.connector.inbox().read(&receiver.permit(0)).await.unwrap().is_none());
 }
 
 #[tokio::test]
@@ -476,11 +476,11 @@ async fn a_payload_damaged_at_the_receiver_is_pulled_again() {
     let receiver = Site::on(stores, &globex, &["globex"], options);
     let sender = Site::serve(&acme, &["globex"], quick());
     sender.send(0, 1, bytes(1, 2000), &[&receiver]).await;
-    receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap();
+    receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap();
     receiver.reports.wait(|reports| !reports.is_empty()).await;
     flip_a_byte(&dir.path().join("inbox"), &bytes(1, 2000));
     let questions = sender.view.questions();
-    assert_eq!(receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap().to_bytes(), bytes(1, 2000));
+    assert_eq!(receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap().to_bytes(), bytes(1, 2000));
     assert!(sender.view.questions() > questions);
 }
 
@@ -506,11 +506,11 @@ async fn shutdown_ends_idle_connections_and_reports_what_happened() {
     let (sender, receiver) =
         (Site::serve(&acme, &["globex"], options.clone()), Site::start(&globex, &["globex"], options));
     sender.send(0, 1, bytes(1, 10), &[&receiver]).await;
-    receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap();
+    receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap();
     timeout(Duration::from_secs(4), sender.connector.shutdown()).await.expect("no connection holds it up");
     assert_eq!(sender.reports.now().len(), 1, "the Retrieve");
     timeout(PATIENCE, receiver.connector.shutdown()).await.unwrap();
-    let late = receiver.connector.payload(&receiver.grant(0), soon()).await;
+    let late = receiver.connector.payload(&receiver.permit(0), soon()).await;
     assert!(late.is_ok(), "from memory, even now");
     assert!(Arc::strong_count(&sender.connector) == 1);
 }
@@ -548,7 +548,7 @@ async fn a_connector_that_was_killed_has_what_it_kept_whatever_became_of_its_ind
         let again = open(killed.path()).await.unwrap();
         for (number, stored) in stored.iter().enumerate() {
             let view = View::new(&[]);
-            let send = waybill_types::transaction::Send {
+            let send = waybill_types::entry::SendEntry {
                 connector: stored.connector(),
                 commitment: stored.commitment(),
                 size_bytes: stored.size_bytes(),
@@ -561,7 +561,7 @@ async fn a_connector_that_was_killed_has_what_it_kept_whatever_became_of_its_ind
                 piece: None,
             };
             view.append(Arc::new(entry(&org("acme"), 0, send)));
-            let read = again.outbox().read(&view.grant("acme", 0)).await.unwrap();
+            let read = again.outbox().read(&view.permit("acme", 0)).await.unwrap();
             assert_eq!(read.to_bytes(), bytes(number as u64, 1000), "index file spoilt: {spoil:?}");
         }
         again.shutdown().await;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use waybill_connector::pull::PullError;
 use waybill_connector::{Awaited, DeliverError};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_types::entry::Receive;
 use waybill_types::request::Request;
-use waybill_types::transaction::Receive;
-use waybill_types::{Offset, Transaction};
+use waybill_types::{LedgerEntry, Offset};
 
 async fn until(condition: impl Fn() -> bool) {
     let limit = soon();
@@ -28,18 +28,18 @@ async fn open() -> (Site, Site, Awaited) {
 }
 
 /// A batch of one record that only the sender's ledger has so far, ordered so long from now.
-async fn order(sender: &Site, offset: Offset, batch: &[u8], after: Duration) -> Arc<Entry> {
+async fn order(sender: &Site, offset: Offset, batch: &[u8], after: Duration) -> Arc<BatchEntry> {
     let stored = sender.connector.keep(vec![batch.to_vec().into()], PLAIN).await.unwrap();
     let time_ms = (SystemTime::now().duration_since(UNIX_EPOCH).unwrap() + after).as_millis() as u64;
-    let entry = Arc::new(Entry { time_ms, ..entry(&sender.org, offset, metadata(&stored, 1)) });
+    let entry = Arc::new(BatchEntry { time_ms, ..entry(&sender.org, offset, metadata(&stored, 1)) });
     sender.view.append(entry.clone());
     entry
 }
 
 /// Waits until a batch is reported as served, and says whether that was on an open request.
 async fn was_served_openly(sender: &Site, offset: Offset) -> bool {
-    let is_open = |report: &Transaction| match report {
-        Transaction::Retrieve(retrieve) if (retrieve.first..=retrieve.last).contains(&offset) => {
+    let is_open = |report: &LedgerEntry| match report {
+        LedgerEntry::Retrieve(retrieve) if (retrieve.first..=retrieve.last).contains(&offset) => {
             Some(matches!(&retrieve.request, Request::Signed(request) if request.last == Offset::MAX))
         }
         _ => None,
@@ -48,9 +48,9 @@ async fn was_served_openly(sender: &Site, offset: Offset) -> bool {
     reports.iter().find_map(is_open).unwrap()
 }
 
-async fn read(reader: &Site, entry: Arc<Entry>) -> Result<Vec<u8>, DeliverError> {
+async fn read(reader: &Site, entry: Arc<BatchEntry>) -> Result<Vec<u8>, DeliverError> {
     reader.view.append(entry.clone());
-    Ok(reader.connector.payload(&reader.grant(entry.base_offset), soon()).await?.to_bytes().into())
+    Ok(reader.connector.payload(&reader.permit(entry.base_offset), soon()).await?.to_bytes().into())
 }
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn a_payload_comes_unasked_and_is_signed_for_only_once_the_readers_ledger_
     sender.view.forget(0);
     assert_eq!(read(&reader, entry).await.unwrap(), batch);
     let received = reader.reports.wait(|reports| !reports.is_empty()).await;
-    assert!(matches!(received[..], [Transaction::Receive(Receive { first: 0, last: 0, .. })]), "{received:?}");
+    assert!(matches!(received[..], [LedgerEntry::Receive(Receive { first: 0, last: 0, .. })]), "{received:?}");
     drop(awaited);
     until(|| sender.view.open_pulls() == 0).await;
 }
@@ -91,7 +91,7 @@ async fn a_revocation_just_before_the_write_stops_the_payload() {
     let refused = read(&reader, entry).await;
     assert!(matches!(refused, Err(DeliverError::Pull(PullError::PeerRefused { .. }))), "{refused:?}");
     let reports = sender.reports.wait(|reports| !reports.is_empty()).await;
-    assert!(matches!(reports[..], [Transaction::Refuse(_)]), "{reports:?}");
+    assert!(matches!(reports[..], [LedgerEntry::Refuse(_)]), "{reports:?}");
 }
 
 #[tokio::test]

@@ -8,11 +8,11 @@ use waybill_connector::pull::PullError;
 use waybill_connector::store::Progress;
 use waybill_connector::store::{Disposal, Store, memory::MemoryStore};
 use waybill_connector::{DeliverError, Removal, Stored, Stores};
-use waybill_ledger::contract::RefuseReason;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::RefuseReason;
 use waybill_types::conditions::Sealing::{self, KeyOnPull, KeyOnReceipt};
-use waybill_types::transaction::Send;
-use waybill_types::{Offset, Transaction};
+use waybill_types::entry::SendEntry;
+use waybill_types::{LedgerEntry, Offset};
 
 const BATCH: &str = "a batch that is long enough to be taken for a sealed one";
 
@@ -36,20 +36,23 @@ impl Pair {
         Pair { sender, receiver, keys }
     }
 
-    async fn send(&self, offset: Offset, sealing: Sealing) -> Arc<Entry> {
+    async fn send(&self, offset: Offset, sealing: Sealing) -> Arc<BatchEntry> {
         self.announce(offset, sealing, &self.sender.connector.keep(vec![BATCH.into()], SEALED).await.unwrap())
     }
 
-    fn announce(&self, offset: Offset, sealing: Sealing, stored: &Stored) -> Arc<Entry> {
-        let entry =
-            Arc::new(entry(&self.sender.org, offset, Send { attributes: sealing.attributes(), ..metadata(stored, 1) }));
+    fn announce(&self, offset: Offset, sealing: Sealing, stored: &Stored) -> Arc<BatchEntry> {
+        let entry = Arc::new(entry(
+            &self.sender.org,
+            offset,
+            SendEntry { attributes: sealing.attributes(), ..metadata(stored, 1) },
+        ));
         self.append(&entry);
-        let (connector, grant) = (self.receiver.connector.clone(), self.receiver.grant(offset));
-        tokio::spawn(async move { connector.obtain(&[grant]).await });
+        let (connector, permit) = (self.receiver.connector.clone(), self.receiver.permit(offset));
+        tokio::spawn(async move { connector.obtain(&[permit]).await });
         entry
     }
 
-    fn append(&self, entry: &Arc<Entry>) {
+    fn append(&self, entry: &Arc<BatchEntry>) {
         [&self.sender, &self.receiver].iter().for_each(|site| site.view.append(entry.clone()));
     }
 
@@ -70,12 +73,12 @@ async fn publish(of: &Site, to: &Site) {
 }
 
 async fn read(site: &Site, offset: Offset, deadline: Instant) -> Result<String, DeliverError> {
-    let payload = site.connector.payload(&site.grant(offset), deadline).await?;
+    let payload = site.connector.payload(&site.permit(offset), deadline).await?;
     Ok(String::from_utf8_lossy(payload.plaintext().unwrap()).into())
 }
 
 async fn receipts(site: &Site, count: usize) {
-    site.reports.wait(|all| all.iter().filter(|one| matches!(one, Transaction::Receive(_))).count() >= count).await;
+    site.reports.wait(|all| all.iter().filter(|one| matches!(one, LedgerEntry::Receive(_))).count() >= count).await;
 }
 
 #[tokio::test]
@@ -110,7 +113,7 @@ async fn keys_are_fetched_again_after_a_panic() {
     receipts(receiver, 1).await;
     receiver.reports.panic_once_in("sealing_key");
     let stored = pair.sender.connector.keep(vec![BATCH.into()], SEALED).await.unwrap();
-    let second = Send { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) };
+    let second = SendEntry { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) };
     pair.append(&Arc::new(entry(&pair.sender.org, 1, second)));
     // Storing the payload asks for its key too, so the panic may be over before this reader waits.
     assert!(read(receiver, 1, soon()).await.err().is_none_or(|error| error.is_retriable()));
@@ -149,7 +152,7 @@ async fn a_former_reader_gets_no_key_even_if_it_claims_the_ciphertext_as_its_own
     publish(receiver, sender).await;
     assert!(matches!(read(receiver, 0, soon()).await, Err(DeliverError::Pull(PullError::PeerRefused { .. }))));
 
-    let claimed = Arc::new(entry(&receiver.org, 1, Send { connector: receiver.node, ..sent.send.clone() }));
+    let claimed = Arc::new(entry(&receiver.org, 1, SendEntry { connector: receiver.node, ..sent.send.clone() }));
     pair.append(&claimed);
     receiver.reports.received_by("acme");
     assert!(read(receiver, 1, soon()).await.is_err());
@@ -163,7 +166,7 @@ async fn a_copy_whose_key_was_replaced_first_gives_way_to_the_rewritten_batch() 
     let sent = pair.send(0, KeyOnPull).await;
     publish(receiver, sender).await;
     let stored = sender.connector.keep(vec!["fewer records".into()], SEALED).await.unwrap();
-    let mut rewritten = entry(&sender.org, 0, Send { attributes: sent.send.attributes, ..metadata(&stored, 1) });
+    let mut rewritten = entry(&sender.org, 0, SendEntry { attributes: sent.send.attributes, ..metadata(&stored, 1) });
     rewritten.versions = Some([sent.version(), rewritten.version()].into());
     let rewritten = Arc::new(rewritten);
     pair.append(&rewritten);
@@ -181,13 +184,13 @@ async fn a_rewrite_whose_key_is_lost_gives_way_to_the_earlier_payload() {
     let pair @ Pair { sender, .. } = &Pair::new();
     let sent = pair.send(0, KeyOnPull).await;
     let keyless = sender.connector.keep(vec![BATCH.to_uppercase().into()], PLAIN).await.unwrap();
-    let mut rewritten = entry(&sender.org, 0, Send { attributes: sent.send.attributes, ..metadata(&keyless, 1) });
+    let mut rewritten = entry(&sender.org, 0, SendEntry { attributes: sent.send.attributes, ..metadata(&keyless, 1) });
     rewritten.versions = Some([sent.version(), rewritten.version()].into());
     pair.append(&Arc::new(rewritten));
     // A node submits its own key when it first has to ask for one.
     let (read, ()) = tokio::join!(read(sender, 0, soon()), pair.publish(sender));
     assert_eq!(read.unwrap(), BATCH);
-    assert_eq!(sender.connector.obtain(&[sender.grant(0)]).await, [Err(waybill_connector::Lack::Outdated)]);
+    assert_eq!(sender.connector.obtain(&[sender.permit(0)]).await, [Err(waybill_connector::Lack::Outdated)]);
 }
 
 #[tokio::test]
@@ -201,13 +204,14 @@ async fn batches_that_are_read_together_each_fall_back_to_their_newest_payload_w
         for has_key in has_keys {
             let (batch, keeping) = (text(offset, versions.len()), if *has_key { SEALED } else { PLAIN });
             let stored = sender.connector.keep(vec![batch.into()], keeping).await.unwrap();
-            let sent = entry(&sender.org, offset, Send { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) });
+            let sent =
+                entry(&sender.org, offset, SendEntry { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) });
             versions.push(sent.version());
-            pair.append(&Arc::new(Entry { versions: Some(versions.clone().into()), ..sent }));
+            pair.append(&Arc::new(BatchEntry { versions: Some(versions.clone().into()), ..sent }));
         }
     }
-    let grants: Vec<_> = (0..5).map(|offset| sender.grant(offset)).collect();
-    let (read, ()) = tokio::join!(sender.connector.payloads(&grants, soon()), pair.publish(sender));
+    let permits: Vec<_> = (0..5).map(|offset| sender.permit(offset)).collect();
+    let (read, ()) = tokio::join!(sender.connector.payloads(&permits, soon()), pair.publish(sender));
     let read = read.into_iter().map(|read| Ok(String::from_utf8_lossy(read?.plaintext().unwrap()).into_owned()));
     assert_eq!(
         read.collect::<Vec<_>>(),
@@ -224,6 +228,6 @@ async fn a_batch_without_a_key_is_a_named_error_on_both_sides_and_on_the_ledger(
     assert_eq!(read(sender, 0, soon()).await, Err(DeliverError::KeyLost));
     assert_eq!(read(receiver, 0, soon()).await, Err(PullError::KeyLost { node: sender.node }.into()));
     let says_so =
-        |one: &Transaction| matches!(one, Transaction::Refuse(refuse) if refuse.reason == RefuseReason::KeyLost as u16);
+        |one: &LedgerEntry| matches!(one, LedgerEntry::Refuse(refuse) if refuse.reason == RefuseReason::KeyLost as u16);
     sender.reports.wait(|all| all.iter().any(says_so)).await;
 }

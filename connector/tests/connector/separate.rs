@@ -12,9 +12,9 @@ use waybill_connector::store::Progress;
 use waybill_connector::store::Store;
 use waybill_connector::store::memory::MemoryStore;
 use waybill_connector::{DeliverError, KeepError, OrderError, SeparateConnector, Stored, Stores};
-use waybill_ledger::contract::Grant;
-use waybill_types::transaction::{Producer, Send};
-use waybill_types::{Codec, Commitment, Outcome, Salt, Transaction};
+use waybill_ledger::state_machine::ReadPermit;
+use waybill_types::entry::{Producer, SendEntry};
+use waybill_types::{Codec, Commitment, LedgerEntry, Outcome, Salt};
 
 async fn keep(gateway: &SeparateConnector, batch: &[u8]) -> Stored {
     let (head, records) = batch.split_at(batch.len().min(61));
@@ -22,8 +22,8 @@ async fn keep(gateway: &SeparateConnector, batch: &[u8]) -> Stored {
     timeout(PATIENCE, kept).await.expect("an answer within reasonable time").unwrap()
 }
 
-async fn payload(gateway: &SeparateConnector, grant: Grant) -> Result<Vec<u8>, DeliverError> {
-    let payload = gateway.payloads(&[grant], soon()).await.pop().unwrap();
+async fn payload(gateway: &SeparateConnector, permit: ReadPermit) -> Result<Vec<u8>, DeliverError> {
+    let payload = gateway.payloads(&[permit], soon()).await.pop().unwrap();
     payload.map(|payload| payload.to_bytes().to_vec())
 }
 
@@ -44,22 +44,22 @@ async fn a_gateway_keeps_and_reads_through_its_organisations_connector() {
     }
     for (offset, batch) in (0..).zip(&kept) {
         for gateway in &gateways {
-            assert_eq!(payload(gateway, ours.grant(offset)).await.unwrap(), *batch);
+            assert_eq!(payload(gateway, ours.permit(offset)).await.unwrap(), *batch);
         }
-        assert_eq!(theirs.connector.payload(&theirs.grant(offset), soon()).await.unwrap().to_bytes(), *batch);
+        assert_eq!(theirs.connector.payload(&theirs.permit(offset), soon()).await.unwrap().to_bytes(), *batch);
     }
 
     // What a partner sends is pulled by the connector, once, and acknowledged once.
     theirs.send(4, 1, bytes(9, 500_000), &[&ours]).await;
     for gateway in &gateways {
-        assert_eq!(payload(gateway, ours.grant(4)).await.unwrap(), bytes(9, 500_000));
+        assert_eq!(payload(gateway, ours.permit(4)).await.unwrap(), bytes(9, 500_000));
     }
     let acknowledged =
-        ours.reports.wait(|reports| reports.iter().any(|it| matches!(it, Transaction::Receive(_)))).await;
-    assert_eq!(acknowledged.iter().filter(|report| matches!(report, Transaction::Receive(_))).count(), 1);
-    theirs.reports.wait(|reports| reports.iter().any(|report| matches!(report, Transaction::Retrieve(_)))).await;
+        ours.reports.wait(|reports| reports.iter().any(|it| matches!(it, LedgerEntry::Receive(_)))).await;
+    assert_eq!(acknowledged.iter().filter(|report| matches!(report, LedgerEntry::Receive(_))).count(), 1);
+    theirs.reports.wait(|reports| reports.iter().any(|report| matches!(report, LedgerEntry::Retrieve(_)))).await;
     theirs.connector.shutdown().await;
-    let retrieved = theirs.reports.now().into_iter().filter(|report| matches!(report, Transaction::Retrieve(_)));
+    let retrieved = theirs.reports.now().into_iter().filter(|report| matches!(report, LedgerEntry::Retrieve(_)));
     assert_eq!(retrieved.count(), 1);
 }
 
@@ -107,8 +107,8 @@ async fn whatever_breaks_on_the_way_nothing_is_ordered_twice() {
     for number in 0..100 {
         let stored = [keep(&gateway, b"a batch").await, keep(&gateway, b"another").await];
         let producer = Producer { id: 1, epoch: 0, base_sequence: number, txn_number: None };
-        let idempotent = Send { producer: Some(producer), ..metadata(&stored[0], 1) };
-        let plain = Send { max_timestamp_ms: number.into(), ..metadata(&stored[1], 1) };
+        let idempotent = SendEntry { producer: Some(producer), ..metadata(&stored[0], 1) };
+        let plain = SendEntry { max_timestamp_ms: number.into(), ..metadata(&stored[1], 1) };
         let ordering = gateway.order(LEDGER, vec![idempotent.clone(), plain.clone()]).await;
         for ordering in ordering {
             match ordering.outcome().await {
@@ -145,7 +145,7 @@ async fn while_the_connector_is_away_a_gateway_says_so_in_the_end_and_goes_on_wh
     ours.connector.serve(listener, ours.view.clone());
     let stored = keep(&gateway, b"a batch").await;
     ours.announce(0, 1, &stored, &[]);
-    assert_eq!(payload(&gateway, ours.grant(0)).await.unwrap(), b"a batch");
+    assert_eq!(payload(&gateway, ours.permit(0)).await.unwrap(), b"a batch");
 }
 
 #[tokio::test]
@@ -157,8 +157,8 @@ async fn a_partner_that_is_away_does_not_keep_a_gateway_from_the_rest() {
     drop(globex.listener());
     let stored = keep(&gateway, b"our own").await;
     ours.announce(1, 1, &stored, &[]);
-    let (waits, comes) = tokio::join!(payload(&gateway, ours.grant(0)), async {
-        timeout(Duration::from_secs(1), payload(&gateway, ours.grant(1))).await.expect("at once")
+    let (waits, comes) = tokio::join!(payload(&gateway, ours.permit(0)), async {
+        timeout(Duration::from_secs(1), payload(&gateway, ours.permit(1))).await.expect("at once")
     });
     assert_eq!(comes.unwrap(), b"our own");
     let late = PullError::PeerUnavailable { node: storage.node(), reason: "late".into() };
@@ -173,7 +173,7 @@ async fn what_a_gateway_hands_over_must_be_what_it_says() {
         let commitment = Commitment::new(&[b"a batch"], &Salt([1; 32]));
         [&commitment.0.0[..], &size_bytes.to_be_bytes(), b"a batch", &[salt; 32]].concat()
     };
-    let elsewhere = Send {
+    let elsewhere = SendEntry {
         connector: gateway.node(),
         ..metadata(&ours.connector.keep(vec![b"x"[..].into()], PLAIN).await.unwrap(), 1)
     };
@@ -210,7 +210,7 @@ async fn a_partner_cannot_hand_anything_over_nor_have_others_payloads_fetched() 
     let intruder = SeparateConnector::new(&globex.context, acme.node(), Reports::new(), quick());
     assert!(matches!(intruder.keep(vec![b"a batch"[..].into()], PLAIN).await, Err(KeepError::Store(_))));
     theirs.send(0, 1, bytes(1, 100), &[&ours]).await;
-    let grant = ours.view.grant("globex", 0);
+    let permit = ours.view.permit("globex", 0);
     let lost = PullError::PeerLost { node: acme.node(), reason: "elsewhere" };
-    assert_eq!(payload(&intruder, grant).await.unwrap_err(), DeliverError::Pull(lost));
+    assert_eq!(payload(&intruder, permit).await.unwrap_err(), DeliverError::Pull(lost));
 }

@@ -5,7 +5,7 @@ use crate::network::*;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use waybill_connector::DeliverError;
-use waybill_types::Transaction;
+use waybill_types::LedgerEntry;
 
 #[tokio::test]
 async fn a_panic_in_one_connection_closes_only_that_one() {
@@ -28,9 +28,9 @@ async fn a_panic_in_one_pull_fails_only_that_one() {
     let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], quick()));
     sender.send(0, 1, bytes(1, 10), &[&receiver]).await;
     receiver.reports.panic_once_in("better_source");
-    let failed = receiver.connector.payload(&receiver.grant(0), soon()).await;
+    let failed = receiver.connector.payload(&receiver.permit(0), soon()).await;
     assert!(failed.as_ref().is_err_and(DeliverError::is_retriable), "{failed:?}");
-    assert_eq!(receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap().to_bytes(), bytes(1, 10));
+    assert_eq!(receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap().to_bytes(), bytes(1, 10));
 }
 
 #[tokio::test]
@@ -40,9 +40,9 @@ async fn evidence_is_reported_when_the_node_stops_all_tasks_at_once() {
     options.evidence.linger = Duration::from_secs(3600);
     let (sender, receiver) = (Site::serve(&acme, &["globex"], options), Site::start(&globex, &["globex"], quick()));
     sender.send(0, 1, bytes(1, 10), &[&receiver]).await;
-    receiver.connector.payload(&receiver.grant(0), soon()).await.unwrap();
+    receiver.connector.payload(&receiver.permit(0), soon()).await.unwrap();
     timeout(PATIENCE, acme.context.tasks.shutdown()).await.unwrap();
-    assert!(matches!(sender.reports.now()[..], [Transaction::Retrieve(_)]));
+    assert!(matches!(sender.reports.now()[..], [LedgerEntry::Retrieve(_)]));
 }
 
 #[tokio::test]

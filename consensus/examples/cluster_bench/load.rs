@@ -1,4 +1,4 @@
-//! The load on one node: a fixed number of transactions in flight, each replaced as soon as it completes.
+//! The load on one node: a fixed number of entries in flight, each replaced as soon as it completes.
 
 use crate::Failure;
 use crate::latencies::Latencies;
@@ -7,14 +7,14 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use waybill_consensus::replica::{Executed, ReplicaHandle};
-use waybill_types::transaction::{Producer, Send};
-use waybill_types::{Commitment, Digest, NodeId, Outcome, Transaction};
+use waybill_types::entry::{Producer, SendEntry};
+use waybill_types::{Commitment, Digest, LedgerEntry, NodeId, Outcome};
 
 /// Idempotent producers at each node.
 const PRODUCERS: u64 = 16;
 const RECORDS_PER_BATCH: u32 = 10;
 
-/// Makes transactions: what idempotent producers send, in their order.
+/// Makes entries: what idempotent producers send, in their order.
 pub struct Senders {
     connector: NodeId,
     made: u64,
@@ -27,14 +27,14 @@ impl Senders {
     }
 
     /// The next batch's metadata.
-    pub fn next(&mut self) -> Transaction {
+    pub fn next(&mut self) -> LedgerEntry {
         let (producer, round) = (self.made % PRODUCERS, self.made / PRODUCERS);
         self.made += 1;
         let mut commitment = [self.connector.0 as u8; 32];
         commitment[..8].copy_from_slice(&self.made.to_be_bytes());
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
         let base_sequence = (round * u64::from(RECORDS_PER_BATCH)) & 0x7fff_ffff;
-        Transaction::Send(Send {
+        LedgerEntry::Send(SendEntry {
             connector: self.connector,
             commitment: Commitment(Digest(commitment)),
             size_bytes: 10_240,
@@ -56,7 +56,7 @@ impl Senders {
 
 /// The result of a load.
 pub struct Loaded {
-    /// Transactions that committed within the measured time.
+    /// Entries that committed within the measured time.
     pub committed: u64,
     /// How long each of them took.
     pub latencies: Latencies,
@@ -64,7 +64,7 @@ pub struct Loaded {
 
 /// Submits until the time is over, and waits for the rest.
 ///
-/// Outcomes are collected once per block, when the replica reports progress. Waking a waiter for each transaction would
+/// Outcomes are collected once per block, when the replica reports progress. Waking a waiter for each entry would
 /// measure the waiter instead of the cluster.
 pub async fn run(replica: &ReplicaHandle, senders: &mut Senders, load: Load) -> Result<Loaded, Failure> {
     let from = Instant::now() + Duration::from_millis(load.warm_up_ms);

@@ -2,7 +2,7 @@
 //! `cargo run --release -p waybill-consensus --example cluster_bench -- [OPTIONS]` (`--help` lists them).
 //!
 //! Each node is a separate process, with mutual TLS links on loopback and a journal on disk. The load submits `Send`
-//! transactions to a one-partition topic through `ReplicaHandle::submit`. The nodes, the load and everything else on
+//! entries to a one-partition topic through `ReplicaHandle::submit`. The nodes, the load and everything else on
 //! the machine share its cores, so figures are only comparable within one run: `--against PROGRAM` alternates with
 //! another build of this program and prints ratios.
 
@@ -55,7 +55,7 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs one scenario on a fresh cluster: first one transaction at a time, then the load from all nodes. In the other
+/// Runs one scenario on a fresh cluster: first one entry at a time, then the load from all nodes. In the other
 /// order, the global ledger would still be working off the load's backlog.
 fn measure(program: &Path, options: &Options, scenario: &Setup) -> Result<Run, Failure> {
     let mut cluster = Cluster::start(program, scenario, options.dir.as_deref())?;

@@ -14,8 +14,8 @@ use waybill_consensus::node::{METADATA_LOG_BYTES, Node, NodeParts};
 use waybill_consensus::peers;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::identity::Directory;
-use waybill_types::transaction::{CreateTopic, SystemChange};
-use waybill_types::{LedgerId, Outcome, TopicId, Transaction};
+use waybill_types::entry::{CreateTopic, SystemChange};
+use waybill_types::{LedgerEntry, LedgerId, Outcome, TopicId};
 
 const TOPIC: TopicId = TopicId([7; 16]);
 const LEDGER: LedgerId = LedgerId::new(TOPIC, 0);
@@ -118,7 +118,7 @@ impl Bench {
             beginnings: Vec::new(),
         });
         let system = self.node.replica(LedgerId::SYSTEM).ok_or("the system ledger has no replica here")?;
-        let executed = system.submit(Transaction::System(topic))?;
+        let executed = system.submit(LedgerEntry::System(topic))?;
         match tokio::time::timeout(PATIENCE, executed).await??.outcome {
             Outcome::Recorded => Ok(Answer::Done),
             outcome => Err(format!("the topic was not created: {outcome:?}").into()),

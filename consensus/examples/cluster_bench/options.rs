@@ -26,15 +26,15 @@ Throughput and latency of a cluster of nodes on this machine.
 pub struct Options {
     sizes: Vec<usize>,
     workers: Option<NonZeroUsize>,
-    /// Transactions under way in the whole cluster. The default lets blocks reach their full size.
+    /// Entries under way in the whole cluster. The default lets blocks reach their full size.
     pub in_flight: usize,
     /// Measured under load.
     pub seconds: f64,
     /// Under load before.
     pub warm_up: f64,
-    /// Measured with one transaction at a time.
+    /// Measured with one entry at a time.
     pub idle_seconds: f64,
-    /// Between two transactions of an idle cluster.
+    /// Between two entries of an idle cluster.
     pub idle_pause_ms: u64,
     /// How many nodes submit; all if none.
     pub loaders: Option<usize>,

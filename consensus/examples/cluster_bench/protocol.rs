@@ -45,9 +45,9 @@ pub enum Command {
 /// How to submit.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Load {
-    /// How many transactions are in flight at a time. With 0 the node only measures itself.
+    /// How many entries are in flight at a time. With 0 the node only measures itself.
     pub in_flight: usize,
-    /// Between the end of one transaction and the next, where one is under way at a time.
+    /// Between the end of one entry and the next, where one is under way at a time.
     pub pause_ms: u64,
     /// Not measured.
     pub warm_up_ms: u64,
@@ -79,7 +79,7 @@ pub enum Answer {
 pub struct Measured {
     /// The measured time.
     pub seconds: f64,
-    /// Own transactions that committed.
+    /// Own entries that committed.
     pub committed: u64,
     /// Blocks executed.
     pub blocks: u64,
@@ -97,6 +97,6 @@ pub struct Measured {
     pub view_changes: u64,
     /// Whether the node led the partition's cluster at the end.
     pub primary: bool,
-    /// From submission to execution here, of own transactions.
+    /// From submission to execution here, of own entries.
     pub latencies: Latencies,
 }

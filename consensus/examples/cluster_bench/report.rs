@@ -11,7 +11,7 @@ use waybill_types::{ClusterId, Codec, Digest, Leaf, NodeId, Outcome};
 pub struct Run {
     /// What each node saw under load.
     pub loaded: Vec<Measured>,
-    /// What a backup saw with one transaction at a time.
+    /// What a backup saw with one entry at a time.
     pub idle_at_backup: Measured,
     /// The same of the primary.
     pub idle_at_primary: Measured,
@@ -197,13 +197,13 @@ fn median(mut values: Vec<f64>) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-/// What a transaction takes in a body, and as a leaf of the ledger.
+/// What an entry takes in a body, and as a leaf of the ledger.
 fn sizes() -> (usize, usize) {
-    let transaction = Senders::new(NodeId(1)).next();
-    let body = transaction.to_bytes().len();
+    let entry = Senders::new(NodeId(1)).next();
+    let body = entry.to_bytes().len();
     let (cluster, root) = (ClusterId(Digest::ZERO), Digest::ZERO);
     let header = EnvelopeHeader { cluster, origin: NodeId(1), incarnation: 0, number: 0, count: 1, root };
     let outcome = Outcome::Appended { base_offset: 0 };
-    let leaf = Leaf { height: 1, time_ms: 1, origin: Some((header, 0)), transaction, outcome };
+    let leaf = Leaf { height: 1, time_ms: 1, origin: Some((header, 0)), entry, outcome };
     (body, leaf.to_bytes().len())
 }

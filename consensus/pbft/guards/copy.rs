@@ -24,7 +24,7 @@ pub fn make(guards: &[Guard], into: &Path) -> Result<(), String> {
     write(&into.join("Cargo.toml"), only_members(&manifest)?.as_bytes())?;
     write(&into.join("Cargo.lock"), &read(&root.join("Cargo.lock"))?)?;
     // The simulator includes it.
-    let contract = "ledger/src/contract/tests/by_count.wat";
+    let contract = "ledger/src/state_machine/tests/by_count.wat";
     write(&into.join(contract), &read(&root.join(contract))?)?;
     for member in ["ledger/types", "ledger/sandbox", "consensus/pbft"] {
         for file in files_below(&root.join(member))? {

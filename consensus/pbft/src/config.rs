@@ -21,7 +21,7 @@ pub struct Config {
     pub cluster: ClusterId,
     /// The epoch and its replicas. Each epoch has its own `Replica`.
     pub membership: Membership,
-    /// The rules of this epoch. They determine which transactions are allowed.
+    /// The rules of this epoch. They determine which entries are allowed.
     pub rules: Rules,
     /// Our index in the membership.
     pub me: ReplicaIndex,
@@ -172,9 +172,9 @@ impl Config {
         if sensible { Ok(()) } else { Err(ConfigError::Range) }
     }
 
-    /// Whether the rules in force allow all of an envelope's transactions.
+    /// Whether the rules in force allow all of an envelope's entries.
     pub(crate) fn allows(&self, envelope: &Envelope) -> bool {
-        envelope.transactions.iter().all(|transaction| self.rules.allow(transaction))
+        envelope.entries.iter().all(|entry| self.rules.allow(entry))
     }
 
     /// How many replicas there are.

@@ -97,7 +97,7 @@ pub enum Input {
         /// Whether it ends the epoch. Only a closing body can do that (`Body::closes`).
         ends_epoch: bool,
     },
-    /// How many bytes each origin wasted on rejected transactions that no honest node sends. Reported before the body's
+    /// How many bytes each origin wasted on rejected entries that no honest node sends. Reported before the body's
     /// [`Input::Executed`]. Optional: without it, such origins are not throttled.
     Rejected(BTreeMap<NodeId, u64>),
     /// The link to a peer works again after losing messages. The shell must report this at both ends after every loss.

@@ -16,7 +16,7 @@
 //! # Terms
 //! | term | meaning |
 //! |---|---|
-//! | origin | a node that submits transactions, in signed and numbered *envelopes* |
+//! | origin | a node that submits entries, in signed and numbered *envelopes* |
 //! | body | the batch of envelopes that a primary proposes for one sequence number |
 //! | offer | a proposal that a backup has received but not accepted yet |
 //! | opening | the NEW-VIEW message that starts a view |
@@ -29,14 +29,14 @@
 //!
 //! | part of the protocol | modules |
 //! |---|---|
-//! | requests | `replica::request`, `submissions`: envelopes replace client requests, and complaints replace their multicast; `pauses` throttles origins whose transactions are rejected |
+//! | requests | `replica::request`, `submissions`: envelopes replace client requests, and complaints replace their multicast; `pauses` throttles origins whose entries are rejected |
 //! | normal case | `replica::normal`, `replica::proposal` (when a backup accepts one), `log` |
 //! | garbage collection | `replica::checkpoint`: replicas sign the ledger's tree head, so a stable checkpoint is also the ledger's certificate |
 //! | view changes | `replica::view_change` (the state machine), `new_view` (pure verification and choice of proposals) |
-//! | liveness | `replica::timer`, and `wish` in `replica::view_change`; [`patience`] adapts timeouts to the load of the whole node; `replica::reclaim` gives the view back to the first primary |
+//! | liveness | `replica::timer`, and `wish` in `replica::view_change`; [`failure_detector`] adapts timeouts to the load of the whole node; `replica::reclaim` gives the view back to the first primary |
 //! | non-determinism | `replica::proposal`: the primary proposes the time, and backups check that it is plausible |
 //! | persistence | `journal`, `record`, `replica::recover`; `replica::silence` after a machine crash; `replica::memory` detects a lost or outdated journal; `replica::recall` makes up for one among three replicas |
-//! | our additions | `replica::sync`: status messages recover lost messages, bodies are fetched by digest, and the shell fetches certified blocks; `replica::epoch`: membership changes through ordered transactions |
+//! | our additions | `replica::sync`: status messages recover lost messages, bodies are fetched by digest, and the shell fetches certified blocks; `replica::epoch`: membership changes through ordered entries |
 //!
 //! # Invariants
 //! - No message is sent before it is recorded. A proposal or prepare only binds for one view, so its record only has to
@@ -83,7 +83,7 @@
 //!
 //! # Deliberately absent
 //! - Several epochs in one replica. Each epoch has its own `Replica`, whose [`Config::base`] is the last sequence of
-//!   the previous one. The contract decides who may change the membership.
+//!   the previous one. The state machine decides who may change the membership.
 //! - MAC authenticators, tentative execution, read-only requests and proactive recovery. A ledger with batches of
 //!   signed envelopes does not need these optimisations.
 //! - State transfer: blocks certified by checkpoints are fetched and verified by the shell ([`Output::NeedSync`]).
@@ -99,6 +99,7 @@
 extern crate alloc;
 
 mod config;
+pub mod failure_detector;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -107,7 +108,6 @@ mod journal;
 mod log;
 pub mod message;
 mod new_view;
-pub mod patience;
 mod pauses;
 pub mod record;
 mod replica;

@@ -1,7 +1,7 @@
 //! Throttles origins that waste space on the ledger.
 //!
-//! Any origin may submit, and rejected transactions stay in the blocks permanently. So each origin gets a small
-//! allowance for rejected transactions that no honest node would send. Beyond that, its envelopes are delayed.
+//! Any origin may submit, and rejected entries stay in the blocks permanently. So each origin gets a small
+//! allowance for rejected entries that no honest node would send. Beyond that, its envelopes are delayed.
 //!
 //! # Why delay instead of refusing
 //! Envelopes execute in the order of their numbers, so refusing one would lock its origin out forever. And an honest
@@ -10,7 +10,7 @@
 //! # Why only the primary enforces this
 //! Backups accept whatever the primary proposes from a throttled origin. Each replica learns of a rejection only when
 //! it executes it, and forgets it on restart, so a backup that refused could block a correct primary. A dishonest
-//! primary can therefore still propose transactions that will be rejected, for as long as its view lasts.
+//! primary can therefore still propose entries that will be rejected, for as long as its view lasts.
 //!
 //! Backups do not wish for another view when the primary delays such an origin. One that has just restarted may, since
 //! it does not know the reason, but a view only ends if more than f of them do.
@@ -32,7 +32,7 @@ pub(crate) struct Pauses {
 }
 
 impl Pauses {
-    /// Charges an origin for this many bytes of rejected transactions.
+    /// Charges an origin for this many bytes of rejected entries.
     pub(crate) fn charge(&mut self, origin: NodeId, bytes: u64, now: u64) {
         self.settled_at.retain(|_, at| *at > now);
         let settled_at = self.settled_at.entry(origin).or_insert(now);

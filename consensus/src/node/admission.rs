@@ -4,7 +4,7 @@
 
 use crate::replica::ReplicaHandle;
 use std::collections::BTreeSet;
-use waybill_ledger::contract::{SystemState, Unaccepted};
+use waybill_ledger::state_machine::{SystemState, Unaccepted};
 use waybill_types::{Admission, LedgerId, NodeId, OrgId};
 
 /// The admission that brings a ledger in step with the system ledger, if it needs one.

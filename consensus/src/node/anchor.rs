@@ -19,9 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
-use waybill_ledger::contract::Visibility;
 use waybill_ledger::global::{Answer, Command, GlobalLedger, Reason, Rejected};
 use waybill_ledger::partition::Reader;
+use waybill_ledger::state_machine::Visibility;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Height, LedgerId};
 
@@ -157,7 +157,7 @@ impl Anchoring {
             next_command(&self.global, &known.replica.reader, shared).ok()?
         })
         .await;
-        let stands_still = known.since.elapsed() >= known.replica.crowd.stretch(STEP_IN_AFTER);
+        let stands_still = known.since.elapsed() >= known.replica.busy_partitions.stretch(STEP_IN_AFTER);
         let is_refused = self.network.is_member() && !has_room(&self.global.system(), ledger);
         if !progress.primary && !stands_still || !self.sharing.is_open() || is_refused {
             return Next::Later;

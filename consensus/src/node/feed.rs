@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout_at};
-use waybill_ledger::contract::Visibility;
 use waybill_ledger::global::{Anchor, BLOCKS_PER_ANCHOR_MAX};
 use waybill_ledger::partition::Reader;
+use waybill_ledger::state_machine::Visibility;
 use waybill_tasks::blocking;
 use waybill_types::{Height, LedgerId};
 

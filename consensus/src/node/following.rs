@@ -4,8 +4,8 @@
 //! used its topic, if the organisation votes on it, or if it began before budgets came into force.
 
 use std::collections::{BTreeMap, BTreeSet};
-use waybill_ledger::contract::{SystemState, Topic, described_by};
 use waybill_ledger::organisation::partners::Partners;
+use waybill_ledger::state_machine::{SystemState, Topic, described_by};
 use waybill_types::{LedgerId, OrgId, TopicId};
 
 /// How the budgets of partitions are spent.

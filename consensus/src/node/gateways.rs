@@ -6,7 +6,7 @@
 
 use super::network::Network;
 use std::collections::BTreeSet;
-use waybill_ledger::contract::SystemState;
+use waybill_ledger::state_machine::SystemState;
 use waybill_types::{LedgerId, Membership, NodeId};
 
 /// Our organisation's nodes that serve a ledger to clients, in order of preference: the one with a replica, then

@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use waybill_ledger::contract::SystemState;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_ledger::organisation::Organisation;
 use waybill_ledger::organisation::partners::Partners;
 use waybill_ledger::roster::Roster;
+use waybill_ledger::state_machine::SystemState;
 use waybill_types::digest::Hasher;
 use waybill_types::{Height, Member, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey, TopicId};
 

@@ -5,8 +5,8 @@
 
 use super::replicas::Replicas;
 use std::collections::{BTreeMap, BTreeSet};
-use waybill_ledger::contract::{SystemState, Topic, Visibility};
 use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::state_machine::{SystemState, Topic, Visibility};
 use waybill_types::{OrgId, TopicId};
 
 /// What organisations do in one topic.

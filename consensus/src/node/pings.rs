@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 use waybill_ledger::journal::Journal;
-use waybill_pbft::patience::{PING_INTERVAL_MS, Patience};
+use waybill_pbft::failure_detector::{FailureDetector, PING_INTERVAL_MS};
 use waybill_tasks::{Tasks, next_tick, tick};
 use waybill_types::{ClusterId, Digest, NodeId};
 
@@ -37,7 +37,7 @@ const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// Which peers respond, and how long replicas wait for them.
 pub(super) struct Liveness {
     clock: Clock,
-    patience: Arc<Mutex<Patience>>,
+    failure_detector: Arc<Mutex<FailureDetector>>,
     contacts: Contacts,
     round_trips: Mutex<RoundTrips>,
     /// When the last message other than a rare ping arrived.
@@ -46,18 +46,18 @@ pub(super) struct Liveness {
 
 impl Liveness {
     pub(super) fn new(view_timeout_ms: u64) -> Self {
-        let patience = Arc::new(Mutex::new(Patience::new(view_timeout_ms)));
+        let failure_detector = Arc::new(Mutex::new(FailureDetector::new(view_timeout_ms)));
         let clock = Clock::start();
         let busy_at_ms = AtomicU64::new(clock.now_ms());
-        Liveness { clock, patience, contacts: Contacts::default(), round_trips: Mutex::default(), busy_at_ms }
+        Liveness { clock, failure_detector, contacts: Contacts::default(), round_trips: Mutex::default(), busy_at_ms }
     }
 
     pub(super) fn clock(&self) -> Clock {
         self.clock
     }
 
-    pub(super) fn patience(&self) -> Arc<Mutex<Patience>> {
-        self.patience.clone()
+    pub(super) fn failure_detector(&self) -> Arc<Mutex<FailureDetector>> {
+        self.failure_detector.clone()
     }
 
     /// `None` if the peer has stopped pinging.
@@ -66,11 +66,11 @@ impl Liveness {
     }
 
     pub(super) fn round_trip(&self, peer: NodeId) -> Option<Duration> {
-        self.patience.lock().round_trip_ms(peer).map(Duration::from_millis)
+        self.failure_detector.lock().round_trip_ms(peer).map(Duration::from_millis)
     }
 
     pub(super) fn longest_round_trip(&self) -> Duration {
-        Duration::from_millis(self.patience.lock().longest_round_trip_ms())
+        Duration::from_millis(self.failure_detector.lock().longest_round_trip_ms())
     }
 
     pub(super) fn start(
@@ -89,26 +89,26 @@ impl Liveness {
     }
 
     pub(super) fn on_connected(&self, peer: NodeId) {
-        self.patience.lock().exempt(peer);
+        self.failure_detector.lock().exempt(peer);
         self.contacts.forget(peer);
     }
 
     /// Every message is a sign of life, so a ping may wait behind others.
     pub(super) fn on_heard(&self, peer: NodeId, cluster: ClusterId, message: &[u8]) {
-        let (now, mut patience) = (self.clock.now_ms(), self.patience.lock());
+        let (now, mut failure_detector) = (self.clock.now_ms(), self.failure_detector.lock());
         if cluster == PING || cluster == RARE_PING {
             if let Some(sent_ms) = message.first_chunk() {
                 self.contacts.on_ping(peer, u64::from_be_bytes(*sent_ms), now);
             }
             if let Some(round_trip_ms) = self.round_trips.lock().on_ping(peer, message, now) {
-                patience.on_round_trip(peer, round_trip_ms);
+                failure_detector.on_round_trip(peer, round_trip_ms);
             }
-            if cluster == PING { patience.expect(peer, now) } else { patience.exempt(peer) }
+            if cluster == PING { failure_detector.expect(peer, now) } else { failure_detector.exempt(peer) }
         }
         if cluster != RARE_PING {
             self.busy_at_ms.store(now, Ordering::Relaxed);
         }
-        patience.on_heard(peer, now);
+        failure_detector.on_heard(peer, now);
     }
 
     async fn ping(self: Arc<Self>, network: Arc<Network>, replicas: Arc<Replicas>, peers: Peers) {
@@ -119,14 +119,14 @@ impl Liveness {
             tick(interval).await;
             let (roster, mut others) = (network.roster(), network.linked());
             others.retain(|other| other.node != network.me());
-            let (now, mut patience) = (self.clock.now_ms(), self.patience.lock());
+            let (now, mut failure_detector) = (self.clock.now_ms(), self.failure_detector.lock());
             // Hold the lock, so that a peer that was just exempted for its new link is not taken for a disconnected
             // one.
             let connected: BTreeSet<NodeId> = peers.connected().into_iter().collect();
             let nodes = others.iter().map(|other| other.node);
-            nodes.clone().filter(|peer| !connected.contains(peer)).for_each(|peer| patience.expect(peer, now));
-            let silent: Vec<_> = nodes.filter(|peer| patience.is_silent(*peer, now)).collect();
-            drop(patience);
+            nodes.clone().filter(|peer| !connected.contains(peer)).for_each(|peer| failure_detector.expect(peer, now));
+            let silent: Vec<_> = nodes.filter(|peer| failure_detector.is_silent(*peer, now)).collect();
+            drop(failure_detector);
             rare.retain(|peer, _| connected.contains(peer));
             interval = UNWATCHED_INTERVAL;
             for other in &others {
@@ -163,7 +163,7 @@ impl Liveness {
             let (now, now_ms) = (Instant::now(), self.clock.now_ms());
             let quiet_for = Duration::from_millis(now_ms.saturating_sub(self.busy_at_ms.load(Ordering::Relaxed)));
             let due = if quiet_for < IDLE_PROBE_INTERVAL { now + INTERVAL } else { next_tick(IDLE_PROBE_INTERVAL) };
-            self.patience.lock().on_probe(now_ms, (due - now).as_millis() as u64);
+            self.failure_detector.lock().on_probe(now_ms, (due - now).as_millis() as u64);
             sleep_until(due).await;
             let (woken, (done, is_done)) = (Instant::now(), oneshot::channel::<()>());
             if journal.sync(move || drop(done)).is_ok() {

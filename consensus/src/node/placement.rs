@@ -22,9 +22,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::partition::applied_heights;
+use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::access::PartnerOperation;
 use waybill_types::{Body, ClusterId, LedgerId, Membership, NodeId, OrgId};
@@ -33,7 +33,7 @@ use waybill_types::{Body, ClusterId, LedgerId, Membership, NodeId, OrgId};
 const BEGINNING_MAX: usize = 64;
 /// How long the queue waits for a replica that gets no first block, for example because too few nodes are up.
 const BEGINNING_WAIT: Duration = Duration::from_secs(2);
-/// Transactions that were in flight when a topic was deleted arrive within this time.
+/// Entries that were in flight when a topic was deleted arrive within this time.
 const LAST_BLOCKS_WITHIN: Duration = Duration::from_secs(1);
 /// How long the replicas of a deleted topic may take to certify its last blocks. Only certified blocks reach the global
 /// ledger, where nodes look up the payloads to delete.

@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use waybill_ledger::contract::SystemState;
 use waybill_ledger::files::{self, Readers};
+use waybill_ledger::state_machine::SystemState;
 use waybill_types::membership::quorum;
 use waybill_types::{Codec, LedgerId, Member, NodeId, OrgId, Rules};
 

@@ -7,8 +7,8 @@ use crate::replica::catch_up;
 use bytes::Bytes;
 use std::future::ready;
 use std::sync::Arc;
-use waybill_ledger::contract::Visibility;
 use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::state_machine::Visibility;
 use waybill_types::{Codec, LedgerId, NodeId};
 
 pub(super) fn register(services: &Services, replicas: &Arc<Replicas>, global: &Arc<GlobalLedger>) {

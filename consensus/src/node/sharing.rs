@@ -8,8 +8,8 @@ use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use waybill_ledger::contract::SystemState;
 use waybill_ledger::global::{ANCHOR_BYTES_MAX, Answer, Command};
+use waybill_ledger::state_machine::SystemState;
 use waybill_types::limits::Measure;
 use waybill_types::{Codec, LedgerId, NodeId};
 

@@ -201,7 +201,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         events: events.clone(),
         findings: findings.clone(),
         turns: Turns::default(),
-        crowd: Arc::default(),
+        busy_partitions: Arc::default(),
         stable,
     };
     let placer = Arc::new(Placer::new(genesis, network.clone(), replicas.clone(), starter, work.clone()));

@@ -6,7 +6,7 @@ use super::storage::Storage;
 use crate::events::EventSender;
 use crate::load::Load;
 use crate::peers::Peers;
-use crate::replica::{self, Crowd, Recovered, ReplicaHandle, ReplicaParts, StartError, Turns, stream_of};
+use crate::replica::{self, BusyPartitions, Recovered, ReplicaHandle, ReplicaParts, StartError, Turns, stream_of};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub(super) struct Starter {
     pub(super) events: EventSender,
     pub(super) findings: Findings,
     pub(super) turns: Turns,
-    pub(super) crowd: Arc<Crowd>,
+    pub(super) busy_partitions: Arc<BusyPartitions>,
     /// To the feed.
     pub(super) stable: mpsc::UnboundedSender<LedgerId>,
 }
@@ -88,7 +88,7 @@ impl Starter {
             archive: self.storage.archive.clone(),
             peers: self.peers.clone(),
             clock: self.liveness.clock(),
-            patience: self.liveness.patience(),
+            failure_detector: self.liveness.failure_detector(),
             load: self.load.clone(),
             events: self.events.clone(),
             findings: self.findings.clone(),
@@ -99,7 +99,7 @@ impl Starter {
             },
             // The system ledger does not queue behind partitions.
             turns: if ledger == LedgerId::SYSTEM { Turns::default() } else { self.turns.clone() },
-            crowd: if ledger == LedgerId::SYSTEM { Arc::default() } else { self.crowd.clone() },
+            busy_partitions: if ledger == LedgerId::SYSTEM { Arc::default() } else { self.busy_partitions.clone() },
             boot: self.storage.journal.memory(),
             outdated_until_ms: self.outdated_until_ms,
             stable: self.stable.clone(),

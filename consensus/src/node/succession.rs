@@ -21,11 +21,11 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use waybill_ledger::contract::SystemState;
 use waybill_ledger::epochs::may_follow_under;
+use waybill_ledger::state_machine::SystemState;
 use waybill_types::membership::quorum;
 use waybill_types::{
-    Admission, Codec, Epoch, Height, LedgerId, Member, Membership, NodeId, Reconfiguration, Rules, Transaction,
+    Admission, Codec, Epoch, Height, LedgerEntry, LedgerId, Member, Membership, NodeId, Reconfiguration, Rules,
 };
 
 /// How often to check whether the wanted nodes are ready.
@@ -113,7 +113,7 @@ impl Succession {
         let may_vote = replica.progress().borrow().member && rules.know_admissions();
         let Some(wanted) = may_vote.then(|| admission::wanted(system, replica)).flatten() else { return false };
         let (vote, mut admitted) = ((replica.membership().epoch, wanted), self.admitted.lock());
-        if admitted.get(&replica.ledger) != Some(&vote) && replica.submit(Transaction::Admit(vote.1.clone())).is_ok() {
+        if admitted.get(&replica.ledger) != Some(&vote) && replica.submit(LedgerEntry::Admit(vote.1.clone())).is_ok() {
             admitted.insert(replica.ledger, vote);
         }
         true
@@ -167,7 +167,7 @@ impl Succession {
     fn submit_vote(&self, replica: &ReplicaHandle, next: Reconfiguration) {
         let mut voted = self.voted.lock();
         // We do not wait for the outcome: it shows when the next epoch starts.
-        if voted.get(&replica.ledger) != Some(&next) && replica.submit(Transaction::Reconfigure(next.clone())).is_ok() {
+        if voted.get(&replica.ledger) != Some(&next) && replica.submit(LedgerEntry::Reconfigure(next.clone())).is_ok() {
             tracing::info!(ledger = %replica.ledger, epoch = next.membership.epoch, "voting for the next epoch");
             voted.insert(replica.ledger, next);
         }

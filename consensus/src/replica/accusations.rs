@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use tokio::sync::{mpsc, oneshot};
 use waybill_pbft::{Evidence, ReplicaIndex};
 use waybill_tasks::Tasks;
-use waybill_types::{Epoch, Equivocation, LedgerId, Outcome, Rejection, Transaction};
+use waybill_types::{Epoch, Equivocation, LedgerEntry, LedgerId, Outcome, Rejection};
 
-/// Submits proofs as our node's own transactions, once per epoch and replica, since the ledger records no more than
+/// Submits proofs as our node's own entries, once per epoch and replica, since the ledger records no more than
 /// that.
 #[derive(Debug)]
 pub(super) struct Accusations {
@@ -32,7 +32,7 @@ impl Accusations {
         }
         let proof = Equivocation { epoch, replica, kind, view, sequence, first, second }.in_order();
         let (outcome, executed) = oneshot::channel();
-        let submission = Submission { transaction: Transaction::Equivocation(Box::new(proof)), outcome };
+        let submission = Submission { entry: LedgerEntry::Equivocation(Box::new(proof)), outcome };
         let (ledger, submissions) = (self.ledger, self.submissions.clone());
         // The queue may be full, so wait in a separate task: the replica's own task is what drains it.
         self.tasks.job("accusation", async move {
@@ -73,8 +73,8 @@ mod tests {
         }
         drop(accusations);
         let mut accused = Vec::new();
-        while let Some(Submission { transaction, outcome }) = queue.recv().await {
-            let Transaction::Equivocation(proof) = transaction else { panic!("{transaction:?}") };
+        while let Some(Submission { entry, outcome }) = queue.recv().await {
+            let LedgerEntry::Equivocation(proof) = entry else { panic!("{entry:?}") };
             assert!(proof.first.0 < proof.second.0, "in the order in which the ledger takes them");
             accused.push((proof.epoch, proof.replica, proof.sequence));
             outcome.send(Executed { outcome: Outcome::Recorded, time_ms: 1 }).unwrap();

@@ -384,10 +384,10 @@ mod tests {
     use ring::signature::{Ed25519KeyPair, KeyPair};
     use waybill_ledger::archive::Archive;
     use waybill_ledger::partition::Partition;
-    use waybill_types::transaction::Config;
+    use waybill_types::entry::Config;
     use waybill_types::{
-        Body, Checkpoint, ClusterId, Digest, Envelope, Header, Member, NetworkId, OrgId, PublicKey, Signature, TopicId,
-        Transaction,
+        Body, Checkpoint, ClusterId, Digest, Envelope, Header, LedgerEntry, Member, NetworkId, OrgId, PublicKey,
+        Signature, TopicId,
     };
 
     const LEDGER: LedgerId = LedgerId::new(TopicId([2; 16]), 0);
@@ -481,7 +481,7 @@ mod tests {
         let first = Body { config: Some(config), ..Body::default() }.to_bytes();
         let network = NetworkId(Digest([1; 32]));
         let cluster = ClusterId::new(network, LEDGER, Body::digest(&first));
-        let vote = vec![Transaction::Reconfigure(memberships[1].clone().into())];
+        let vote = vec![LedgerEntry::Reconfigure(memberships[1].clone().into())];
         let vote = Envelope::new(cluster, NodeId(1), 1, 0, vote, |bytes| sign(&pair(7), bytes));
         let second = Body { envelopes: vec![vote], ..Body::default() }.to_bytes();
         let third = Body { checkpoint: true, ..Body::default() }.to_bytes();

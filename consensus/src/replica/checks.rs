@@ -48,7 +48,7 @@ impl Checks {
         for (envelope, _, outcome) in applied.answers() {
             let Outcome::Rejected(rejection) = outcome else { continue };
             let check = match rejection {
-                Rejection::NotAuthorised if is_settled && is_epoch_settled => Check::DeniedTransaction,
+                Rejection::NotAuthorised if is_settled && is_epoch_settled => Check::DeniedEntry,
                 Rejection::ContractChanged | Rejection::NotSealed if is_settled => Check::WrongContract,
                 Rejection::NotRequested if is_epoch_settled => Check::UnrequestedDelivery,
                 _ => continue,
@@ -88,7 +88,7 @@ mod tests {
 
     const LEDGER: LedgerId = LedgerId { topic: TopicId([7; 16]), partition: 0 };
 
-    /// A block with one rejected transaction of node 3.
+    /// A block with one rejected entry of node 3.
     fn block(time_ms: u64, config_changed: bool, rejection: Rejection) -> Applied {
         let zero = Digest::ZERO;
         let envelope = EnvelopeHeader {
@@ -131,7 +131,7 @@ mod tests {
             (block(1, false, Rejection::NotRequested), Some(Check::UnrequestedDelivery)),
             (block(SETTLING_MS - 1, false, Rejection::ContractChanged), None),
             (block(SETTLING_MS, false, Rejection::ContractChanged), Some(Check::WrongContract)),
-            (block(SETTLING_MS, false, Rejection::NotAuthorised), Some(Check::DeniedTransaction)),
+            (block(SETTLING_MS, false, Rejection::NotAuthorised), Some(Check::DeniedEntry)),
             (block(SETTLING_MS, false, Rejection::OutOfOrderSequence), None),
         ] {
             checks.on_block(&block);

@@ -63,7 +63,7 @@ impl Execution {
         Ok(applied)
     }
 
-    /// Reports transactions of nodes whose organisation lacks the permission: their clients are misconfigured, or they are
+    /// Reports entries of nodes whose organisation lacks the permission: their clients are misconfigured, or they are
     /// dishonest. One line per block, so that a dishonest node cannot flood the log.
     fn report_unauthorised(&self, applied: &Applied) {
         let denied = Outcome::Rejected(Rejection::NotAuthorised);

@@ -19,12 +19,12 @@
 //! | `recorder` | writes to the journal | the replica's stream, the positions of bodies in it, and which of them the ledger has yet to execute (`decided`) |
 //! | `execution` | executes decided blocks | the ledger, and its flushes to the archive |
 //! | `ahead` | executes decided blocks while the ledger is far behind | a state that started from a peer's snapshot |
-//! | `submitting` | puts our node's transactions into envelopes | their pacing, the key that signs them, and the callers waiting for outcomes (`waiters`) |
+//! | `submitting` | puts our node's entries into envelopes | their pacing, the key that signs them, and the callers waiting for outcomes (`waiters`) |
 //! | `relaying` | on a learner, sends these envelopes to replicas | those that are not executed yet |
 //! | `fetching` | asks other nodes for blocks and snapshots | whether a fetch is under way, when to ask again, and whom first |
 //! | `announcing` | sends certificates to the anchor, learners and stragglers | the channel to the anchor |
 //! | `accusations` | submits proofs against dishonest replicas | which replicas were accused |
-//! | `overhead` | bounds accepted transactions that append nothing | each origin's credit |
+//! | `overhead` | bounds accepted entries that append nothing | each origin's credit |
 //! | `participants` | knows the ledger's nodes | past, present and future replicas, and learners |
 //!
 //! | module | purpose |
@@ -35,7 +35,7 @@
 //! | `pushes` | certified blocks that learners get without asking |
 //! | `inbox`, `wake` | how other nodes and background work reach the task |
 //! | `turns` | how the partitions of a node take turns to submit |
-//! | `crowd` | whether so many partitions are busy that upkeep should wait |
+//! | `busy_partitions` | whether so many partitions are busy that upkeep should wait |
 //! | `refill` | the batches that answered producers are about to send |
 //! | `records` | the format of the journal's records, and how they are read back |
 //! | `term`, `events` | what a core needs for an epoch, and what it reports |
@@ -43,9 +43,9 @@
 mod accusations;
 mod ahead;
 mod announcing;
+mod busy_partitions;
 pub(crate) mod catch_up;
 mod checks;
-mod crowd;
 mod decided;
 mod events;
 mod execution;
@@ -67,7 +67,7 @@ mod voting;
 mod waiters;
 mod wake;
 
-pub use crowd::Crowd;
+pub use busy_partitions::BusyPartitions;
 pub use participants::Members;
 pub(crate) use participants::Placement;
 #[cfg(test)]
@@ -83,40 +83,40 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use waybill_ledger::partition::Reader;
 use waybill_pbft::{View, primary_of};
-use waybill_types::{ClusterId, Codec, Height, LedgerId, Membership, NodeId, Outcome, Transaction};
+use waybill_types::{ClusterId, Codec, Height, LedgerEntry, LedgerId, Membership, NodeId, Outcome};
 
 /// Why a replica has to stop permanently.
 #[derive(Debug)]
 struct Halt(String);
 
-/// A submitted transaction, and the channel for its outcome.
+/// A submitted entry, and the channel for its outcome.
 #[derive(Debug)]
 pub(crate) struct Submission {
-    pub(crate) transaction: Transaction,
+    pub(crate) entry: LedgerEntry,
     pub(crate) outcome: oneshot::Sender<Executed>,
 }
 
-/// The result of a submitted transaction.
+/// The result of a submitted entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Executed {
-    /// The contract's decision.
+    /// The state machine's decision.
     pub outcome: Outcome,
     /// The block's time, in milliseconds since 1970.
     pub time_ms: u64,
 }
 
-/// The size of a transaction if its kind can be large. The other kinds are small and frequent, so they are not
+/// The size of an entry if its kind can be large. The other kinds are small and frequent, so they are not
 /// measured.
-fn bytes_if_large(transaction: &Transaction) -> usize {
-    match transaction {
-        Transaction::Config(_)
-        | Transaction::System(_)
-        | Transaction::Reconfigure(_)
-        | Transaction::Admit(_)
-        | Transaction::Rewrite(_)
-        | Transaction::DropFiles(_)
-        | Transaction::LoadContract(_)
-        | Transaction::Decide(_) => transaction.to_bytes().len(),
+fn bytes_if_large(entry: &LedgerEntry) -> usize {
+    match entry {
+        LedgerEntry::Config(_)
+        | LedgerEntry::System(_)
+        | LedgerEntry::Reconfigure(_)
+        | LedgerEntry::Admit(_)
+        | LedgerEntry::Rewrite(_)
+        | LedgerEntry::DropFiles(_)
+        | LedgerEntry::LoadContract(_)
+        | LedgerEntry::Decide(_) => entry.to_bytes().len(),
         _ => 0,
     }
 }
@@ -156,7 +156,7 @@ impl Progress {
     }
 }
 
-/// Why a transaction was not accepted.
+/// Why an entry was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
     /// The queue is full. The caller may retry.
@@ -169,13 +169,13 @@ pub enum SubmitError {
     #[error("this partition's replica has stopped")]
     Stopped,
     /// It does not fit in a block.
-    #[error("the ledger entry is too large: {0} bytes, and at most {TRANSACTION_BYTES_MAX} can be ordered")]
+    #[error("the ledger entry is too large: {0} bytes, and at most {ENTRY_BYTES_MAX} can be ordered")]
     TooLarge(usize),
 }
 
-/// The largest transaction that can be submitted. It fits in an envelope along with others, and that envelope fits in a
+/// The largest entry that can be submitted. It fits in an envelope along with others, and that envelope fits in a
 /// block.
-const TRANSACTION_BYTES_MAX: usize = 512 << 10;
+const ENTRY_BYTES_MAX: usize = 512 << 10;
 
 /// A running replica, as the rest of the node sees it.
 #[derive(Clone, Debug)]
@@ -191,7 +191,7 @@ pub struct ReplicaHandle {
     /// The batches that are about to come.
     pub refill: Refill,
     /// The busy partitions of this node.
-    pub crowd: Arc<Crowd>,
+    pub busy_partitions: Arc<BusyPartitions>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) submissions: mpsc::Sender<Submission>,
     pub(crate) progress: watch::Receiver<Progress>,
@@ -233,19 +233,19 @@ impl ReplicaHandle {
         members.current.index_of(node).is_some() || members.learn(node)
     }
 
-    /// Submits a transaction. Transactions are ordered as submitted. The receiver gets the outcome once it is executed
+    /// Submits an entry. Entries are ordered as submitted. The receiver gets the outcome once it is executed
     /// here, which on a learner is once it is certified. The receiver only fails if the replica stops or leaves.
-    pub fn submit(&self, transaction: Transaction) -> Result<oneshot::Receiver<Executed>, SubmitError> {
+    pub fn submit(&self, entry: LedgerEntry) -> Result<oneshot::Receiver<Executed>, SubmitError> {
         let Progress { member, learner, halted, .. } = *self.progress.borrow();
         if !member && !learner && !halted {
             return Err(SubmitError::NotAMember);
         }
-        let bytes = bytes_if_large(&transaction);
-        if bytes > TRANSACTION_BYTES_MAX {
+        let bytes = bytes_if_large(&entry);
+        if bytes > ENTRY_BYTES_MAX {
             return Err(SubmitError::TooLarge(bytes));
         }
         let (outcome, executed) = oneshot::channel();
-        match self.submissions.try_send(Submission { transaction, outcome }) {
+        match self.submissions.try_send(Submission { entry, outcome }) {
             Ok(()) => Ok(executed),
             Err(mpsc::error::TrySendError::Full(_)) => Err(SubmitError::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(SubmitError::Stopped),

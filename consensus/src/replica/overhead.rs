@@ -1,8 +1,8 @@
-//! Bounds the transactions that a ledger accepts but that append nothing.
+//! Bounds the entries that a ledger accepts but that append nothing.
 //!
 //! A reader may confirm the same offset again and again, and an organisation may change its rules without end. Each stays in
 //! every node's ledger. Honest evidence grows with the batches, so each batch earns every origin some credit. What an origin
-//! spends beyond that is reported to the core, which throttles it as for rejected transactions.
+//! spends beyond that is reported to the core, which throttles it as for rejected entries.
 
 use std::collections::BTreeMap;
 use waybill_types::NodeId;
@@ -13,7 +13,7 @@ const CREDIT_BYTES_PER_READER: u64 = 1 << 10;
 const CREDIT_BYTES_MAX: u64 = 256 << 20;
 /// After a start, what each record of the log has earned. Credit is not stored.
 const CREDIT_BYTES_PER_OLD_RECORD: u64 = 256;
-/// This many bytes beyond the credit count as one of a rejected transaction. The system ledger has no batches, and must take
+/// This many bytes beyond the credit count as one of a rejected entry. The system ledger has no batches, and must take
 /// thousands of topics at once.
 const DISCOUNT: u64 = 4;
 
@@ -39,7 +39,7 @@ impl Overhead {
         self.earned += (batches * readers) as u64 * CREDIT_BYTES_PER_READER;
     }
 
-    /// Returns how many bytes of rejected transactions that counts as.
+    /// Returns how many bytes of rejected entries that counts as.
     pub fn spend(&mut self, origin: NodeId, bytes: u64) -> u64 {
         let spent = self.spent.entry(origin).or_default();
         let credit = (self.earned - *spent).min(CREDIT_BYTES_MAX);

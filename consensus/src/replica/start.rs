@@ -2,8 +2,8 @@
 
 use super::accusations::Accusations;
 use super::announcing::Announcing;
+use super::busy_partitions::{BusyPartitions, Growth};
 use super::checks::Checks;
-use super::crowd::{Crowd, Growth};
 use super::execution::Execution;
 use super::fetching::Fetching;
 use super::inbox::Inbox;
@@ -36,12 +36,12 @@ use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::Journal;
 use waybill_ledger::partition::{self, OpenError, Partition, Reader};
 use waybill_ledger::scrutiny::Scrutiny;
-use waybill_pbft::patience::Patience;
+use waybill_pbft::failure_detector::FailureDetector;
 use waybill_pbft::{self as pbft, ConfigError, Output, Restored};
 use waybill_tasks::{Tasks, contain_now};
 use waybill_types::{Body, Codec, LedgerId, NodeId, PublicKey};
 
-/// How many transactions can wait for an envelope. Further submissions are refused.
+/// How many entries can wait for an envelope. Further submissions are refused.
 const SUBMISSIONS_MAX: usize = 16 << 10;
 
 /// Everything a replica starts from.
@@ -57,13 +57,13 @@ pub(crate) struct ReplicaParts {
     pub(crate) archive: Archive,
     pub(crate) peers: Peers,
     pub(crate) clock: Clock,
-    pub(crate) patience: Arc<Mutex<Patience>>,
+    pub(crate) failure_detector: Arc<Mutex<FailureDetector>>,
     pub(crate) load: Arc<Load>,
     pub(crate) events: EventSender,
     pub(crate) findings: Findings,
     pub(crate) scrutiny: Scrutiny,
     pub(crate) turns: Turns,
-    pub(crate) crowd: Arc<Crowd>,
+    pub(crate) busy_partitions: Arc<BusyPartitions>,
     /// Identifies the machine's boot.
     pub(crate) boot: [u8; 16],
     /// See [`Restored::may_be_outdated`].
@@ -109,7 +109,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     let is_replayed = replayed.is_ok();
     // What the archive holds can still be read.
     let (partition, reader) = replayed.unwrap_or_else(|_| open(&parts))?;
-    let ReplicaParts { config, learners, recovered, identity, journal, peers, clock, crowd, .. } = parts;
+    let ReplicaParts { config, learners, recovered, identity, journal, peers, clock, busy_partitions, .. } = parts;
     let (ledger, cluster, me) = (config.ledger, config.cluster, identity.node);
     let (now_ms, executed) = (clock.now_ms(), partition.executed_height());
     let incarnation = now_ms.max(partition.tip().origins.next_of(me).0 + 1);
@@ -123,7 +123,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     let term = Term::of(&partition);
     let config = pbft::Config { membership: term.membership.as_ref().clone(), ..config };
     let run = (parts.boot, parts.outdated_until_ms);
-    let mut voting = Voting::new(config, identity, peers.clone(), parts.patience, run, recovered.into());
+    let mut voting = Voting::new(config, identity, peers.clone(), parts.failure_detector, run, recovered.into());
     let resume = || contain_now("replica", || resume_voting(&mut voting, &term, &partition, now_ms)).ok();
     let resumed = is_replayed.then(resume).flatten();
     let (has_panicked, resumed) = (resumed.is_none(), resumed.unwrap_or(Ok(Vec::new())));
@@ -156,7 +156,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         announcing: Announcing::new(parts.stable, parts.events, peers, reader.clone()),
         accusations: Accusations::new(ledger, submissions.clone(), parts.tasks.clone()),
         scrutiny: parts.scrutiny,
-        growth: Growth::new(crowd.clone(), reader.log_end_offset()),
+        growth: Growth::new(busy_partitions.clone(), reader.log_end_offset()),
         checks: Checks::new(ledger, me, parts.findings),
         overhead: Overhead::new((reader.log_end_offset() - reader.log_start_offset()).unsigned_abs()),
         clock,
@@ -173,8 +173,17 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         turns: TurnQueue::new(parts.turns),
         tasks: parts.tasks,
     };
-    let handle =
-        ReplicaHandle { ledger, cluster, members, reader, refill, crowd, inbox, submissions, progress: progress_out };
+    let handle = ReplicaHandle {
+        ledger,
+        cluster,
+        members,
+        reader,
+        refill,
+        busy_partitions,
+        inbox,
+        submissions,
+        progress: progress_out,
+    };
     Ok((task, channels, handle))
 }
 

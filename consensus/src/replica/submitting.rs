@@ -1,4 +1,4 @@
-//! Our node's own transactions: groups them into signed envelopes, paces these, and answers the submitters.
+//! Our node's own entries: groups them into signed envelopes, paces these, and answers the submitters.
 
 use super::refill::{self, Refill};
 use super::turns::Turn;
@@ -10,8 +10,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::partition::Applied;
-use waybill_types::transaction::SystemChange;
-use waybill_types::{Envelope, NetworkChange, PublicKey, Rules, Takeover, Transaction};
+use waybill_types::entry::SystemChange;
+use waybill_types::{Envelope, LedgerEntry, NetworkChange, PublicKey, Rules, Takeover};
 
 /// The longest turn on an idle machine. A turn normally ends when our envelopes are executed, while the next envelope
 /// fills up. The limit lets envelopes overlap when rounds are slow, as between continents, and keeps a partition
@@ -21,10 +21,10 @@ const TURN: Duration = Duration::from_millis(10);
 const TURN_DELAYS: u32 = 8;
 /// The longest turn on a busy machine.
 const TURN_MAX: Duration = Duration::from_millis(40);
-/// The most transactions in one envelope.
-const TRANSACTIONS_MAX: usize = 1024;
-/// An envelope is full once its large transactions reach this size. It then still fits in a block with one more
-/// transaction of the maximum size and the maximum number of small ones.
+/// The most entries in one envelope.
+const ENTRIES_MAX: usize = 1024;
+/// An envelope is full once its large entries reach this size. It then still fits in a block with one more
+/// entry of the maximum size and the maximum number of small ones.
 const LARGE_BYTES_MAX: usize = 64 << 10;
 /// At this many outstanding envelopes, submissions wait in their queue.
 const ENVELOPES_OUTSTANDING_MAX: usize = 8;
@@ -39,14 +39,14 @@ pub(super) struct Submitting {
     identity: Arc<Identity>,
     /// The key with which the ledger verifies our envelopes.
     known_as: PublicKey,
-    /// The transactions for the next envelope.
+    /// The entries for the next envelope.
     gathered: Vec<Submission>,
     large_bytes: usize,
     /// The current turn and its deadline.
     turn: Option<(Turn, Instant)>,
     /// When the next envelope is due, if they are spread.
     spread_to: Instant,
-    /// How many transactions the next envelope waits for if none is outstanding, and until when.
+    /// How many entries the next envelope waits for if none is outstanding, and until when.
     expected: (usize, Instant),
     refill: Refill,
     waiters: Waiters,
@@ -69,13 +69,13 @@ impl Submitting {
 
     /// Whether the next envelope is full.
     pub(super) fn is_full(&self) -> bool {
-        self.gathered.len() >= TRANSACTIONS_MAX || self.large_bytes >= LARGE_BYTES_MAX
+        self.gathered.len() >= ENTRIES_MAX || self.large_bytes >= LARGE_BYTES_MAX
     }
 
-    /// Adds the transactions that wait to the next envelope, up to its limit.
+    /// Adds the entries that wait to the next envelope, up to its limit.
     pub(super) fn gather(&mut self, first: Submission, more: &mut mpsc::Receiver<Submission>) {
         for submission in std::iter::once(first).chain(std::iter::from_fn(|| more.try_recv().ok())) {
-            self.large_bytes += bytes_if_large(&submission.transaction);
+            self.large_bytes += bytes_if_large(&submission.entry);
             self.gathered.push(submission);
             if self.is_full() {
                 break;
@@ -117,12 +117,12 @@ impl Submitting {
         std::mem::take(&mut self.gathered)
     }
 
-    /// Builds an envelope from the collected transactions. Those that the ledger's rules do not allow yet are dropped,
+    /// Builds an envelope from the collected entries. Those that the ledger's rules do not allow yet are dropped,
     /// which notifies their submitters. They must not be numbered, because a refused envelope would block all later
     /// ones.
     pub(super) fn envelope(&mut self, rules: Rules) -> Option<Envelope> {
         let mut submissions = self.take_gathered();
-        submissions.retain(|submission| rules.allow(&submission.transaction));
+        submissions.retain(|submission| rules.allow(&submission.entry));
         if submissions.is_empty() {
             return None;
         }
@@ -133,13 +133,13 @@ impl Submitting {
     pub(super) fn begin_anew(&mut self, takeover: Box<Takeover>, changes: Vec<NetworkChange>) -> Envelope {
         self.waiters.give_up();
         self.known_as = takeover.successor.key;
-        let changes = changes.into_iter().map(|change| Transaction::System(SystemChange::ChangeNetwork(change)));
-        let transactions = std::iter::once(Transaction::TakeOver(takeover)).chain(changes);
-        let submissions = transactions.map(|transaction| Submission { transaction, outcome: oneshot::channel().0 });
+        let changes = changes.into_iter().map(|change| LedgerEntry::System(SystemChange::ChangeNetwork(change)));
+        let entries = std::iter::once(LedgerEntry::TakeOver(takeover)).chain(changes);
+        let submissions = entries.map(|entry| Submission { entry, outcome: oneshot::channel().0 });
         self.waiters.envelope(submissions.collect(), |preimage| self.identity.sign_as(&self.known_as, preimage))
     }
 
-    /// Tells submitters the outcomes of their transactions in a block.
+    /// Tells submitters the outcomes of their entries in a block.
     pub(super) fn on_applied(&mut self, applied: &Applied) {
         let ours = applied.entries.iter().filter(|entry| entry.origin == self.identity.node);
         if let Some((answered, until)) = self.refill.expect(ours.map(|entry| entry.send.size_bytes)) {

@@ -22,8 +22,8 @@ mod learning;
 use super::accusations::Accusations;
 use super::ahead::Ahead;
 use super::announcing::Announcing;
+use super::busy_partitions::Growth;
 use super::checks::Checks;
-use super::crowd::Growth;
 use super::execution::Execution;
 use super::fetching::Fetching;
 use super::inbox::InboxReader;
@@ -159,7 +159,7 @@ impl Task {
     }
 
     fn note_growth(&mut self) {
-        self.voting.set_crowded(self.growth.note(self.execution.ledger().tip().next_offset));
+        self.voting.set_busy(self.growth.note(self.execution.ledger().tip().next_offset));
     }
 
     fn next_deadline(&self) -> Option<Instant> {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::partition::Partition;
-use waybill_pbft::patience::Patience;
+use waybill_pbft::failure_detector::FailureDetector;
 use waybill_pbft::{self as pbft, Input, Output, PersistId, Replica, ReplicaIndex, Restored, StartError, To, View};
 use waybill_types::{Certificate, Envelope, Epoch, Membership, NodeId};
 
@@ -27,7 +27,7 @@ pub(super) struct Voting {
     identity: Arc<Identity>,
     peers: Peers,
     /// Shared by all replicas of the node.
-    patience: Arc<Mutex<Patience>>,
+    failure_detector: Arc<Mutex<FailureDetector>>,
     /// Identifies the machine's boot.
     boot: [u8; 16],
     /// Until then, an epoch that is new to us may be one that we have forgotten.
@@ -63,7 +63,7 @@ impl Voting {
         config: pbft::Config,
         identity: Arc<Identity>,
         peers: Peers,
-        patience: Arc<Mutex<Patience>>,
+        failure_detector: Arc<Mutex<FailureDetector>>,
         (boot, outdated_until_ms): ([u8; 16], u64),
         promises: Promises,
     ) -> Self {
@@ -73,7 +73,7 @@ impl Voting {
             config,
             identity,
             peers,
-            patience,
+            failure_detector,
             boot,
             outdated_until_ms,
             inputs: VecDeque::new(),
@@ -128,14 +128,14 @@ impl Voting {
             return false;
         };
         let Some(input) = self.inputs.pop_front() else { return false };
-        core.handle_patiently(|| self.patience.lock(), now_ms, input, outputs);
+        core.handle_adaptively(|| self.failure_detector.lock(), now_ms, input, outputs);
         true
     }
 
     /// Gives the core the node's current timeout for its leader.
     pub(super) fn fit_timeout(&mut self, now_ms: u64) {
         if let Some(core) = &mut self.core {
-            core.fit_timeout(&self.patience.lock(), now_ms);
+            core.fit_timeout(&self.failure_detector.lock(), now_ms);
             // A silent leader also gets less time for its checkpoint.
             self.inputs.push_back(Input::Tick);
         }
@@ -143,12 +143,12 @@ impl Voting {
 
     /// How long work waits in this node.
     pub(super) fn own_delay_ms(&self, now_ms: u64) -> u64 {
-        self.patience.lock().own_delay_ms(now_ms)
+        self.failure_detector.lock().own_delay_ms(now_ms)
     }
 
     /// The round trip from this node to a quorum of the replicas.
     pub(super) fn round_trip(&self) -> Duration {
-        Duration::from_millis(self.patience.lock().quorum_round_trip_ms(&self.config.membership))
+        Duration::from_millis(self.failure_detector.lock().quorum_round_trip_ms(&self.config.membership))
     }
 
     /// See [`Replica::set_lazy_checkpoints`] and [`Replica::set_prompt_checkpoints`].
@@ -159,10 +159,10 @@ impl Voting {
         }
     }
 
-    /// See [`Replica::set_crowded`].
-    pub(super) fn set_crowded(&mut self, crowded: bool) {
+    /// See [`Replica::set_busy`].
+    pub(super) fn set_busy(&mut self, busy: bool) {
         if let Some(core) = &mut self.core {
-            core.set_crowded(crowded);
+            core.set_busy(busy);
         }
     }
 

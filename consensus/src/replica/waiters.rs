@@ -1,4 +1,4 @@
-//! Our envelopes in flight, and the callers that wait for their transactions.
+//! Our envelopes in flight, and the callers that wait for their entries.
 
 use super::{Executed, Submission};
 use std::collections::VecDeque;
@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::{ClusterId, Envelope, NodeId, Signature};
 
-/// Numbers our envelopes, and tracks the callers that wait for each transaction.
+/// Numbers our envelopes, and tracks the callers that wait for each entry.
 #[derive(Debug)]
 pub(super) struct Waiters {
     cluster: ClusterId,
@@ -47,15 +47,15 @@ impl Waiters {
 
     /// Makes the next envelope of these submissions.
     pub(super) fn envelope(&mut self, submissions: Vec<Submission>, sign: impl FnOnce(&[u8]) -> Signature) -> Envelope {
-        let (transactions, waiting) =
-            submissions.into_iter().map(|submission| (submission.transaction, Some(submission.outcome))).unzip();
+        let (entries, waiting) =
+            submissions.into_iter().map(|submission| (submission.entry, Some(submission.outcome))).unzip();
         let number = self.next_number;
         self.next_number += 1;
         self.outstanding.push_back(Outstanding { number, waiting });
-        Envelope::new(self.cluster, self.me, self.incarnation, number, transactions, sign)
+        Envelope::new(self.cluster, self.me, self.incarnation, number, entries, sign)
     }
 
-    /// Sends a transaction's outcome to its caller. Envelopes of one origin execute in the order of their numbers.
+    /// Sends an entry's outcome to its caller. Envelopes of one origin execute in the order of their numbers.
     pub(super) fn resolve(&mut self, header: &EnvelopeHeader, index: u32, executed: Executed) {
         if header.origin != self.me || header.incarnation != self.incarnation {
             return;
@@ -77,16 +77,16 @@ impl Waiters {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use waybill_types::transaction::Commit;
-    use waybill_types::{Digest, Outcome, Transaction};
+    use waybill_types::entry::Commit;
+    use waybill_types::{Digest, LedgerEntry, Outcome};
 
     fn submission() -> (Submission, oneshot::Receiver<Executed>) {
         let (outcome, executed) = oneshot::channel();
-        (Submission { transaction: Transaction::Commit(Commit { group: Digest::ZERO, offset: 1 }), outcome }, executed)
+        (Submission { entry: LedgerEntry::Commit(Commit { group: Digest::ZERO, offset: 1 }), outcome }, executed)
     }
 
     #[test]
-    fn each_waiter_hears_of_its_own_transaction_and_the_envelope_is_then_forgotten() {
+    fn each_waiter_hears_of_its_own_entry_and_the_envelope_is_then_forgotten() {
         let mut waiters = Waiters::new(ClusterId(Digest::ZERO), NodeId(1), 7);
         let (first, mut first_executed) = submission();
         let (second, mut second_executed) = submission();

@@ -5,13 +5,13 @@ use crate::story::{batch, eventually, in_time};
 use crate::world::{ORDERS, World};
 use std::fs;
 use waybill_ledger::global::CutLimits;
-use waybill_types::transaction::{Advance, Send};
-use waybill_types::{NodeId, Offset, Outcome, Transaction};
+use waybill_types::entry::{Advance, SendEntry};
+use waybill_types::{LedgerEntry, NodeId, Offset, Outcome};
 
 const SEGMENT_BYTES: u64 = 32 << 10;
 
-async fn order(world: &World, number: u32, transaction: Transaction) {
-    let executed = world.node(number).replica(ORDERS).unwrap().submit(transaction).unwrap();
+async fn order(world: &World, number: u32, entry: LedgerEntry) {
+    let executed = world.node(number).replica(ORDERS).unwrap().submit(entry).unwrap();
     let outcome = in_time("a transaction", executed).await.unwrap().outcome;
     assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
 }
@@ -19,10 +19,10 @@ async fn order(world: &World, number: u32, transaction: Transaction) {
 /// Sends more batches than votes can bring a replica, deletes them all, and has these nodes cut them off.
 async fn send_and_cut(world: &World, nodes: &[u32]) {
     for _ in 0..150 {
-        order(world, 1, Transaction::Send(batch())).await;
+        order(world, 1, LedgerEntry::Send(batch())).await;
     }
     let log_start = world.node(1).replica(ORDERS).unwrap().reader.high_watermark();
-    order(world, 1, Transaction::Advance(Advance { log_start })).await;
+    order(world, 1, LedgerEntry::Advance(Advance { log_start })).await;
     for node in nodes.iter().map(|number| world.node(*number)) {
         let is_cut = || {
             let is_done =
@@ -31,7 +31,7 @@ async fn send_and_cut(world: &World, nodes: &[u32]) {
         };
         eventually("the cut", is_cut).await;
     }
-    order(world, 1, Transaction::Send(batch())).await;
+    order(world, 1, LedgerEntry::Send(batch())).await;
 }
 
 /// The node has skipped blocks, and without node 2 it is needed for a quorum.
@@ -39,7 +39,7 @@ async fn has_skipped_and_votes(world: &mut World, number: u32) {
     world.agree(&[1, number]).await;
     assert!(world.node(number).replica(ORDERS).unwrap().reader.skipped_height() > 0);
     world.node(2).shutdown().await;
-    order(world, 1, Transaction::Send(batch())).await;
+    order(world, 1, LedgerEntry::Send(batch())).await;
     world.restart(2).await.unwrap();
     let height = world.node(1).replica(ORDERS).unwrap().reader.executed_height();
     eventually("its global ledger goes on", || {
@@ -54,7 +54,7 @@ async fn nodes_go_on_from_a_cut() {
         World::start_with(&["acme", "bolt", "cogs", "dyne", "edge", "flux"], 4, SEGMENT_BYTES, Some(SEGMENT_BYTES))
             .await;
     world.create_orders(&[1, 2, 3, 4], &["flux"]).await;
-    order(&world, 1, Transaction::Send(batch())).await;
+    order(&world, 1, LedgerEntry::Send(batch())).await;
 
     // A replica and a learner were away.
     world.node(4).shutdown().await;
@@ -64,7 +64,7 @@ async fn nodes_go_on_from_a_cut() {
     world.restart(6).await.unwrap();
     has_skipped_and_votes(&mut world, 4).await;
     world.agree(&[1, 6]).await;
-    order(&world, 6, Transaction::Send(Send { connector: NodeId(6), ..batch() })).await;
+    order(&world, 6, LedgerEntry::Send(SendEntry { connector: NodeId(6), ..batch() })).await;
 
     world.hand_over(&[1, 2, 4, 5]).await;
     has_skipped_and_votes(&mut world, 5).await;

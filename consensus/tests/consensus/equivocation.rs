@@ -17,9 +17,9 @@ use waybill_pbft::Timing;
 use waybill_pbft::message::{Message, PrePrepare, Prepare, Status};
 use waybill_pbft::vote::{Kind, preimage};
 use waybill_tasks::Tasks;
-use waybill_types::transaction::{CreateTopic, SystemChange};
+use waybill_types::entry::{CreateTopic, SystemChange};
 use waybill_types::{
-    Body, ClusterId, Codec, Digest, LedgerId, NetworkId, NodeId, Outcome, Rejection, Signature, TopicId, Transaction,
+    Body, ClusterId, Codec, Digest, LedgerEntry, LedgerId, NetworkId, NodeId, Outcome, Rejection, Signature, TopicId,
 };
 
 const EPOCH: u32 = 1;
@@ -110,7 +110,7 @@ impl World {
             beginnings: Vec::new(),
         };
         let system = self.nodes[0].replica(LedgerId::SYSTEM).unwrap();
-        let created = system.submit(Transaction::System(SystemChange::CreateTopic(create))).unwrap();
+        let created = system.submit(LedgerEntry::System(SystemChange::CreateTopic(create))).unwrap();
         assert_eq!(in_time("the topic", created).await.unwrap().outcome, Outcome::Recorded);
         for node in &self.nodes {
             eventually("a replica of the topic on every node", || node.replica(ledger)).await;
@@ -157,7 +157,7 @@ impl World {
     /// The topic works, without the liar.
     async fn expect_service(&self, ledger: LedgerId) {
         let owner = self.nodes[0].replica(ledger).unwrap();
-        let sent = in_time("a batch", owner.submit(Transaction::Send(batch())).unwrap()).await.unwrap();
+        let sent = in_time("a batch", owner.submit(LedgerEntry::Send(batch())).unwrap()).await.unwrap();
         assert_eq!(sent.outcome, Outcome::Appended { base_offset: 0 });
     }
 
@@ -291,7 +291,7 @@ async fn accusations(replica: &ReplicaHandle) -> Vec<Outcome> {
     let outcomes = || {
         let heights = 1..=replica.reader.executed_height();
         let leaves = heights.flat_map(|height| replica.reader.leaves(height).unwrap().unwrap());
-        let accusations = leaves.filter(|leaf| matches!(leaf.transaction, Transaction::Equivocation(_)));
+        let accusations = leaves.filter(|leaf| matches!(leaf.entry, LedgerEntry::Equivocation(_)));
         let outcomes: Vec<_> = accusations.map(|leaf| leaf.outcome).collect();
         outcomes.contains(&Outcome::Recorded).then_some(outcomes)
     };

@@ -5,8 +5,8 @@ use crate::world::{ORDERS, World, send_all_the_while};
 use std::fs;
 use tokio::sync::watch;
 use waybill_consensus::node::NodeError;
-use waybill_types::transaction::{CreateTopic, Send, SystemChange};
-use waybill_types::{LedgerId, NodeId, Outcome, TopicId, Transaction};
+use waybill_types::entry::{CreateTopic, SendEntry, SystemChange};
+use waybill_types::{LedgerEntry, LedgerId, NodeId, Outcome, TopicId};
 
 const NAMES: [&str; 4] = ["acme", "bolt", "cogs", "dyne"];
 const SEGMENT_BYTES: u64 = 32 << 10;
@@ -14,7 +14,7 @@ const SEGMENT_BYTES: u64 = 32 << 10;
 const IDLE: LedgerId = LedgerId::new(TopicId([6; 16]), 0);
 
 async fn send(world: &World, number: u32, ledger: LedgerId) {
-    let send = Transaction::Send(Send { connector: NodeId(number), ..batch() });
+    let send = LedgerEntry::Send(SendEntry { connector: NodeId(number), ..batch() });
     let sent = world.node(number).replica(ledger).unwrap().submit(send).unwrap();
     assert!(matches!(in_time("a batch", sent).await.unwrap().outcome, Outcome::Appended { .. }));
 }
@@ -62,7 +62,7 @@ async fn a_node_votes_on_with_what_is_left_of_its_journal() {
         beginnings: Vec::new(),
     };
     let created =
-        world.node(1).replica(LedgerId::SYSTEM).unwrap().submit(Transaction::System(SystemChange::CreateTopic(create)));
+        world.node(1).replica(LedgerId::SYSTEM).unwrap().submit(LedgerEntry::System(SystemChange::CreateTopic(create)));
     assert_eq!(in_time("the topic", created.unwrap()).await.unwrap().outcome, Outcome::Recorded);
     eventually("the idle ledger", || world.node(1).replica(IDLE)).await;
     send(&world, 1, IDLE).await;

@@ -5,8 +5,8 @@ use crate::world::{ORDERS, World, send_all_the_while};
 use tokio::sync::watch;
 use waybill_consensus::node::{Activity, Node};
 use waybill_consensus::peers::{CallError, Service};
-use waybill_types::transaction::{CreateTopic, Send, SystemChange};
-use waybill_types::{Codec, LedgerId, NodeId, Outcome, TopicId, Transaction};
+use waybill_types::entry::{CreateTopic, SendEntry, SystemChange};
+use waybill_types::{Codec, LedgerEntry, LedgerId, NodeId, Outcome, TopicId};
 
 const NAMES: [&str; 5] = ["acme", "bolt", "cogs", "dyne", "ecma"];
 
@@ -47,8 +47,8 @@ async fn a_learner_that_is_level_gets_blocks_without_fetching_them_and_every_nod
     let world = World::start(&NAMES, 4).await;
     world.create_orders(&[1, 2, 3, 4], &["ecma"]).await;
     let replica = eventually("the learner's ledger", || world.node(5).replica(ORDERS)).await;
-    let batch = || Send { connector: NodeId(5), ..batch() };
-    let send = async || in_time("a batch", replica.submit(Transaction::Send(batch())).unwrap()).await.unwrap().outcome;
+    let batch = || SendEntry { connector: NodeId(5), ..batch() };
+    let send = async || in_time("a batch", replica.submit(LedgerEntry::Send(batch())).unwrap()).await.unwrap().outcome;
     send().await;
     for node in &world.nodes {
         node.services().register(Service::Blocks, |_, _| async { None });
@@ -81,7 +81,7 @@ async fn what_is_for_the_parties_of_a_topic_stays_among_their_nodes() {
         assert!(outsider.replica(ORDERS).is_none() && outsider.global().block(ORDERS, wanted).unwrap().is_none());
     };
     let send = async |node: &Node, expected| {
-        let sent = node.replica(ORDERS).unwrap().submit(Transaction::Send(batch())).unwrap();
+        let sent = node.replica(ORDERS).unwrap().submit(LedgerEntry::Send(batch())).unwrap();
         let outcome = in_time("a batch", sent).await.unwrap().outcome;
         assert_eq!(outcome, Outcome::Appended { base_offset: expected });
     };
@@ -127,7 +127,7 @@ async fn a_node_outside_of_the_system_ledger_creates_topics_and_one_that_may_not
         beginnings: Vec::new(),
     };
     let system = world.node(5).replica(LedgerId::SYSTEM).unwrap();
-    let created = system.submit(Transaction::System(SystemChange::CreateTopic(create))).unwrap();
+    let created = system.submit(LedgerEntry::System(SystemChange::CreateTopic(create))).unwrap();
     assert_eq!(in_time("the topic", created).await.unwrap().outcome, Outcome::Recorded);
     let ledger = LedgerId::new(TopicId([9; 16]), 0);
     for number in [1, 2, 3, 5] {
@@ -151,7 +151,7 @@ async fn only_a_ledger_that_makes_progress_is_reported_as_active() {
     assert_eq!(activity.take(), [LedgerId::SYSTEM, ORDERS].into());
     for _ in 0..2 {
         eventually("idle ledgers are not reported", || activity.take().is_empty().then_some(())).await;
-        in_time("a batch", replica.submit(Transaction::Send(batch())).unwrap()).await.unwrap();
+        in_time("a batch", replica.submit(LedgerEntry::Send(batch())).unwrap()).await.unwrap();
         eventually("the ledger is reported", || activity.take().contains(&ORDERS).then_some(())).await;
     }
     for node in &world.nodes {

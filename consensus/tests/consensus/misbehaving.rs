@@ -1,5 +1,5 @@
 //! Four nodes, one of which misbehaves on its links in every way that we can think of. The other three are real. They
-//! keep executing and certifying transactions, and their queues to and from the fourth stay within their limits.
+//! keep executing and certifying entries, and their queues to and from the fourth stay within their limits.
 
 use crate::{network, raw};
 use bytes::Bytes;
@@ -18,8 +18,8 @@ use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_pbft::Timing;
 use waybill_pbft::message::{Fetch, Message, Status};
-use waybill_types::transaction::{CreateTopic, Send, SystemChange};
-use waybill_types::{ClusterId, Commitment, Digest, LedgerId, NodeId, Outcome, TopicId, Transaction};
+use waybill_types::entry::{CreateTopic, SendEntry, SystemChange};
+use waybill_types::{ClusterId, Commitment, Digest, LedgerEntry, LedgerId, NodeId, Outcome, TopicId};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const EPOCH: u32 = 1;
@@ -28,7 +28,7 @@ const OTHERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const LEDGER: LedgerId = LedgerId::new(TopicId([6; 16]), 0);
 const LIMITS: Limits =
     Limits { frame_bytes: 8 << 20, queue_bytes: 16 << 20, inbound_bytes: 8 << 20, calls_per_peer: 4 };
-/// Rounds of transactions, at each of the three, that must be executed at all of them while the fourth misbehaves.
+/// Rounds of entries, at each of the three, that must be executed at all of them while the fourth misbehaves.
 const ROUNDS: usize = 30;
 
 /// What the fourth does with the links that the others dial.
@@ -92,8 +92,8 @@ impl World {
     /// Lets the rogue do its deed towards each of the others, and the others work meanwhile; checks what waits.
     async fn work_while<D, F>(self, deeds_min: u64, deed: D)
     where
-        D: Fn(Rogue, NodeId) -> F + Copy + std::marker::Send + 'static,
-        F: Future<Output = io::Result<()>> + std::marker::Send + 'static,
+        D: Fn(Rogue, NodeId) -> F + Copy + Send + 'static,
+        F: Future<Output = io::Result<()>> + Send + 'static,
     {
         let mut misbehaving = JoinSet::new();
         for to in OTHERS {
@@ -121,11 +121,11 @@ impl World {
         }
     }
 
-    /// A transaction at each of the three, executed at all of them.
+    /// An entry at each of the three, executed at all of them.
     async fn work(&self) {
         let mut executed = Vec::new();
         for node in &self.nodes {
-            let send = Send {
+            let send = SendEntry {
                 connector: NodeId(1),
                 commitment: Commitment(Digest([1; 32])),
                 size_bytes: 100,
@@ -137,7 +137,7 @@ impl World {
                 declaration: None,
                 piece: None,
             };
-            executed.push(node.replica(LEDGER).unwrap().submit(Transaction::Send(send)).unwrap());
+            executed.push(node.replica(LEDGER).unwrap().submit(LedgerEntry::Send(send)).unwrap());
         }
         for executed in executed {
             // Not by everybody: the topic is the first one's. But it was ordered and executed.
@@ -201,7 +201,7 @@ async fn create_topic(nodes: &[Node]) -> ClusterId {
         beginnings: Vec::new(),
     };
     let system = nodes[0].replica(LedgerId::SYSTEM).unwrap();
-    let created = system.submit(Transaction::System(SystemChange::CreateTopic(create))).unwrap();
+    let created = system.submit(LedgerEntry::System(SystemChange::CreateTopic(create))).unwrap();
     assert_eq!(in_time("the topic", created).await.unwrap().outcome, Outcome::Recorded);
     for node in nodes {
         in_time("a replica on every node", async {

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use waybill_consensus::node::Changed;
 use waybill_consensus::replica::SubmitError;
 use waybill_ledger::findings::Check;
-use waybill_types::transaction::{CreateTopic, SystemChange};
-use waybill_types::{LedgerId, NodeId, Outcome, TopicId, Transaction};
+use waybill_types::entry::{CreateTopic, SystemChange};
+use waybill_types::{LedgerEntry, LedgerId, NodeId, Outcome, TopicId};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_panics_halts_and_the_other_ledgers_go_on() {
@@ -16,11 +16,11 @@ async fn a_replica_that_panics_halts_and_the_other_ledgers_go_on() {
     world.create_orders(&[1, 2, 5, 6], &[]).await;
     let node = world.node(1);
     let orders = node.replica(ORDERS).unwrap();
-    in_time("a batch", orders.submit(Transaction::Send(batch())).unwrap()).await.unwrap();
+    in_time("a batch", orders.submit(LedgerEntry::Send(batch())).unwrap()).await.unwrap();
     // Without a quorum, the next one waits.
     world.node(5).shutdown().await;
     world.node(6).shutdown().await;
-    let waiting = orders.submit(Transaction::Send(batch())).unwrap();
+    let waiting = orders.submit(LedgerEntry::Send(batch())).unwrap();
 
     // A replica calls the subscriber of findings from within its task, here when it gets an invalid message.
     let is_armed = AtomicBool::new(true);
@@ -34,7 +34,7 @@ async fn a_replica_that_panics_halts_and_the_other_ledgers_go_on() {
     .await;
 
     assert!(in_time("the waiter's answer", waiting).await.is_err());
-    let is_stopped = || orders.submit(Transaction::Send(batch())).err().filter(|error| *error == SubmitError::Stopped);
+    let is_stopped = || orders.submit(LedgerEntry::Send(batch())).err().filter(|error| *error == SubmitError::Stopped);
     eventually("the refusal of submissions", is_stopped).await;
     assert!(matches!(events.take(), Some(Changed::Replicas(ledgers)) if ledgers.contains(&ORDERS)));
     let mut findings = node.findings().take().into_iter().map(|(finding, _)| finding);
@@ -55,9 +55,9 @@ async fn a_replica_that_panics_halts_and_the_other_ledgers_go_on() {
         beginnings: Vec::new(),
     };
     let system = node.replica(LedgerId::SYSTEM).unwrap();
-    let created = system.submit(Transaction::System(SystemChange::CreateTopic(create))).unwrap();
+    let created = system.submit(LedgerEntry::System(SystemChange::CreateTopic(create))).unwrap();
     assert_eq!(in_time("another topic", created).await.unwrap().outcome, Outcome::Recorded);
-    let sent = eventually("its replica", || node.replica(other)).await.submit(Transaction::Send(batch())).unwrap();
+    let sent = eventually("its replica", || node.replica(other)).await.submit(LedgerEntry::Send(batch())).unwrap();
     assert_eq!(in_time("its batch", sent).await.unwrap().outcome, Outcome::Appended { base_offset: 0 });
     assert_eq!(node.tasks().failed(), ["replica"]);
     for node in &world.nodes {

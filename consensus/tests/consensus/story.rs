@@ -2,14 +2,14 @@
 
 use std::future::Future;
 use std::time::Duration;
-use waybill_types::transaction::Send;
+use waybill_types::entry::SendEntry;
 use waybill_types::{Commitment, Digest, NodeId};
 
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A batch of one record, of the first node's.
-pub fn batch() -> Send {
-    Send {
+pub fn batch() -> SendEntry {
+    SendEntry {
         connector: NodeId(1),
         commitment: Commitment(Digest::ZERO),
         size_bytes: 100,

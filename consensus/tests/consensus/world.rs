@@ -14,8 +14,8 @@ use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_ledger::journal::OpenError;
 use waybill_pbft::Timing;
-use waybill_types::transaction::{CreateTopic, Send, SystemChange};
-use waybill_types::{LedgerId, Membership, NodeId, OrgId, Outcome, TopicId, Transaction};
+use waybill_types::entry::{CreateTopic, SendEntry, SystemChange};
+use waybill_types::{LedgerEntry, LedgerId, Membership, NodeId, OrgId, Outcome, TopicId};
 
 /// The topic's only partition.
 pub const ORDERS: LedgerId = LedgerId::new(TopicId([5; 16]), 0);
@@ -128,7 +128,7 @@ impl World {
             beginnings: Vec::new(),
         };
         let system = self.node(1).replica(LedgerId::SYSTEM).unwrap();
-        let created = system.submit(Transaction::System(SystemChange::CreateTopic(create))).unwrap();
+        let created = system.submit(LedgerEntry::System(SystemChange::CreateTopic(create))).unwrap();
         assert_eq!(in_time("the topic", created).await.unwrap().outcome, Outcome::Recorded);
         for number in members {
             eventually("a replica on every member", || self.node(*number).replica(ORDERS)).await;
@@ -144,7 +144,7 @@ impl World {
         for member in &now.members {
             let replica = self.node(member.node.0).replica(ORDERS).unwrap();
             // Its outcome is of no interest: the votes after the quorum's are too late.
-            drop(replica.submit(Transaction::Reconfigure(next.clone().into())).unwrap());
+            drop(replica.submit(LedgerEntry::Reconfigure(next.clone().into())).unwrap());
         }
         for number in to {
             let arrived = || {
@@ -174,7 +174,7 @@ pub async fn send_all_the_while(node: Node, stop: watch::Receiver<bool>) -> i64 
     let connector = node.links().me();
     let mut next = replica.reader.high_watermark();
     while !*stop.borrow() {
-        let sent = replica.submit(Transaction::Send(Send { connector, ..batch() })).unwrap();
+        let sent = replica.submit(LedgerEntry::Send(SendEntry { connector, ..batch() })).unwrap();
         let outcome = in_time("a batch while replicas change", sent).await.unwrap().outcome;
         assert_eq!(outcome, Outcome::Appended { base_offset: next });
         next += 1;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use waybill_broker::broker::Broker;
-use waybill_ledger::contract::described_by;
+use waybill_ledger::state_machine::described_by;
 use waybill_node::budgets;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::text::{grouped, size};

@@ -6,7 +6,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use serde::Serialize;
 use waybill_broker::audit::Explain;
-use waybill_ledger::contract::Visibility;
+use waybill_ledger::state_machine::Visibility;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Failure;
 use waybill_tasks::Failed;

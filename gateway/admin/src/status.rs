@@ -43,7 +43,7 @@ pub struct Status {
     #[serde(default)]
     pub unanswered: Vec<Unanswered>,
     /// This organisation's changes of access that are not in force everywhere.
-    pub grants: Vec<Grant>,
+    pub grants: Vec<PendingGrant>,
     /// Newer rules that this node knows, and that are not in force.
     pub upgrade: Option<Upgrade>,
     /// What `/readyz` reports, apart from links.
@@ -119,7 +119,7 @@ pub struct Request {
 
 /// A grant, revocation or hold on its way.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Grant {
+pub struct PendingGrant {
     /// What it does.
     pub change: String,
     /// What it waits for.
@@ -182,7 +182,7 @@ impl Status {
             write: request.operation == PartnerOperation::Write,
             purpose: plain(&made.purpose),
         });
-        let grant = |pending: forwarding::Pending| Grant {
+        let grant = |pending: forwarding::Pending| PendingGrant {
             change: pending.change,
             waits_for: if pending.is_forwarded { "the topics' other writers" } else { "the system ledger" }.into(),
         };

@@ -4,8 +4,8 @@
 //!
 //! ```text
 //! Produce:  frame -> request -> batch (CRC, canonical form) -> publish -> connector's outbox (durable)
-//!           -> Send transaction -> the partition's PBFT cluster -> executed here -> response
-//! Fetch:    frame -> request -> ledger entries -> authorise -> Grant -> connector (outbox, inbox or pull)
+//!           -> Send entry -> the partition's PBFT cluster -> executed here -> response
+//! Fetch:    frame -> request -> ledger entries -> authorise -> ReadPermit -> connector (outbox, inbox or pull)
 //!           -> verified batch -> stamped with its offset -> response
 //! ```
 //!

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::METADATA_LOG_BYTES;
 use waybill_groups::group;
-use waybill_ledger::contract::Ordering;
+use waybill_ledger::state_machine::Ordering;
 use waybill_node::backup::OwnFile;
 use waybill_node::listener::Listener;
 use waybill_node::names::PlainNames;

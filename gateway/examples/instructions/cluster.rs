@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 use waybill_ledger::archive::Archive;
-use waybill_ledger::contract::Topic;
 use waybill_ledger::partition::{Partition, Reader};
+use waybill_ledger::state_machine::Topic;
 use waybill_pbft::{Config, Input, Output, Replica, Restored, Signatures, To};
-use waybill_types::transaction::{CreateTopic, Founders, Send};
+use waybill_types::entry::{CreateTopic, Founders, SendEntry};
 use waybill_types::*;
 
 const NODES: u8 = 4;
@@ -73,7 +73,7 @@ impl Cluster {
 
     /// Orders one block of so many batches.
     pub fn order(&mut self, batches: usize) {
-        let send = Send {
+        let send = SendEntry {
             connector: NodeId(0),
             commitment: Commitment(Digest::ZERO),
             size_bytes: 16 << 10,
@@ -85,7 +85,7 @@ impl Cluster {
             declaration: None,
             piece: None,
         };
-        let (sends, before) = (vec![Transaction::Send(send); batches], self.reader().high_watermark());
+        let (sends, before) = (vec![LedgerEntry::Send(send); batches], self.reader().high_watermark());
         let envelope =
             Envelope::new(self.id, NodeId(0), 1, self.envelopes, sends, |preimage| self.origin.sign(preimage));
         self.envelopes += 1;

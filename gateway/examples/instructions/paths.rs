@@ -7,7 +7,7 @@ use kafka_protocol::messages::{self, ProduceRequest, TopicName};
 use kafka_protocol::protocol::Encodable;
 use std::hint::black_box;
 use std::time::Duration;
-use waybill_ledger::contract::authorise;
+use waybill_ledger::state_machine::authorise;
 use waybill_protocol::batch::build::Builder;
 use waybill_protocol::batch::{self, Canonical, RecordRules};
 use waybill_protocol::fetch::encode::{self, FetchedPartition, FetchedTopic};

@@ -9,12 +9,12 @@ use crate::registry;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use waybill_ledger::contract::{Topic, may_read, may_write};
 use waybill_ledger::organisation::NameTarget;
+use waybill_ledger::state_machine::{Topic, may_read, may_write};
 use waybill_protocol::error::Failure;
 use waybill_types::OrgId;
 use waybill_types::acceptance::{Respond, Response};
-use waybill_types::transaction::SystemChange;
+use waybill_types::entry::SystemChange;
 
 /// Each look goes over all topics, so changes gather for this long.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use waybill_consensus::node::Node;
-use waybill_ledger::contract::Topic;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::organisation::Command;
 use waybill_ledger::organisation::partners::PartnerChange;
+use waybill_ledger::state_machine::Topic;
 use waybill_types::{Codec, OrgId, TopicId};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,14 +9,14 @@ use tokio::time::Instant;
 use waybill_consensus::node::Node;
 use waybill_consensus::raft::StatusWatch;
 use waybill_consensus::replica::{Executed, ReplicaHandle, SubmitError};
-use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::organisation::{Answer, Command, Organisation};
 use waybill_ledger::partition::ReadError;
+use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_protocol::error::Refusal;
-use waybill_types::transaction::Config;
-use waybill_types::{Codec, LedgerId, NodeId, OrgId, Outcome, Transaction};
+use waybill_types::entry::Config;
+use waybill_types::{Codec, LedgerEntry, LedgerId, NodeId, OrgId, Outcome};
 
-/// How long to wait for the outcome of a transaction on a partition's ledger.
+/// How long to wait for the outcome of an entry on a partition's ledger.
 pub(crate) const ORDERED_WITHIN: Duration = Duration::from_secs(10);
 /// The pause before another attempt when a replica's queue is full.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
@@ -203,23 +203,23 @@ impl Changes {
     }
 }
 
-/// Submits a transaction, waiting while the replica's queue is full. Each attempt builds it anew, since the ledger's rules may have
+/// Submits an entry, waiting while the replica's queue is full. Each attempt builds it anew, since the ledger's rules may have
 /// changed. `None` if the replica refuses it for another reason.
 pub(crate) async fn submit_when_ready(
     replica: &ReplicaHandle,
-    transaction: impl Fn() -> Transaction,
+    entry: impl Fn() -> LedgerEntry,
 ) -> Option<oneshot::Receiver<Executed>> {
     loop {
-        match replica.submit(transaction()) {
+        match replica.submit(entry()) {
             Err(SubmitError::Busy) => tokio::time::sleep(BUSY_PAUSE).await,
             submitted => return submitted.ok(),
         }
     }
 }
 
-/// Submits a transaction once. None if there is no outcome in time.
-pub async fn order(replica: &ReplicaHandle, transaction: Transaction) -> Option<Outcome> {
-    let executed = tokio::time::timeout(ORDERED_WITHIN, replica.submit(transaction).ok()?).await;
+/// Submits a ledger entry once. None if there is no outcome in time.
+pub async fn order(replica: &ReplicaHandle, entry: LedgerEntry) -> Option<Outcome> {
+    let executed = tokio::time::timeout(ORDERED_WITHIN, replica.submit(entry).ok()?).await;
     Some(executed.ok()?.ok()?.outcome)
 }
 

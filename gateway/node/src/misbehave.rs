@@ -16,8 +16,8 @@ use std::time::Duration;
 use waybill_connector::{Connector, misbehave as connector};
 use waybill_consensus::misbehave as consensus;
 use waybill_consensus::node::Node;
-use waybill_types::transaction::{Config, SystemChange};
-use waybill_types::{LedgerId, Transaction};
+use waybill_types::entry::{Config, SystemChange};
+use waybill_types::{LedgerEntry, LedgerId};
 
 const VARIABLE: &str = "WAYBILL_MISBEHAVE";
 const READ_EVERY: Duration = Duration::from_millis(50);
@@ -103,12 +103,12 @@ fn begin(told: &str) {
 async fn seize_topics(node: &Node) {
     let mut changes = Vec::new();
     for topic in node.global().system().topics().filter(|topic| topic.owner != *node.org()) {
-        changes.push((LedgerId::SYSTEM, Transaction::System(SystemChange::DeleteTopic(topic.id))));
+        changes.push((LedgerId::SYSTEM, LedgerEntry::System(SystemChange::DeleteTopic(topic.id))));
         for ledger in topic.ledgers() {
             let Some(config) = node.replica(ledger).and_then(|replica| replica.reader.config()) else { continue };
             let ours =
                 Config { version: config.version + 1, readers: vec![node.org().clone()], ..Config::clone(&config) };
-            changes.push((ledger, Transaction::Config(ours)));
+            changes.push((ledger, LedgerEntry::Config(ours)));
         }
     }
     for (ledger, change) in changes {

@@ -5,7 +5,7 @@
 
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::may_read;
+use waybill_ledger::state_machine::may_read;
 use waybill_types::access::PartnerOperation;
 
 /// Whether we read a partition: its owner lets us, and we accept that.

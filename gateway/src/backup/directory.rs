@@ -17,7 +17,7 @@ use waybill_consensus::node::Seeding;
 use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::{Agreement, Genesis};
 use waybill_ledger::{key_file, text_file};
-use waybill_node::backup::{Debts, S3_KEY_FILE};
+use waybill_node::backup::{RestoreState, S3_KEY_FILE};
 use waybill_node::data_dir;
 use waybill_types::{LedgerId, Membership, NodeEntry};
 
@@ -104,16 +104,16 @@ impl Directory {
     }
 
     /// Marks it as being restored from this backup, or finds that it is. Any other keys or data are refused.
-    pub fn claim(&self, source: &Source) -> Result<Debts, Failure> {
+    pub fn claim(&self, source: &Source) -> Result<RestoreState, Failure> {
         let ProcessConfig { data_dir: data, keys, genesis, .. } = self.process();
         let refused = |path: &Path, what: &str| Err(format!("{} {what}", path.display()).into());
         let (predecessor, backup_ms) = (source.index.node, source.index.time_ms);
         data_dir::check_unused(data)?;
-        match Debts::load(data).map_err(failed(data))? {
-            Some(debts) if debts.is_finished => {
+        match RestoreState::load(data).map_err(failed(data))? {
+            Some(state) if state.is_finished => {
                 return refused(data, "is restored already. `waybill network take-over` takes over what was left");
             }
-            Some(debts) if (debts.predecessor, debts.backup_ms) == (predecessor, backup_ms) => return Ok(debts),
+            Some(state) if (state.predecessor, state.backup_ms) == (predecessor, backup_ms) => return Ok(state),
             Some(_) => {
                 return refused(
                     data,
@@ -132,7 +132,7 @@ impl Directory {
             return refused(genesis, "is not the genesis of the backup's network: move it away");
         }
         let (behind, committed) = (BTreeSet::new(), BTreeSet::new());
-        let debts = Debts {
+        let state = RestoreState {
             predecessor,
             backup_ms,
             is_finished: false,
@@ -141,8 +141,8 @@ impl Directory {
             first_producer_id: 0,
             committed,
         };
-        fs::create_dir_all(data).and_then(|()| debts.save(data)).map_err(failed(data))?;
-        Ok(debts)
+        fs::create_dir_all(data).and_then(|()| state.save(data)).map_err(failed(data))?;
+        Ok(state)
     }
 
     /// Makes the successor's keys, unless an earlier attempt has, and certifies them.

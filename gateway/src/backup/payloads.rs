@@ -6,7 +6,7 @@ use futures_util::future::try_join_all;
 use std::ops::RangeInclusive;
 use waybill_connector::backup::{Exported, Importer};
 use waybill_consensus::node::Node;
-use waybill_ledger::partition::{Entry, ReadError, Reader};
+use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
 use waybill_types::{Commitment, Offset};
 
 const AT_ONCE: usize = 1024;
@@ -56,12 +56,12 @@ pub(super) async fn import(source: &Source, node: &Node, importer: &Importer) ->
 /// A ledger that has not reached the batch says nothing about it. One that has replaced its payload still wants it: the node
 /// rewrites it again if no partner has the new one.
 fn is_gone(reader: &Reader, batch: &Exported) -> Result<bool, ReadError> {
-    let is_another = |entry: &Entry| !payloads(entry).any(|payload| payload == batch.commitment);
+    let is_another = |entry: &BatchEntry| !payloads(entry).any(|payload| payload == batch.commitment);
     Ok(batch.last < reader.log_start_offset()
         || reader.entry_at(batch.first)?.is_some_and(|entry| !reader.is_live(&entry) || is_another(&entry)))
 }
 
-fn payloads(entry: &Entry) -> impl Iterator<Item = Commitment> {
+fn payloads(entry: &BatchEntry) -> impl Iterator<Item = Commitment> {
     entry.former().iter().map(|version| version.commitment).chain([entry.send.commitment])
 }
 

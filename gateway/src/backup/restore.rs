@@ -7,12 +7,13 @@
 //! The successor's consensus runs inside the command, with the root at hand. No connector and no Kafka listener does, so nothing is
 //! served meanwhile. Every step can be repeated, so a restore that has failed goes on when it is run again.
 
-use super::comeback::{Comeback, with_successor};
+use super::Failure;
+use super::backup_files::BackupFiles;
 use super::directory::Directory;
 use super::payloads::{self, Imported, Missing};
-use super::shelf::Shelf;
+use super::rejoin::client::{RejoinClient, with_successor};
+use super::rejoin::protocol;
 use super::source::Source;
-use super::{Failure, talk};
 use crate::config::Prepared;
 use crate::credentials::Root;
 use crate::setup::{Listening, NodeDir};
@@ -28,7 +29,7 @@ use waybill_ledger::calendar::utc;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::organisation::{Answer, Inheritance};
-use waybill_node::backup::{Arrears, Debts, describe, may_have_sent, takeovers_since};
+use waybill_node::backup::{RestoreCatchUp, RestoreState, describe, may_have_sent, takeovers_since};
 use waybill_node::health::{Monitor, Startup};
 use waybill_node::ledgers::Ledgers;
 use waybill_tasks::Tasks;
@@ -45,7 +46,7 @@ pub type Say<'a> = &'a dyn Fn(String);
 /// What the operator has asked for.
 pub struct Restore {
     /// Where the backup is.
-    pub shelf: Shelf,
+    pub backup_files: BackupFiles,
     /// The root's directory.
     pub root: PathBuf,
     /// The successor's directory.
@@ -70,7 +71,7 @@ struct Running<'a> {
     restore: &'a Restore,
     source: &'a Source,
     directory: &'a Directory,
-    comeback: &'a Comeback,
+    rejoin: &'a RejoinClient,
     successor: &'a NodeEntry,
     node: &'a Node,
     say: Say<'a>,
@@ -87,7 +88,7 @@ impl Restore {
 
     async fn restore(&self, tasks: &Tasks, say: Say<'_>) -> Result<(), Failure> {
         let root = Root::load(&self.root)?;
-        let source = Source::open(self.shelf.clone(), &root, self.skips_damaged).await?;
+        let source = Source::open(self.backup_files.clone(), &root, self.skips_damaged).await?;
         let (lost, network) = (&source.lost, &source.agreement.genesis.name);
         say(format!(
             "The backup shows node {} of {} in the network {network} at {}.",
@@ -97,7 +98,7 @@ impl Restore {
         ));
         self.check_dismissal(&source.agreement, lost, None)?;
         let directory = Directory::configure(self, &source)?;
-        let debts = directory.claim(&source)?;
+        let state = directory.claim(&source)?;
         let earlier = Agreement::load(&directory.process().genesis).map(|it| it.changes().to_vec()).unwrap_or_default();
         let successor = directory.make_node(self, &source, &root)?;
         // Whatever can be wrong on this machine shows before anybody else is told anything.
@@ -105,31 +106,31 @@ impl Restore {
         let port = Port::new(if ports.peer { Some(directory.listen().await?) } else { None }, ports.route);
         let (system, shortened) = directory.seed(&source).await?;
 
-        let comeback = Arc::new(Comeback::new(root, source.agreement.clone(), system));
+        let rejoin = Arc::new(RejoinClient::new(root, source.agreement.clone(), system));
         let before = earlier.iter().take_while(|change| change.part.nodes.iter().all(|node| node.id != successor.id));
-        comeback.learn(&before.cloned().collect::<Vec<_>>());
-        talk::serve(comeback.clone(), &port, tasks);
+        rejoin.learn(&before.cloned().collect::<Vec<_>>());
+        protocol::serve(rejoin.clone(), &port, tasks);
         port.start(tasks);
-        comeback.ask_around(&successor, (ports.route, &self.without), Instant::now() + self.patience).await?;
-        let agreement = comeback.agreement();
+        rejoin.ask_around(&successor, (ports.route, &self.without), Instant::now() + self.patience).await?;
+        let agreement = rejoin.agreement();
         self.check_dismissal(&agreement, lost, Some(successor.id))?;
         if let Some(unknown) =
             self.without.iter().find(|org| agreement.roster().part(org).is_none() || **org == lost.org)
         {
             return Err(format!("--without: {unknown} is not another organisation of the network").into());
         }
-        let prepared = directory.prepare(&comeback.sign_in(&successor)?)?;
+        let prepared = directory.prepare(&rejoin.sign_in(&successor)?)?;
         let (node, identity) = start(&directory, prepared, port.clone()).await?;
         let running = Running {
             restore: self,
             source: &source,
             directory: &directory,
-            comeback: &comeback,
+            rejoin: &rejoin,
             successor: &successor,
             node: &node,
             say,
         };
-        let finished = running.finish(&port, &identity, debts, &shortened).await;
+        let finished = running.finish(&port, &identity, state, &shortened).await;
         node.shutdown().await;
         finished?.finish().await?;
         self.dir.remember();
@@ -183,9 +184,9 @@ impl Running<'_> {
         &self,
         port: &Port,
         identity: &Identity,
-        debts: Debts,
+        state: RestoreState,
         shortened: &[LedgerId],
-    ) -> Result<Arrears, Failure> {
+    ) -> Result<RestoreCatchUp, Failure> {
         let (node, data) = (self.node, &self.directory.process().data_dir);
         self.get_admitted(port).await?;
         let Inheritance { commands, committed } = Inheritance::of(&self.source.state.organisation)?;
@@ -201,11 +202,12 @@ impl Running<'_> {
         let written = node.replicas().into_iter().filter(|replica| may_have_sent(&replica.reader, node.org()));
         let backed_up = self.source.index.ledgers.iter().filter(|(_, kept)| !kept.batches.is_empty());
         let behind = written.map(|replica| replica.ledger).chain(backed_up.map(|(ledger, _)| *ledger)).collect();
-        let debts = Debts { behind, first_producer_id: node.organisation().next_producer_id(), committed, ..debts };
-        debts.save(data)?;
-        let arrears = Arrears::new(data, debts);
+        let state =
+            RestoreState { behind, first_producer_id: node.organisation().next_producer_id(), committed, ..state };
+        state.save(data)?;
+        let catch_up = RestoreCatchUp::new(data, state);
         // The node goes on with what is left.
-        let _ = timeout_at(self.deadline(), arrears.round(node)).await;
+        let _ = timeout_at(self.deadline(), catch_up.round(node)).await;
 
         let (mut imported, mut missing) = (Imported::default(), BTreeMap::new());
         if self.successor.connector_address.is_some() {
@@ -225,8 +227,8 @@ impl Running<'_> {
             stores.close().await;
             counted?;
         }
-        self.report(imported, &missing, &obstacles, shortened, &arrears)?;
-        Ok(arrears)
+        self.report(imported, &missing, &obstacles, shortened, &catch_up)?;
+        Ok(catch_up)
     }
 
     fn deadline(&self) -> Instant {
@@ -235,7 +237,7 @@ impl Running<'_> {
 
     /// Returns when our copy of the system ledger has the change that admits the successor.
     async fn get_admitted(&self, port: &Port) -> Result<(), Failure> {
-        let (Running { node, comeback, successor, .. }, deadline) = (*self, self.deadline());
+        let (Running { node, rejoin, successor, .. }, deadline) = (*self, self.deadline());
         let is_admitted = || node.global().system().roster().nodes_of(node.org()) == std::slice::from_ref(successor);
         let admitted = async {
             while !is_admitted() {
@@ -244,10 +246,10 @@ impl Running<'_> {
         };
         let trying = async {
             loop {
-                let mut failures = comeback.call_others(successor, port.route(false)).await;
-                let agreement = comeback.sign_in(successor)?;
+                let mut failures = rejoin.call_others(successor, port.route(false)).await;
+                let agreement = rejoin.sign_in(successor)?;
                 node.adopt_roster(agreement.roster().clone());
-                if comeback.must_found_anew(successor) {
+                if rejoin.must_found_anew(successor) {
                     failures =
                         self.found_anew(&agreement).await?.map(|reason| format!("\n  {reason}")).unwrap_or_default()
                             + &failures;
@@ -269,7 +271,7 @@ impl Running<'_> {
             () = admitted => {}
             failed = trying => failed?,
         }
-        let mut agreement = comeback.agreement();
+        let mut agreement = rejoin.agreement();
         agreement.catch_up(&node.global().network_changes()?)?;
         agreement.save(&self.directory.process().genesis)?;
         let part = agreement.roster().part(node.org()).ok_or("the organisation has left the network")?;
@@ -295,7 +297,7 @@ impl Running<'_> {
                     .into(),
             );
         }
-        // Our replica may have fetched more than the global ledger has yet. The contract rejects what it has already.
+        // Our replica may have fetched more than the global ledger has yet. The state machine rejects what it has already.
         let mut roster = self.node.global().system().roster().as_ref().clone();
         let mut changes = agreement.changes().to_vec();
         changes.retain(|change| roster.check(change).map(|()| roster.apply(change)).is_ok());
@@ -303,14 +305,14 @@ impl Running<'_> {
     }
 
     fn sign(&self, step: Takeover) -> Takeover {
-        Takeover { signature: self.comeback.root.sign(&step.signed().0), ..step }
+        Takeover { signature: self.rejoin.root.sign(&step.signed().0), ..step }
     }
 
     /// A takeover should know all that the network knows. Without a leader of the global ledger, the parties' copies must do.
     async fn catch_up(&self) {
         let (node, deadline) = (self.node, self.deadline());
         let ledgers = Ledgers { org: node.org().clone(), node: node.id(), trades: false, consensus: node.clone() };
-        let monitor = Monitor::new(ledgers, None, Arrears::default(), Startup::default());
+        let monitor = Monitor::new(ledgers, None, RestoreCatchUp::default(), Startup::default());
         while !monitor.has_joined() && Instant::now() < deadline || node.has_unstarted() {
             sleep(LOOK_EVERY).await;
         }
@@ -342,7 +344,7 @@ impl Running<'_> {
         missing: &BTreeMap<LedgerId, Missing>,
         obstacles: &[(LedgerId, Obstacle)],
         shortened: &[LedgerId],
-        arrears: &Arrears,
+        catch_up: &RestoreCatchUp,
     ) -> Result<(), Failure> {
         let (Running { node, say, source, .. }, system) = (*self, self.node.global().system());
         let (own, time) = (node.organisation(), utc(source.index.time_ms));
@@ -399,7 +401,7 @@ impl Running<'_> {
         if !obstacles.is_empty() {
             say("Once the node runs, `waybill network take-over` takes over what is left.".into());
         }
-        let withheld = arrears.withheld(node).len();
+        let withheld = catch_up.withheld(node).len();
         if withheld > 0 {
             say(format!(
                 "Partners get nothing from {withheld} partition(s) until the node has caught up there: see /readyz."

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use std::path::PathBuf;
 use std::time::Duration;
 use waybill_admin::http::{BACKUP_PATH, Confirming};
-use waybill_gateway::backup::{Restore, Shelf, Updated};
+use waybill_gateway::backup::{BackupFiles, Restore, Updated};
 use waybill_gateway::logging;
 use waybill_gateway::setup::{Listening, NodeDir};
 use waybill_ledger::calendar::utc;
@@ -63,15 +63,18 @@ pub(super) struct RestoreArguments {
 }
 
 pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), Reason> {
-    let (shelf, address) = (Shelf::new(&arguments.destination)?, arguments.node.address(Preferred::Trader)?);
+    let (backup_files, address) =
+        (BackupFiles::new(&arguments.destination)?, arguments.node.address(Preferred::Trader)?);
     super::runtime()?.block_on(async {
-        let checked = shelf.check(arguments.verify, arguments.anew).await?;
+        let checked = backup_files.check(arguments.verify, arguments.anew).await?;
         // The node lets no other run begin for as long as this lives.
         let mut answer = post_for_stream(&address, BACKUP_PATH, checked.order.to_bytes()).await?;
-        shelf.check_unchanged(&checked).await?;
+        backup_files.check_unchanged(&checked).await?;
         let damaged = checked.order.unusable.len();
         if damaged > 0 {
-            complain(&format!("warning: {damaged} file(s) in {shelf} are missing or damaged, and are written again"));
+            complain(&format!(
+                "warning: {damaged} file(s) in {backup_files} are missing or damaged, and are written again"
+            ));
         }
         let (mut received, mut written_bytes) = (BytesMut::new(), 0);
         let (index, lacking) = loop {
@@ -79,18 +82,18 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), Reason> {
                 None => received.extend_from_slice(&answer.next().await?),
                 Some(Frame::Piece(piece)) => {
                     written_bytes += piece.len() as u64;
-                    shelf.add(piece).await?;
+                    backup_files.add(piece).await?;
                 }
-                Some(Frame::Progress(index)) => shelf.note_progress(index).await?,
+                Some(Frame::Progress(index)) => backup_files.note_progress(index).await?,
                 Some(Frame::Done { index, lacking }) => break (index, lacking),
                 Some(Frame::Failed(reason)) => {
-                    return Err(format!("{reason}. An earlier backup in {shelf} is still intact"));
+                    return Err(format!("{reason}. An earlier backup in {backup_files} is still intact"));
                 }
             }
         };
-        let Updated { time_ms, size_bytes, removed_bytes } = shelf.complete(index).await?;
+        let Updated { time_ms, size_bytes, removed_bytes } = backup_files.complete(index).await?;
         println!(
-            "{shelf} shows the node at {}: {size_bytes} bytes; {written_bytes} written, {removed_bytes} removed",
+            "{backup_files} shows the node at {}: {size_bytes} bytes; {written_bytes} written, {removed_bytes} removed",
             utc(time_ms)
         );
         lacking.iter().for_each(|lacking| complain(&lacking.to_string()));
@@ -111,7 +114,7 @@ pub(super) fn restore(arguments: RestoreArguments) -> Result<(), Reason> {
         return Err("a restore makes the new node on this machine, and needs no login: leave it out".into());
     }
     let restore = Restore {
-        shelf: Shelf::new(source)?,
+        backup_files: BackupFiles::new(source)?,
         root,
         dir: NodeDir::new(dir),
         listening: arguments.listening,

@@ -52,7 +52,7 @@ use waybill_broker::security::tls::TlsFiles;
 use waybill_broker::security::{LoginSettings, certificates};
 use waybill_broker::settings::Settings;
 use waybill_groups::group;
-use waybill_ledger::contract::Ordering;
+use waybill_ledger::state_machine::Ordering;
 use waybill_node::listener::{Address, Listener, SecurityProtocol};
 use waybill_node::names::PlainNames;
 use waybill_node::policy::reachability::is_hidden;

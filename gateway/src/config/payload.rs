@@ -2,7 +2,7 @@
 
 use super::values::{Values, flag, number};
 use waybill_connector::store::choice::Choice;
-use waybill_ledger::contract::ERASE_REASON_BYTES_MAX;
+use waybill_ledger::state_machine::ERASE_REASON_BYTES_MAX;
 
 /// `None` if a setting is invalid. `values` records which.
 pub(super) fn read(values: &mut Values) -> Option<Choice> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use waybill_connector::{Connector, Removal};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_protocol::batch::{produced, without};
 use waybill_types::LedgerId;
 
@@ -15,14 +15,14 @@ fn connector() -> &'static Connector {
     network().brokers[0].connector.as_ref().expect("an embedded connector")
 }
 
-fn first_batch(topic: &str) -> Arc<Entry> {
+fn first_batch(topic: &str) -> Arc<BatchEntry> {
     let ledgers = &network().brokers[0].ledgers;
     let id = ledgers.system().topic_named(topic).expect("the topic").id;
     ledgers.consensus.replica(LedgerId::new(id, 0)).expect("a replica").reader.entry_at(0).unwrap().unwrap()
 }
 
 /// Stores a rewrite without these records and forgets it, as a node does whose bucket outlives its disk.
-fn abandon_rewrite(entry: &Arc<Entry>, sent: &Bytes, removed: &[i32]) -> Removal {
+fn abandon_rewrite(entry: &Arc<BatchEntry>, sent: &Bytes, removed: &[i32]) -> Removal {
     let thinned = without(&produced(sent.clone()).unwrap(), |record| removed.contains(&record.offset_delta));
     let (header, records) = thinned.unwrap().expect("fewer records").into_parts();
     let batches = vec![(entry.clone(), vec![Bytes::copy_from_slice(&header), records])];

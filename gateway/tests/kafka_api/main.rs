@@ -33,7 +33,7 @@
 //! | the first non-empty partition gives a whole batch | [`fetch`]`::the_first_partition_that_has_something_gives_a_whole_batch_whatever_the_limits`, `…::limits_cut_between_batches_and_never_the_first_one` |
 //! | an offset inside a batch returns the batch | `table::data::fetch` |
 //! | fetch sessions | [`fetch_sessions`], `table::data::fetch` |
-//! | repetitions, unknown producers, epochs | [`idempotence`], [`txns`], [`restart`], ledger `contract::tests::idempotence` |
+//! | repetitions, unknown producers, epochs | [`idempotence`], [`txns`], [`restart`], ledger `state_machine::tests::idempotence` |
 //! | max.message.bytes of topic and broker, compressed size counts | [`produce`]`::the_limit_of_a_topic_is_exact`, `…::the_default_limit_is_exact_and_counts_what_is_compressed` |
 //! | no record without a key on a compacted topic | [`produce`]`::a_compacted_topic_refuses_a_batch_with_a_record_without_a_key_and_names_the_record`, unit `batch::rules` |
 //! | LogAppendTime: bit, maximum, checksum | [`list_offsets`]`::append_time_counts_where_the_topic_says_so_at_both_organisations`, unit `batch::tests::log_append_time_…` |

@@ -7,9 +7,9 @@ use waybill_types::Digest;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum Hook {
-    /// Allows, denies or holds a batch.
+    /// Allows, denies or quarantines a batch.
     OnProduce,
-    /// Says who may release or reject a held batch.
+    /// Says who may release or reject a quarantined batch.
     OnDecide,
     /// Allows or denies reading a batch.
     OnFetch,
@@ -64,7 +64,7 @@ pub struct Batch<'a> {
     pub max_timestamp_ms: i64,
 }
 
-/// A request to release or reject a held batch.
+/// A request to release or reject a quarantined batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Decision<'a> {
     /// The offset of the batch's first record.

@@ -85,7 +85,7 @@ impl Module {
         self.run(Hook::OnProduce, call, Subject::Batch(batch), state)
     }
 
-    /// Asks whether a person may release or reject a held batch.
+    /// Asks whether a person may release or reject a quarantined batch.
     pub fn on_decide(&self, call: &Call, decision: &Decision, state: &mut State) -> Run<Permission> {
         self.run(Hook::OnDecide, call, Subject::Decision(decision), state).map(Verdict::into_permission)
     }

@@ -35,7 +35,7 @@ pub enum Verdict {
     Deny(String),
     /// The batch is appended, but withheld until someone releases it.
     Hold {
-        /// The reason for the hold.
+        /// The reason for the quarantine.
         reason: String,
         /// The time after which it is rejected.
         timeout_ms: u64,
@@ -51,7 +51,7 @@ impl Verdict {
     }
 }
 
-/// The answer of a hook that cannot hold.
+/// The answer of a hook that cannot quarantine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Permission {
     /// The operation is allowed.

@@ -6,7 +6,7 @@ use crate::receipt::{LedgerSource, Level, SourceError};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use waybill_types::{LedgerId, Offset, OrgId, Transaction};
+use waybill_types::{LedgerEntry, LedgerId, Offset, OrgId};
 
 /// How many batches of an erasure are examined to find its senders.
 const BATCHES_MAX: usize = 1000;
@@ -62,8 +62,8 @@ pub fn answers(
         let (copies, since_ms, reason) = if let Some(said) = said(Level::Destroyed)? {
             (Copies::Destroyed, said.time_ms, None)
         } else if let Some(said) = said(Level::Kept)? {
-            let leaf = global.view(ledger).signed_leaf(said.leaf_index)?.map(|signed| signed.leaf.transaction);
-            let reason = leaf.and_then(|said| if let Transaction::Destroy(said) = said { said.kept } else { None });
+            let leaf = global.view(ledger).signed_leaf(said.leaf_index)?.map(|signed| signed.leaf.entry);
+            let reason = leaf.and_then(|said| if let LedgerEntry::Destroy(said) = said { said.kept } else { None });
             (Copies::Kept, said.time_ms, reason)
         } else if senders.contains(org) || !global.covered(ledger, &all, Level::Received, org, 1)?.is_empty() {
             (Copies::Silent, erased_ms, None)

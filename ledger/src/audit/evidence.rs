@@ -2,8 +2,8 @@
 
 use super::AuditError;
 use crate::calendar::utc;
-use crate::contract::SystemState;
 use crate::global::{GlobalLedger, RecordedEquivocation};
+use crate::state_machine::SystemState;
 use serde::Serialize;
 use std::io::{self, Write};
 use waybill_types::hex;

@@ -18,10 +18,10 @@ pub use permissions::{Permission, PermissionQuery, permissions, write_permission
 pub use render::{write_json, write_table};
 
 use crate::calendar::utc;
-use crate::contract::SystemState;
 use crate::epochs::wanted_rules;
 use crate::global::{Covered, GlobalLedger, SentBatch, StoreError, Walk};
 use crate::receipt::{Level, reconcile, refusal};
+use crate::state_machine::SystemState;
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -177,10 +177,10 @@ pub struct Delivery {
     /// The organisation refused it, because it failed the contract's `check` there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_check: Option<Event>,
-    /// The organisation released it from a hold.
+    /// The organisation released it from quarantine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub released: Option<Event>,
-    /// The organisation rejected it while it was held, or reported that the hold had expired.
+    /// The organisation rejected it while it was quarantined, or reported that its deadline had passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejected: Option<Event>,
     /// It is a manifest, and the organisation has checked the whole file against it.

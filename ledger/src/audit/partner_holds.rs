@@ -2,13 +2,13 @@
 
 use super::Permission;
 use crate::calendar::utc;
-use crate::contract::{SystemState, Topic};
+use crate::state_machine::{SystemState, Topic};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
+use waybill_types::entry::SystemChange;
 use waybill_types::holds::HoldScope;
-use waybill_types::transaction::SystemChange;
-use waybill_types::{Leaf, OrgId, Outcome, TopicId, Transaction};
+use waybill_types::{Leaf, LedgerEntry, OrgId, Outcome, TopicId};
 
 /// What a hold paused, why, and how it ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -46,7 +46,7 @@ pub(super) struct HoldHistory {
 impl HoldHistory {
     /// Takes the next leaf of the system ledger, and the state after it.
     pub fn note(&mut self, state: &SystemState, leaf: &Leaf, is_asked: impl Fn(&Topic) -> bool) {
-        let (Transaction::System(change), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) else { return };
+        let (LedgerEntry::System(change), Outcome::Recorded) = (&leaf.entry, leaf.outcome) else { return };
         match change.unnumbered() {
             SystemChange::HoldPartner(placed) => {
                 let key = (placed.topic, placed.partner.clone());

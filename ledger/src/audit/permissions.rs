@@ -3,14 +3,14 @@
 use super::AuditError;
 use super::partner_holds::{HoldHistory, HoldStory};
 use crate::calendar::utc;
-use crate::contract::{SystemEvent, SystemState, Topic, Unaccepted};
 use crate::global::{GlobalLedger, KnownTopic};
+use crate::state_machine::{SystemEvent, SystemState, Topic, Unaccepted};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use waybill_types::access::PartnerOperation;
-use waybill_types::transaction::SystemChange;
-use waybill_types::{Leaf, OrgId, TopicId, Transaction};
+use waybill_types::entry::SystemChange;
+use waybill_types::{Leaf, LedgerEntry, OrgId, TopicId};
 
 /// Selects the permissions to report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,7 +73,7 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
             let accepts = state.as_ref().is_some_and(|state| accepts_by_creating(state, &leaf));
             let events = SystemState::replay(&mut state, std::slice::from_ref(&leaf));
             state.iter().for_each(|state| holds.note(state, &leaf, is_asked));
-            // Most transactions concern one topic and change nothing for the others.
+            // Most ledger entries concern one topic and change nothing for the others.
             let about = events.first().map(SystemEvent::topic);
             let Some(about) = about else { continue };
             let about = about.filter(|_| !accepts);
@@ -150,7 +150,7 @@ pub fn permissions(global: &GlobalLedger, query: &PermissionQuery) -> Result<Vec
 
 /// Whether a leaf creates a topic for a partner that its owner has not answered yet. That accepts the partner's own topics.
 fn accepts_by_creating(state: &SystemState, leaf: &Leaf) -> bool {
-    let Transaction::System(SystemChange::CreateTopic(new)) = &leaf.transaction else { return false };
+    let LedgerEntry::System(SystemChange::CreateTopic(new)) = &leaf.entry else { return false };
     let Some(owner) = leaf.origin.as_ref().and_then(|(header, _)| state.org_of(header.origin)) else { return false };
     new.readers.iter().chain(&new.writers).any(|partner| state.response(owner, partner).is_none())
 }

@@ -7,7 +7,7 @@ use crate::global::{Anchor, Answer, Command};
 use crate::receipt::fixture::{
     self, Chain, ORDERS_0, START_MS, equivocation, four, member, receive, retrieve, send, story,
 };
-use waybill_types::{Codec, Membership, OrgId, Outcome, Rejection, Rules, Transaction};
+use waybill_types::{Codec, LedgerEntry, Membership, OrgId, Outcome, Rejection, Rules};
 
 fn global_of(genesis: &Genesis) -> GlobalLedger {
     GlobalLedger::open(Archive::temporary(), Arc::new(genesis.clone())).unwrap()
@@ -274,7 +274,7 @@ fn evidence_names_who_it_was_in_the_epoch_of_the_votes() {
     let left = equivocation(&orders, 3);
     let mut next = Membership { epoch: 2, ..orders.membership.clone() };
     next.members[3] = member(9, "newcomer");
-    let vote = |node| (node, vec![Transaction::Reconfigure(next.clone().into())]);
+    let vote = |node| (node, vec![LedgerEntry::Reconfigure(next.clone().into())]);
     let votes = orders.execute(START_MS + 5_000, vec![vote(1), vote(2), vote(3)]);
     assert_eq!(votes, [Outcome::Recorded, Outcome::Recorded, Outcome::Reconfigured]);
     let ended = (orders.blocks.len(), orders.certify(&[0, 1, 2]));

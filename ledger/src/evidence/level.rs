@@ -1,7 +1,7 @@
 //! The kinds of evidence about a batch.
 
 use waybill_types::txn::{Ending, TxnId};
-use waybill_types::{Leaf, OrgId, Outcome, Rejection, Transaction};
+use waybill_types::{Leaf, LedgerEntry, OrgId, Outcome, Rejection};
 
 /// The kind of evidence about a batch, for one organisation. The numbers are part of stored keys.
 #[derive(
@@ -42,9 +42,9 @@ pub enum Level {
     Rewritten = 9,
     /// The sender has committed the batch's transaction.
     TxnCommitted = 10,
-    /// The sender or the contract has aborted it.
+    /// The sender or the state machine has aborted it.
     TxnAborted = 11,
-    /// The sender has committed it after the contract had aborted it. It stays aborted on this partition.
+    /// The sender has committed it after the state machine had aborted it. It stays aborted on this partition.
     TxnContradicted = 12,
     /// The sender says that the organisation's `Receive` does not match the salts that it served.
     Disputed = 13,
@@ -54,9 +54,9 @@ pub enum Level {
     Answered = 15,
     /// The organisation refused it, because it failed the contract's `check` there.
     FailedCheck = 16,
-    /// The contract held it, and the organisation released it.
+    /// The contract quarantined it, and the organisation released it.
     Released = 17,
-    /// The contract held it, and the organisation rejected it or reported that its deadline had passed.
+    /// The contract quarantined it, and the organisation rejected it or reported that its deadline had passed.
     Rejected = 18,
     /// It is a manifest, and the organisation has checked the whole file against it.
     Checked = 19,
@@ -76,8 +76,8 @@ impl Level {
     /// If this leaf by `actor` ends a Kafka transaction, returns the transaction and its outcome.
     pub(crate) fn of_txn(leaf: &Leaf, actor: &OrgId) -> Option<(TxnId, Level)> {
         const EXPIRED: Outcome = Outcome::Rejected(Rejection::TxnExpired);
-        match &leaf.transaction {
-            Transaction::Marker(marker) => {
+        match &leaf.entry {
+            LedgerEntry::Marker(marker) => {
                 let level = match (marker.ending, leaf.outcome) {
                     (Ending::Commit, Outcome::Appended { .. }) => Level::TxnCommitted,
                     (Ending::Commit, EXPIRED) => Level::TxnContradicted,
@@ -86,7 +86,7 @@ impl Level {
                 };
                 Some((marker.txn(actor), level))
             }
-            Transaction::Expired(txn) if leaf.outcome == Outcome::Recorded => Some((txn.clone(), Level::TxnAborted)),
+            LedgerEntry::Expired(txn) if leaf.outcome == Outcome::Recorded => Some((txn.clone(), Level::TxnAborted)),
             _ => None,
         }
     }

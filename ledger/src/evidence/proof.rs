@@ -1,4 +1,4 @@
-//! One transaction with its inclusion proof and its actor's signature.
+//! One ledger entry with its inclusion proof and its actor's signature.
 
 use bytes::Bytes;
 use waybill_types::envelope::EnvelopeHeader;
@@ -14,7 +14,7 @@ pub(crate) const BAD_SIGNATURE: &str = "the actor's signature does not verify";
 pub struct SignedLeaf {
     /// The leaf.
     pub leaf: Leaf,
-    /// The envelope's signature, and the path from the transaction to the envelope's root. `None` for the first block's
+    /// The envelope's signature, and the path from the ledger entry to the envelope's root. `None` for the first block's
     /// configuration, which is unsigned: the cluster id commits to it.
     pub signed: Option<(Signature, Vec<Digest>)>,
 }
@@ -27,7 +27,7 @@ pub struct Proof {
     pub leaf: Bytes,
     /// The actor's signature over the envelope's header, which the leaf holds.
     pub signature: Signature,
-    /// From the transaction to the envelope's root.
+    /// From the ledger entry to the envelope's root.
     pub branch: Vec<Digest>,
     /// The leaf's index in the ledger's tree.
     pub index: u64,
@@ -48,9 +48,9 @@ impl Proof {
         if header.cluster != checkpoint.cluster {
             return Err("the actor signed for another ledger");
         }
-        let transaction = leaf_hash(&leaf.transaction.to_bytes());
+        let entry = leaf_hash(&leaf.entry.to_bytes());
         let count = u64::from(header.count);
-        if !verify_inclusion(&transaction, u64::from(*place), count, &self.branch, &header.root) {
+        if !verify_inclusion(&entry, u64::from(*place), count, &self.branch, &header.root) {
             return Err(NOT_IN_ENVELOPE);
         }
         let actor = signer(members, header, &self.signature)?.clone();

@@ -1,9 +1,9 @@
 //! What a leaf reports about offsets. The index, the cut and the verifier all use this, so that they agree.
 
 use super::Level;
-use crate::contract::RefuseReason;
+use crate::state_machine::RefuseReason;
 use waybill_types::conditions::Ruling;
-use waybill_types::{Leaf, Offset, OrgId, Outcome, Transaction};
+use waybill_types::{Leaf, LedgerEntry, Offset, OrgId, Outcome};
 
 /// Evidence of one level about one organisation.
 pub(crate) struct Report<'a> {
@@ -30,31 +30,31 @@ impl<'a> Report<'a> {
         if leaf.outcome != Outcome::Recorded {
             return None;
         }
-        let (level, org, about) = match &leaf.transaction {
-            Transaction::Retrieve(served) => (Level::Retrieved, &served.receiver, Offsets(served.first, served.last)),
-            Transaction::Receive(receive) => (Level::Received, actor, Offsets(receive.first, receive.last)),
-            Transaction::FilesChecked(checked) => (Level::Checked, actor, Offsets(checked.first, checked.last)),
-            Transaction::Commit(commit) => (Level::Committed, actor, Offsets(0, commit.offset.saturating_sub(1))),
-            Transaction::Refuse(refuse) => {
+        let (level, org, about) = match &leaf.entry {
+            LedgerEntry::Retrieve(served) => (Level::Retrieved, &served.receiver, Offsets(served.first, served.last)),
+            LedgerEntry::Receive(receive) => (Level::Received, actor, Offsets(receive.first, receive.last)),
+            LedgerEntry::FilesChecked(checked) => (Level::Checked, actor, Offsets(checked.first, checked.last)),
+            LedgerEntry::Commit(commit) => (Level::Committed, actor, Offsets(0, commit.offset.saturating_sub(1))),
+            LedgerEntry::Refuse(refuse) => {
                 let by_receiver = refuse.reason == RefuseReason::FailedCheck as u16 && refuse.to == *actor;
                 (if by_receiver { Level::FailedCheck } else { Level::Refused }, &refuse.to, Batch(refuse.offset))
             }
-            Transaction::Erase(erase) => (Level::Erased, actor, Offsets(erase.first, erase.last)),
-            Transaction::Destroy(destroy) => {
+            LedgerEntry::Erase(erase) => (Level::Erased, actor, Offsets(erase.first, erase.last)),
+            LedgerEntry::Destroy(destroy) => {
                 let level = if destroy.kept.is_some() { Level::Kept } else { Level::Destroyed };
                 (level, actor, Offsets(destroy.first, destroy.last))
             }
-            Transaction::Dispute(dispute) => (Level::Disputed, &dispute.receiver, Offsets(dispute.first, dispute.last)),
-            Transaction::NotServed(claim) => (Level::NotServed, actor, Offsets(claim.first, claim.last)),
-            Transaction::Answer(answer) => (Level::Answered, &answer.reader, Offsets(answer.first, answer.last)),
-            Transaction::Decide(decide) => {
+            LedgerEntry::Dispute(dispute) => (Level::Disputed, &dispute.receiver, Offsets(dispute.first, dispute.last)),
+            LedgerEntry::NotServed(claim) => (Level::NotServed, actor, Offsets(claim.first, claim.last)),
+            LedgerEntry::Answer(answer) => (Level::Answered, &answer.reader, Offsets(answer.first, answer.last)),
+            LedgerEntry::Decide(decide) => {
                 let level = if decide.ruling == Ruling::Release { Level::Released } else { Level::Rejected };
                 (level, actor, Batch(decide.offset))
             }
             _ => return None,
         };
         // The owner erases whole batches, a sender its own records.
-        let erases_own = matches!(&leaf.transaction, Transaction::Erase(erase) if erase.records_only);
+        let erases_own = matches!(&leaf.entry, LedgerEntry::Erase(erase) if erase.records_only);
         Some(Report { level, org, about, is_senders_word: level.is_senders_word() || erases_own })
     }
 }

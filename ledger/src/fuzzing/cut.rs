@@ -28,8 +28,8 @@ static STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
 /// A story with the same log start, ordered by its owner: the global ledger accepts a `Skip` only for such a partition.
 static OWNERS_STORY: LazyLock<(Chain, Chain)> = LazyLock::new(|| {
     let (system, mut orders) = ordered_by_acme(&Genesis { rules: Rules::THIRD, ..four() });
-    for (second, transaction) in (1..).zip([send(1, LOG_START as u32), send(1, 5), advance(LOG_START)]) {
-        orders.execute(START_MS + 1_000 * second, vec![(1, vec![transaction])]);
+    for (second, entry) in (1..).zip([send(1, LOG_START as u32), send(1, 5), advance(LOG_START)]) {
+        orders.execute(START_MS + 1_000 * second, vec![(1, vec![entry])]);
         orders.certify(&[0]);
     }
     (system, orders)

@@ -2,19 +2,19 @@
 
 use super::{DATABASE_MEMORY_BYTES, STORY, with_archive};
 use crate::archive::Archive;
-use crate::contract::SystemState;
 use crate::global::{Anchor, Answer, Command, GlobalLedger};
 use crate::partition::{Applied, Partition, Reader, Tip, verify_range};
 use crate::receipt::fixture::{self, Chain, ORDERS_0};
+use crate::state_machine::SystemState;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
-use waybill_types::fuzzing::{Choices, Target, canonical, sample_transactions};
+use waybill_types::fuzzing::{Choices, Target, canonical, sample_entries};
 use waybill_types::txn::Ending;
 use waybill_types::vote::preimage;
 use waybill_types::{
-    Block, Body, Certificate, ClusterId, Codec, Envelope, Equivocation, Height, LedgerId, Membership, NetworkId,
-    NodeId, Outcome, Rules, Signature, Transaction,
+    Block, Body, Certificate, ClusterId, Codec, Envelope, Equivocation, Height, LedgerEntry, LedgerId, Membership,
+    NetworkId, NodeId, Outcome, Rules, Signature,
 };
 
 /// A ledger (`0`: a topic's, `1`: the system's, `2`: a topic's by the newest rules), then blocks of one envelope each, see [`Ledger::block`].
@@ -108,8 +108,8 @@ impl Ledger {
         this
     }
 
-    /// One block: how far time goes on, who speaks, how many transactions, each behind its length, and what is done
-    /// afterwards. Whether all of the transactions were understood.
+    /// One block: how far time goes on, who speaks, how many ledger entries, each behind its length, and what is done
+    /// afterwards. Whether all of the ledger entries were understood.
     fn block(&mut self, choices: &mut Choices<'_>) -> bool {
         let time_ms = match choices.byte() {
             u8::MAX => choices.number(),
@@ -118,14 +118,14 @@ impl Ledger {
         let origin = NodeId(u32::from(choices.below(6)));
         let (count, flags) = (choices.below(8), choices.byte());
         let mut understood = true;
-        let mut transactions = Vec::new();
+        let mut entries = Vec::new();
         let rules = self.partition.rules().unwrap_or(Rules::FIRST);
         for _ in 0..count {
-            match canonical::<Transaction>(choices.bytes()) {
-                Some(Transaction::Equivocation(proof)) if flags & 1 == 1 => {
-                    transactions.push(Transaction::Equivocation(Box::new(self.signed(*proof))));
+            match canonical::<LedgerEntry>(choices.bytes()) {
+                Some(LedgerEntry::Equivocation(proof)) if flags & 1 == 1 => {
+                    entries.push(LedgerEntry::Equivocation(Box::new(self.signed(*proof))));
                 }
-                Some(transaction) if rules.allow(&transaction) => transactions.push(transaction),
+                Some(entry) if rules.allow(&entry) => entries.push(entry),
                 // No replica would agree to it.
                 Some(_) => {}
                 None => understood = false,
@@ -135,9 +135,9 @@ impl Ledger {
         // An envelope out of order leaves no trace.
         let skipped = flags & 2 == 2;
         let named = *number + u64::from(skipped);
-        *number += u64::from(!skipped && !transactions.is_empty());
-        let envelope = Envelope::new(self.cluster, origin, 1, named, transactions, |_| Signature([0; 64]));
-        let envelopes = Vec::from_iter(Some(envelope).filter(|envelope| !envelope.transactions.is_empty()));
+        *number += u64::from(!skipped && !entries.is_empty());
+        let envelope = Envelope::new(self.cluster, origin, 1, named, entries, |_| Signature([0; 64]));
+        let envelopes = Vec::from_iter(Some(envelope).filter(|envelope| !envelope.entries.is_empty()));
         let applied =
             self.execute(Body { proposed_time_ms: time_ms, checkpoint: true, config: None, envelopes }.to_bytes());
         self.goes_on = !applied.outcomes.contains(&Outcome::Reconfigured);
@@ -245,14 +245,14 @@ pub(super) fn open(
 }
 
 fn execute_seeds() -> Vec<Vec<u8>> {
-    let story = |ledger: u8, blocks: &[(u8, u8, Vec<Transaction>)]| {
+    let story = |ledger: u8, blocks: &[(u8, u8, Vec<LedgerEntry>)]| {
         let mut bytes = vec![ledger];
-        for (origin, flags, transactions) in blocks {
+        for (origin, flags, entries) in blocks {
             // Blocks 2^19 ms apart let a transaction expire with the second one after its beginning.
             let exponent = if ledger == 2 { 19 } else { 5 };
-            bytes.extend_from_slice(&[exponent, *origin, transactions.len() as u8, *flags]);
-            for transaction in transactions {
-                let encoded = transaction.to_bytes();
+            bytes.extend_from_slice(&[exponent, *origin, entries.len() as u8, *flags]);
+            for entry in entries {
+                let encoded = entry.to_bytes();
                 bytes.extend_from_slice(&(encoded.len() as u16).to_be_bytes());
                 bytes.extend_from_slice(&encoded);
             }
@@ -269,7 +269,7 @@ fn execute_seeds() -> Vec<Vec<u8>> {
     ];
     let mut seeds = vec![story(0, &deliveries)];
     for (ledger, origin) in [(0, 1), (1, 1)] {
-        let each = sample_transactions().into_iter().map(|transaction| (origin, 5, vec![transaction]));
+        let each = sample_entries().into_iter().map(|entry| (origin, 5, vec![entry]));
         seeds.push(story(ledger, &each.collect::<Vec<_>>()));
     }
     let topics = vec![

@@ -11,15 +11,15 @@ use super::rows::{KnownTopic, LedgerRow};
 use super::sizes::{stage_excess, stage_writers};
 use super::stage::Stage;
 use super::{CutError, GlobalLedger, StoreError, check_rules};
-use crate::contract::{SystemEvent, SystemState, Visibility};
 use crate::epochs::{Terms, admitted};
 use crate::findings::{Check, Finding, Subject};
 use crate::partition::{BlockRow, ChainEnd, Tip, VerifiedBlock, VerifyError, verify_headers, verify_range_by};
 use crate::scrutiny::{Forgery, Scrutiny};
+use crate::state_machine::{SystemEvent, SystemState, Visibility};
 use bytes::Bytes;
 use std::slice;
 use std::sync::Arc;
-use waybill_types::{Block, Body, Certificate, Codec, Header, Height, Leaf, LedgerId, Outcome, Rules, Transaction};
+use waybill_types::{Block, Body, Certificate, Codec, Header, Height, Leaf, LedgerEntry, LedgerId, Outcome, Rules};
 
 /// What a command changes in memory.
 #[derive(Default)]
@@ -381,7 +381,7 @@ impl GlobalLedger {
                     terms.of(proof.epoch).map(|term| &*term.membership)
                 });
                 change.epochs.extend(stage_epoch(stage, ledger, leaf_index, leaf));
-                if let (Transaction::Advance(advance), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) {
+                if let (LedgerEntry::Advance(advance), Outcome::Recorded) = (&leaf.entry, leaf.outcome) {
                     row.log_start = Some((advance.log_start, leaf_index));
                 }
                 if ledger != LedgerId::SYSTEM {

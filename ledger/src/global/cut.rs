@@ -17,11 +17,11 @@ use super::sift::Sift;
 use super::sizes::writers_key;
 use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
-use crate::contract::{Cluster, Visibility};
 use crate::epochs::Terms;
 use crate::evidence::{LedgerSource, SourceError};
 use crate::partition::{self, ApplyError, Boundary, Cut, Head, Proved, SnapshotError, VerifiedCut};
 use crate::scrutiny::Scrutiny;
+use crate::state_machine::{Cluster, Visibility};
 use waybill_types::{Certificate, Header, LedgerId, Offset, OrgId};
 
 /// A cut advances by about this many leaves per step, which takes a second or two.

@@ -5,11 +5,11 @@
 
 use super::cut::ordered_by;
 use super::{CutError, GlobalLedger};
-use crate::contract::Erasure;
 use crate::evidence::SourceError;
 use crate::partition::{Proved, SnapshotError};
+use crate::state_machine::Erasure;
 use waybill_types::digest::Hasher;
-use waybill_types::{Codec, Digest, LedgerId, Offset, Outcome, Transaction, codec_struct};
+use waybill_types::{Codec, Digest, LedgerEntry, LedgerId, Offset, Outcome, codec_struct};
 
 /// A former party's question.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,7 +96,7 @@ impl GlobalLedger {
         for proved in leaves {
             let leaf = &proved.signed.leaf;
             heard.log_start = heard.log_start.max(proved.log_start().unwrap_or(0));
-            if let (Transaction::Erase(erase), Outcome::Recorded) = (&leaf.transaction, leaf.outcome)
+            if let (LedgerEntry::Erase(erase), Outcome::Recorded) = (&leaf.entry, leaf.outcome)
                 && let Some(org) = leaf.origin.and_then(|(header, _)| system.org_of(header.origin))
             {
                 let sender = erase.records_only.then(|| org.clone());

@@ -7,16 +7,16 @@
 use super::keys::{Key, Track};
 use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
-use crate::contract::{Erasure, SystemState};
 use crate::epochs::Terms;
 use crate::evidence::{About, LedgerSource, Level, Report, SourceError};
+use crate::state_machine::{Erasure, SystemState};
 use crate::versions::{Claims, Recorded};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use waybill_types::codec::Reader;
-use waybill_types::transaction::Send;
+use waybill_types::entry::SendEntry;
 use waybill_types::{
-    Codec, Commitment, DecodeError, Leaf, LedgerId, NodeId, Offset, OrgId, Outcome, Transaction, codec_struct,
+    Codec, Commitment, DecodeError, Leaf, LedgerEntry, LedgerId, NodeId, Offset, OrgId, Outcome, codec_struct,
 };
 
 /// How many existing ranges one report can span. If an organisation fragments its reports further and then reports
@@ -40,7 +40,7 @@ pub struct SentBatch {
     /// The offset of its first record.
     pub base_offset: Offset,
     /// The batch's metadata.
-    pub send: Send,
+    pub send: SendEntry,
 }
 codec_struct!(SentBatch { leaf_index, time_ms, sender, node, base_offset, send });
 
@@ -114,14 +114,14 @@ impl<'a> Indexer<'a> {
         if let Some((txn, level)) = Level::of_txn(leaf, actor) {
             stage.put(&Key::TxnEnd(self.ledger, &txn, leaf_index), &(level as u8));
         }
-        match (&leaf.transaction, leaf.outcome) {
-            (Transaction::Send(send), Outcome::Appended { base_offset }) => {
+        match (&leaf.entry, leaf.outcome) {
+            (LedgerEntry::Send(send), Outcome::Appended { base_offset }) => {
                 let (sender, node, time_ms) = (actor.clone(), header.origin, leaf.time_ms);
                 let batch = SentBatch { leaf_index, time_ms, sender, node, base_offset, send: send.clone() };
                 self.add(stage, &batch);
                 Ok(())
             }
-            (Transaction::Rewrite(rewrite), Outcome::Recorded) => {
+            (LedgerEntry::Rewrite(rewrite), Outcome::Recorded) => {
                 let (org, node, rewrite) = (actor.clone(), header.origin, rewrite.clone());
                 let track = Track { level: Level::Rewritten, org: actor, by: Some(actor) };
                 for claim in (Recorded { height: leaf.height, leaf_index, org, node, rewrite }).claims() {
@@ -130,13 +130,13 @@ impl<'a> Indexer<'a> {
                 }
                 Ok(())
             }
-            (Transaction::DropFiles(drop), Outcome::Recorded) => {
+            (LedgerEntry::DropFiles(drop), Outcome::Recorded) => {
                 let track = Track { level: Level::Dropped, org: actor, by: None };
                 drop.files
                     .iter()
                     .try_for_each(|&file| self.cover(stage, track, covered(file..=file, drop.reason as u16)))
             }
-            (transaction, _) => {
+            (entry, _) => {
                 let Some(Report { level, org, about, is_senders_word }) = Report::of(leaf, actor) else {
                     return Ok(());
                 };
@@ -145,9 +145,9 @@ impl<'a> Indexer<'a> {
                     About::Batch(at) => sent_at(stage, self.ledger, at)?.map_or(at..=at, |batch| batch.offsets()),
                 };
                 let track = Track { level, org, by: is_senders_word.then_some(actor) };
-                match transaction {
-                    Transaction::Commit(_) => self.commit(stage, track, covered(offsets, 0)),
-                    Transaction::Refuse(refuse) => self.cover(stage, track, covered(offsets, refuse.reason)),
+                match entry {
+                    LedgerEntry::Commit(_) => self.commit(stage, track, covered(offsets, 0)),
+                    LedgerEntry::Refuse(refuse) => self.cover(stage, track, covered(offsets, refuse.reason)),
                     _ => self.cover(stage, track, covered(offsets, 0)),
                 }
             }
@@ -317,7 +317,7 @@ impl GlobalLedger {
     }
 
     /// The leaves that record how a batch's transaction ended. Empty while it is open; two if a commit contradicts the
-    /// contract's abort.
+    /// state machine's abort.
     pub fn txn_end(&self, ledger: LedgerId, batch: &SentBatch) -> Result<Vec<(Level, u64)>, StoreError> {
         let Some(txn) = batch.send.txn(&batch.sender) else { return Ok(Vec::new()) };
         let key = |leaf_index| Key::TxnEnd(ledger, &txn, leaf_index);
@@ -369,7 +369,7 @@ impl GlobalLedger {
         Ok(before.map(|(_, range)| range).filter(|range| range.last >= offset))
     }
 
-    /// The erasures that touch these offsets, each with its leaf. Unlike the contract's, they include those before the log start, as
+    /// The erasures that touch these offsets, each with its leaf. Unlike the state machine's, they include those before the log start, as
     /// far as this node has their leaves.
     pub fn erasures_with_leaves(
         &self,
@@ -379,7 +379,7 @@ impl GlobalLedger {
         let (view, mut erasures) = (self.view(ledger), Vec::new());
         for (index, sender) in self.erasing_leaves(ledger, offsets)? {
             if let Some(leaf) = view.signed_leaf(index)?.map(|signed| signed.leaf)
-                && let Transaction::Erase(erase) = &leaf.transaction
+                && let LedgerEntry::Erase(erase) = &leaf.entry
             {
                 erasures.push((Erasure { sender, first: erase.first, last: erase.last, height: leaf.height }, leaf));
             }
@@ -467,7 +467,7 @@ mod tests {
             node: NodeId(1),
             // Offsets 7, 17, ... belong to no batch.
             base_offset: 10 * number as i64,
-            send: Send {
+            send: SendEntry {
                 connector: NodeId(1),
                 commitment: Commitment(Digest::ZERO),
                 size_bytes: 100,

@@ -4,10 +4,10 @@ use super::keys::{EQUIVOCATION, Key};
 use super::stage::{Stage, decode};
 use super::{GlobalLedger, StoreError};
 use waybill_types::{
-    Equivocation, Height, Leaf, LedgerId, Member, Membership, NodeId, Outcome, Transaction, codec_struct,
+    Equivocation, Height, Leaf, LedgerEntry, LedgerId, Member, Membership, NodeId, Outcome, codec_struct,
 };
 
-/// An equivocation that a ledger's contract has recorded.
+/// An equivocation that a ledger's state machine has recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedEquivocation {
     /// The ledger on which the replica voted, which also holds the proof.
@@ -27,7 +27,7 @@ pub struct RecordedEquivocation {
 }
 codec_struct!(RecordedEquivocation { ledger, leaf_index, height, time_ms, reporter, accused, proof });
 
-/// Indexes a leaf if it is a proof that the contract accepted. `membership` gives the replicas of the proof's epoch, if
+/// Indexes a leaf if it is a proof that the state machine accepted. `membership` gives the replicas of the proof's epoch, if
 /// known.
 pub(super) fn stage_equivocation<'m>(
     stage: &mut Stage<'_>,
@@ -36,8 +36,8 @@ pub(super) fn stage_equivocation<'m>(
     leaf: &Leaf,
     membership: impl FnOnce(&Equivocation) -> Option<&'m Membership>,
 ) {
-    let (Some((header, _)), Transaction::Equivocation(proof), Outcome::Recorded) =
-        (&leaf.origin, &leaf.transaction, leaf.outcome)
+    let (Some((header, _)), LedgerEntry::Equivocation(proof), Outcome::Recorded) =
+        (&leaf.origin, &leaf.entry, leaf.outcome)
     else {
         return;
     };

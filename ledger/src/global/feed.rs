@@ -9,9 +9,9 @@ use super::keys::Key;
 use super::rows::{KnownTopic, LedgerRow};
 use super::stage::Stage;
 use super::{CutError, GlobalLedger, StoreError, check_rules};
-use crate::contract::Visibility;
-use crate::contract::home::Home;
 use crate::partition::{Cut, SnapshotError};
+use crate::state_machine::Visibility;
+use crate::state_machine::home::Home;
 use std::sync::Arc;
 use waybill_types::{Header, Height, LedgerId};
 

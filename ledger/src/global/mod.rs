@@ -58,13 +58,13 @@ pub use view::LedgerView;
 pub use walk::Walk;
 
 use crate::archive::Archive;
-use crate::contract::SystemState;
 use crate::epochs::wanted_rules;
 use crate::findings::Findings;
 use crate::genesis::Genesis;
 use crate::keyring::Keyring;
 use crate::partition::{BlockRow, ReadError, Tip};
 use crate::scrutiny::Scrutiny;
+use crate::state_machine::SystemState;
 use crate::table::TableError;
 use bytes::Bytes;
 use keys::Key;
@@ -75,10 +75,10 @@ use stage::Stage;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use waybill_types::transaction::SystemChange;
+use waybill_types::entry::SystemChange;
 use waybill_types::{
-    Block, Certificate, Codec, DecodeError, Header, Height, Leaf, LedgerId, NetworkChange, NetworkId, Outcome, Rules,
-    Transaction,
+    Block, Certificate, Codec, DecodeError, Header, Height, Leaf, LedgerEntry, LedgerId, NetworkChange, NetworkId,
+    Outcome, Rules,
 };
 
 /// Called with the directory after each block of the system ledger and each change of the home, and after each reconfiguration of a ledger.
@@ -384,8 +384,8 @@ impl GlobalLedger {
     pub fn network_changes(&self) -> Result<Vec<NetworkChange>, StoreError> {
         let mut changes = Vec::new();
         for leaves in self.system_leaves() {
-            changes.extend(leaves?.into_iter().filter_map(|leaf| match (leaf.transaction, leaf.outcome) {
-                (Transaction::System(SystemChange::ChangeNetwork(change)), Outcome::Recorded) => Some(change),
+            changes.extend(leaves?.into_iter().filter_map(|leaf| match (leaf.entry, leaf.outcome) {
+                (LedgerEntry::System(SystemChange::ChangeNetwork(change)), Outcome::Recorded) => Some(change),
                 _ => None,
             }));
         }

@@ -13,10 +13,10 @@ use super::epochs::stage_epoch;
 use super::keys::Key;
 use super::rows::LedgerRow;
 use super::stage::Stage;
-use crate::contract::Visibility;
 use crate::epochs::{Term, Terms, may_follow, taken_over};
 use crate::evidence::{LedgerSource, SourceError};
 use crate::partition::verify_headers;
+use crate::state_machine::Visibility;
 use waybill_types::merkle::verify_inclusion;
 use waybill_types::{Epoch, Header, Height, LedgerId};
 

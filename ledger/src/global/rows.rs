@@ -1,7 +1,7 @@
 //! The values stored under the global ledger's keys.
 
-use crate::contract::Topic;
 use crate::partition::{Boundary, ChainEnd, Tip};
+use crate::state_machine::Topic;
 use waybill_types::merkle::Frontier;
 use waybill_types::{Certificate, Height, Offset, codec_struct};
 

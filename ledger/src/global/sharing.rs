@@ -10,9 +10,9 @@ use super::keys::Key;
 use super::rows::LedgerRow;
 use super::stage::{Stage, stored};
 use super::{CutError, GlobalLedger, StoreError};
-use crate::contract::Visibility;
 use crate::epochs::{Term, Terms};
 use crate::partition::ChainEnd;
+use crate::state_machine::Visibility;
 use waybill_types::{Certificate, Height, LedgerId};
 
 /// A command ends at the first certificate after about this many bytes.

@@ -14,7 +14,7 @@ use crate::partition::{BlockRow, Boundary, Excerpt};
 use crate::tiles::TILE_WIDTH;
 use std::collections::{BTreeMap, BTreeSet};
 use strum::VariantArray;
-use waybill_types::{Codec, Digest, Leaf, LedgerId, Offset, OrgId, Outcome, Transaction};
+use waybill_types::{Codec, Digest, Leaf, LedgerEntry, LedgerId, Offset, OrgId, Outcome};
 
 /// How many rows of batches are sifted at a time.
 const RUNS_AT_ONCE: usize = 1024;
@@ -137,17 +137,17 @@ impl Sift<'_> {
 
     fn is_evidence(&self, index: u64, leaf: &Leaf, actor: Option<&OrgId>) -> Result<bool, StoreError> {
         let Some(org) = actor else { return Ok(true) };
-        let (first, last) = match (&leaf.transaction, leaf.outcome) {
+        let (first, last) = match (&leaf.entry, leaf.outcome) {
             (_, Outcome::Appended { base_offset }) => (base_offset, base_offset),
-            (Transaction::Rewrite(rewrite), Outcome::Recorded) => {
+            (LedgerEntry::Rewrite(rewrite), Outcome::Recorded) => {
                 let batches = rewrite.batches.first().zip(rewrite.batches.last());
                 batches.map_or((0, 0), |(first, last)| (first.first, last.last))
             }
-            (Transaction::DropFiles(drop), Outcome::Recorded) => {
+            (LedgerEntry::DropFiles(drop), Outcome::Recorded) => {
                 drop.files.first().zip(drop.files.last()).map_or((0, 0), |(first, last)| (*first, *last))
             }
             // Only an organisation's first commit of an offset is in its receipt.
-            (Transaction::Commit(commit), Outcome::Recorded) if commit.offset > 0 => {
+            (LedgerEntry::Commit(commit), Outcome::Recorded) if commit.offset > 0 => {
                 let (track, passed) = (Track { level: Level::Committed, org, by: None }, commit.offset - 1);
                 match self.global.ranges(self.ledger, track, passed..=passed, 1)?.first() {
                     Some(covered) if covered.leaf_index == index => (covered.first, covered.last),

@@ -7,10 +7,10 @@ use super::keys::{self, Key};
 use super::rows::LedgerRow;
 use super::stage::Stage;
 use super::{GlobalLedger, StoreError};
-use crate::contract::SystemState;
 use crate::partition::VerifiedBlock;
+use crate::state_machine::SystemState;
 use std::collections::BTreeMap;
-use waybill_types::{Block, LedgerId, OrgId, Transaction};
+use waybill_types::{Block, LedgerEntry, LedgerId, OrgId};
 
 /// What stays of every ledger, even after a cut.
 const LEDGER_BYTES: u64 = 4096;
@@ -86,7 +86,7 @@ pub(super) fn stage_writers(
     block: &VerifiedBlock,
 ) -> Result<(), StoreError> {
     let Some(owner) = system.owner_of(ledger.topic) else { return Ok(()) };
-    let batches = block.leaves.iter().filter(|leaf| matches!(leaf.transaction, Transaction::Send(_)));
+    let batches = block.leaves.iter().filter(|leaf| matches!(leaf.entry, LedgerEntry::Send(_)));
     let senders = batches.filter_map(|leaf| system.org_of(leaf.origin.as_ref()?.0.origin));
     let mut in_block = BTreeMap::new();
     for writer in senders.filter(|sender| *sender != owner) {

@@ -17,9 +17,9 @@ use crate::receipt::fixture::{
 };
 use crate::receipt::{Deliveries, LedgerSource, Level, export};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use waybill_types::entry::SystemChange;
 use waybill_types::membership::Membership;
-use waybill_types::transaction::SystemChange;
-use waybill_types::{Body, ClusterId, Digest, Outcome, TopicId, Transaction};
+use waybill_types::{Body, ClusterId, Digest, LedgerEntry, Outcome, TopicId};
 
 fn open(archive: &Archive, genesis: &Genesis) -> GlobalLedger {
     GlobalLedger::open(archive.clone(), Arc::new(genesis.clone())).unwrap()
@@ -228,7 +228,7 @@ fn a_topics_blocks_are_taken_after_its_deletion_too() {
     let genesis = four();
     let (archive, global, mut system, mut orders) = filled(&genesis);
     let delete = SystemChange::DeleteTopic(ORDERS);
-    system.execute(START_MS + 6_000, vec![(1, vec![Transaction::System(delete)])]);
+    system.execute(START_MS + 6_000, vec![(1, vec![LedgerEntry::System(delete)])]);
     system.certify(&[1, 2, 3]);
     let new_id = TopicId([0xcd; 16]);
     system.execute(START_MS + 7_000, vec![(1, vec![fixture::create_topic("orders", new_id, &[1])])]);
@@ -436,7 +436,7 @@ fn nobody_speaks_for_another_sender() {
     let genesis = four();
     let mut system = Chain::system(&genesis);
     let mut create = fixture::create_orders(&[1, 2, 3, 4]);
-    if let Transaction::System(SystemChange::CreateTopic(create)) = &mut create {
+    if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         create.writers = vec![org("globex")];
         create.readers = vec![org("globex"), org("umbrella")];
     }

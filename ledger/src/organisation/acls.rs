@@ -1,7 +1,7 @@
 //! Kafka ACLs for the organisation's own users, with Kafka's semantics.
 //!
 //! Deny rules take precedence over allow rules. Read, Write, Delete and Alter each imply Describe. Rules between
-//! organisations are on the system ledger instead ([`PartnerRule`](waybill_types::access::PartnerRule)).
+//! organisations are on the system ledger instead ([`Grant`](waybill_types::access::Grant)).
 
 use super::command::{Answer, Refusal};
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,7 +13,7 @@ use super::quotas::QuotaChange;
 use super::restoring::RestorePart;
 use super::txns::{ProducerEpoch, TxnCommand, TxnError};
 use super::users::{UserChange, UserOutcome};
-use crate::contract::home::{HomeAnswer, HomeCommand};
+use crate::state_machine::home::{HomeAnswer, HomeCommand};
 use bytes::Bytes;
 use waybill_types::ids::{NodeId, Offset, TopicId};
 use waybill_types::{codec_enum, codec_struct};

@@ -47,7 +47,7 @@ pub use users::{
     SetCredential, USER_NAME_BYTES_MAX, USERS_PER_COMMAND_MAX, UserChange, UserOutcome,
 };
 
-use crate::contract::home::Home;
+use crate::state_machine::home::Home;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use state::State;

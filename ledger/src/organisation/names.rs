@@ -1,7 +1,7 @@
 //! The topic names that the organisation's clients use for anything other than its existing topics.
 
 use super::command::{Answer, Refusal};
-use crate::contract::check_topic_name;
+use crate::state_machine::check_topic_name;
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
 use waybill_types::ids::{OrgId, TopicId};

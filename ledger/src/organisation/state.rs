@@ -20,7 +20,7 @@ use super::{
     GROUP_METADATA_BYTES_MAX, GROUP_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX, PRODUCER_IDS_MAX,
     PRODUCER_IDS_PER_COMMAND_MAX,
 };
-use crate::contract::home::Home;
+use crate::state_machine::home::Home;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,8 +6,8 @@ use waybill_types::codec_struct;
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::merkle::{self, Frontier};
 use waybill_types::{
-    Body, ClusterId, Codec, DecodeError, Digest, Header, Height, Leaf, LedgerId, NetworkId, Offset, Origins, Outcome,
-    Transaction,
+    Body, ClusterId, Codec, DecodeError, Digest, Header, Height, Leaf, LedgerEntry, LedgerId, NetworkId, Offset,
+    Origins, Outcome,
 };
 
 /// The end of a chain: everything needed to append or verify the next block.
@@ -66,7 +66,7 @@ pub(super) fn decode_agreed(encoded: &Bytes) -> Result<Body, DecodeError> {
     if encoded.is_empty() { Ok(Body::default()) } else { Body::from_agreed(encoded) }
 }
 
-/// A transaction's position in the block being processed.
+/// A ledger entry's position in the block being processed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place<'a> {
     pub height: Height,
@@ -76,12 +76,12 @@ pub(super) struct Place<'a> {
     pub envelope: Option<&'a EnvelopeHeader>,
 }
 
-/// Supplies the outcomes of a body's transactions, and receives the results.
+/// Supplies the outcomes of a body's ledger entries, and receives the results.
 pub(super) trait Execution {
     type Error;
-    /// The outcome of the next transaction.
-    fn outcome(&mut self, place: &Place, transaction: &Transaction) -> Result<Outcome, Self::Error>;
-    /// Called when a transaction has been added to the tree at this index.
+    /// The outcome of the next ledger entry.
+    fn outcome(&mut self, place: &Place, entry: &LedgerEntry) -> Result<Outcome, Self::Error>;
+    /// Called when a ledger entry has been added to the tree at this index.
     fn leaf(&mut self, leaf_index: u64, leaf: Leaf);
     /// A hash for the tree's tiles: the root of a perfect subtree of 256^level leaves.
     fn tile_hash(&mut self, level: u8, hash: Digest);
@@ -104,7 +104,7 @@ impl Tip {
         self.time_ms = self.time_ms.max(body.proposed_time_ms);
         let mut buffer = Vec::with_capacity(512);
         if let Some(config) = body.config.filter(|_| self.height == 1) {
-            self.add(None, Transaction::Config(config), execution, &mut buffer)?;
+            self.add(None, LedgerEntry::Config(config), execution, &mut buffer)?;
         }
         for (index, envelope) in body.envelopes.into_iter().enumerate() {
             let header = envelope.header;
@@ -112,8 +112,8 @@ impl Tip {
                 execution.skipped(index as u32, &header);
                 continue;
             }
-            for (place, transaction) in envelope.transactions.into_iter().enumerate() {
-                self.add(Some((header, place as u32)), transaction, execution, &mut buffer)?;
+            for (place, entry) in envelope.entries.into_iter().enumerate() {
+                self.add(Some((header, place as u32)), entry, execution, &mut buffer)?;
             }
         }
         let header = Header {
@@ -133,7 +133,7 @@ impl Tip {
     fn add<E: Execution>(
         &mut self,
         origin: Option<(EnvelopeHeader, u32)>,
-        transaction: Transaction,
+        entry: LedgerEntry,
         execution: &mut E,
         buffer: &mut Vec<u8>,
     ) -> Result<(), E::Error> {
@@ -143,11 +143,11 @@ impl Tip {
             next_offset: self.next_offset,
             envelope: origin.as_ref().map(|(header, _)| header),
         };
-        let outcome = execution.outcome(&place, &transaction)?;
+        let outcome = execution.outcome(&place, &entry)?;
         if let Outcome::Appended { base_offset } = outcome {
-            self.next_offset = base_offset.saturating_add(transaction.offset_count().into());
+            self.next_offset = base_offset.saturating_add(entry.offset_count().into());
         }
-        let leaf = Leaf { height: self.height, time_ms: self.time_ms, origin, transaction, outcome };
+        let leaf = Leaf { height: self.height, time_ms: self.time_ms, origin, entry, outcome };
         let leaf_index = self.tree.size();
         self.tree.push_each(merkle::leaf_hash_of(&leaf, buffer), |height, hash| {
             if height % 8 == 0 {

@@ -1,11 +1,11 @@
 //! Read access to the state of a topic's WebAssembly contract.
 //!
-//! Stored entries never change. Held batches are listed in the contract's state, rejected ones have a row each, and all
+//! Stored entries never change. Quarantined batches are listed in the state machine's state, rejected ones have a row each, and all
 //! others are readable.
 
-use super::{Entry, ReadError, Reader, Withheld};
-use crate::contract::{FetchDenied, Fuel, Holds, Notice};
+use super::{BatchEntry, ReadError, Reader, Withheld};
 use crate::keys::{Key, trailing_number};
+use crate::state_machine::{FetchDenied, Fuel, Notice, Quarantine};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -31,13 +31,13 @@ impl Reader {
         self.shared.overlay.read().custom.fuel
     }
 
-    /// The batches that are held.
-    pub fn holds(&self) -> Holds {
-        self.shared.overlay.read().custom.holds.clone()
+    /// The batches that are quarantined.
+    pub fn quarantine(&self) -> Quarantine {
+        self.shared.overlay.read().custom.quarantine.clone()
     }
 
     /// Runs the contract's `on_fetch`. Fetches are not ordered on the ledger, so it uses this node's clock.
-    pub fn may_fetch(&self, org: &OrgId, entry: &Entry, now_ms: u64) -> Result<(), FetchDenied> {
+    pub fn may_fetch(&self, org: &OrgId, entry: &BatchEntry, now_ms: u64) -> Result<(), FetchDenied> {
         let bound = {
             let overlay = self.shared.overlay.read();
             let config = overlay.config.as_ref().filter(|config| config.conditions.contract.is_some());
@@ -67,15 +67,15 @@ impl Reader {
         Ok(notices)
     }
 
-    /// Fills in which of these ascending entries are held or rejected.
-    pub(super) fn with_holds(&self, mut entries: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ReadError> {
+    /// Fills in which of these ascending entries are quarantined or rejected.
+    pub(super) fn with_quarantine(&self, mut entries: Vec<Arc<BatchEntry>>) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
         let mut judged = entries.iter().filter(|entry| entry.send.declaration.is_some()).map(|entry| entry.base_offset);
         let Some(first) = judged.next() else { return Ok(entries) };
         let last = judged.next_back().unwrap_or(first);
         // Read memory first, so that a row moving to the archive is not missed.
-        let (holds, mut rejected): (_, BTreeSet<_>) = {
+        let (quarantine, mut rejected): (_, BTreeSet<_>) = {
             let overlay = self.shared.overlay.read();
-            (overlay.custom.holds.clone(), overlay.notices.iter().filter_map(Notice::rejected).collect())
+            (overlay.custom.quarantine.clone(), overlay.notices.iter().filter_map(Notice::rejected).collect())
         };
         let key = |offset| Key::Rejected(self.ledger(), offset).encode();
         for row in self.shared.archive.range(key(first)..=key(last)) {
@@ -84,8 +84,8 @@ impl Reader {
         for entry in &mut entries {
             if rejected.contains(&entry.base_offset) {
                 Arc::make_mut(entry).withheld = Some(Withheld::Rejected);
-            } else if holds.get(entry.base_offset).is_some() {
-                Arc::make_mut(entry).withheld = Some(Withheld::Held);
+            } else if quarantine.get(entry.base_offset).is_some() {
+                Arc::make_mut(entry).withheld = Some(Withheld::Quarantined);
             }
         }
         Ok(entries)

@@ -3,7 +3,7 @@
 //! It can be verified knowing only the ledger's first replicas:
 //!
 //! ```text
-//! first replicas -> the vote that ended each epoch -> the replicas at the cut -> certificate -> contract state, end of chain and tree
+//! first replicas -> the vote that ended each epoch -> the replicas at the cut -> certificate -> state machine, end of chain and tree
 //!                                                  -> the replicas at an `Advance` -> all batches before the cut are deleted
 //! ```
 //!
@@ -12,13 +12,13 @@
 
 use super::head::{Head, Snapshot, SnapshotError};
 use super::{SignedLeaf, Tip};
-use crate::contract::Cluster;
 use crate::epochs::{Term, Terms, decided, may_follow, taken_over};
 use crate::evidence::Proof;
+use crate::state_machine::Cluster;
 use bytes::Bytes;
 use waybill_types::merkle::verify_inclusion;
 use waybill_types::{
-    Certificate, Codec, Digest, Header, Height, LedgerId, Membership, Offset, Outcome, Transaction, codec_struct,
+    Certificate, Codec, Digest, Header, Height, LedgerEntry, LedgerId, Membership, Offset, Outcome, codec_struct,
 };
 
 /// A ledger's certified state at a height before which all batches are deleted. Untrusted until it is verified.
@@ -27,14 +27,14 @@ pub struct Cut {
     pub(crate) certificate: Certificate,
     header: Header,
     pub(crate) tip: Tip,
-    /// The contract's state. Kept encoded, since most users do not need it.
-    contract: Bytes,
+    /// The state machine's state. Kept encoded, since most users do not need it.
+    state_machine: Bytes,
     /// The votes and takeovers that ended epochs, in order, each under the certificate of its block.
     pub(crate) epoch_ends: Vec<Proved>,
     /// The `Advance` that moved the log start to the cut or beyond. `None` if the whole topic is deleted.
     pub(crate) advance: Option<Proved>,
 }
-codec_struct!(Cut { certificate, header, tip, contract, epoch_ends, advance });
+codec_struct!(Cut { certificate, header, tip, state_machine, epoch_ends, advance });
 
 /// A leaf, and the path from it to the root that a certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +81,14 @@ impl Cut {
         epoch_ends: Vec<Proved>,
         advance: Option<Proved>,
     ) -> Self {
-        Cut { certificate, header, contract: head.contract.snapshot().to_bytes(), tip: head.tip, epoch_ends, advance }
+        Cut {
+            certificate,
+            header,
+            state_machine: head.state_machine.snapshot().to_bytes(),
+            tip: head.tip,
+            epoch_ends,
+            advance,
+        }
     }
 
     /// The last block that it replaces.
@@ -121,15 +128,15 @@ impl Cut {
         if !self.advance.as_ref().map_or(is_deleted, reaches) {
             return Err(SnapshotError::Unproved("that its batches are deleted"));
         }
-        let contract = Codec::from_bytes(&self.contract).map_err(|_| SnapshotError::Garbled)?;
+        let state_machine = Codec::from_bytes(&self.state_machine).map_err(|_| SnapshotError::Garbled)?;
         let snapshot = Snapshot {
             certificate: self.certificate.clone(),
             header: self.header.clone(),
             tip: self.tip.clone(),
-            contract,
+            state_machine,
         };
         let (head, _) = snapshot.verify(ledger, ordered_by, &terms.at(self.height()).membership, u64::MAX)?;
-        if !terms.later().starts_with(head.contract.terms().later()) {
+        if !terms.later().starts_with(head.state_machine.terms().later()) {
             return Err(SnapshotError::Unproved("the end of an epoch"));
         }
         Ok(VerifiedCut { cut: self, head })
@@ -151,8 +158,8 @@ impl VerifiedCut {
 impl Proved {
     /// The new log start, if this leaf is an accepted `Advance`.
     pub fn log_start(&self) -> Option<Offset> {
-        match (&self.signed.leaf.transaction, self.signed.leaf.outcome) {
-            (Transaction::Advance(advance), Outcome::Recorded) => Some(advance.log_start),
+        match (&self.signed.leaf.entry, self.signed.leaf.outcome) {
+            (LedgerEntry::Advance(advance), Outcome::Recorded) => Some(advance.log_start),
             _ => None,
         }
     }

@@ -1,6 +1,6 @@
 //! The errors of a partition, one enum per operation.
 
-use crate::contract::BeginError;
+use crate::state_machine::BeginError;
 use crate::table::TableError;
 use waybill_types::checkpoint::CertificateError;
 use waybill_types::{DecodeError, Height, Rules};
@@ -110,10 +110,10 @@ pub enum VerifyError {
     /// A body does not decode.
     #[error("the body at height {0} does not decode")]
     Undecodable(Height),
-    /// There are too few or too many outcomes, or one is impossible for its transaction.
+    /// There are too few or too many outcomes, or one is impossible for its ledger entry.
     #[error("the outcomes at height {0} do not match its entries")]
     WrongOutcomes(Height),
-    /// The transactions and outcomes do not produce the header's tree root.
+    /// The ledger entries and outcomes do not produce the header's tree root.
     #[error("the entries and outcomes at height {0} do not match its tree root")]
     WrongTree(Height),
     /// The header's time or offset is not what execution derives.

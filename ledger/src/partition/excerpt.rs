@@ -3,7 +3,7 @@
 use super::chain::decode_agreed;
 use super::{BlockRow, ReadError, SignedLeaf};
 use std::ops::Range;
-use waybill_types::{Body, Envelope, Header, Height, Leaf, Outcome, Transaction, codec_struct};
+use waybill_types::{Body, Envelope, Header, Height, Leaf, LedgerEntry, Outcome, codec_struct};
 
 const MISFIT: ReadError = ReadError::Corrupt("a block's outcomes");
 
@@ -35,9 +35,9 @@ impl Excerpt {
     }
 
     fn leaf(&self, place: usize) -> Option<Leaf> {
-        let (transaction, outcome) = (self.envelope.transactions.get(place)?.clone(), *self.outcomes.get(place)?);
+        let (entry, outcome) = (self.envelope.entries.get(place)?.clone(), *self.outcomes.get(place)?);
         let origin = Some((self.envelope.header, place as u32));
-        Some(Leaf { height: self.height, time_ms: self.time_ms, origin, transaction, outcome })
+        Some(Leaf { height: self.height, time_ms: self.time_ms, origin, entry, outcome })
     }
 }
 
@@ -55,11 +55,11 @@ impl BlockRow {
         let (mut rest, mut first, mut excerpts) = (&self.block.outcomes[..], None, Vec::new());
         if let Some(config) = body.config.filter(|_| height == 1) {
             let outcome = *rest.split_off_first().ok_or(MISFIT)?;
-            first = Some(Leaf { height, time_ms, origin: None, transaction: Transaction::Config(config), outcome });
+            first = Some(Leaf { height, time_ms, origin: None, entry: LedgerEntry::Config(config), outcome });
         }
         for (_, envelope) in (0..).zip(body.envelopes).filter(|(index, _)| self.skipped.binary_search(index).is_err()) {
             let first_leaf = tree_size.saturating_sub(rest.len() as u64);
-            let outcomes = rest.split_off(..envelope.transactions.len()).ok_or(MISFIT)?.to_vec();
+            let outcomes = rest.split_off(..envelope.entries.len()).ok_or(MISFIT)?.to_vec();
             excerpts.push(Excerpt { height, time_ms, first_leaf, envelope, outcomes });
         }
         if rest.is_empty() { Ok((first, excerpts)) } else { Err(MISFIT) }

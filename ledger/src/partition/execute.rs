@@ -1,12 +1,12 @@
-//! Runs a block's transactions through the contract and collects the results.
+//! Runs a block's ledger entries through the state machine and collects the results.
 
 use super::chain::{Execution, Place};
 use super::overlay::Delivery;
 use super::rows::{TimedEntry, Totals};
 use super::txns::{control_batch, gap};
-use super::{Dropped, Entry, InTxn};
-use crate::contract::{Call, Contract, Notice, RefuseReason, SystemEvent};
+use super::{BatchEntry, Dropped, InTxn};
 use crate::keys::DeliveryKind;
+use crate::state_machine::{Call, Notice, RefuseReason, StateMachine, SystemEvent};
 use crate::versions::Recorded;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::txn::{Ending, TxnId};
 use waybill_types::{
-    Checkpoint, Codec, Digest, Header, Leaf, LedgerId, Membership, NodeId, Offset, Outcome, Rejection, Transaction,
+    Checkpoint, Codec, Digest, Header, Leaf, LedgerEntry, LedgerId, Membership, NodeId, Offset, Outcome, Rejection,
 };
 
 /// The result of executing one body.
@@ -23,15 +23,15 @@ use waybill_types::{
 pub struct Applied {
     /// The block's header.
     pub header: Header,
-    /// One outcome per executed transaction, in order (the configuration of the first block included).
+    /// One outcome per executed ledger entry, in order (the configuration of the first block included).
     pub outcomes: Vec<Outcome>,
     /// The envelopes that executed, in order.
     pub envelopes: Vec<ExecutedEnvelope>,
     /// The envelopes that were skipped, because they were not the next of their origin or belonged to another cluster.
     pub skipped: Vec<EnvelopeHeader>,
     /// The batches and markers that were appended, in order.
-    pub entries: Vec<Arc<Entry>>,
-    /// Transactions whose commit came after the contract had aborted them.
+    pub entries: Vec<Arc<BatchEntry>>,
+    /// Transactions whose commit came after the state machine had aborted them.
     pub contradicted: Vec<TxnId>,
     /// Whether the configuration changed.
     pub config_changed: bool,
@@ -49,16 +49,16 @@ pub struct Applied {
 pub struct ExecutedEnvelope {
     /// The envelope's header.
     pub header: EnvelopeHeader,
-    /// Where its outcomes are in [`Applied::outcomes`]: one for each of its transactions, in order.
+    /// Where its outcomes are in [`Applied::outcomes`]: one for each of its ledger entries, in order.
     pub outcomes: Range<usize>,
-    /// The size of its transactions that an honest node would not have sent: see [`Applied::wasted`].
+    /// The size of its ledger entries that an honest node would not have sent: see [`Applied::wasted`].
     pub wasted_bytes: u64,
-    /// The size of its other transactions that appended nothing: evidence, changes, and what clients got wrong.
+    /// The size of its other ledger entries that appended nothing: evidence, changes, and what clients got wrong.
     pub overhead_bytes: u64,
 }
 
 impl Applied {
-    /// The envelope, index and outcome of each executed transaction, for answering those who wait for it.
+    /// The envelope, index and outcome of each executed ledger entry, for answering those who wait for it.
     pub fn answers(&self) -> impl Iterator<Item = (&EnvelopeHeader, u32, Outcome)> {
         self.envelopes.iter().flat_map(|envelope| {
             let outcomes = self.outcomes.get(envelope.outcomes.clone()).unwrap_or_default();
@@ -66,7 +66,7 @@ impl Applied {
         })
     }
 
-    /// How many bytes each origin wasted on transactions that an honest node would only send by mistake: unauthorised
+    /// How many bytes each origin wasted on ledger entries that an honest node would only send by mistake: unauthorised
     /// or meaningless ones. Client errors, such as a wrong sequence number or timestamp, do not count, or one client
     /// could slow down its whole organisation.
     pub fn wasted(&self) -> BTreeMap<NodeId, u64> {
@@ -126,9 +126,9 @@ impl Executed {
 
 /// The execution of one body.
 pub(super) struct Executing<'a> {
-    contract: &'a mut Contract,
+    state_machine: &'a mut StateMachine,
     ledger: LedgerId,
-    /// How far the organisation of the current transaction had committed before it.
+    /// How far the organisation of the current ledger entry had committed before it.
     committed_before: Offset,
     /// The first offset of the Kafka transaction that the current batch or marker belongs to, if it had already begun.
     txn_begun_at: Option<Offset>,
@@ -136,8 +136,8 @@ pub(super) struct Executing<'a> {
 }
 
 impl<'a> Executing<'a> {
-    /// `count` is an estimate of the number of transactions.
-    pub fn new(contract: &'a mut Contract, ledger: LedgerId, totals: Totals, count: usize) -> Self {
+    /// `count` is an estimate of the number of ledger entries.
+    pub fn new(state_machine: &'a mut StateMachine, ledger: LedgerId, totals: Totals, count: usize) -> Self {
         let executed = Executed {
             totals,
             outcomes: Vec::with_capacity(count),
@@ -145,48 +145,48 @@ impl<'a> Executing<'a> {
             tile_hashes: Vec::with_capacity(count),
             ..Executed::default()
         };
-        Executing { contract, ledger, committed_before: 0, txn_begun_at: None, executed }
+        Executing { state_machine, ledger, committed_before: 0, txn_begun_at: None, executed }
     }
 
     pub fn finish(self) -> Executed {
         self.executed
     }
 
-    fn first_offset_of_txn(&self, origin: NodeId, transaction: &Transaction) -> Option<Offset> {
-        let producer_id = match transaction {
-            Transaction::Send(send) if send.txn_number().is_some() => send.producer?.id,
-            Transaction::Marker(marker) => marker.producer_id,
+    fn first_offset_of_txn(&self, origin: NodeId, entry: &LedgerEntry) -> Option<Offset> {
+        let producer_id = match entry {
+            LedgerEntry::Send(send) if send.txn_number().is_some() => send.producer?.id,
+            LedgerEntry::Marker(marker) => marker.producer_id,
             _ => return None,
         };
-        let exchange = self.contract.exchange()?;
+        let exchange = self.state_machine.exchange()?;
         exchange.pending_txns().of(exchange.org_of(origin)?, producer_id).map(|(_, first_offset)| first_offset)
     }
 
     /// Records the entry, delivery or rewrite that a leaf represents, if any.
     fn note(&mut self, leaf_index: u64, leaf: Leaf, origin: &EnvelopeHeader) {
         let (height, outcome) = (leaf.height, leaf.outcome);
-        let org = || self.contract.org_of(origin.origin).cloned();
-        let (kind, by, receiver, first, last) = match (leaf.transaction, outcome) {
-            (transaction, Outcome::Appended { base_offset }) => {
+        let org = || self.state_machine.org_of(origin.origin).cloned();
+        let (kind, by, receiver, first, last) = match (leaf.entry, outcome) {
+            (entry, Outcome::Appended { base_offset }) => {
                 let Some(sender) = org() else { return };
                 let first_offset = self.txn_begun_at.unwrap_or(base_offset);
-                let send = match transaction {
-                    Transaction::Send(send) => send,
-                    Transaction::Marker(marker) => {
+                let send = match entry {
+                    LedgerEntry::Send(send) => send,
+                    LedgerEntry::Marker(marker) => {
                         self.executed.aborted.extend((marker.ending == Ending::Abort).then_some(first_offset));
                         control_batch(&marker, origin.origin, leaf.time_ms)
                     }
-                    Transaction::TakeOver(_) => gap(origin.origin, leaf.time_ms),
+                    LedgerEntry::TakeOver(_) => gap(origin.origin, leaf.time_ms),
                     _ => return,
                 };
                 let txn = send.txn_number().map(|_| InTxn { first_offset, ending: None });
-                let entry = Entry {
+                let entry = BatchEntry {
                     ledger: self.ledger,
                     base_offset,
                     height,
                     leaf_index,
                     time_ms: leaf.time_ms,
-                    log_append_time: self.contract.config().log_append_time,
+                    log_append_time: self.state_machine.config().log_append_time,
                     sender,
                     origin: origin.origin,
                     send,
@@ -200,37 +200,37 @@ impl<'a> Executing<'a> {
                 self.executed.entries.push(TimedEntry { entry: Arc::new(entry), so_far });
                 return;
             }
-            (Transaction::Marker(marker), Outcome::Rejected(Rejection::TxnExpired))
+            (LedgerEntry::Marker(marker), Outcome::Rejected(Rejection::TxnExpired))
                 if marker.ending == Ending::Commit =>
             {
                 return self.executed.contradicted.extend(org().map(|org| marker.txn(&org)));
             }
-            (Transaction::Rewrite(rewrite), Outcome::Recorded) => {
+            (LedgerEntry::Rewrite(rewrite), Outcome::Recorded) => {
                 let Some(org) = org() else { return };
                 self.executed.rewrites.push(Recorded { height, leaf_index, org, node: origin.origin, rewrite });
                 return;
             }
-            (Transaction::DropFiles(drop), Outcome::Recorded) => {
+            (LedgerEntry::DropFiles(drop), Outcome::Recorded) => {
                 let Some(org) = org() else { return };
-                let (by, reason) = (Some(org).filter(|org| *org != self.contract.config().owner), drop.reason);
+                let (by, reason) = (Some(org).filter(|org| *org != self.state_machine.config().owner), drop.reason);
                 let dropped = |file| Dropped { file, reason, by: by.clone(), height, leaf_index };
                 return self.executed.drops.extend(drop.files.into_iter().map(dropped));
             }
-            (Transaction::Retrieve(retrieve), Outcome::Recorded) => {
+            (LedgerEntry::Retrieve(retrieve), Outcome::Recorded) => {
                 (DeliveryKind::Retrieved, org(), Some(retrieve.receiver), retrieve.first, retrieve.last)
             }
-            (Transaction::Receive(receive), Outcome::Recorded) => {
+            (LedgerEntry::Receive(receive), Outcome::Recorded) => {
                 (DeliveryKind::Received, None, org(), receive.first, receive.last)
             }
-            (Transaction::NotServed(claim), Outcome::Recorded) => {
+            (LedgerEntry::NotServed(claim), Outcome::Recorded) => {
                 (DeliveryKind::NotServed, None, org(), claim.first, claim.last)
             }
-            (Transaction::Refuse(refuse), Outcome::Recorded) if refuse.reason == RefuseReason::FailedCheck as u16 => {
+            (LedgerEntry::Refuse(refuse), Outcome::Recorded) if refuse.reason == RefuseReason::FailedCheck as u16 => {
                 (DeliveryKind::FailedCheck, None, org(), refuse.offset, refuse.offset)
             }
             // Index only the offsets that no group of the organisation had committed before, since the first evidence
             // counts.
-            (Transaction::Commit(commit), Outcome::Recorded) if commit.offset > self.committed_before => {
+            (LedgerEntry::Commit(commit), Outcome::Recorded) if commit.offset > self.committed_before => {
                 (DeliveryKind::Committed, None, org(), self.committed_before, commit.offset - 1)
             }
             _ => return,
@@ -244,20 +244,20 @@ impl<'a> Executing<'a> {
 impl Execution for Executing<'_> {
     type Error = Infallible;
 
-    fn outcome(&mut self, place: &Place, transaction: &Transaction) -> Result<Outcome, Infallible> {
-        // The first block's configuration has already been applied, when the contract was created.
+    fn outcome(&mut self, place: &Place, entry: &LedgerEntry) -> Result<Outcome, Infallible> {
+        // The first block's configuration has already been applied, when the state machine was created.
         let Some(envelope) = place.envelope else { return Ok(Outcome::Recorded) };
-        if let (Transaction::Commit(_), Some(exchange)) = (transaction, self.contract.exchange()) {
+        if let (LedgerEntry::Commit(_), Some(exchange)) = (entry, self.state_machine.exchange()) {
             self.committed_before = exchange.org_of(envelope.origin).map_or(0, |org| exchange.committed(org));
         }
-        self.txn_begun_at = self.first_offset_of_txn(envelope.origin, transaction);
+        self.txn_begun_at = self.first_offset_of_txn(envelope.origin, entry);
         let call = Call {
             origin: envelope.origin,
             height: place.height,
             time_ms: place.time_ms,
             next_offset: place.next_offset,
         };
-        let (outcome, effects) = self.contract.execute(&call, transaction);
+        let (outcome, effects) = self.state_machine.execute(&call, entry);
         self.executed.config_changed |= effects.config_changed;
         self.executed.system.extend(effects.system);
         Ok(outcome)
@@ -272,8 +272,8 @@ impl Execution for Executing<'_> {
         };
         let (wasted_bytes, overhead_bytes) = match leaf.outcome {
             Outcome::Appended { .. } => (0, 0),
-            outcome if is_waste(outcome) => (leaf.transaction.to_bytes().len() as u64, 0),
-            _ => (0, leaf.transaction.to_bytes().len() as u64),
+            outcome if is_waste(outcome) => (leaf.entry.to_bytes().len() as u64, 0),
+            _ => (0, leaf.entry.to_bytes().len() as u64),
         };
         match self.executed.envelopes.last_mut() {
             Some(envelope) if index > 0 => {

@@ -1,11 +1,11 @@
 //! Read access to files.
 //!
-//! Stored entries never change. Uploads are listed in the contract's state, dropped files have a row each, and all others are
+//! Stored entries never change. Uploads are listed in the state machine's state, dropped files have a row each, and all others are
 //! complete.
 
-use super::{Entry, ReadError, Reader, Withheld};
-use crate::contract::{UploadStage, Uploads};
+use super::{BatchEntry, ReadError, Reader, Withheld};
 use crate::keys::Key;
+use crate::state_machine::{UploadStage, Uploads};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,7 +52,7 @@ pub struct Pieces {
 }
 
 impl Iterator for Pieces {
-    type Item = Result<Vec<Arc<Entry>>, ReadError>;
+    type Item = Result<Vec<Arc<BatchEntry>>, ReadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let mut entries = match self.reader.entries_as_sent(self.next.max(*self.files.first()?), self.step) {
@@ -113,7 +113,7 @@ impl Reader {
     }
 
     /// Fills in what has become of the files of these entries.
-    pub(super) fn with_files(&self, mut entries: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ReadError> {
+    pub(super) fn with_files(&self, mut entries: Vec<Arc<BatchEntry>>) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
         if entries.iter().all(|entry| entry.send.piece.is_none()) {
             return Ok(entries);
         }
@@ -144,8 +144,8 @@ impl Reader {
             let withheld = match uploads.get(file).map(|upload| upload.stage) {
                 _ if entry.is_discarded() => Withheld::Rejected,
                 Some(UploadStage::Rejected) => Withheld::Rejected,
-                Some(UploadStage::Held(_)) => Withheld::Held,
-                Some(UploadStage::Open) if has_contract => Withheld::Held,
+                Some(UploadStage::Quarantined(_)) => Withheld::Quarantined,
+                Some(UploadStage::Open) if has_contract => Withheld::Quarantined,
                 Some(UploadStage::Open) | None => continue,
             };
             Arc::make_mut(entry).withheld = Some(withheld);

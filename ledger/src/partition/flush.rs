@@ -7,8 +7,8 @@ use super::overlay::Delivery;
 use super::rows::{AppliedRow, BlockRow, ENTRIES_PER_ROW, TimedEntry, entries_row, tile_row};
 use super::txns::Aborted;
 use crate::archive::Archive;
-use crate::contract::Notice;
 use crate::keys::{self, Key};
+use crate::state_machine::Notice;
 use crate::table::{Change, TableError};
 use crate::tiles::TileId;
 use crate::versions::Recorded;
@@ -45,8 +45,8 @@ pub struct Flush {
 pub struct Flushed {
     pub(super) height: Height,
     pub(super) tree_size: u64,
-    /// The size of the contract's state, which every flush rewrites in full.
-    pub(super) contract_bytes: usize,
+    /// The size of the state machine's state, which every flush rewrites in full.
+    pub(super) state_bytes: usize,
     _under_way: Arc<()>,
 }
 
@@ -59,18 +59,18 @@ impl Flush {
     /// Writes everything atomically. Do not call this on a consensus thread: it is slow, and blocks if the disk is far
     /// behind.
     pub fn write(self) -> Result<Flushed, TableError> {
-        let contract = self.applied.contract.to_bytes();
-        let contract_bytes = contract.len();
-        self.archive.write(self.rows(contract)?);
+        let state_machine = self.applied.state_machine.to_bytes();
+        let state_bytes = state_machine.len();
+        self.archive.write(self.rows(state_machine)?);
         Ok(Flushed {
             height: self.applied.tip.height,
             tree_size: self.applied.tip.tree.size(),
-            contract_bytes,
+            state_bytes,
             _under_way: self.under_way,
         })
     }
 
-    fn rows(&self, contract: Bytes) -> Result<Vec<Change>, TableError> {
+    fn rows(&self, state_machine: Bytes) -> Result<Vec<Change>, TableError> {
         let mut rows = Vec::new();
         let mut put = |key: Key, value: Vec<u8>| rows.push((key.encode(), Some(value)));
         for block in &self.blocks {
@@ -113,7 +113,7 @@ impl Flush {
             put(Key::Cut(self.ledger), cut.to_vec());
         }
         put(Key::Applied(self.ledger), self.applied.to_bytes().into());
-        put(Key::Contract(self.ledger), contract.into());
+        put(Key::StateMachine(self.ledger), state_machine.into());
         for claim in self.rewrites.iter().flat_map(|recorded| recorded.claims()) {
             rows.push((
                 keys::rewritten(self.ledger, claim.batch.first, claim.leaf_index),

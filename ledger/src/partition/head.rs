@@ -2,14 +2,14 @@
 //!
 //! A replica that is far behind can vote again as soon as it has the head, while its ledger is still fetching the
 //! missing blocks. It need not trust the peer that sent it: a quorum has certified the whole state, including the
-//! contract's.
+//! state machine's.
 
 use super::chain::{Tip, decode_agreed};
 use super::error::ApplyError;
 use super::execute::Executing;
 use super::reader::Reader;
 use super::rows::{AppliedRow, Totals};
-use crate::contract::{BeginError, Cluster, Contract, Snapshot as ContractState};
+use crate::state_machine::{BeginError, Cluster, Snapshot as MachineState, StateMachine};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,9 +24,9 @@ pub(super) struct Snapshot {
     pub certificate: Certificate,
     pub header: Header,
     pub tip: Tip,
-    pub contract: ContractState,
+    pub state_machine: MachineState,
 }
-codec_struct!(Snapshot { certificate, header, tip, contract });
+codec_struct!(Snapshot { certificate, header, tip, state_machine });
 
 /// The newest certified state, kept for peers that ask for a snapshot.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ pub struct Advanced {
 #[derive(Debug)]
 pub struct Head {
     pub(super) tip: Tip,
-    pub(crate) contract: Contract,
+    pub(crate) state_machine: StateMachine,
     checkpoint_interval: u64,
 }
 
@@ -85,7 +85,7 @@ impl Reader {
         certificate.encode(&mut out);
         header.encode(&mut out);
         applied.tip.encode(&mut out);
-        applied.contract.encode(&mut out);
+        applied.state_machine.encode(&mut out);
         Some(out.into())
     }
 
@@ -110,7 +110,7 @@ impl Snapshot {
         membership: &Membership,
         checkpoint_interval: u64,
     ) -> Result<(Head, Certificate), SnapshotError> {
-        let Snapshot { certificate, header, tip, contract } = self;
+        let Snapshot { certificate, header, tip, state_machine } = self;
         let checkpoint = &certificate.checkpoint;
         let here = (ordered_by.network, ledger, ordered_by.id);
         if (checkpoint.network, checkpoint.ledger, checkpoint.cluster) != here
@@ -119,7 +119,7 @@ impl Snapshot {
             return Err(SnapshotError::OtherLedger);
         }
         certificate.verify(membership)?;
-        let mut contract = Contract::restore(ordered_by, contract).ok_or(SnapshotError::Garbled)?;
+        let mut state_machine = StateMachine::restore(ordered_by, state_machine).ok_or(SnapshotError::Garbled)?;
         let parts = [
             // The header commits to the offset, time and tree root. The tree's size alone would not pin down the
             // frontier.
@@ -127,12 +127,12 @@ impl Snapshot {
             ("chain", (tip.height, tip.head, tip.time_ms) == (header.height, checkpoint.head, header.time_ms)),
             ("next offset", tip.next_offset == header.next_offset),
             ("tree", (tip.tree.size(), tip.tree.root()) == (checkpoint.tree_size, checkpoint.tree_root)),
-            ("state", contract.state_root(&tip.origins) == checkpoint.state_root),
+            ("state", state_machine.state_root(&tip.origins) == checkpoint.state_root),
         ];
         if let Some((altered, _)) = parts.iter().find(|(_, same)| !same) {
             return Err(SnapshotError::Altered(altered));
         }
-        Ok((Head { tip, contract, checkpoint_interval: checkpoint_interval.max(1) }, certificate))
+        Ok((Head { tip, state_machine, checkpoint_interval: checkpoint_interval.max(1) }, certificate))
     }
 }
 
@@ -141,7 +141,7 @@ impl Head {
     pub(crate) fn before(first_body: &Bytes, ledger: LedgerId, ordered_by: Cluster) -> Result<Self, ApplyError> {
         let config = decode_agreed(first_body)?.config.ok_or(BeginError::Missing)?;
         let tip = Tip::new(ordered_by.network, ledger, ordered_by.id);
-        Ok(Head { tip, contract: Contract::begin(ordered_by, ledger, config)?, checkpoint_interval: u64::MAX })
+        Ok(Head { tip, state_machine: StateMachine::begin(ordered_by, ledger, config)?, checkpoint_interval: u64::MAX })
     }
 
     /// Executes the next body that a quorum has agreed on. After an error nothing has changed.
@@ -149,22 +149,22 @@ impl Head {
         if self.tip.height.checked_add(1) != Some(sequence) {
             return Err(ApplyError::OutOfOrder { height: self.tip.height, got: sequence });
         }
-        let rules = self.contract.rules();
+        let rules = self.state_machine.rules();
         if !rules.are_known() {
             return Err(ApplyError::NewerRules(rules));
         }
         let decoded = decode_agreed(body)?;
         let checkpoint_falls = decoded.asks_checkpoint() || sequence.is_multiple_of(self.checkpoint_interval);
-        self.contract.begin_block(self.tip.time_ms.max(decoded.proposed_time_ms));
+        self.state_machine.begin_block(self.tip.time_ms.max(decoded.proposed_time_ms));
         // A head does not serve entries, so their totals do not matter.
-        let mut executing = Executing::new(&mut self.contract, self.tip.ledger, Totals::default(), 0);
+        let mut executing = Executing::new(&mut self.state_machine, self.tip.ledger, Totals::default(), 0);
         let header = match self.tip.advance(Body::digest(body), decoded, &mut executing) {
             Ok(header) => header,
             Err(never) => match never {},
         };
         let config_changed = executing.finish().config_changed;
-        self.contract.end_block(sequence, header.time_ms);
-        let checkpoint = checkpoint_falls.then(|| checkpoint(&self.tip, &mut self.contract, &header));
+        self.state_machine.end_block(sequence, header.time_ms);
+        let checkpoint = checkpoint_falls.then(|| checkpoint(&self.tip, &mut self.state_machine, &header));
         Ok(Advanced { header, checkpoint, config_changed })
     }
 
@@ -175,28 +175,28 @@ impl Head {
 
     /// The replicas that order the next block.
     pub fn membership(&self) -> &Arc<Membership> {
-        &self.contract.terms().current().membership
+        &self.state_machine.terms().current().membership
     }
 
     /// The nodes that may submit: see [`Partition::origins`](super::Partition::origins).
     pub fn origins(&self) -> BTreeMap<NodeId, PublicKey> {
-        self.contract.origins()
+        self.state_machine.origins()
     }
 }
 
 /// What replicas sign at the end of a chain.
-pub(super) fn checkpoint(tip: &Tip, contract: &mut Contract, header: &Header) -> Checkpoint {
+pub(super) fn checkpoint(tip: &Tip, state_machine: &mut StateMachine, header: &Header) -> Checkpoint {
     Checkpoint {
         network: tip.network,
         ledger: tip.ledger,
         cluster: tip.cluster,
         // The block's own epoch, which the block may just have ended.
-        epoch: contract.terms().at(header.height).membership.epoch,
+        epoch: state_machine.terms().at(header.height).membership.epoch,
         height: header.height,
         head: tip.head,
         time_ms: header.time_ms,
         tree_size: header.tree_size,
         tree_root: header.tree_root,
-        state_root: contract.state_root(&tip.origins),
+        state_root: state_machine.state_root(&tip.origins),
     }
 }

@@ -50,7 +50,7 @@ mod txns;
 mod verify;
 
 pub use crate::archive::ReadError;
-pub use crate::entry::{Entry, InTxn, Withheld};
+pub use crate::batch_entry::{BatchEntry, InTxn, Withheld};
 pub use crate::evidence::SignedLeaf;
 pub use chain::{Tip, decode_body};
 pub(crate) use cut::Proved;
@@ -67,9 +67,9 @@ pub(crate) use verify::verify_range_by;
 pub use verify::{ChainEnd, Verified, VerifiedBlock, verify_headers, verify_range};
 
 use crate::archive::Archive;
-use crate::contract::{BlockEnd, Cluster, Contract, Snapshot, SystemState};
 use crate::epochs::{Term, Terms};
 use crate::keys::{self, Key};
+use crate::state_machine::{BlockEnd, Cluster, Snapshot, StateMachine, SystemState};
 use crate::table::TableError;
 use crate::tiles::{self, MemoryTiles};
 use crate::versions::Claims;
@@ -86,7 +86,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use txns::Aborted;
-use waybill_types::transaction::Config;
+use waybill_types::entry::Config;
 use waybill_types::{
     Block, Body, Certificate, Checkpoint, ClusterId, Codec, Digest, Header, Height, LedgerId, Membership, NetworkId,
     NodeId, PublicKey, Rules,
@@ -101,10 +101,10 @@ pub struct Partition {
     shared: Arc<Shared>,
     checkpoint_interval: u64,
     tip: Tip,
-    /// Every epoch so far, as the contract has them.
+    /// Every epoch so far, as the state machine has them.
     terms: Terms,
     /// None before the first block.
-    contract: Option<Contract>,
+    state_machine: Option<StateMachine>,
     totals: Totals,
     /// Checkpoints that no quorum has certified yet, ascending.
     pending: VecDeque<Pending>,
@@ -113,7 +113,7 @@ pub struct Partition {
     stable_height: Height,
     flushed_height: Height,
     flushed_tree_size: u64,
-    flushed_contract_bytes: usize,
+    flushed_state_bytes: usize,
     flush_under_way: Arc<()>,
 }
 
@@ -138,20 +138,22 @@ impl Partition {
     ) -> Result<(Partition, Reader), OpenError> {
         let membership = Arc::new(membership);
         let applied = load(&archive, network, ledger, cluster)?;
-        let (tip, contract, totals) = match applied {
+        let (tip, state_machine, totals) = match applied {
             Some(row) => {
                 let ordered_by = Cluster { network, id: cluster, membership: membership.clone() };
-                let contract = Contract::restore(ordered_by, row.contract);
-                let contract = contract.ok_or(OpenError::Corrupt("its epochs are not consecutive"))?;
-                (row.tip, Some(contract), row.totals)
+                let state_machine = StateMachine::restore(ordered_by, row.state_machine);
+                let state_machine = state_machine.ok_or(OpenError::Corrupt("its epochs are not consecutive"))?;
+                (row.tip, Some(state_machine), row.totals)
             }
             None => (Tip::new(network, ledger, cluster), None, Totals::default()),
         };
         let base = shortened::stored_cut(&archive, ledger).map_err(open_error)?.map(|cut| cut.tip);
-        let mut overlay = Overlay::at(&tip, totals, contract.as_ref(), base.filter(|base| base.height <= tip.height));
+        let mut overlay =
+            Overlay::at(&tip, totals, state_machine.as_ref(), base.filter(|base| base.height <= tip.height));
         overlay.tiles = load_tiles(&archive, ledger, tip.tree.size())?;
-        let terms =
-            contract.as_ref().map_or_else(|| Terms::new(membership.clone()), |contract| contract.terms().clone());
+        let terms = state_machine
+            .as_ref()
+            .map_or_else(|| Terms::new(membership.clone()), |state_machine| state_machine.terms().clone());
         let (overlay, shown) = (RwLock::new(overlay), RwLock::new(terms.clone()));
         let rewritten = AtomicU64::new(if Claims::exist(&archive, ledger)? { tip.tree.size() } else { 0 });
         let saved = Mutex::default();
@@ -174,14 +176,14 @@ impl Partition {
             shared,
             checkpoint_interval: checkpoint_interval.max(1),
             terms,
-            contract,
+            state_machine,
             totals,
             pending: VecDeque::new(),
             stable: None,
             stable_height: tip.height,
             flushed_height: tip.height,
             flushed_tree_size: tip.tree.size(),
-            flushed_contract_bytes: 0,
+            flushed_state_bytes: 0,
             flush_under_way: Arc::new(()),
             tip,
         };
@@ -203,33 +205,34 @@ impl Partition {
         let digest = Body::digest(&body);
         let decoded = decode_agreed(&body)?;
         let checkpoint_falls = decoded.asks_checkpoint() || sequence.is_multiple_of(self.checkpoint_interval);
-        let mut contract = match self.contract.take() {
-            Some(contract) => contract,
+        let mut state_machine = match self.state_machine.take() {
+            Some(state_machine) => state_machine,
             None => self.begin(digest, decoded.config.as_ref())?,
         };
-        contract.begin_block(self.tip.time_ms.max(decoded.proposed_time_ms));
-        let count = decoded.envelopes.iter().map(|envelope| envelope.transactions.len()).sum();
-        let mut executing = Executing::new(&mut contract, self.shared.ledger, self.totals, count);
+        state_machine.begin_block(self.tip.time_ms.max(decoded.proposed_time_ms));
+        let count = decoded.envelopes.iter().map(|envelope| envelope.entries.len()).sum();
+        let mut executing = Executing::new(&mut state_machine, self.shared.ledger, self.totals, count);
         let header = match self.tip.advance(digest, decoded, &mut executing) {
             Ok(header) => header,
             Err(never) => match never {},
         };
         let mut executed = executing.finish();
         self.totals = executed.totals;
-        let BlockEnd { next_membership, expired_txns, notices } = contract.end_block(header.height, header.time_ms);
+        let BlockEnd { next_membership, expired_txns, notices } =
+            state_machine.end_block(header.height, header.time_ms);
         executed.aborted.extend(expired_txns);
         executed.notices = notices;
-        if contract.terms().at(sequence).membership.epoch != self.membership().epoch {
+        if state_machine.terms().at(sequence).membership.epoch != self.membership().epoch {
             // After a takeover, nobody will certify the lost replicas' checkpoints.
             self.pending.clear();
         }
-        let checkpoint = checkpoint_falls.then(|| self.make_checkpoint(&mut contract, &header));
-        if contract.terms().current().membership.epoch != self.membership().epoch {
-            self.terms = contract.terms().clone();
+        let checkpoint = checkpoint_falls.then(|| self.make_checkpoint(&mut state_machine, &header));
+        if state_machine.terms().current().membership.epoch != self.membership().epoch {
+            self.terms = state_machine.terms().clone();
             *self.shared.terms.write() = self.terms.clone();
         }
-        self.publish(&header, body, &executed, &contract);
-        self.contract = Some(contract);
+        self.publish(&header, body, &executed, &state_machine);
+        self.state_machine = Some(state_machine);
         Ok(executed.into_applied(header, checkpoint, next_membership))
     }
 
@@ -318,7 +321,7 @@ impl Partition {
     pub fn flushed(&mut self, flushed: Flushed) {
         self.flushed_height = flushed.height;
         self.flushed_tree_size = flushed.tree_size;
-        self.flushed_contract_bytes = flushed.contract_bytes;
+        self.flushed_state_bytes = flushed.state_bytes;
         self.stable.take_if(|stable| stable.tip.height <= flushed.height);
         self.shared.overlay.write().flushed(flushed.height, flushed.tree_size);
     }
@@ -369,10 +372,10 @@ impl Partition {
         &self.terms
     }
 
-    /// The nodes that may submit transactions, with their keys: those in the current configuration, and every replica
+    /// The nodes that may submit ledger entries, with their keys: those in the current configuration, and every replica
     /// that joined in a later epoch. Empty before the first block.
     pub fn origins(&self) -> BTreeMap<NodeId, PublicKey> {
-        self.contract.as_ref().map(Contract::origins).unwrap_or_default()
+        self.state_machine.as_ref().map(StateMachine::origins).unwrap_or_default()
     }
 
     /// The last height of an epoch that is over, if it is executed and not certified.
@@ -383,22 +386,24 @@ impl Partition {
 
     /// The rules for the next block, which this build may not support. `None` before the first block, which names them.
     pub fn rules(&self) -> Option<Rules> {
-        self.contract.as_ref().map(Contract::rules)
+        self.state_machine.as_ref().map(StateMachine::rules)
     }
 
     /// The rules of the block at a height.
     pub fn rules_at(&self, height: Height) -> Option<Rules> {
-        self.contract.as_ref().map(|contract| contract.terms().rules_at(height, contract.config().rules))
+        self.state_machine
+            .as_ref()
+            .map(|state_machine| state_machine.terms().rules_at(height, state_machine.config().rules))
     }
 
     /// The configuration in force; none before the first block.
     pub fn config(&self) -> Option<&Arc<Config>> {
-        self.contract.as_ref().map(Contract::config)
+        self.state_machine.as_ref().map(StateMachine::config)
     }
 
-    /// The state of the system contract, if this is the system ledger and it has begun.
+    /// The system ledger's state, if this is that ledger and it has begun.
     pub fn system(&self) -> Option<&SystemState> {
-        self.contract.as_ref().and_then(Contract::system)
+        self.state_machine.as_ref().and_then(StateMachine::system)
     }
 
     /// The approximate number of bytes in memory that wait to be flushed.
@@ -406,25 +411,28 @@ impl Partition {
         self.shared.overlay.read().bytes()
     }
 
-    /// Whether enough has accumulated for a flush: at least [`FLUSH_BYTES`], and at least the size of the contract's
+    /// Whether enough has accumulated for a flush: at least [`FLUSH_BYTES`], and at least the size of the state machine's
     /// state, which every flush rewrites.
     pub fn should_flush(&self) -> bool {
-        self.overlay_bytes() >= self.flushed_contract_bytes.max(FLUSH_BYTES)
+        self.overlay_bytes() >= self.flushed_state_bytes.max(FLUSH_BYTES)
     }
 
-    /// Starts the contract with the first body's configuration.
-    fn begin(&self, digest: Digest, config: Option<&Config>) -> Result<Contract, ApplyError> {
+    /// Starts the state machine with the first body's configuration.
+    fn begin(&self, digest: Digest, config: Option<&Config>) -> Result<StateMachine, ApplyError> {
         if !self.tip.begins_with(digest) {
             return Err(ApplyError::OtherBeginning);
         }
-        let config = config.ok_or(crate::contract::BeginError::Missing)?;
-        Ok(Contract::begin(self.shared.ordered_by(), self.shared.ledger, config.clone())?)
+        let config = config.ok_or(crate::state_machine::BeginError::Missing)?;
+        Ok(StateMachine::begin(self.shared.ordered_by(), self.shared.ledger, config.clone())?)
     }
 
-    fn make_checkpoint(&mut self, contract: &mut Contract, header: &Header) -> Checkpoint {
-        let checkpoint = checkpoint(&self.tip, contract, header);
-        let applied =
-            Arc::new(AppliedRow { tip: self.tip.clone(), totals: self.totals, contract: contract.snapshot() });
+    fn make_checkpoint(&mut self, state_machine: &mut StateMachine, header: &Header) -> Checkpoint {
+        let checkpoint = checkpoint(&self.tip, state_machine, header);
+        let applied = Arc::new(AppliedRow {
+            tip: self.tip.clone(),
+            totals: self.totals,
+            state_machine: state_machine.snapshot(),
+        });
         self.pending.push_back(Pending { checkpoint: checkpoint.clone(), applied });
         // PBFT executes at most two intervals beyond its stable checkpoint, so no certificate will arrive for older
         // ones. During journal replay none arrives at all, and the states would otherwise pile up.
@@ -436,7 +444,7 @@ impl Partition {
     }
 
     /// Makes the block visible to readers.
-    fn publish(&self, header: &Header, body: Bytes, executed: &execute::Executed, contract: &Contract) {
+    fn publish(&self, header: &Header, body: Bytes, executed: &execute::Executed, state_machine: &StateMachine) {
         let block = Block { header: header.clone(), body, outcomes: executed.outcomes.clone() };
         let mut overlay = self.shared.overlay.write();
         overlay.push_block(BlockRow { block, skipped: executed.skipped_indices() });
@@ -454,7 +462,7 @@ impl Partition {
             overlay.tiles.push(*level, *hash);
         }
         overlay.totals = self.totals;
-        overlay.show(contract);
+        overlay.show(state_machine);
     }
 }
 
@@ -497,11 +505,12 @@ fn load(
     if (tip.network, tip.ledger, tip.cluster) != (network, ledger, cluster) {
         return Err(OpenError::OtherCluster);
     }
-    let contract =
-        archive.get(Key::Contract(ledger).encode())?.ok_or(OpenError::Corrupt("the contract's state is missing"))?;
-    let contract = Snapshot::from_bytes(&Bytes::copy_from_slice(&contract));
-    let contract = contract.map_err(|_| OpenError::Corrupt("the contract's state does not decode"))?;
-    Ok(Some(AppliedRow { tip, totals, contract }))
+    let state_machine = archive
+        .get(Key::StateMachine(ledger).encode())?
+        .ok_or(OpenError::Corrupt("the contract's state is missing"))?;
+    let state_machine = Snapshot::from_bytes(&Bytes::copy_from_slice(&state_machine));
+    let state_machine = state_machine.map_err(|_| OpenError::Corrupt("the contract's state does not decode"))?;
+    Ok(Some(AppliedRow { tip, totals, state_machine }))
 }
 
 /// Loads the last tile of each level, which the tree continues to fill.

@@ -8,13 +8,15 @@ use super::head::Certified;
 use super::rows::{BlockRow, TimedEntry, Totals};
 use super::txns::Aborted;
 use super::{Boundary, Dropped, Tip};
-use crate::contract::{Contract, Custom, Demands, Erasures, Involved, Marks, Notice, PendingTxns, Submitters, Uploads};
 use crate::keys::{DeliveryKind, Track};
+use crate::state_machine::{
+    Custom, Demands, Erasures, Involved, Marks, Notice, PendingTxns, StateMachine, Submitters, Uploads,
+};
 use crate::tiles::MemoryTiles;
 use crate::versions::Recorded;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use waybill_types::transaction::Config;
+use waybill_types::entry::Config;
 use waybill_types::{Certificate, Height, Offset, OrgId};
 
 /// How many of the newest entries stay in memory after they are flushed: consumers read the end of the log. Small,
@@ -87,18 +89,18 @@ impl Delivery {
 
 impl Overlay {
     /// The overlay of a ledger that is completely archived.
-    pub fn at(tip: &Tip, totals: Totals, contract: Option<&Contract>, base: Option<Tip>) -> Self {
+    pub fn at(tip: &Tip, totals: Totals, state_machine: Option<&StateMachine>, base: Option<Tip>) -> Self {
         let Boundary { height, next_offset, tree_size } = tip.boundary();
         let mut overlay = Overlay { height, next_offset, tree_size, totals, base, ..Overlay::default() };
-        contract.into_iter().for_each(|contract| overlay.show(contract));
+        state_machine.into_iter().for_each(|state_machine| overlay.show(state_machine));
         overlay
     }
 
-    /// Copies the parts of the contract's state that readers need.
-    pub fn show(&mut self, contract: &Contract) {
-        self.config = Some(contract.config().clone());
-        self.submitters = contract.submitters().clone();
-        if let Some(exchange) = contract.exchange() {
+    /// Copies the parts of the state machine's state that readers need.
+    pub fn show(&mut self, state_machine: &StateMachine) {
+        self.config = Some(state_machine.config().clone());
+        self.submitters = state_machine.submitters().clone();
+        if let Some(exchange) = state_machine.exchange() {
             exchange.renew(&mut self.involved);
             self.marks = exchange.marks().clone();
             self.custom = exchange.custom().clone();
@@ -112,7 +114,7 @@ impl Overlay {
     }
 
     pub fn high_watermark(&self) -> Offset {
-        self.custom.holds.first().unwrap_or(self.next_offset).max(self.log_start)
+        self.custom.quarantine.first().unwrap_or(self.next_offset).max(self.log_start)
     }
 
     /// The end of the skipped blocks.

@@ -1,6 +1,6 @@
 //! Read access to a partition's ledger, for gateways, connectors, the anchor and receipts.
 
-use super::Entry;
+use super::BatchEntry;
 use super::deliveries;
 use super::overlay::Overlay;
 use super::rewritten::Saved;
@@ -8,10 +8,10 @@ use super::rows::{BlockRow, TimedEntry, row_entries, tile_hashes};
 use super::runs::{RecentRuns, Run};
 use crate::archive::Archive;
 use crate::archive::ReadError;
-use crate::contract::{Cluster, Demands, Erasure, Erasures, Involved, Submitters};
 use crate::epochs::{Term, Terms};
 use crate::evidence::SignedLeaf;
 use crate::keys::{self, DeliveryKind, Key};
+use crate::state_machine::{Cluster, Demands, Erasure, Erasures, Involved, Submitters};
 use crate::tiles::{self, TileId, Tiles};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -19,11 +19,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use waybill_types::entry::{Config, Retention};
 use waybill_types::merkle::Frontier;
-use waybill_types::transaction::{Config, Retention};
 use waybill_types::{
-    Block, Certificate, ClusterId, Codec, Digest, Epoch, Header, Height, Leaf, LedgerId, Membership, NetworkId, Offset,
-    OrgId, Rules, Transaction,
+    Block, Certificate, ClusterId, Codec, Digest, Epoch, Header, Height, Leaf, LedgerEntry, LedgerId, Membership,
+    NetworkId, Offset, OrgId, Rules,
 };
 
 /// Reads everything that has been executed. Cheap to clone. Each call sees a consistent state, but the ledger may
@@ -90,7 +90,7 @@ impl Reader {
         self.config().map(|config| self.shared.terms.read().rules(config.rules))
     }
 
-    /// Where the log ends for consumers: at the first batch that is held.
+    /// Where the log ends for consumers: at the first batch that is quarantined.
     pub fn high_watermark(&self) -> Offset {
         self.shared.overlay.read().high_watermark()
     }
@@ -117,7 +117,7 @@ impl Reader {
     }
 
     /// Whether an entry is a batch that is not deleted, dropped or erased as a whole.
-    pub fn is_live(&self, entry: &Entry) -> bool {
+    pub fn is_live(&self, entry: &BatchEntry) -> bool {
         !entry.is_marker()
             && !entry.is_discarded()
             && entry.last_offset() >= self.log_start_offset()
@@ -127,9 +127,9 @@ impl Reader {
     /// When and why something was erased.
     pub fn reason_of(&self, erasure: &Erasure) -> Result<(u64, String), ReadError> {
         let row = self.row(erasure.height)?.ok_or(ReadError::Corrupt("the block of an erasure"))?;
-        let transactions = row.body()?.envelopes.into_iter().flat_map(|envelope| envelope.transactions);
-        let reason = transactions.into_iter().find_map(|transaction| match transaction {
-            Transaction::Erase(erase)
+        let entries = row.body()?.envelopes.into_iter().flat_map(|envelope| envelope.entries);
+        let reason = entries.into_iter().find_map(|entry| match entry {
+            LedgerEntry::Erase(erase)
                 if (erase.first, erase.last, erase.records_only)
                     == (erasure.first, erasure.last, erasure.sender.is_some()) =>
             {
@@ -155,7 +155,7 @@ impl Reader {
         self.shared.overlay.read().config.clone()
     }
 
-    /// The nodes that may submit transactions, or could earlier; none before the first block.
+    /// The nodes that may submit ledger entries, or could earlier; none before the first block.
     pub fn submitters(&self) -> Arc<Submitters> {
         self.shared.overlay.read().submitters.clone()
     }
@@ -179,18 +179,18 @@ impl Reader {
 /// Batches.
 impl Reader {
     /// The batch that contains `offset`, or else the next one. `None` at or beyond the end of the log.
-    pub fn entry_at(&self, offset: Offset) -> Result<Option<Arc<Entry>>, ReadError> {
+    pub fn entry_at(&self, offset: Offset) -> Result<Option<Arc<BatchEntry>>, ReadError> {
         let sent = self.timed_entry_at(offset)?.map(|timed| timed.entry);
         Ok(self.as_of_now(sent.into_iter().collect())?.pop())
     }
 
     /// At most `max_entries` batches in order, beginning with the one that contains `from_offset`. Those that were cut off are left out.
-    pub fn entries(&self, from_offset: Offset, max_entries: usize) -> Result<Vec<Arc<Entry>>, ReadError> {
+    pub fn entries(&self, from_offset: Offset, max_entries: usize) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
         self.as_of_now(self.entries_as_sent(from_offset, max_entries)?)
     }
 
-    pub(super) fn as_of_now(&self, sent: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ReadError> {
-        self.with_files(self.with_holds(self.with_endings(self.with_current_payloads(sent)?)?)?)
+    pub(super) fn as_of_now(&self, sent: Vec<Arc<BatchEntry>>) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
+        self.with_files(self.with_quarantine(self.with_endings(self.with_current_payloads(sent)?)?)?)
     }
 
     /// Entries as they were appended: without rewrites, and without the endings of transactions.
@@ -198,8 +198,8 @@ impl Reader {
         &self,
         from_offset: Offset,
         max_entries: usize,
-    ) -> Result<Vec<Arc<Entry>>, ReadError> {
-        let mut entries: Vec<Arc<Entry>> = Vec::new();
+    ) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
+        let mut entries: Vec<Arc<BatchEntry>> = Vec::new();
         let mut at = from_offset.max(0);
         while entries.len() < max_entries {
             let (wanted, before) = (max_entries - entries.len(), entries.len());
@@ -228,7 +228,7 @@ impl Reader {
 
     /// The first batch with a timestamp of at least `timestamp_ms`, as consumers see its timestamps; none if all are
     /// older.
-    pub fn entry_for_timestamp(&self, timestamp_ms: i64) -> Result<Option<Arc<Entry>>, ReadError> {
+    pub fn entry_for_timestamp(&self, timestamp_ms: i64) -> Result<Option<Arc<BatchEntry>>, ReadError> {
         let sent = self.first_entry(|timed| timed.so_far.max_timestamp_ms >= timestamp_ms)?;
         Ok(self.as_of_now(sent.into_iter().collect())?.pop())
     }
@@ -269,7 +269,7 @@ impl Reader {
             let overlay = self.shared.overlay.read();
             (overlay.log_start, overlay.next_offset, overlay.totals.bytes)
         };
-        let begin = |entry: Option<Arc<Entry>>| entry.map_or(end, |entry| entry.base_offset);
+        let begin = |entry: Option<Arc<BatchEntry>>| entry.map_or(end, |entry| entry.base_offset);
         let by_time = match retention.time_ms {
             Some(kept_ms) => {
                 let oldest_ms = i64::try_from(now_ms.saturating_sub(kept_ms)).unwrap_or(i64::MAX);
@@ -309,7 +309,7 @@ impl Reader {
 
     /// Binary search for the first undeleted batch that satisfies `holds`, which must then hold for all later batches
     /// too.
-    fn first_entry(&self, holds: impl Fn(&TimedEntry) -> bool) -> Result<Option<Arc<Entry>>, ReadError> {
+    fn first_entry(&self, holds: impl Fn(&TimedEntry) -> bool) -> Result<Option<Arc<BatchEntry>>, ReadError> {
         let (mut low, mut high) = {
             let overlay = self.shared.overlay.read();
             (overlay.log_start.max(0), overlay.next_offset)
@@ -368,7 +368,7 @@ impl Reader {
     }
 
     /// Adds up to `wanted` archived batches from an offset on: at least one, if there is any.
-    fn stored_entries(&self, from: Offset, wanted: usize, entries: &mut Vec<Arc<Entry>>) -> Result<(), ReadError> {
+    fn stored_entries(&self, from: Offset, wanted: usize, entries: &mut Vec<Arc<BatchEntry>>) -> Result<(), ReadError> {
         /// A search of the archive costs more than decoding a run, so one that is read in order is read ahead.
         const RUNS_AHEAD: usize = 4;
         let full = entries.len() + wanted;
@@ -545,7 +545,7 @@ impl Reader {
 /// Deliveries. Each method returns, per organisation, the first leaf that proves one.
 impl Reader {
     /// The organisations to which the sender reports having served the batch at `offset`
-    /// ([`Retrieve`](waybill_types::transaction::Retrieve)). Reports by anyone other than its sender are ignored.
+    /// ([`Retrieve`](waybill_types::entry::Retrieve)). Reports by anyone other than its sender are ignored.
     pub fn retrieves(&self, offset: Offset) -> Result<BTreeMap<OrgId, u64>, ReadError> {
         match self.entry_at(offset)?.filter(|entry| entry.base_offset <= offset) {
             Some(entry) => self.delivered(DeliveryKind::Retrieved, Some(&entry.sender), offset),
@@ -553,13 +553,13 @@ impl Reader {
         }
     }
 
-    /// Who has verified and stored the batch at `offset` ([`Receive`](waybill_types::transaction::Receive)).
+    /// Who has verified and stored the batch at `offset` ([`Receive`](waybill_types::entry::Receive)).
     pub fn receives(&self, offset: Offset) -> Result<BTreeMap<OrgId, u64>, ReadError> {
         self.delivered(DeliveryKind::Received, None, offset)
     }
 
     /// The organisations with a group that has committed past `offset`
-    /// ([`Commit`](waybill_types::transaction::Commit)), each with the first such commit.
+    /// ([`Commit`](waybill_types::entry::Commit)), each with the first such commit.
     pub fn commits(&self, offset: Offset) -> Result<BTreeMap<OrgId, u64>, ReadError> {
         self.delivered(DeliveryKind::Committed, None, offset)
     }

@@ -1,7 +1,7 @@
 //! Reads batches with their current payloads, where senders have rewritten some: see [`versions`](crate::versions).
 
 use super::reader::Reader;
-use super::{Entry, Key};
+use super::{BatchEntry, Key};
 use crate::archive::ReadError;
 use crate::versions::Claims;
 use bytes::Bytes;
@@ -72,7 +72,7 @@ impl Reader {
     }
 
     /// The same batches, each with its current payload.
-    pub(super) fn with_current_payloads(&self, sent: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ReadError> {
+    pub(super) fn with_current_payloads(&self, sent: Vec<Arc<BatchEntry>>) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
         let (Some(first), Some(last), true) = (sent.first(), sent.last(), self.is_rewritten()) else { return Ok(sent) };
         let offsets = first.base_offset..=last.base_offset;
         // Read memory first, so that a row moving to the archive is not missed.
@@ -125,7 +125,7 @@ impl Reader {
     fn each_as_sent_and_now(
         &self,
         from: Offset,
-        mut wanted: impl FnMut(&Entry, &Entry) -> bool,
+        mut wanted: impl FnMut(&BatchEntry, &BatchEntry) -> bool,
     ) -> Result<(), ReadError> {
         let mut next = from;
         loop {

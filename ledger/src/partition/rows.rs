@@ -1,7 +1,7 @@
 //! The values stored under the partitions' [keys](crate::keys::Key).
 
-use super::{Entry, InTxn, Tip};
-use crate::contract::Snapshot;
+use super::{BatchEntry, InTxn, Tip};
+use crate::state_machine::Snapshot;
 use bytes::Bytes;
 use std::sync::Arc;
 use waybill_types::{Block, Codec, DecodeError, Digest, LedgerId, Offset, codec::Reader, codec_struct};
@@ -30,7 +30,7 @@ impl Default for Totals {
 
 impl Totals {
     /// The totals after one more batch.
-    pub fn with(self, entry: &Entry) -> Self {
+    pub fn with(self, entry: &BatchEntry) -> Self {
         Totals {
             max_timestamp_ms: self.max_timestamp_ms.max(entry.max_timestamp_ms()),
             bytes: self.bytes + u64::from(entry.send.size_bytes),
@@ -39,13 +39,13 @@ impl Totals {
 }
 
 /// The state at a height, stored under [`Key::Applied`](crate::keys::Key::Applied) and
-/// [`Key::Contract`](crate::keys::Key::Contract). The encoding here is that of the first row, which gives the height of
+/// [`Key::StateMachine`](crate::keys::Key::StateMachine). The encoding here is that of the first row, which gives the height of
 /// the second.
 #[derive(Clone, Debug)]
 pub(super) struct AppliedRow {
     pub tip: Tip,
     pub totals: Totals,
-    pub contract: Snapshot,
+    pub state_machine: Snapshot,
 }
 
 impl AppliedRow {
@@ -82,7 +82,7 @@ impl BlockRow {
 /// An entry, and the running totals up to and including it.
 #[derive(Clone, Debug)]
 pub(super) struct TimedEntry {
-    pub entry: Arc<Entry>,
+    pub entry: Arc<BatchEntry>,
     pub so_far: Totals,
 }
 
@@ -92,7 +92,7 @@ pub(super) fn entries_row(run: &[TimedEntry]) -> Vec<u8> {
     let mut out = Vec::with_capacity(160 * run.len());
     (run.len() as u32).encode(&mut out);
     for TimedEntry { entry, so_far } in run {
-        let Entry { height, leaf_index, time_ms, log_append_time, sender, origin, send, txn, .. } = &**entry;
+        let BatchEntry { height, leaf_index, time_ms, log_append_time, sender, origin, send, txn, .. } = &**entry;
         height.encode(&mut out);
         leaf_index.encode(&mut out);
         time_ms.encode(&mut out);
@@ -115,7 +115,7 @@ pub(super) fn row_entries(ledger: LedgerId, first: Offset, row: &Bytes) -> Resul
     }
     let (mut entries, mut base_offset) = (Vec::with_capacity(count), first);
     for _ in 0..count {
-        let mut entry = Entry {
+        let mut entry = BatchEntry {
             ledger,
             base_offset,
             height: Codec::decode(&mut input)?,

@@ -43,7 +43,7 @@ impl Partition {
         if height < self.tip.height || height <= self.stable_height || self.is_flushing() {
             return Ok(false);
         }
-        let mut overlay = Overlay::at(&head.tip, self.totals, Some(&head.contract), Some(head.tip.clone()));
+        let mut overlay = Overlay::at(&head.tip, self.totals, Some(&head.state_machine), Some(head.tip.clone()));
         overlay.tiles = MemoryTiles::new(blank_tiles(tree_size));
         overlay.latest_certificate = Some(Arc::new(cut.certificate.clone()));
         let certificates = cut.ended().map(|end| &end.certificate).chain([&cut.certificate]);
@@ -55,14 +55,14 @@ impl Partition {
             ..self.flush_of(Arc::new(AppliedRow {
                 tip: head.tip.clone(),
                 totals: self.totals,
-                contract: head.contract.snapshot(),
+                state_machine: head.state_machine.snapshot(),
             }))
         };
         let flushed = flush.write()?;
-        self.terms = head.contract.terms().clone();
+        self.terms = head.state_machine.terms().clone();
         *self.shared.terms.write() = self.terms.clone();
         *self.shared.overlay.write() = overlay;
-        (self.tip, self.contract, self.stable_height) = (head.tip, Some(head.contract), height);
+        (self.tip, self.state_machine, self.stable_height) = (head.tip, Some(head.state_machine), height);
         self.pending.clear();
         self.flushed(flushed);
         Ok(true)

@@ -1,18 +1,18 @@
 //! Read access to Kafka transactions and producers.
 //!
 //! An entry is stored with the first offset of its transaction, and never changes. The outcome is looked up on each
-//! read: open transactions are in the contract's state, aborted ones have a row each, and all others are committed.
+//! read: open transactions are in the state machine's state, aborted ones have a row each, and all others are committed.
 
-use super::{Entry, InTxn, ReadError, Reader};
+use super::{BatchEntry, InTxn, ReadError, Reader};
 use crate::archive::Archive;
-use crate::contract::{LastBatch, PendingTxns, Snapshot};
 use crate::keys::{Key, trailing_number};
+use crate::state_machine::{LastBatch, PendingTxns, Snapshot};
 use crate::table::TableError;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use waybill_types::entry::{Producer, SendEntry};
 use waybill_types::takeover::GAP;
-use waybill_types::transaction::{Producer, Send};
 use waybill_types::txn::{Ending, Marker};
 use waybill_types::{Codec, Commitment, Digest, Height, LedgerId, NodeId, Offset, OrgId};
 
@@ -39,9 +39,9 @@ impl Reader {
 
     /// The idempotent producers, by their ids and organisations.
     pub fn producers(&self) -> Result<BTreeMap<(i64, OrgId), LastBatch>, ReadError> {
-        // Sharing the contract's live state would cost a copy for each block. Memory is read first: rows move from there to the archive.
+        // Sharing the state machine's live state would cost a copy for each block. Memory is read first: rows move from there to the archive.
         let recent = self.shared.overlay.read().entries.clone();
-        let flushed = self.shared.archive.get(Key::Contract(self.ledger()).encode())?;
+        let flushed = self.shared.archive.get(Key::StateMachine(self.ledger()).encode())?;
         let flushed = flushed.map(|row| Snapshot::from_bytes(&Bytes::copy_from_slice(&row))).transpose();
         let flushed = flushed.map_err(|_| ReadError::Corrupt("the contract's state"))?;
         let mut producers = flushed.map(|state| state.producers()).unwrap_or_default();
@@ -58,7 +58,7 @@ impl Reader {
     }
 
     /// Fills in how the transactions of these entries have ended.
-    pub(super) fn with_endings(&self, mut entries: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, ReadError> {
+    pub(super) fn with_endings(&self, mut entries: Vec<Arc<BatchEntry>>) -> Result<Vec<Arc<BatchEntry>>, ReadError> {
         let firsts: BTreeSet<Offset> = entries.iter().filter_map(|entry| Some(entry.txn?.first_offset)).collect();
         if firsts.is_empty() {
             return Ok(entries);
@@ -86,26 +86,26 @@ impl Reader {
 }
 
 /// The metadata of the control batch that represents a marker.
-pub(super) fn control_batch(marker: &Marker, origin: NodeId, time_ms: u64) -> Send {
+pub(super) fn control_batch(marker: &Marker, origin: NodeId, time_ms: u64) -> SendEntry {
     let producer = Producer {
         id: marker.producer_id,
         epoch: marker.producer_epoch,
         base_sequence: -1,
         txn_number: Some(marker.number),
     };
-    let attributes = Send::TRANSACTIONAL | Send::CONTROL;
-    Send { record_count: 1, attributes, producer: Some(producer), ..gap(origin, time_ms) }
+    let attributes = SendEntry::TRANSACTIONAL | SendEntry::CONTROL;
+    SendEntry { record_count: 1, attributes, producer: Some(producer), ..gap(origin, time_ms) }
 }
 
 /// The metadata of the offsets that a takeover skips. Like a marker, they have no payload.
-pub(super) fn gap(origin: NodeId, time_ms: u64) -> Send {
+pub(super) fn gap(origin: NodeId, time_ms: u64) -> SendEntry {
     let time_ms = i64::try_from(time_ms).unwrap_or(i64::MAX);
-    Send {
+    SendEntry {
         connector: origin,
         commitment: Commitment(Digest::ZERO),
         size_bytes: 0,
         record_count: GAP,
-        attributes: Send::CONTROL,
+        attributes: SendEntry::CONTROL,
         base_timestamp_ms: time_ms,
         max_timestamp_ms: time_ms,
         producer: None,

@@ -8,8 +8,8 @@ use crate::keyring::Keyring;
 use std::slice;
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::{
-    Block, Body, Certificate, Checkpoint, Digest, Header, Height, Leaf, LedgerId, Membership, Outcome, Rules, Takeover,
-    Transaction, codec_struct,
+    Block, Body, Certificate, Checkpoint, Digest, Header, Height, Leaf, LedgerEntry, LedgerId, Membership, Outcome,
+    Rules, Takeover, codec_struct,
 };
 
 /// Blocks that a quorum has certified. Only [`verify_range`] makes one.
@@ -25,7 +25,7 @@ pub struct Verified {
 pub struct VerifiedBlock {
     /// The header.
     pub header: Header,
-    /// The executed transactions with their outcomes, in order; the first is leaf `header.tree_size - leaves.len()`.
+    /// The executed ledger entries with their outcomes, in order; the first is leaf `header.tree_size - leaves.len()`.
     pub leaves: Vec<Leaf>,
     /// The indices of the body's envelopes that did not execute.
     pub skipped: Vec<u32>,
@@ -130,8 +130,8 @@ fn check_certificate<'c>(
 /// Checks that `blocks` continue the chain from `tip`, and that `certificate` is signed by `membership` and covers the
 /// last of them. Through the hash chain it also covers the others.
 ///
-/// Bodies are checked against the headers, transactions and outcomes against the tree, and times and offsets against
-/// the bodies. The contract is not run: the quorum vouches for the outcomes.
+/// Bodies are checked against the headers, ledger entries and outcomes against the tree, and times and offsets against
+/// the bodies. The state machine is not run: the quorum vouches for the outcomes.
 ///
 /// `membership` is that of the blocks' epoch. Only the last block may end the epoch. A takeover is refused, since it needs
 /// a [`Scrutiny`](crate::scrutiny::Scrutiny) to know the root.
@@ -193,8 +193,8 @@ pub(crate) fn verify_range_by(
 
 fn first_takeover(blocks: &[Block]) -> Option<Takeover> {
     let envelopes = blocks.iter().filter_map(|block| decode_body(&block.body).ok()).flat_map(|body| body.envelopes);
-    envelopes.flat_map(|envelope| envelope.transactions).find_map(|transaction| match transaction {
-        Transaction::TakeOver(takeover) => Some(*takeover),
+    envelopes.flat_map(|envelope| envelope.entries).find_map(|entry| match entry {
+        LedgerEntry::TakeOver(takeover) => Some(*takeover),
         _ => None,
     })
 }
@@ -250,10 +250,10 @@ struct Recorded<'a> {
 impl Execution for Recorded<'_> {
     type Error = VerifyError;
 
-    fn outcome(&mut self, place: &Place, transaction: &Transaction) -> Result<Outcome, VerifyError> {
+    fn outcome(&mut self, place: &Place, entry: &LedgerEntry) -> Result<Outcome, VerifyError> {
         let wrong = VerifyError::WrongOutcomes(place.height);
         let outcome = *self.outcomes.next().ok_or(wrong)?;
-        if may_become(place, transaction, outcome) { Ok(outcome) } else { Err(wrong) }
+        if may_become(place, entry, outcome) { Ok(outcome) } else { Err(wrong) }
     }
 
     fn leaf(&mut self, _leaf_index: u64, leaf: Leaf) {
@@ -267,14 +267,14 @@ impl Execution for Recorded<'_> {
     }
 }
 
-/// Whether this outcome is possible for the transaction: batches and markers get the next offset, and nothing else gets
+/// Whether this outcome is possible for the ledger entry: batches and markers get the next offset, and nothing else gets
 /// one.
-fn may_become(place: &Place, transaction: &Transaction, outcome: Outcome) -> bool {
-    match (transaction, outcome) {
-        (_, Outcome::Appended { base_offset }) => base_offset == place.next_offset && transaction.offset_count() > 0,
-        (Transaction::Send(_), Outcome::Duplicate { base_offset }) => base_offset < place.next_offset,
-        (Transaction::Send(_) | Transaction::Marker(_), outcome) => matches!(outcome, Outcome::Rejected(_)),
-        (Transaction::Reconfigure(_) | Transaction::Admit(_), Outcome::Reconfigured) => true,
+fn may_become(place: &Place, entry: &LedgerEntry, outcome: Outcome) -> bool {
+    match (entry, outcome) {
+        (_, Outcome::Appended { base_offset }) => base_offset == place.next_offset && entry.offset_count() > 0,
+        (LedgerEntry::Send(_), Outcome::Duplicate { base_offset }) => base_offset < place.next_offset,
+        (LedgerEntry::Send(_) | LedgerEntry::Marker(_), outcome) => matches!(outcome, Outcome::Rejected(_)),
+        (LedgerEntry::Reconfigure(_) | LedgerEntry::Admit(_), Outcome::Reconfigured) => true,
         (_, outcome) => matches!(outcome, Outcome::Recorded | Outcome::Rejected(_)),
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::keyring::Keyring;
 use std::collections::BTreeSet;
-use waybill_types::{Leaf, Membership, NetworkChange, NodeId, OrgId, Rules, Transaction};
+use waybill_types::{Leaf, LedgerEntry, Membership, NetworkChange, NodeId, OrgId, Rules};
 
 /// Collects the organisations whose signatures a receipt has.
 pub(super) struct Carried {
@@ -40,13 +40,13 @@ impl Carried {
     }
 
     pub fn add_leaf(&mut self, leaf: &Leaf) {
-        leaf.origin.iter().for_each(|(header, _)| self.add_transaction(header.origin, &leaf.transaction));
+        leaf.origin.iter().for_each(|(header, _)| self.add_entry(header.origin, &leaf.entry));
     }
 
-    /// Adds whoever has signed a transaction, and a request within it.
-    pub fn add_transaction(&mut self, origin: NodeId, transaction: &Transaction) {
+    /// Adds whoever has signed an entry, and a request within it.
+    pub fn add_entry(&mut self, origin: NodeId, entry: &LedgerEntry) {
         self.signers.extend(self.keyring.keys_of(origin).next().map(|member| member.org.clone()));
-        if let Transaction::Retrieve(retrieve) = transaction {
+        if let LedgerEntry::Retrieve(retrieve) = entry {
             self.add([&retrieve.receiver]);
         }
     }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use waybill_types::codec::Reader;
 use waybill_types::digest::Hasher;
-use waybill_types::transaction::{Rewritten, Send};
-use waybill_types::{Codec, Commitment, DecodeError, Offset, OrgId, Salt, Transaction};
+use waybill_types::entry::{Rewritten, SendEntry};
+use waybill_types::{Codec, Commitment, DecodeError, LedgerEntry, Offset, OrgId, Salt};
 
 /// Reads all records of a Kafka batch, with offsets that count from 0. This crate knows no codecs, so its caller brings that.
 pub type ReadBatch = fn(&Bytes) -> Result<Vec<Record>, String>;
@@ -122,7 +122,7 @@ impl Opened {
         if self.is_rewritten(story)? {
             return Ok(Content::Rewritten(records.to_vec()));
         }
-        if !story.send().is_some_and(Send::is_manifest) {
+        if !story.send().is_some_and(SendEntry::is_manifest) {
             return Ok(Content::Sent(records.to_vec()));
         }
         match records {
@@ -137,12 +137,12 @@ impl Opened {
     fn is_rewritten(&self, story: &Story) -> Result<bool, VerifyError> {
         let send = story.send().ok_or(ParseError::NotCanonical)?;
         let is_this = |batch: &Rewritten| (batch.first..=batch.last) == story.batch() && batch.after == self.commitment;
-        let names_it = |it: &Transaction| matches!(it, Transaction::Rewrite(it) if it.batches.iter().any(is_this));
+        let names_it = |it: &LedgerEntry| matches!(it, LedgerEntry::Rewrite(it) if it.batches.iter().any(is_this));
         if send.sealing().is_some() != self.is_sealed {
             Err(error(story, "a batch comes with a key if and only if it is sealed"))
         } else if send.commitment == self.commitment {
             Ok(false)
-        } else if send.piece.is_none() && story.events.iter().any(|event| names_it(&event.leaf.transaction)) {
+        } else if send.piece.is_none() && story.events.iter().any(|event| names_it(&event.leaf.entry)) {
             Ok(true)
         } else {
             Err(error(story, "it does not match the commitment that its sender signed"))
@@ -166,7 +166,7 @@ impl Story {
         self.countersignatures.is_empty() && self.who_countersigned().is_some()
     }
 
-    pub(super) fn send(&self) -> Option<&Send> {
+    pub(super) fn send(&self) -> Option<&SendEntry> {
         self.events.first()?.send()
     }
 

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use waybill_types::digest::Hasher;
+use waybill_types::entry::{Erase, Rewrite, Rewritten, SendEntry, SystemChange};
 use waybill_types::files::{Chunk, DropFiles, DropReason, FilesChecked, Guard, Piece, PieceKind};
-use waybill_types::transaction::{Erase, Rewrite, Rewritten, Send, SystemChange};
-use waybill_types::{Codec, Digest, Offset, Outcome, Salt, Transaction};
+use waybill_types::{Codec, Digest, LedgerEntry, Offset, Outcome, Salt};
 
 /// A ledger, and the payloads that a node has of it.
 pub(crate) struct Stocked {
@@ -25,11 +25,11 @@ impl Stocked {
         let [three, two, one, manifest] = batches().map(|records| opening(&records));
         let sealed = Opening { key: Some([9; 32]), ..one.clone() };
         let erase =
-            |first| Transaction::Erase(Erase { first, last: first, reason: "asked".into(), records_only: true });
+            |first| LedgerEntry::Erase(Erase { first, last: first, reason: "asked".into(), records_only: true });
         let rewrite = |before: &Opening, after: &Opening| {
             let (before, size_bytes, after) = (before.commitment(), after.batch.len() as u32, after.commitment());
             let batches = vec![Rewritten { first: 4, last: 6, before, after, size_bytes }];
-            Transaction::Rewrite(Rewrite { erased_through: 4, batches })
+            LedgerEntry::Rewrite(Rewrite { erased_through: 4, batches })
         };
         let all = [(&three, 3), (&sealed, 1), (&three, 3), (&one, 1), (&manifest, 1)];
         let blocks = vec![
@@ -57,8 +57,8 @@ impl Stocked {
         let drop = DropFiles { files: vec![0], reason: DropReason::Deleted, guard: Some(guard) };
         let blocks = vec![
             (1, pieces.map(|(opening, file, kind)| sent(opening, 1, Some(Piece { file, kind }))).into()),
-            (2, vec![receive(0, 2), Transaction::FilesChecked(FilesChecked { first: 0, last: 2 })]),
-            (1, vec![retrieve("globex", 0, 2), Transaction::DropFiles(drop)]),
+            (2, vec![receive(0, 2), LedgerEntry::FilesChecked(FilesChecked { first: 0, last: 2 })]),
+            (1, vec![retrieve("globex", 0, 2), LedgerEntry::DropFiles(drop)]),
         ];
         Stocked { global: executed(archive, "files", blocks), openings: [(2, manifest)].into() }
     }
@@ -146,18 +146,18 @@ fn opening(records: &[Record]) -> Opening {
     Opening { salt: Salt([7; 32]), key: None, batch: [&start[..], &checked].concat().into() }
 }
 
-fn sent(opening: &Opening, records: u32, piece: Option<Piece>) -> Transaction {
-    let Transaction::Send(send) = send(1, records) else { unreachable!("it is a batch") };
-    let (attributes, extra) = opening.key.map_or((0, 0), |_| (Send::SEALED, waybill_types::sealing::SEAL_BYTES));
+fn sent(opening: &Opening, records: u32, piece: Option<Piece>) -> LedgerEntry {
+    let LedgerEntry::Send(send) = send(1, records) else { unreachable!("it is a batch") };
+    let (attributes, extra) = opening.key.map_or((0, 0), |_| (SendEntry::SEALED, waybill_types::sealing::SEAL_BYTES));
     let (commitment, size_bytes) = (opening.commitment(), opening.batch.len() as u32 + extra);
-    Transaction::Send(Send { commitment, size_bytes, attributes, piece: piece.map(Box::new), ..send })
+    LedgerEntry::Send(SendEntry { commitment, size_bytes, attributes, piece: piece.map(Box::new), ..send })
 }
 
-fn executed(archive: Archive, content: &str, blocks: Vec<(u32, Vec<Transaction>)>) -> GlobalLedger {
+fn executed(archive: Archive, content: &str, blocks: Vec<(u32, Vec<LedgerEntry>)>) -> GlobalLedger {
     let (genesis, mut create) = (rooted(), create_orders(&[1, 2, 3, 4]));
-    if let Transaction::System(SystemChange::CreateTopic(create)) = &mut create {
+    if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         create.partitions.truncate(1);
-        create.settings.push((crate::contract::CONTENT.into(), content.into()));
+        create.settings.push((crate::state_machine::CONTENT.into(), content.into()));
     }
     let mut system = Chain::system(&genesis);
     system.execute(START_MS, vec![(1, vec![create])]);

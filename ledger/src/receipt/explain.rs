@@ -2,9 +2,9 @@
 
 use super::{Event, Level, Story, refusal};
 use crate::calendar::utc;
-use waybill_types::Transaction;
+use waybill_types::LedgerEntry;
 use waybill_types::conditions::Ruling;
-use waybill_types::transaction::Send;
+use waybill_types::entry::SendEntry;
 
 impl Story {
     /// Describes what happened, in time order, and who vouches for each part.
@@ -31,45 +31,45 @@ impl Story {
 fn sentences(event: &Event) -> Vec<String> {
     let (org, actor) = (&event.org, &event.actor.org);
     let signers_word = || format!("This rests on the word of {actor}.");
-    match (&event.leaf.transaction, event.level) {
-        (Transaction::Send(send), _) => sending(event, send),
-        (Transaction::Retrieve(_), _) if event.requested_by().is_some() => vec![
+    match (&event.leaf.entry, event.level) {
+        (LedgerEntry::Send(send), _) => sending(event, send),
+        (LedgerEntry::Retrieve(_), _) if event.requested_by().is_some() => vec![
             format!("{org} had retrieved it from {actor}."),
             format!("{org} signed the request, and {actor} signed that it served the data."),
         ],
-        (Transaction::Retrieve(_), _) => vec![format!("{org} had retrieved it from {actor}."), signers_word()],
-        (Transaction::Receive(_), _) => {
+        (LedgerEntry::Retrieve(_), _) => vec![format!("{org} had retrieved it from {actor}."), signers_word()],
+        (LedgerEntry::Receive(_), _) => {
             vec![format!("{org} had received it, and signed that the data is what was sent.")]
         }
-        (Transaction::FilesChecked(_), _) => {
+        (LedgerEntry::FilesChecked(_), _) => {
             vec![format!(
                 "{org} had read the whole file, and signed that its size and SHA-256 are those of the manifest."
             )]
         }
-        (Transaction::DropFiles(drop), _) => vec![format!("{org} had dropped the file, as {}.", drop.reason)],
-        (Transaction::Commit(_), _) => vec![
+        (LedgerEntry::DropFiles(drop), _) => vec![format!("{org} had dropped the file, as {}.", drop.reason)],
+        (LedgerEntry::Commit(_), _) => vec![
             format!("a consumer group of {org} had committed a position past it."),
             "That does not prove that anyone processed it.".into(),
         ],
         (_, Level::FailedCheck) => {
             vec![format!("{org} had refused it, because it fails the check of the topic's contract."), signers_word()]
         }
-        (Transaction::Refuse(refuse), _) => {
+        (LedgerEntry::Refuse(refuse), _) => {
             vec![format!("{actor} had refused it to {org}: {}.", refusal(refuse.reason))]
         }
-        (Transaction::Erase(erase), _) => vec![format!("{org} had ordered it erased: {:?}.", erase.reason)],
-        (Transaction::Destroy(destroy), _) => match &destroy.kept {
+        (LedgerEntry::Erase(erase), _) => vec![format!("{org} had ordered it erased: {:?}.", erase.reason)],
+        (LedgerEntry::Destroy(destroy), _) => match &destroy.kept {
             Some(reason) => vec![format!("{org} had declared that it keeps its copies: {reason:?}.")],
             None => vec![format!("{org} had destroyed its copies."), signers_word()],
         },
-        (Transaction::Rewrite(_), _) => vec![
+        (LedgerEntry::Rewrite(_), _) => vec![
             format!("{org} had removed records from the batch."),
             "Anyone who fetched it later may not have received this one.".into(),
         ],
-        (Transaction::Dispute(_), _) => {
+        (LedgerEntry::Dispute(_), _) => {
             vec![format!("{actor} had disputed that {org} got the data that it signed for."), signers_word()]
         }
-        (Transaction::NotServed(claim), _) => vec![
+        (LedgerEntry::NotServed(claim), _) => vec![
             format!("{org} had claimed that it was not served in time."),
             format!(
                 "It demanded the batch at {}, and the sender had {} ms.",
@@ -78,13 +78,13 @@ fn sentences(event: &Event) -> Vec<String> {
             ),
             format!("That nothing came rests on the word of {org}."),
         ],
-        (Transaction::Answer(answer), _) => {
+        (LedgerEntry::Answer(answer), _) => {
             vec![format!("{actor} had answered the claim of {org}: {:?}.", answer.text)]
         }
-        (Transaction::Decide(decide), _) if decide.ruling == Ruling::Expire => {
+        (LedgerEntry::Decide(decide), _) if decide.ruling == Ruling::Expire => {
             vec!["it was rejected: the topic's contract quarantined it, and nobody released it in time.".into()]
         }
-        (Transaction::Decide(decide), level) => {
+        (LedgerEntry::Decide(decide), level) => {
             vec![format!("{org} had {level} it, after the topic's contract quarantined it: {:?}.", decide.reason)]
         }
         (_, Level::TxnCommitted) => vec![format!("{org} had committed the batch's transaction.")],
@@ -98,7 +98,7 @@ fn sentences(event: &Event) -> Vec<String> {
     }
 }
 
-fn sending(event: &Event, send: &Send) -> Vec<String> {
+fn sending(event: &Event, send: &SendEntry) -> Vec<String> {
     let (org, count, size) = (&event.org, send.record_count, send.size_bytes);
     let mut sentences = vec![
         format!("{org} had sent it, in a batch of {count} record(s) and {size} bytes."),

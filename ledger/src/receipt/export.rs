@@ -3,12 +3,12 @@
 use super::carried::Carried;
 use super::verify::{VerifyError, verify_with};
 use super::{Evidence, Level, Note, Proof, Receipt, Step};
-use crate::contract::Topic;
 use crate::evidence::{Deliveries, LedgerSource, SignedLeaf, SourceError, SystemSource};
 use crate::genesis::Genesis;
 use crate::global::KnownTopic;
+use crate::state_machine::Topic;
 use crate::witness::Countersigned;
-use waybill_types::{Certificate, Codec, Leaf, LedgerId, Member, Membership, Offset, Transaction};
+use waybill_types::{Certificate, Codec, Leaf, LedgerEntry, LedgerId, Member, Membership, Offset};
 
 /// Why no receipt can be made.
 #[derive(Debug, thiserror::Error)]
@@ -186,9 +186,9 @@ fn steps<S: LedgerSource + ?Sized>(
         let index = source.leaf_of_epoch(epoch)?.ok_or_else(missing("a change of replicas"))?;
         let last = source.certificate_covering(index)?.ok_or_else(missing("the certificate of an epoch's end"))?;
         let (proof, leaf) = prove(source, index, last.checkpoint.tree_size)?;
-        let next = match leaf.transaction {
-            Transaction::Reconfigure(next) => next,
-            Transaction::TakeOver(takeover) => {
+        let next = match leaf.entry {
+            LedgerEntry::Reconfigure(next) => next,
+            LedgerEntry::TakeOver(takeover) => {
                 // The successor has signed the certificate.
                 membership = takeover.membership();
                 membership.clone().into()

@@ -1,29 +1,29 @@
-//! A network in memory for tests: keys, chains that the real contracts execute, certificates by chosen replicas.
+//! A network in memory for tests: keys, chains that the real state machines execute, certificates by chosen replicas.
 
 use super::{Deliveries, LedgerSource, Level, Selection, SourceError, SystemSource, export_bundle};
 use crate::archive::Archive;
-use crate::contract::{Call, Cluster, Contract, SystemState};
 use crate::epochs::Term;
 use crate::genesis::Genesis;
 use crate::global::{Anchor, Answer, Command, GlobalLedger};
 use crate::partition::SignedLeaf;
+use crate::state_machine::{Call, Cluster, StateMachine, SystemState};
 use crate::witness::Countersignature;
 use bytes::Bytes;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use waybill_types::entry::{
+    Advance, Commit, CreateTopic, Destroy, Erase, Producer, Receive, Refuse, Retrieve, SendEntry, SystemChange,
+};
 use waybill_types::merkle::{self, Frontier};
 use waybill_types::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::request::{PullRequest, Request};
-use waybill_types::transaction::{
-    Advance, Commit, CreateTopic, Destroy, Erase, Producer, Receive, Refuse, Retrieve, Send, SystemChange,
-};
 use waybill_types::txn::{Ending, Marker, TxnId};
 use waybill_types::vote::{Kind, preimage};
 use waybill_types::{
     Block, Body, Certificate, Checkpoint, ClusterId, Codec, Commitment, Digest, Envelope, Epoch, Equivocation, Header,
-    Height, Leaf, LedgerId, Member, Membership, NodeId, Offset, OrgId, Origins, Outcome, PublicKey, Rules, Salt,
-    Signature, Takeover, TopicId, Transaction,
+    Height, Leaf, LedgerEntry, LedgerId, Member, Membership, NodeId, Offset, OrgId, Origins, Outcome, PublicKey, Rules,
+    Salt, Signature, Takeover, TopicId,
 };
 
 /// 2023-11-14T22:13:20Z.
@@ -157,7 +157,7 @@ pub(crate) fn countersign(checkpoint: &Checkpoint, witness: &Member) -> Counters
     Countersignature::new(checkpoint, witness, checkpoint.time_ms / 1000 + 1, |message| sign(witness.node, message))
 }
 
-/// One ledger's blocks, executed by its real contract.
+/// One ledger's blocks, executed by its real state machine.
 pub(crate) struct Chain {
     pub(crate) genesis: Genesis,
     pub(crate) ledger: LedgerId,
@@ -166,7 +166,7 @@ pub(crate) struct Chain {
     pub(crate) blocks: Vec<Block>,
     pub(crate) leaves: Vec<Leaf>,
     pub(crate) certificates: Vec<Certificate>,
-    contract: Contract,
+    state_machine: StateMachine,
     origins: Origins,
     tree: Frontier,
     numbers: BTreeMap<NodeId, u64>,
@@ -196,7 +196,7 @@ impl Chain {
             blocks: Vec::new(),
             leaves: Vec::new(),
             certificates: Vec::new(),
-            contract: Contract::begin(ordered_by, ledger, body.config.clone().unwrap()).unwrap(),
+            state_machine: StateMachine::begin(ordered_by, ledger, body.config.clone().unwrap()).unwrap(),
             origins: Origins::default(),
             tree: Frontier::default(),
             numbers: BTreeMap::new(),
@@ -206,24 +206,24 @@ impl Chain {
     }
 
     /// Executes one envelope per group, and returns the outcomes.
-    pub(crate) fn execute(&mut self, time_ms: u64, groups: Vec<(u32, Vec<Transaction>)>) -> Vec<Outcome> {
-        let origins = self.contract.origins();
-        let envelopes = groups.into_iter().map(|(node, mut transactions)| {
+    pub(crate) fn execute(&mut self, time_ms: u64, groups: Vec<(u32, Vec<LedgerEntry>)>) -> Vec<Outcome> {
+        let origins = self.state_machine.origins();
+        let envelopes = groups.into_iter().map(|(node, mut entries)| {
             let node = NodeId(node);
-            transactions.iter_mut().for_each(|transaction| self.sign_request(node, transaction));
+            entries.iter_mut().for_each(|entry| self.sign_request(node, entry));
             let number = self.numbers.entry(node).or_default();
             *number += 1;
             let key = origins.get(&node).copied();
-            Envelope::new(self.cluster, node, 0, *number - 1, transactions, |preimage| sign_with(node, key, preimage))
+            Envelope::new(self.cluster, node, 0, *number - 1, entries, |preimage| sign_with(node, key, preimage))
         });
         let body = Body { proposed_time_ms: time_ms, checkpoint: true, config: None, envelopes: envelopes.collect() };
         self.execute_body(body)
     }
 
     /// Executes the first envelope of a node, which `forger` has signed.
-    pub(crate) fn execute_forged(&mut self, node: u32, forger: u32, transaction: Transaction) -> Vec<Outcome> {
+    pub(crate) fn execute_forged(&mut self, node: u32, forger: u32, entry: LedgerEntry) -> Vec<Outcome> {
         let envelope =
-            Envelope::new(self.cluster, NodeId(node), 0, 0, vec![transaction], |bytes| sign(NodeId(forger), bytes));
+            Envelope::new(self.cluster, NodeId(node), 0, 0, vec![entry], |bytes| sign(NodeId(forger), bytes));
         self.execute_body(Body {
             proposed_time_ms: START_MS,
             checkpoint: true,
@@ -233,21 +233,19 @@ impl Chain {
     }
 
     /// Gives a `Retrieve` the receiver's signed request, where the rules demand one.
-    fn sign_request(&self, connector: NodeId, transaction: &mut Transaction) {
-        let Transaction::Retrieve(Retrieve { receiver, first, last, request: Request::Digest(_) }) =
-            transaction.clone()
+    fn sign_request(&self, connector: NodeId, entry: &mut LedgerEntry) {
+        let LedgerEntry::Retrieve(Retrieve { receiver, first, last, request: Request::Digest(_) }) = entry.clone()
         else {
             return;
         };
-        if self.contract.terms().rules(self.genesis.rules) == Rules::FIRST {
+        if self.state_machine.terms().rules(self.genesis.rules) == Rules::FIRST {
             return;
         }
         let signer = self.genesis.nodes.iter().find(|node| node.org == receiver).unwrap().id;
         let (network, ledger, time_ms) = (self.genesis.network_id(), self.ledger, START_MS);
         let request =
             PullRequest { network, ledger, receiver, signer, connector, first, last, time_ms, nonce: [4; 16] };
-        *transaction =
-            Transaction::Retrieve(Retrieve::requested(first, last, &request.sign(|bytes| sign(signer, bytes))));
+        *entry = LedgerEntry::Retrieve(Retrieve::requested(first, last, &request.sign(|bytes| sign(signer, bytes))));
     }
 
     fn execute_body(&mut self, body: Body) -> Vec<Outcome> {
@@ -257,23 +255,23 @@ impl Chain {
         let mut next_offset = before.as_ref().map_or(0, |header| header.next_offset);
         let mut leaves = Vec::new();
         if let Some(config) = &body.config {
-            let transaction = Transaction::Config(config.clone());
-            leaves.push(Leaf { height, time_ms, origin: None, transaction, outcome: Outcome::Recorded });
+            let entry = LedgerEntry::Config(config.clone());
+            leaves.push(Leaf { height, time_ms, origin: None, entry, outcome: Outcome::Recorded });
         }
-        self.contract.begin_block(time_ms);
+        self.state_machine.begin_block(time_ms);
         for envelope in &body.envelopes {
             assert!(self.origins.advance(&envelope.header));
-            for (place, transaction) in (0..).zip(&envelope.transactions) {
+            for (place, entry) in (0..).zip(&envelope.entries) {
                 let call = Call { origin: envelope.header.origin, height, time_ms, next_offset };
-                let (outcome, _) = self.contract.execute(&call, transaction);
+                let (outcome, _) = self.state_machine.execute(&call, entry);
                 if let Outcome::Appended { .. } = outcome {
-                    next_offset += i64::from(transaction.offset_count());
+                    next_offset += i64::from(entry.offset_count());
                 }
                 let origin = Some((envelope.header, place));
-                leaves.push(Leaf { height, time_ms, origin, transaction: transaction.clone(), outcome });
+                leaves.push(Leaf { height, time_ms, origin, entry: entry.clone(), outcome });
             }
         }
-        self.contract.end_block(height, time_ms);
+        self.state_machine.end_block(height, time_ms);
         leaves.iter().for_each(|leaf| self.tree.push(leaf.hash()));
         let encoded = body.to_bytes();
         let header = Header {
@@ -299,13 +297,13 @@ impl Chain {
             network: self.genesis.network_id(),
             ledger: self.ledger,
             cluster: self.cluster,
-            epoch: self.contract.terms().at(header.height).membership.epoch,
+            epoch: self.state_machine.terms().at(header.height).membership.epoch,
             height: header.height,
             head: header.hash(),
             time_ms: header.time_ms,
             tree_size: header.tree_size,
             tree_root: header.tree_root,
-            state_root: self.contract.state_root(&self.origins),
+            state_root: self.state_machine.state_root(&self.origins),
         };
         let certificate = self.signed(checkpoint, signers);
         self.certificates.push(certificate.clone());
@@ -314,19 +312,19 @@ impl Chain {
 
     /// These nodes vote for these members of the next epoch, in one block.
     pub(crate) fn vote(&mut self, time_ms: u64, voters: &[u32], members: &[Member]) -> Vec<Outcome> {
-        let epoch = self.contract.terms().current().membership.epoch + 1;
+        let epoch = self.state_machine.terms().current().membership.epoch + 1;
         let wanted = Membership { epoch, members: members.to_vec() };
         self.execute(
             time_ms,
-            voters.iter().map(|node| (*node, vec![Transaction::Reconfigure(wanted.clone().into())])).collect(),
+            voters.iter().map(|node| (*node, vec![LedgerEntry::Reconfigure(wanted.clone().into())])).collect(),
         )
     }
 
     /// The step to acme's node 11 after the last block, which the root of this name has signed.
-    pub(crate) fn takeover(&self, root_name: &str, change: impl FnOnce(&mut Takeover)) -> Transaction {
+    pub(crate) fn takeover(&self, root_name: &str, change: impl FnOnce(&mut Takeover)) -> LedgerEntry {
         let mut takeover = Takeover {
             cluster: self.cluster,
-            epoch: self.contract.terms().current().membership.epoch + 1,
+            epoch: self.state_machine.terms().current().membership.epoch + 1,
             successor: member(11, "acme"),
             certified: self.certificates.last().unwrap().checkpoint.height,
             last: self.blocks.last().unwrap().header.clone(),
@@ -337,12 +335,12 @@ impl Chain {
         };
         change(&mut takeover);
         takeover.signature = Signature(root_pair(root_name).sign(&takeover.signed().0).as_ref().try_into().unwrap());
-        Transaction::TakeOver(Box::new(takeover))
+        LedgerEntry::TakeOver(Box::new(takeover))
     }
 
     pub(crate) fn signed(&self, checkpoint: Checkpoint, signers: &[u8]) -> Certificate {
         let text = checkpoint.text();
-        let terms = self.contract.terms();
+        let terms = self.state_machine.terms();
         let members = &terms.of(checkpoint.epoch).unwrap_or(terms.current()).membership.members;
         let signed = |index: &u8| {
             let member = &members[usize::from(*index)];
@@ -381,25 +379,25 @@ impl LedgerSource for Chain {
 
 impl SystemSource for Chain {
     fn topic_created(&self, name: &str) -> Result<Option<u64>, SourceError> {
-        let creates = |leaf: &Leaf| match &leaf.transaction {
-            Transaction::System(SystemChange::CreateTopic(create)) => create.name == name,
-            Transaction::System(SystemChange::AddPartitions(add)) => add.topic.name == name,
+        let creates = |leaf: &Leaf| match &leaf.entry {
+            LedgerEntry::System(SystemChange::CreateTopic(create)) => create.name == name,
+            LedgerEntry::System(SystemChange::AddPartitions(add)) => add.topic.name == name,
             _ => false,
         };
         Ok(self.leaves.iter().rposition(|leaf| leaf.outcome == Outcome::Recorded && creates(leaf)).map(|at| at as u64))
     }
     fn keyring(&self) -> crate::keyring::Keyring {
         let mut keyring =
-            self.contract.config().founding.as_ref().map(crate::keyring::Keyring::new).unwrap_or_default();
+            self.state_machine.config().founding.as_ref().map(crate::keyring::Keyring::new).unwrap_or_default();
         for leaf in self.leaves.iter().filter(|leaf| leaf.outcome == Outcome::Recorded) {
-            if let Transaction::System(SystemChange::ChangeNetwork(change)) = &leaf.transaction {
+            if let LedgerEntry::System(SystemChange::ChangeNetwork(change)) = &leaf.entry {
                 keyring.learn(change);
             }
         }
         keyring
     }
     fn rules(&self) -> Rules {
-        self.contract.rules()
+        self.state_machine.rules()
     }
 }
 
@@ -409,10 +407,10 @@ impl Deliveries for Chain {
         let mut sender = None;
         for (index, leaf) in (0..).zip(&self.leaves) {
             let Some((header, _)) = &leaf.origin else { continue };
-            let actor = self.contract.org_of(header.origin).unwrap().clone();
+            let actor = self.state_machine.org_of(header.origin).unwrap().clone();
             let by_sender = sender.as_ref() == Some(&actor);
-            let event = match (&leaf.transaction, leaf.outcome) {
-                (Transaction::Send(send), Outcome::Appended { base_offset }) => {
+            let event = match (&leaf.entry, leaf.outcome) {
+                (LedgerEntry::Send(send), Outcome::Appended { base_offset }) => {
                     let covers = (base_offset..base_offset + i64::from(send.record_count)).contains(&offset);
                     covers.then(|| {
                         sender = Some(actor.clone());
@@ -420,20 +418,20 @@ impl Deliveries for Chain {
                     })
                 }
                 (_, Outcome::Rejected(_)) => None,
-                (Transaction::Retrieve(retrieve), _) => ((retrieve.first..=retrieve.last).contains(&offset)
+                (LedgerEntry::Retrieve(retrieve), _) => ((retrieve.first..=retrieve.last).contains(&offset)
                     && by_sender)
                     .then(|| (Level::Retrieved, retrieve.receiver.clone())),
-                (Transaction::Receive(receive), _) => {
+                (LedgerEntry::Receive(receive), _) => {
                     (receive.first..=receive.last).contains(&offset).then_some((Level::Received, actor))
                 }
-                (Transaction::Commit(commit), _) => (commit.offset > offset).then_some((Level::Committed, actor)),
-                (Transaction::Refuse(refuse), _) => {
+                (LedgerEntry::Commit(commit), _) => (commit.offset > offset).then_some((Level::Committed, actor)),
+                (LedgerEntry::Refuse(refuse), _) => {
                     (refuse.offset == offset && by_sender).then(|| (Level::Refused, refuse.to.clone()))
                 }
-                (Transaction::Erase(erase), _) => {
+                (LedgerEntry::Erase(erase), _) => {
                     (erase.first..=erase.last).contains(&offset).then_some((Level::Erased, actor))
                 }
-                (Transaction::Destroy(destroy), _) => {
+                (LedgerEntry::Destroy(destroy), _) => {
                     let level = if destroy.kept.is_some() { Level::Kept } else { Level::Destroyed };
                     (destroy.first..=destroy.last).contains(&offset).then_some((level, actor))
                 }
@@ -473,12 +471,12 @@ pub(crate) fn bundle(global: &GlobalLedger, offsets: std::ops::RangeInclusive<Of
     file
 }
 
-pub(crate) fn create_orders(replicas: &[u32]) -> Transaction {
+pub(crate) fn create_orders(replicas: &[u32]) -> LedgerEntry {
     create_topic("orders", ORDERS, replicas)
 }
 
-pub(crate) fn create_topic(name: &str, id: TopicId, replicas: &[u32]) -> Transaction {
-    Transaction::System(SystemChange::CreateTopic(CreateTopic {
+pub(crate) fn create_topic(name: &str, id: TopicId, replicas: &[u32]) -> LedgerEntry {
+    LedgerEntry::System(SystemChange::CreateTopic(CreateTopic {
         name: name.into(),
         id,
         partitions: vec![replicas.iter().copied().map(NodeId).collect(); 2],
@@ -490,16 +488,16 @@ pub(crate) fn create_topic(name: &str, id: TopicId, replicas: &[u32]) -> Transac
 }
 
 /// One more partition for `orders`, as far as this chain of the system ledger has come.
-pub(crate) fn enlarge_orders(system: &Chain, replicas: &[u32]) -> Transaction {
+pub(crate) fn enlarge_orders(system: &Chain, replicas: &[u32]) -> LedgerEntry {
     let mut state = None;
     SystemState::replay(&mut state, &system.leaves);
     let topic = state.as_ref().and_then(|state| state.topic(ORDERS)).unwrap();
     let placement = replicas.iter().copied().map(NodeId).collect();
-    Transaction::System(SystemChange::AddPartitions(topic.with_added_partitions([placement], Vec::new())))
+    LedgerEntry::System(SystemChange::AddPartitions(topic.with_added_partitions([placement], Vec::new())))
 }
 
-pub(crate) fn send(node: u32, records: u32) -> Transaction {
-    Transaction::Send(Send {
+pub(crate) fn send(node: u32, records: u32) -> LedgerEntry {
+    LedgerEntry::Send(SendEntry {
         connector: NodeId(node),
         commitment: Commitment::new(&[b"payload"], &Salt([7; 32])),
         size_bytes: 100 * records,
@@ -514,11 +512,11 @@ pub(crate) fn send(node: u32, records: u32) -> Transaction {
 }
 
 /// One record, with timestamps that are valid at any time of a ledger.
-pub(crate) fn send_in_txn(node: u32, id: i64, number: u64, base_sequence: i32) -> Transaction {
-    let Transaction::Send(plain) = send(node, 1) else { unreachable!("it is a batch") };
+pub(crate) fn send_in_txn(node: u32, id: i64, number: u64, base_sequence: i32) -> LedgerEntry {
+    let LedgerEntry::Send(plain) = send(node, 1) else { unreachable!("it is a batch") };
     let producer = Some(Producer { id, epoch: 0, base_sequence, txn_number: Some(number) });
-    Transaction::Send(Send {
-        attributes: Send::TRANSACTIONAL,
+    LedgerEntry::Send(SendEntry {
+        attributes: SendEntry::TRANSACTIONAL,
         base_timestamp_ms: 0,
         max_timestamp_ms: 0,
         producer,
@@ -526,40 +524,40 @@ pub(crate) fn send_in_txn(node: u32, id: i64, number: u64, base_sequence: i32) -
     })
 }
 
-pub(crate) fn marker(producer_id: i64, number: u64, ending: Ending) -> Transaction {
-    Transaction::Marker(Marker { producer_id, producer_epoch: 0, number, ending })
+pub(crate) fn marker(producer_id: i64, number: u64, ending: Ending) -> LedgerEntry {
+    LedgerEntry::Marker(Marker { producer_id, producer_epoch: 0, number, ending })
 }
 
-pub(crate) fn expired(sender: &str, producer_id: i64, number: u64) -> Transaction {
-    Transaction::Expired(TxnId { org: org(sender), producer_id, number })
+pub(crate) fn expired(sender: &str, producer_id: i64, number: u64) -> LedgerEntry {
+    LedgerEntry::Expired(TxnId { org: org(sender), producer_id, number })
 }
 
-pub(crate) fn retrieve(receiver: &str, first: Offset, last: Offset) -> Transaction {
-    Transaction::Retrieve(Retrieve { receiver: org(receiver), first, last, request: Request::Digest(Digest([1; 32])) })
+pub(crate) fn retrieve(receiver: &str, first: Offset, last: Offset) -> LedgerEntry {
+    LedgerEntry::Retrieve(Retrieve { receiver: org(receiver), first, last, request: Request::Digest(Digest([1; 32])) })
 }
 
-pub(crate) fn receive(first: Offset, last: Offset) -> Transaction {
-    Transaction::Receive(Receive { first, last, salts: Digest([2; 32]) })
+pub(crate) fn receive(first: Offset, last: Offset) -> LedgerEntry {
+    LedgerEntry::Receive(Receive { first, last, salts: Digest([2; 32]) })
 }
 
-pub(crate) fn commit(offset: Offset) -> Transaction {
-    Transaction::Commit(Commit { group: Digest([3; 32]), offset })
+pub(crate) fn commit(offset: Offset) -> LedgerEntry {
+    LedgerEntry::Commit(Commit { group: Digest([3; 32]), offset })
 }
 
-pub(crate) fn advance(log_start: Offset) -> Transaction {
-    Transaction::Advance(Advance { log_start })
+pub(crate) fn advance(log_start: Offset) -> LedgerEntry {
+    LedgerEntry::Advance(Advance { log_start })
 }
 
-pub(crate) fn refuse(to: &str, offset: Offset) -> Transaction {
-    Transaction::Refuse(Refuse { to: org(to), offset, reason: 1 })
+pub(crate) fn refuse(to: &str, offset: Offset) -> LedgerEntry {
+    LedgerEntry::Refuse(Refuse { to: org(to), offset, reason: 1 })
 }
 
 /// The standard story goes on: acme has offsets 0 to 5 erased, destroys its copies, and globex keeps its own.
 pub(crate) fn erased(genesis: &Genesis) -> (Chain, Chain) {
     let (system, mut orders) = story(genesis);
     let (first, last) = (0, 5);
-    let erase = Transaction::Erase(Erase { first, last, reason: "request 2041".into(), records_only: false });
-    let destroy = |kept| Transaction::Destroy(Destroy { first, last, kept });
+    let erase = LedgerEntry::Erase(Erase { first, last, reason: "request 2041".into(), records_only: false });
+    let destroy = |kept| LedgerEntry::Destroy(Destroy { first, last, kept });
     orders.execute(START_MS + 5_000, vec![(1, vec![erase])]);
     let answers = vec![(1, vec![destroy(None)]), (2, vec![destroy(Some("a court wants them".into()))])];
     assert_eq!(orders.execute(START_MS + 6_000, answers), [Outcome::Recorded; 2]);
@@ -568,7 +566,7 @@ pub(crate) fn erased(genesis: &Genesis) -> (Chain, Chain) {
 }
 
 /// Proof that the replica with this index has prepared two contents for sequence 2 of the chain.
-pub(crate) fn equivocation(chain: &Chain, replica: u8) -> Transaction {
+pub(crate) fn equivocation(chain: &Chain, replica: u8) -> LedgerEntry {
     let node = chain.membership.members[usize::from(replica)].node;
     let scope = (chain.genesis.network_id(), chain.cluster, chain.membership.epoch);
     let vote = |byte| {
@@ -577,7 +575,7 @@ pub(crate) fn equivocation(chain: &Chain, replica: u8) -> Transaction {
     };
     let (epoch, first, second) = (chain.membership.epoch, vote(1), vote(2));
     let proof = Equivocation { epoch, replica, kind: Kind::Prepare, view: 0, sequence: 2, first, second };
-    Transaction::Equivocation(Box::new(proof))
+    LedgerEntry::Equivocation(Box::new(proof))
 }
 
 /// The standard story: acme creates `orders`, sends three batches, globex takes and commits, initech is refused.
@@ -585,7 +583,7 @@ pub(crate) fn story(genesis: &Genesis) -> (Chain, Chain) {
     story_of(genesis, create_orders(&[1, 2, 3, 4]))
 }
 
-fn story_of(genesis: &Genesis, create: Transaction) -> (Chain, Chain) {
+fn story_of(genesis: &Genesis, create: LedgerEntry) -> (Chain, Chain) {
     let mut system = Chain::system(genesis);
     system.certify(&[0, 1, 2]);
     assert_eq!(system.execute(START_MS + 1_000, vec![(1, vec![create])]), [Outcome::Recorded]);
@@ -617,7 +615,7 @@ pub(crate) fn handed_over(genesis: &Genesis) -> (Chain, Chain) {
 /// The same story of a topic that is for its parties alone.
 pub(crate) fn among_parties(genesis: &Genesis) -> (Chain, Chain) {
     let mut create = create_orders(&[1, 2, 3, 4]);
-    if let Transaction::System(SystemChange::CreateTopic(create)) = &mut create {
+    if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         create.settings.push(("waybill.visibility".into(), "parties".into()));
     }
     hand_over(story_of(genesis, create))

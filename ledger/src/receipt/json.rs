@@ -4,7 +4,7 @@ use super::{Event, Orderers, Story};
 use crate::witness::Countersignature;
 use serde_json::{Value, json};
 use waybill_types::conditions::Ruling;
-use waybill_types::{LedgerId, OrgId, Takeover, Transaction};
+use waybill_types::{LedgerEntry, LedgerId, OrgId, Takeover};
 
 impl Story {
     /// The story as a JSON object.
@@ -80,8 +80,8 @@ fn event(event: &Event) -> Value {
 }
 
 fn details(event: &Event) -> Value {
-    match &event.leaf.transaction {
-        Transaction::Send(send) => json!({
+    match &event.leaf.entry {
+        LedgerEntry::Send(send) => json!({
             "commitment": send.commitment.to_string(),
             "size_bytes": send.size_bytes,
             "record_count": send.record_count,
@@ -90,14 +90,14 @@ fn details(event: &Event) -> Value {
             "module": send.declaration.as_ref().map(|declared| declared.module.to_string()),
             "input": send.declaration.as_ref().and_then(|declared| declared.input).map(|input| input.to_string()),
         }),
-        Transaction::Retrieve(_) => json!({ "requested_by_node": event.requested_by().map(|node| node.0) }),
-        Transaction::Refuse(refuse) => json!({ "reason": refuse.reason }),
-        Transaction::Erase(erase) => json!({ "text": erase.reason }),
-        Transaction::Destroy(destroy) => json!({ "text": destroy.kept }),
-        Transaction::NotServed(claim) => json!({ "demanded_ms": claim.demanded_ms, "deadline_ms": claim.deadline_ms }),
-        Transaction::Answer(answer) => json!({ "text": answer.text }),
-        Transaction::Decide(decide) => json!({ "text": decide.reason, "expired": decide.ruling == Ruling::Expire }),
-        Transaction::DropFiles(drop) => json!({ "reason": drop.reason.to_string() }),
+        LedgerEntry::Retrieve(_) => json!({ "requested_by_node": event.requested_by().map(|node| node.0) }),
+        LedgerEntry::Refuse(refuse) => json!({ "reason": refuse.reason }),
+        LedgerEntry::Erase(erase) => json!({ "text": erase.reason }),
+        LedgerEntry::Destroy(destroy) => json!({ "text": destroy.kept }),
+        LedgerEntry::NotServed(claim) => json!({ "demanded_ms": claim.demanded_ms, "deadline_ms": claim.deadline_ms }),
+        LedgerEntry::Answer(answer) => json!({ "text": answer.text }),
+        LedgerEntry::Decide(decide) => json!({ "text": decide.reason, "expired": decide.ruling == Ruling::Expire }),
+        LedgerEntry::DropFiles(drop) => json!({ "reason": drop.reason.to_string() }),
         _ => json!({}),
     }
 }

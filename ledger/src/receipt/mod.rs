@@ -88,7 +88,7 @@ pub struct Receipt {
     pub changes: Vec<NetworkChange>,
     /// The system ledger's epoch changes up to its checkpoint: one step for each epoch after the first.
     pub system_steps: Vec<Step>,
-    /// The transaction that created the topic, or last added partitions to it.
+    /// The entry that created the topic, or last added partitions to it.
     pub created: Proof,
     /// The system ledger's checkpoint that covers `created`.
     pub system_note: Note,
@@ -109,7 +109,7 @@ pub struct Evidence {
     pub level: Level,
     /// The organisation concerned: the sender, or the one that retrieved, received, committed or was refused.
     pub org: OrgId,
-    /// The transaction.
+    /// The entry.
     pub proof: Proof,
 }
 

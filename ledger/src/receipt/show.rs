@@ -4,7 +4,7 @@ use super::{Content, Level, Record, Story};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use waybill_types::{OrgId, Transaction};
+use waybill_types::{LedgerEntry, OrgId};
 
 impl Story {
     /// The records or the file, in lines. `None` if the receipt has no content for these offsets.
@@ -22,8 +22,8 @@ impl Story {
                 let mut lines = vec![format!("File {name:?}, sent by {sender}\n  {size} bytes\n  SHA-256 {sha256}")];
                 lines.extend(file.metadata.iter().map(|(name, value)| format!("  {name:?}: {value:?}")));
                 lines.push(format!("  Its manifest is at offset {}.\n  {checked}.", self.offset));
-                lines.extend(self.events.iter().filter_map(|event| match &event.leaf.transaction {
-                    Transaction::DropFiles(drop) => Some(format!("  It was dropped, as {}.", drop.reason)),
+                lines.extend(self.events.iter().filter_map(|event| match &event.leaf.entry {
+                    LedgerEntry::DropFiles(drop) => Some(format!("  It was dropped, as {}.", drop.reason)),
                     _ => None,
                 }));
                 return Some(lines.join("\n"));

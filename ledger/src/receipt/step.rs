@@ -1,4 +1,4 @@
-//! A step from one epoch of a ledger to the next: the transaction that decided the new replicas, with the old replicas'
+//! A step from one epoch of a ledger to the next: the entry that decided the new replicas, with the old replicas'
 //! certificate for their last height. Or a takeover that their root has signed, with the successor's certificate.
 
 use super::signers::UNCERTIFIED_KEY;

@@ -2,18 +2,18 @@
 
 use super::{Content, Level, Orderers};
 use crate::calendar::utc;
-use crate::contract::RefuseReason;
+use crate::state_machine::RefuseReason;
 use crate::witness::Countersignature;
 use core::fmt;
 use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
 use waybill_types::conditions::Ruling;
+use waybill_types::entry::SendEntry;
 use waybill_types::request::Request;
-use waybill_types::transaction::Send;
 use waybill_types::txn::TxnId;
 use waybill_types::{
-    Certificate, Checkpoint, Height, Leaf, LedgerId, Member, Membership, NetworkId, NodeId, Offset, OrgId, Takeover,
-    TopicId, Transaction,
+    Certificate, Checkpoint, Height, Leaf, LedgerEntry, LedgerId, Member, Membership, NetworkId, NodeId, Offset, OrgId,
+    Takeover, TopicId,
 };
 
 /// What a receipt proves. Only verification creates one.
@@ -84,7 +84,7 @@ pub struct Event {
     pub level: Level,
     /// The organisation concerned.
     pub org: OrgId,
-    /// The node that signed the transaction.
+    /// The node that signed the entry.
     pub actor: Member,
     /// The latest time at which it can have happened, in milliseconds since 1970. The leaf has the time when it was
     /// recorded.
@@ -100,7 +100,7 @@ pub struct Event {
 impl Event {
     /// For a retrieval, the receiver's node that signed the request. `None` under rules 0.1.
     pub fn requested_by(&self) -> Option<NodeId> {
-        let Transaction::Retrieve(retrieve) = &self.leaf.transaction else { return None };
+        let LedgerEntry::Retrieve(retrieve) = &self.leaf.entry else { return None };
         if let Request::Signed(request) = &retrieve.request { Some(request.signer) } else { None }
     }
 
@@ -109,8 +109,8 @@ impl Event {
         self.send()?.txn(&self.org)
     }
 
-    pub(super) fn send(&self) -> Option<&Send> {
-        if let Transaction::Send(send) = &self.leaf.transaction { Some(send) } else { None }
+    pub(super) fn send(&self) -> Option<&SendEntry> {
+        if let LedgerEntry::Send(send) = &self.leaf.entry { Some(send) } else { None }
     }
 }
 
@@ -367,8 +367,8 @@ impl fmt::Display for Handover {
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Event { org, actor, .. } = self;
-        match &self.leaf.transaction {
-            Transaction::Send(send) => {
+        match &self.leaf.entry {
+            LedgerEntry::Send(send) => {
                 let (first, last) = (self.offsets.start(), self.offsets.end());
                 let (count, size) = (send.record_count, send.size_bytes);
                 write!(f, "by {org} (node {}): offsets {first} to {last}, ", actor.node)?;
@@ -383,40 +383,40 @@ impl fmt::Display for Event {
                 write!(f, "\n{:39}contract {} ({})", "", declared.module, declared.runtime.name())?;
                 declared.input.iter().try_for_each(|input| write!(f, "\n{:39}transformed from {input}", ""))
             }
-            Transaction::Retrieve(retrieve) => {
+            LedgerEntry::Retrieve(retrieve) => {
                 let (first, last) = (retrieve.first, retrieve.last);
                 write!(f, "by {org}: offsets {first} to {last}, served by {} (node {})", actor.org, actor.node)?;
                 self.requested_by().iter().try_for_each(|node| write!(f, " on the signed request of node {node}"))
             }
-            Transaction::Receive(receive) => {
+            LedgerEntry::Receive(receive) => {
                 write!(f, "by {org} (node {}): offsets {} to {}", actor.node, receive.first, receive.last)
             }
-            Transaction::Commit(commit) => {
+            LedgerEntry::Commit(commit) => {
                 let (node, next) = (actor.node, commit.offset);
                 write!(f, "by {org} (node {node}): a consumer group will read offset {next} next")
             }
-            Transaction::Refuse(_) if self.level == Level::FailedCheck => {
+            LedgerEntry::Refuse(_) if self.level == Level::FailedCheck => {
                 write!(f, "by {org} (node {}): refused, because it fails the contract's check", actor.node)
             }
-            Transaction::Refuse(refuse) => {
+            LedgerEntry::Refuse(refuse) => {
                 write!(f, "to {org}, by {} (node {}): {}", actor.org, actor.node, refusal(refuse.reason))
             }
-            Transaction::Erase(erase) => {
+            LedgerEntry::Erase(erase) => {
                 let (node, first, last) = (actor.node, erase.first, erase.last);
                 write!(f, "by {org} (node {node}): offsets {first} to {last}, {:?}", erase.reason)
             }
-            Transaction::Destroy(destroy) => {
+            LedgerEntry::Destroy(destroy) => {
                 write!(f, "by {org} (node {}): offsets {} to {}", actor.node, destroy.first, destroy.last)?;
                 destroy.kept.iter().try_for_each(|reason| write!(f, ", {reason:?}"))
             }
-            Transaction::Rewrite(rewrite) => {
+            LedgerEntry::Rewrite(rewrite) => {
                 write!(f, "by {org} (node {})", actor.node)?;
                 let mut ours = rewrite.batches.iter().filter(|batch| (batch.first..=batch.last) == self.offsets);
                 ours.try_for_each(|batch| {
                     write!(f, ": {} bytes,\n{:39}commitment {}", batch.size_bytes, "", batch.after)
                 })
             }
-            Transaction::Marker(marker) => {
+            LedgerEntry::Marker(marker) => {
                 write!(
                     f,
                     "by {org} (node {}): transaction {} of producer {}",
@@ -425,30 +425,30 @@ impl fmt::Display for Event {
                 let too_late = " was committed, but the ledger had ABORTED it on this partition before";
                 f.write_str(if self.level == Level::TxnContradicted { too_late } else { "" })
             }
-            Transaction::Expired(txn) => {
+            LedgerEntry::Expired(txn) => {
                 write!(
                     f,
                     "by the ledger: {org} left transaction {} of producer {} open for too long",
                     txn.number, txn.producer_id
                 )
             }
-            Transaction::Dispute(_) => {
+            LedgerEntry::Dispute(_) => {
                 write!(f, "by {} (node {}): what {org} signed for does not match the salts", actor.org, actor.node)
             }
-            Transaction::NotServed(claim) => {
+            LedgerEntry::NotServed(claim) => {
                 let (node, demanded) = (actor.node, utc(claim.demanded_ms));
                 write!(f, "claimed by {org} (node {node}): demanded at {demanded}, due within {} ms", claim.deadline_ms)
             }
-            Transaction::Answer(answer) => {
+            LedgerEntry::Answer(answer) => {
                 write!(f, "to {org}, by {} (node {}): {:?}", actor.org, actor.node, answer.text)
             }
-            Transaction::Decide(decide) if decide.ruling == Ruling::Expire => {
+            LedgerEntry::Decide(decide) if decide.ruling == Ruling::Expire => {
                 write!(f, "by the contract: nobody released it before its deadline")
             }
-            Transaction::Decide(decide) => write!(f, "by {org} (node {}): {:?}", actor.node, decide.reason),
-            Transaction::FilesChecked(_) => write!(f, "by {org} (node {}): the whole file matches", actor.node),
-            Transaction::DropFiles(drop) => write!(f, "by {org} (node {}): the file is {}", actor.node, drop.reason),
-            // `verify` creates no events from other transactions.
+            LedgerEntry::Decide(decide) => write!(f, "by {org} (node {}): {:?}", actor.node, decide.reason),
+            LedgerEntry::FilesChecked(_) => write!(f, "by {org} (node {}): the whole file matches", actor.node),
+            LedgerEntry::DropFiles(drop) => write!(f, "by {org} (node {}): the file is {}", actor.node, drop.reason),
+            // `verify` creates no events from other entries.
             other => write!(f, "{org}: {other:?}"),
         }
     }

@@ -73,7 +73,7 @@ fn a_receipt_tells_who_has_destroyed_what_was_erased_and_who_has_not() {
 }
 
 #[test]
-fn a_partition_that_came_later_is_proved_by_its_own_transaction() {
+fn a_partition_that_came_later_is_proved_by_its_own_entry() {
     let (genesis, created) = receipt(5);
     let (mut system, orders) = story(&genesis);
     let enlarged = system.execute(START_MS + 5_000, vec![(1, vec![fixture::enlarge_orders(&system, &[2, 3, 4, 1])])]);
@@ -317,7 +317,7 @@ fn a_single_replica_is_named_as_such() {
 }
 
 #[test]
-fn a_rejected_transaction_and_a_strangers_word_prove_nothing() {
+fn a_rejected_entry_and_a_strangers_word_prove_nothing() {
     let genesis = four();
     let (system, mut orders) = story(&genesis);
     // initech may not read, so its receive is on the ledger as rejected.

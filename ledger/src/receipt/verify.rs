@@ -6,17 +6,17 @@ use super::story::{Event, Handover, Story, Witnesses};
 use super::text::ParseError;
 use super::times::reconcile_events;
 use super::{Evidence, Level, Note, Orderers, Proof, Receipt};
-use crate::contract::Topic;
 use crate::evidence::{About, BAD_SIGNATURE, NOT_IN_ENVELOPE, NOT_IN_TREE, Report};
 use crate::genesis::Genesis;
 use crate::keyring::Keyring;
+use crate::state_machine::Topic;
 use crate::witness::{COUNTERSIGNATURES_MAX, Countersignature};
 use core::ops::RangeInclusive;
 use waybill_types::checkpoint::CertificateError;
-use waybill_types::transaction::{Founders, Retrieve, Send};
+use waybill_types::entry::{Founders, Retrieve, SendEntry};
 use waybill_types::{
-    Certificate, Checkpoint, ClusterId, Height, Leaf, LedgerId, Member, Membership, NetworkChange, NetworkId, Offset,
-    OrgId, Outcome, Transaction,
+    Certificate, Checkpoint, ClusterId, Height, Leaf, LedgerEntry, LedgerId, Member, Membership, NetworkChange,
+    NetworkId, Offset, OrgId, Outcome,
 };
 
 const BAD_REQUEST: &str = "the receiver has not signed a request for these offsets";
@@ -241,7 +241,7 @@ pub(super) struct Trusted {
     pub(super) cluster: ClusterId,
     /// Its replicas in the epoch reached so far.
     pub(super) membership: Membership,
-    /// Every node that may have signed a transaction, with its keys.
+    /// Every node that may have signed an entry, with its keys.
     pub(super) signers: Signers,
     /// The last height and the orderers of each earlier epoch.
     pub(super) earlier: Vec<(Height, Orderers)>,
@@ -291,10 +291,10 @@ impl Trusted {
         invalid.map_or(Ok(()), |each| Err(evidence_error("the countersignature of", &each.org, BAD_COUNTERSIGNATURE)))
     }
 
-    /// Checks the receiver's request in a `Retrieve`, if it has one. The contract checked it too, but relying on that
+    /// Checks the receiver's request in a `Retrieve`, if it has one. The state machine checked it too, but relying on that
     /// would mean trusting the replicas.
     pub(super) fn check_request(&self, leaf: &Leaf, actor: &Member) -> Result<(), &'static str> {
-        let Transaction::Retrieve(retrieve) = &leaf.transaction else { return Ok(()) };
+        let LedgerEntry::Retrieve(retrieve) = &leaf.entry else { return Ok(()) };
         let Some(signed) = retrieve.signed_request(self.network, self.ledger, actor.node) else { return Ok(()) };
         let (Retrieve { receiver, first, last, .. }, asked) = (retrieve, &signed.request);
         let has_signed =
@@ -334,26 +334,26 @@ pub(super) fn event(
     asked: &RangeInclusive<Offset>,
 ) -> Result<Event, &'static str> {
     const NO_EVIDENCE: &str = "the entry was rejected, or is of another kind";
-    let offsets = match (sent, &leaf.transaction, leaf.outcome) {
+    let offsets = match (sent, &leaf.entry, leaf.outcome) {
         (Some(sent), ..) => sent.offsets.clone(),
-        (None, Transaction::Send(send), Outcome::Appended { base_offset }) => batch_offsets(base_offset, send)?,
+        (None, LedgerEntry::Send(send), Outcome::Appended { base_offset }) => batch_offsets(base_offset, send)?,
         _ => return Err(ONE_SENDER),
     };
     let covers = |first, last| first <= *asked.start() && *asked.end() <= last;
-    let (level, org, fits) = match (sent, &leaf.transaction, leaf.outcome) {
+    let (level, org, fits) = match (sent, &leaf.entry, leaf.outcome) {
         (None, ..) => (Level::Sent, &actor.org, covers(*offsets.start(), *offsets.end())),
-        (Some(sent), Transaction::Rewrite(rewrite), Outcome::Recorded) => {
+        (Some(sent), LedgerEntry::Rewrite(rewrite), Outcome::Recorded) => {
             let names_it = rewrite.batches.iter().any(|batch| covers(batch.first, batch.last));
             (Level::Rewritten, &actor.org, names_it && sent.org == actor.org)
         }
-        (Some(sent), Transaction::DropFiles(drop), Outcome::Recorded) => {
+        (Some(sent), LedgerEntry::DropFiles(drop), Outcome::Recorded) => {
             let file = sent.send().and_then(|send| send.file(*offsets.start()));
             (Level::Dropped, &actor.org, file.is_some_and(|file| drop.files.contains(&file)))
         }
-        (Some(sent), Transaction::FilesChecked(_), _) if !sent.send().is_some_and(Send::is_manifest) => {
+        (Some(sent), LedgerEntry::FilesChecked(_), _) if !sent.send().is_some_and(SendEntry::is_manifest) => {
             return Err("the check of a file counts only for its manifest");
         }
-        (Some(sent), Transaction::Marker(_) | Transaction::Expired(_), _) => {
+        (Some(sent), LedgerEntry::Marker(_) | LedgerEntry::Expired(_), _) => {
             let (txn, level) = Level::of_txn(&leaf, &actor.org).ok_or(NO_EVIDENCE)?;
             (level, &sent.org, sent.txn() == Some(txn))
         }
@@ -374,7 +374,7 @@ pub(super) fn event(
 }
 
 /// The offsets that a batch took.
-fn batch_offsets(base_offset: Offset, send: &Send) -> Result<RangeInclusive<Offset>, &'static str> {
+fn batch_offsets(base_offset: Offset, send: &SendEntry) -> Result<RangeInclusive<Offset>, &'static str> {
     let last = base_offset.checked_add(i64::from(send.record_count)).map(|next| next - 1);
     Ok(base_offset..=last.ok_or("the batch has more records than there are offsets")?)
 }

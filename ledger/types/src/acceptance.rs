@@ -56,7 +56,7 @@ impl Response {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transaction::{Numbered, SystemChange, Transaction};
+    use crate::entry::{LedgerEntry, Numbered, SystemChange};
     use crate::{Codec, Rules};
     use alloc::boxed::Box;
 
@@ -66,9 +66,9 @@ mod tests {
         let change = SystemChange::Respond(Respond { owner, topic: Some("a".into()), response: Response::Declined });
         assert_eq!(change.to_bytes().as_ref(), b"\x12\0\0\0\x04acme\x01\0\0\0\x01a\x02");
         let numbered = SystemChange::Numbered(Numbered { number: 1, change: Box::new(change.clone()) });
-        for transaction in [change, numbered].map(Transaction::System) {
-            assert_eq!(Rules::of(&transaction), Rules::FOURTH);
-            assert_eq!(Transaction::from_bytes(&transaction.to_bytes()), Ok(transaction));
+        for entry in [change, numbered].map(LedgerEntry::System) {
+            assert_eq!(Rules::of(&entry), Rules::FOURTH);
+            assert_eq!(LedgerEntry::from_bytes(&entry.to_bytes()), Ok(entry));
         }
     }
 }

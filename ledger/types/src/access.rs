@@ -1,4 +1,4 @@
-//! Transactions that grant partners access to an organisation's topics, and that change topic settings.
+//! Entries that grant partners access to an organisation's topics, and that change topic settings.
 //!
 //! Kafka's tools show and edit the rules as ACLs with the principal `Org:NAME`. The rules are stored on the system
 //! ledger, so anyone can later determine which ones applied at a given time.
@@ -72,7 +72,7 @@ codec_enum!(PartnerOperation as u8);
 
 /// One access rule of a topic owner. Deny rules take precedence over allow rules.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PartnerRule {
+pub struct Grant {
     /// The owner's topics that the rule applies to, including those created later.
     pub topics: TopicPattern,
     /// The partner, or `None` for every organisation.
@@ -84,15 +84,15 @@ pub struct PartnerRule {
     /// When the rule expires, if ever, in milliseconds since 1970.
     pub until_ms: Option<u64>,
 }
-codec_struct!(PartnerRule { topics, partner, operation, allow, until_ms });
+codec_struct!(Grant { topics, partner, operation, allow, until_ms });
 
 /// An atomic change of an owner's access rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterAccess {
     /// Rules to remove, if present. To remove a reader that a topic was created with, name the equivalent allow rule.
-    pub removed: Vec<PartnerRule>,
+    pub removed: Vec<Grant>,
     /// Rules to add.
-    pub added: Vec<PartnerRule>,
+    pub added: Vec<Grant>,
 }
 codec_struct!(AlterAccess { removed, added });
 
@@ -173,7 +173,7 @@ codec_struct!(DeclineAccess { partner, topics, operation, reason });
 mod tests {
     use super::*;
     use crate::Codec;
-    use crate::transaction::{SystemChange, Transaction};
+    use crate::entry::{LedgerEntry, SystemChange};
     use alloc::{string::ToString, vec};
 
     #[test]
@@ -194,22 +194,22 @@ mod tests {
 
     #[test]
     fn golden_changes() {
-        let rule = PartnerRule {
+        let rule = Grant {
             topics: TopicPattern::Prefixed("lab".to_string()),
             partner: OrgId::new("acme").ok(),
             operation: PartnerOperation::Write,
             allow: true,
             until_ms: Some(5),
         };
-        let all = PartnerRule { partner: None, until_ms: None, allow: false, ..rule.clone() };
+        let all = Grant { partner: None, until_ms: None, allow: false, ..rule.clone() };
         let change = SystemChange::AlterAccess(AlterAccess { removed: vec![all], added: vec![rule] });
         let golden = b"\x07\x06\0\0\0\x01\x02\0\0\0\x03lab\0\x02\0\0\0\0\0\x01\x02\0\0\0\x03lab\x01\0\0\0\x04acme\x02\x01\x01\0\0\0\0\0\0\0\x05";
-        assert_eq!(Transaction::System(change).to_bytes().as_ref(), golden);
+        assert_eq!(LedgerEntry::System(change).to_bytes().as_ref(), golden);
         let settings = AlterSettings {
             topic: TopicId([1; 16]),
             changes: vec![("a".into(), Some("b".into())), ("c".into(), None)],
         };
         let golden = [&b"\x07\x07"[..], &[1; 16], b"\0\0\0\x02\0\0\0\x01a\x01\0\0\0\x01b\0\0\0\x01c\0"].concat();
-        assert_eq!(Transaction::System(SystemChange::AlterSettings(settings)).to_bytes(), golden);
+        assert_eq!(LedgerEntry::System(SystemChange::AlterSettings(settings)).to_bytes(), golden);
     }
 }

@@ -5,9 +5,9 @@
 
 use crate::codec::{Reader, decode_items};
 use crate::digest::{Digest, Hasher};
+use crate::entry::{Config, LedgerEntry};
 use crate::envelope::{Envelope, EnvelopeHeader};
 use crate::ids::{Height, Offset};
-use crate::transaction::{Config, Transaction};
 use crate::{Codec, DecodeError, codec_struct};
 use crate::{codec_enum, merkle};
 use alloc::vec::Vec;
@@ -33,7 +33,7 @@ codec_struct!(Body { proposed_time_ms, checkpoint, config, envelopes });
 impl Body {
     /// Decodes a body whose digest a quorum has agreed on, without checking the envelopes' Merkle roots.
     ///
-    /// The correct replicas in that quorum have already checked them, and doing so again would hash every transaction a
+    /// The correct replicas in that quorum have already checked them, and doing so again would hash every entry a
     /// second time. Use [`Codec::from_bytes`] for any other body.
     pub fn from_agreed(encoded: &Bytes) -> Result<Self, DecodeError> {
         let mut input = Reader::new(encoded.clone());
@@ -46,11 +46,11 @@ impl Body {
     }
 
     /// Whether the body contains a vote that may end the epoch, or change whose envelopes count. Nothing may be proposed after such a body
-    /// until it has executed. The answer depends only on the transactions, not on their outcomes, so it is known before
+    /// until it has executed. The answer depends only on the entries, not on their outcomes, so it is known before
     /// execution.
     pub fn closes(&self) -> bool {
-        let mut transactions = self.envelopes.iter().flat_map(|envelope| &envelope.transactions);
-        transactions.any(|transaction| matches!(transaction, Transaction::Reconfigure(_) | Transaction::Admit(_)))
+        let mut entries = self.envelopes.iter().flat_map(|envelope| &envelope.entries);
+        entries.any(|entry| matches!(entry, LedgerEntry::Reconfigure(_) | LedgerEntry::Admit(_)))
     }
 
     /// Whether a checkpoint follows this block regardless of its height: its flag is set, or it may be the last of its
@@ -65,19 +65,19 @@ impl Body {
     }
 }
 
-/// A block as nodes exchange it: the header, the body as it was voted on, and the outcome of each transaction.
+/// A block as nodes exchange it: the header, the body as it was voted on, and the outcome of each entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
     /// The header.
     pub header: Header,
     /// The encoded [`Body`].
     pub body: Bytes,
-    /// One outcome per executed transaction, in order (the configuration of the first block included).
+    /// One outcome per executed entry, in order (the configuration of the first block included).
     pub outcomes: Vec<Outcome>,
 }
 codec_struct!(Block { header, body, outcomes });
 
-/// The result of executing a transaction. Rejections are recorded too.
+/// The result of executing an entry. Rejections are recorded too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// A batch or a marker was assigned an offset.
@@ -90,9 +90,9 @@ pub enum Outcome {
         /// The offset that the batch's first record was assigned the first time.
         base_offset: Offset,
     },
-    /// Any other transaction was accepted.
+    /// Any other entry was accepted.
     Recorded,
-    /// The contract refused it.
+    /// The state machine refused it.
     Rejected(Rejection),
     /// A quorum has agreed on the next membership: the epoch ends with this block.
     Reconfigured,
@@ -105,7 +105,7 @@ codec_enum!(Outcome {
     5 => Reconfigured,
 });
 
-/// Why a contract refused a transaction. The numbers are stored on ledgers and must never change.
+/// Why a state machine refused an entry. The numbers are stored on ledgers and must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
 #[repr(u16)]
 pub enum Rejection {
@@ -119,7 +119,7 @@ pub enum Rejection {
     DuplicateSequence = 4,
     /// The batch exceeds the topic's `max.message.bytes`.
     TooLarge = 5,
-    /// The transaction is not valid on this ledger or in its current state.
+    /// The entry is not valid on this ledger or in its current state.
     Invalid = 6,
     /// A topic of this name exists.
     TopicExists = 7,
@@ -135,13 +135,13 @@ pub enum Rejection {
     AlreadyRecorded = 12,
     /// The Kafka transaction has already ended, or its producer has a different one open.
     TxnNotOpen = 13,
-    /// The contract aborted the Kafka transaction because it was open for too long.
+    /// The state machine aborted the Kafka transaction because it was open for too long.
     TxnExpired = 14,
     /// The Kafka transaction is still open.
     TxnOpen = 15,
     /// The organisation has reached its limit of open Kafka transactions on this partition.
     TooManyTxns = 16,
-    /// The topic's contract denied the transaction, or faulted (Kafka: POLICY_VIOLATION).
+    /// The topic's contract denied the entry, or faulted (Kafka: POLICY_VIOLATION).
     ContractDenied = 17,
     /// The topic's contract is not loaded yet, or the batch was prepared for another one. It can be sent again.
     ContractChanged = 18,
@@ -176,21 +176,21 @@ impl Codec for Rejection {
     }
 }
 
-/// A leaf of the ledger's Merkle tree: a transaction and its outcome. A receipt proves the inclusion of leaves.
+/// A leaf of the ledger's Merkle tree: an entry and its outcome. A receipt proves the inclusion of leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaf {
     /// The block.
     pub height: Height,
     /// The block's executed time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The envelope's header and the transaction's index in it. `None` for the first block's configuration.
+    /// The envelope's header and the entry's index in it. `None` for the first block's configuration.
     pub origin: Option<(EnvelopeHeader, u32)>,
-    /// The transaction.
-    pub transaction: Transaction,
+    /// The entry.
+    pub entry: LedgerEntry,
     /// Its outcome.
     pub outcome: Outcome,
 }
-codec_struct!(Leaf { height, time_ms, origin, transaction, outcome });
+codec_struct!(Leaf { height, time_ms, origin, entry, outcome });
 
 impl Leaf {
     /// The leaf's hash in the tree.
@@ -206,13 +206,13 @@ mod tests {
 
     #[test]
     fn an_agreed_body_is_the_same_and_only_its_roots_are_not_looked_at() {
+        use crate::entry::{Commit, LedgerEntry};
         use crate::keys::Signature;
-        use crate::transaction::{Commit, Transaction};
         use crate::{ClusterId, NodeId};
-        let commit = |offset| Transaction::Commit(Commit { group: Digest::ZERO, offset });
+        let commit = |offset| LedgerEntry::Commit(Commit { group: Digest::ZERO, offset });
         let envelope = |number| {
-            let transactions = (0..3).map(commit).collect();
-            Envelope::new(ClusterId(Digest::ZERO), NodeId(1), 0, number, transactions, |_| Signature([7; 64]))
+            let entries = (0..3).map(commit).collect();
+            Envelope::new(ClusterId(Digest::ZERO), NodeId(1), 0, number, entries, |_| Signature([7; 64]))
         };
         let body =
             Body { proposed_time_ms: 5, checkpoint: true, config: None, envelopes: (0..3).map(envelope).collect() };
@@ -258,13 +258,13 @@ mod tests {
 
     #[test]
     fn a_reconfiguration_anywhere_closes_a_body_and_asks_for_a_checkpoint() {
+        use crate::entry::Commit;
         use crate::keys::Signature;
-        use crate::transaction::Commit;
         use crate::{ClusterId, Membership, NodeId};
-        let commit = || Transaction::Commit(Commit { group: Digest::ZERO, offset: 0 });
-        let reconfigure = || Transaction::Reconfigure(Membership { epoch: 2, members: Vec::new() }.into());
-        let envelope = |number, transactions| {
-            Envelope::new(ClusterId(Digest::ZERO), NodeId(1), 0, number, transactions, |_| Signature([7; 64]))
+        let commit = || LedgerEntry::Commit(Commit { group: Digest::ZERO, offset: 0 });
+        let reconfigure = || LedgerEntry::Reconfigure(Membership { epoch: 2, members: Vec::new() }.into());
+        let envelope = |number, entries| {
+            Envelope::new(ClusterId(Digest::ZERO), NodeId(1), 0, number, entries, |_| Signature([7; 64]))
         };
         let mut body = Body { envelopes: (0..2).map(|at| envelope(at, vec![commit()])).collect(), ..Body::default() };
         assert!(!body.closes() && !body.asks_checkpoint());

@@ -34,7 +34,7 @@ pub struct Checkpoint {
     pub tree_size: u64,
     /// The tree's root.
     pub tree_root: Digest,
-    /// The digest of the contract's whole state.
+    /// The digest of the state machine's whole state.
     pub state_root: Digest,
 }
 codec_struct!(Checkpoint { network, ledger, cluster, epoch, height, head, time_ms, tree_size, tree_root, state_root });

@@ -1,11 +1,11 @@
-//! Transactions that senders and readers submit when a delivery goes wrong.
+//! Entries that senders and readers submit when a delivery goes wrong.
 
 use crate::codec_struct;
 use crate::digest::Digest;
 use crate::ids::{Offset, OrgId};
 use alloc::string::String;
 
-/// A sender states that a [`Receive`](crate::transaction::Receive) does not match its salts. It counts only for batches that the
+/// A sender states that a [`Receive`](crate::entry::Receive) does not match its salts. It counts only for batches that the
 /// origin's organisation has sent, and the `Receive` stays on the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dispute {
@@ -32,7 +32,7 @@ codec_struct!(Demand { first, last });
 
 /// The origin's organisation claims that it was not served `first..=last` in time. The claim says nothing about other readers.
 ///
-/// The contract checks both times against the [`Demand`], so a receipt needs only this transaction.
+/// The state machine checks both times against the [`Demand`], so a receipt needs only this entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotServed {
     /// The first offset.

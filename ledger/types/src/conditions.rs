@@ -40,7 +40,7 @@ codec_struct!(Binding { name, module, runtime });
 
 /// A release of the interpreter, together with its limits and host functions.
 ///
-/// Releases count fuel differently, and running out of fuel changes a transaction's outcome. A variant must therefore
+/// Releases count fuel differently, and running out of fuel changes an entry's outcome. A variant must therefore
 /// stay as long as any ledger may name it, and a new one needs new [`Rules`](crate::Rules).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Runtime {
@@ -97,7 +97,7 @@ pub struct InstallContract {
 }
 codec_struct!(InstallContract { name, module });
 
-/// Ends the hold on a batch.
+/// Ends the quarantine of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decide {
     /// The batch's first offset.
@@ -111,7 +111,7 @@ pub struct Decide {
 }
 codec_struct!(Decide { offset, ruling, principal, reason });
 
-/// How a hold ends.
+/// How a quarantine ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ruling {
     /// Consumers get the batch.

@@ -1,15 +1,15 @@
-//! Envelopes: groups of transactions signed by one node (their *origin*), and the order in which they execute.
+//! Envelopes: groups of entries signed by one node (their *origin*), and the order in which they execute.
 //!
 //! An Ed25519 verification costs every replica about 35 us, so a node signs the Merkle root of a *group* once
-//! (RFC 6962 tree over the encoded transactions). A receipt carries that signature and one transaction's path.
+//! (RFC 6962 tree over the encoded entries). A receipt carries that signature and one entry's path.
 
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::codec_struct;
 use crate::digest::Digest;
+use crate::entry::LedgerEntry;
 use crate::ids::{ClusterId, NodeId};
 use crate::keys::{PublicKey, Signature};
 use crate::merkle;
-use crate::transaction::Transaction;
 use alloc::{collections::BTreeMap, vec::Vec};
 
 /// What an origin signs.
@@ -23,9 +23,9 @@ pub struct EnvelopeHeader {
     pub incarnation: u64,
     /// The envelope's sequence number within this incarnation: from 0, without gaps.
     pub number: u64,
-    /// How many transactions follow.
+    /// How many entries follow.
     pub count: u32,
-    /// The Merkle root over the encoded transactions.
+    /// The Merkle root over the encoded entries.
     pub root: Digest,
 }
 codec_struct!(EnvelopeHeader { cluster, origin, incarnation, number, count, root });
@@ -40,27 +40,27 @@ impl EnvelopeHeader {
     }
 }
 
-/// A signed group of transactions.
+/// A signed group of entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
     /// What is signed.
     pub header: EnvelopeHeader,
     /// The origin's signature over [`EnvelopeHeader::preimage`].
     pub signature: Signature,
-    /// The transactions, at least one.
-    pub transactions: Vec<Transaction>,
+    /// The entries, at least one.
+    pub entries: Vec<LedgerEntry>,
 }
 
 impl Codec for Envelope {
     fn encode(&self, out: &mut Vec<u8>) {
         self.header.encode(out);
         self.signature.encode(out);
-        self.transactions.encode(out);
+        self.entries.encode(out);
     }
-    /// Checks what needs no key: that the count and the root match the transactions.
+    /// Checks what needs no key: that the count and the root match the entries.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let envelope = Self::decode_agreed(input)?;
-        if envelope.header.root != merkle::root(&leaf_hashes(&envelope.transactions)) {
+        if envelope.header.root != merkle::root(&leaf_hashes(&envelope.entries)) {
             return Err(DecodeError::Invalid("an envelope's root differs from its transactions"));
         }
         Ok(envelope)
@@ -73,26 +73,26 @@ impl Envelope {
         let envelope = Envelope {
             header: Codec::decode(input)?,
             signature: Codec::decode(input)?,
-            transactions: Codec::decode(input)?,
+            entries: Codec::decode(input)?,
         };
-        if envelope.transactions.is_empty() || envelope.header.count as usize != envelope.transactions.len() {
+        if envelope.entries.is_empty() || envelope.header.count as usize != envelope.entries.len() {
             return Err(DecodeError::Invalid("an envelope's count differs from its transactions"));
         }
         Ok(envelope)
     }
 
-    /// Groups and signs transactions.
+    /// Groups and signs entries.
     pub fn new(
         cluster: ClusterId,
         origin: NodeId,
         incarnation: u64,
         number: u64,
-        transactions: Vec<Transaction>,
+        entries: Vec<LedgerEntry>,
         sign: impl FnOnce(&[u8]) -> Signature,
     ) -> Self {
-        let root = merkle::root(&leaf_hashes(&transactions));
-        let header = EnvelopeHeader { cluster, origin, incarnation, number, count: transactions.len() as u32, root };
-        Envelope { signature: sign(&header.preimage()), header, transactions }
+        let root = merkle::root(&leaf_hashes(&entries));
+        let header = EnvelopeHeader { cluster, origin, incarnation, number, count: entries.len() as u32, root };
+        Envelope { signature: sign(&header.preimage()), header, entries }
     }
 
     /// Whether the origin's key made the signature. The root was checked when the envelope was decoded.
@@ -101,22 +101,22 @@ impl Envelope {
         key.verifies(&self.header.preimage(), &self.signature)
     }
 
-    /// The path from a transaction to the signed root.
+    /// The path from an entry to the signed root.
     pub fn path(&self, index: usize) -> Vec<Digest> {
-        merkle::path(&leaf_hashes(&self.transactions), index)
+        merkle::path(&leaf_hashes(&self.entries), index)
     }
 }
 
 /// The leaves of an envelope's tree.
-fn leaf_hashes(transactions: &[Transaction]) -> Vec<Digest> {
+fn leaf_hashes(entries: &[LedgerEntry]) -> Vec<Digest> {
     let mut buffer = Vec::with_capacity(256);
-    transactions.iter().map(|transaction| merkle::leaf_hash_of(transaction, &mut buffer)).collect()
+    entries.iter().map(|entry| merkle::leaf_hash_of(entry, &mut buffer)).collect()
 }
 
 /// The next expected envelope of each origin.
 ///
 /// Each envelope executes once, in the order of its origin's numbers, and a new incarnation supersedes the previous
-/// one. This is part of the contract's state. The PBFT core keeps a copy to decide what it may propose.
+/// one. This is part of the state machine's state. The PBFT core keeps a copy to decide what it may propose.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origins {
     next: BTreeMap<NodeId, (u64, u64)>,

@@ -91,7 +91,7 @@ pub struct DropFiles {
 codec_struct!(DropFiles { files, reason, guard });
 
 impl DropFiles {
-    /// The most files in one transaction.
+    /// The most files in one entry.
     pub const FILES_MAX: usize = 1024;
 }
 
@@ -130,7 +130,7 @@ codec_struct!(FilesChecked { first, last });
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Codec, Rejection, Transaction, hex};
+    use crate::{Codec, LedgerEntry, Rejection, hex};
 
     #[test]
     fn golden_encodings() {
@@ -144,8 +144,8 @@ mod tests {
         check(PieceKind::Chunk(chunk), "02 0000000000000001 00000002 00000003 01");
         check(PieceKind::Manifest { guard, in_place: false }, "03 0005 01 0000000000000006 00");
         let drop = DropFiles { files: alloc::vec![9], reason: DropReason::Erased, guard: None };
-        check(Transaction::DropFiles(drop), "29 00000001 0000000000000009 07 00");
-        check(Transaction::FilesChecked(FilesChecked { first: 1, last: 2 }), "2a 0000000000000001 0000000000000002");
+        check(LedgerEntry::DropFiles(drop), "29 00000001 0000000000000009 07 00");
+        check(LedgerEntry::FilesChecked(FilesChecked { first: 1, last: 2 }), "2a 0000000000000001 0000000000000002");
         check((Rejection::UploadNotOpen, (Rejection::TooManyUploads, Rejection::NameChanged)), "0019 001a 001b");
     }
 }

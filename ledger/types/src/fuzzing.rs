@@ -4,12 +4,17 @@
 //! fuzzer (`consensus/fuzz`) and a test that replays the corpus.
 
 use crate::access::{
-    AccessRequest, AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTopics, PartnerOperation, PartnerRule,
+    AccessRequest, AlterAccess, AlterSettings, AskAccess, DeclineAccess, Grant, OfferTopics, PartnerOperation,
     TopicPattern,
 };
 use crate::block::{Leaf, Rejection};
 use crate::claims::{Answer, Demand, Dispute, NotServed};
 use crate::conditions::{Decide, InstallContract, Ruling};
+use crate::entry::{
+    AddPartitions, Advance, Beginning, Commit, Config, CreateTopic, Destroy, Erase, Founders, LedgerEntry,
+    MovePartitions, Policy, Producer, Receive, Refuse, Retention, Retrieve, Rewrite, Rewritten, SendEntry,
+    SystemChange,
+};
 use crate::files::{Chunk, DropFiles, DropReason, FilesChecked, Guard, Piece, PieceKind};
 use crate::holds::{EndPartnerHold, HoldPartner, HoldScope};
 use crate::membership::{Admission, Member, Reconfiguration};
@@ -17,10 +22,6 @@ use crate::merkle;
 use crate::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes, Role};
 use crate::request::{CompactRequest, Request};
 use crate::sealing::SealingKey;
-use crate::transaction::{
-    AddPartitions, Advance, Beginning, Commit, Config, CreateTopic, Destroy, Erase, Founders, MovePartitions, Policy,
-    Producer, Receive, Refuse, Retention, Retrieve, Rewrite, Rewritten, Send, SystemChange, Transaction,
-};
 use crate::txn::{Ending, Marker, TxnId};
 use crate::vote::Kind;
 use crate::{
@@ -130,8 +131,8 @@ fn run_value(input: &[u8]) -> bool {
             assert_paths(&envelope);
             true
         }),
-        2 => canonical::<Transaction>(bytes).is_some_and(|transaction| {
-            if let Transaction::Equivocation(proof) = &transaction {
+        2 => canonical::<LedgerEntry>(bytes).is_some_and(|entry| {
+            if let LedgerEntry::Equivocation(proof) = &entry {
                 assert_unproved(proof);
             }
             true
@@ -175,19 +176,19 @@ fn run_body(bytes: &[u8]) -> bool {
     let mut repaired = agreed;
     for envelope in &mut repaired.envelopes {
         let header = envelope.header;
-        let (signature, transactions) = (envelope.signature, core::mem::take(&mut envelope.transactions));
+        let (signature, entries) = (envelope.signature, core::mem::take(&mut envelope.entries));
         let (cluster, origin, incarnation, number) = (header.cluster, header.origin, header.incarnation, header.number);
-        *envelope = Envelope::new(cluster, origin, incarnation, number, transactions, |_| signature);
+        *envelope = Envelope::new(cluster, origin, incarnation, number, entries, |_| signature);
     }
     assert_eq!(canonical::<Body>(&repaired.to_bytes()), Some(repaired));
     true
 }
 
-/// Each transaction's path leads to the envelope's root, and no other one's does.
+/// Each entry's path leads to the envelope's root, and no other one's does.
 fn assert_paths(envelope: &Envelope) {
-    let count = envelope.transactions.len();
-    for (index, transaction) in envelope.transactions.iter().enumerate().take(4) {
-        let (leaf, path) = (merkle::leaf_hash(&transaction.to_bytes()), envelope.path(index));
+    let count = envelope.entries.len();
+    for (index, entry) in envelope.entries.iter().enumerate().take(4) {
+        let (leaf, path) = (merkle::leaf_hash(&entry.to_bytes()), envelope.path(index));
         let leads =
             |at: u64, size: usize| merkle::verify_inclusion(&leaf, at, size as u64, &path, &envelope.header.root);
         assert!(leads(index as u64, count), "a path leads to its root");
@@ -204,19 +205,19 @@ fn assert_unproved(proof: &Equivocation) {
 }
 
 fn value_seeds() -> Vec<Vec<u8>> {
-    let envelope = sample_envelope(sample_transactions());
+    let envelope = sample_envelope(sample_entries());
     let config = sample_config();
     let body =
         Body { proposed_time_ms: 7, checkpoint: true, config: Some(config.clone()), envelopes: vec![envelope.clone()] };
     let empty = Body { proposed_time_ms: 8, ..Body::default() };
     let mut seeds = vec![tagged(0, &body), tagged(0, &empty), tagged(1, &envelope)];
-    seeds.extend(sample_transactions().iter().map(|transaction| tagged(2, transaction)));
+    seeds.extend(sample_entries().iter().map(|entry| tagged(2, entry)));
     let header = sample_header(&body);
     let outcomes = sample_outcomes();
     seeds.push(tagged(3, &Block { header, body: body.to_bytes(), outcomes: outcomes.clone() }));
-    for (place, (transaction, outcome)) in sample_transactions().into_iter().zip(outcomes.iter().cycle()).enumerate() {
+    for (place, (entry, outcome)) in sample_entries().into_iter().zip(outcomes.iter().cycle()).enumerate() {
         let origin = Some((envelope.header, place as u32)).filter(|_| place > 0);
-        seeds.push(tagged(4, &Leaf { height: 2, time_ms: 9, origin, transaction, outcome: *outcome }));
+        seeds.push(tagged(4, &Leaf { height: 2, time_ms: 9, origin, entry, outcome: *outcome }));
     }
     let certificate = sample_certificate();
     seeds.extend([tagged(5, &certificate), tagged(6, &sample_membership()), tagged(7, &config)]);
@@ -249,9 +250,9 @@ pub fn sample_membership() -> Membership {
     Membership { epoch: 1, members: (1..).zip(&names).map(member).collect() }
 }
 
-/// An envelope with these transactions, signed by nobody.
-pub fn sample_envelope(transactions: Vec<Transaction>) -> Envelope {
-    Envelope::new(ClusterId(Digest([3; 32])), NodeId(1), 4, 5, transactions, |_| Signature([6; 64]))
+/// An envelope with these entries, signed by nobody.
+pub fn sample_envelope(entries: Vec<LedgerEntry>) -> Envelope {
+    Envelope::new(ClusterId(Digest([3; 32])), NodeId(1), 4, 5, entries, |_| Signature([6; 64]))
 }
 
 /// A certificate, signed by nobody.
@@ -321,10 +322,10 @@ pub fn sample_takeover() -> crate::Takeover {
     }
 }
 
-/// One transaction of each kind.
-pub fn sample_transactions() -> Vec<Transaction> {
+/// One entry of each kind.
+pub fn sample_entries() -> Vec<LedgerEntry> {
     let digest = Digest([7; 32]);
-    let send = Send {
+    let send = SendEntry {
         connector: NodeId(1),
         commitment: Commitment(digest),
         size_bytes: 100,
@@ -346,24 +347,26 @@ pub fn sample_transactions() -> Vec<Transaction> {
         beginnings: vec![sample_beginning(Rules::FIRST)],
     };
     let newer = CreateTopic { beginnings: vec![sample_beginning(Rules::SECOND)], ..topic.clone() };
-    let (single, guard) = (Send { record_count: 1, producer: None, ..send.clone() }, Guard { slot: 5, seen: Some(2) });
-    let piece = |file, kind| Transaction::Send(Send { piece: Some(Box::new(Piece { file, kind })), ..single.clone() });
+    let (single, guard) =
+        (SendEntry { record_count: 1, producer: None, ..send.clone() }, Guard { slot: 5, seen: Some(2) });
+    let piece =
+        |file, kind| LedgerEntry::Send(SendEntry { piece: Some(Box::new(Piece { file, kind })), ..single.clone() });
     vec![
-        Transaction::Send(Send { producer: None, ..send.clone() }),
-        Transaction::Send(Send {
+        LedgerEntry::Send(SendEntry { producer: None, ..send.clone() }),
+        LedgerEntry::Send(SendEntry {
             producer: send.producer.map(|producer| Producer { txn_number: Some(3), ..producer }),
             ..send.clone()
         }),
-        Transaction::Marker(Marker { producer_id: 1, producer_epoch: 0, number: 3, ending: Ending::Commit }),
-        Transaction::Expired(TxnId { org: org("acme"), producer_id: 1, number: 3 }),
-        Transaction::Send(send),
-        Transaction::Retrieve(Retrieve {
+        LedgerEntry::Marker(Marker { producer_id: 1, producer_epoch: 0, number: 3, ending: Ending::Commit }),
+        LedgerEntry::Expired(TxnId { org: org("acme"), producer_id: 1, number: 3 }),
+        LedgerEntry::Send(send),
+        LedgerEntry::Retrieve(Retrieve {
             receiver: org("globex"),
             first: 0,
             last: 2,
             request: Request::Digest(digest),
         }),
-        Transaction::Retrieve(Retrieve {
+        LedgerEntry::Retrieve(Retrieve {
             receiver: org("globex"),
             first: 0,
             last: 2,
@@ -376,24 +379,24 @@ pub fn sample_transactions() -> Vec<Transaction> {
                 signature: Signature([2; 64]),
             })),
         }),
-        Transaction::Dispute(Dispute { receiver: org("globex"), first: 0, last: 2, salts: digest }),
-        Transaction::Demand(Demand { first: 0, last: 2 }),
-        Transaction::NotServed(NotServed { first: 0, last: 2, demanded_ms: 9, deadline_ms: 1000 }),
-        Transaction::Answer(Answer { reader: org("globex"), first: 0, last: 2, text: String::from("a power cut") }),
-        Transaction::Receive(Receive { first: 0, last: 2, salts: digest }),
-        Transaction::Commit(Commit { group: digest, offset: 3 }),
-        Transaction::Refuse(Refuse { to: org("initech"), offset: 0, reason: 1 }),
-        Transaction::Config(sample_config()),
-        Transaction::Config(Config { rules: Rules::SECOND, ..sample_config() }),
-        Transaction::Config(Config {
+        LedgerEntry::Dispute(Dispute { receiver: org("globex"), first: 0, last: 2, salts: digest }),
+        LedgerEntry::Demand(Demand { first: 0, last: 2 }),
+        LedgerEntry::NotServed(NotServed { first: 0, last: 2, demanded_ms: 9, deadline_ms: 1000 }),
+        LedgerEntry::Answer(Answer { reader: org("globex"), first: 0, last: 2, text: String::from("a power cut") }),
+        LedgerEntry::Receive(Receive { first: 0, last: 2, salts: digest }),
+        LedgerEntry::Commit(Commit { group: digest, offset: 3 }),
+        LedgerEntry::Refuse(Refuse { to: org("initech"), offset: 0, reason: 1 }),
+        LedgerEntry::Config(sample_config()),
+        LedgerEntry::Config(Config { rules: Rules::SECOND, ..sample_config() }),
+        LedgerEntry::Config(Config {
             retention: Some(Retention { time_ms: Some(1000), bytes: None }),
             ..sample_config()
         }),
-        Transaction::Advance(Advance { log_start: 2 }),
-        Transaction::Erase(Erase { first: 0, last: 1, reason: String::from("by mistake"), records_only: false }),
-        Transaction::Destroy(Destroy { first: 0, last: 1, kept: None }),
-        Transaction::Destroy(Destroy { first: 0, last: 1, kept: Some(String::from("a court wants it")) }),
-        Transaction::Rewrite(Rewrite {
+        LedgerEntry::Advance(Advance { log_start: 2 }),
+        LedgerEntry::Erase(Erase { first: 0, last: 1, reason: String::from("by mistake"), records_only: false }),
+        LedgerEntry::Destroy(Destroy { first: 0, last: 1, kept: None }),
+        LedgerEntry::Destroy(Destroy { first: 0, last: 1, kept: Some(String::from("a court wants it")) }),
+        LedgerEntry::Rewrite(Rewrite {
             erased_through: 1,
             batches: vec![Rewritten {
                 first: 0,
@@ -403,64 +406,64 @@ pub fn sample_transactions() -> Vec<Transaction> {
                 size_bytes: 70,
             }],
         }),
-        Transaction::System(SystemChange::CreateTopic(newer)),
-        Transaction::System(SystemChange::CreateTopic(topic.clone())),
-        Transaction::System(SystemChange::DeleteTopic(topic.id)),
-        Transaction::System(SystemChange::MovePartitions(MovePartitions {
+        LedgerEntry::System(SystemChange::CreateTopic(newer)),
+        LedgerEntry::System(SystemChange::CreateTopic(topic.clone())),
+        LedgerEntry::System(SystemChange::DeleteTopic(topic.id)),
+        LedgerEntry::System(SystemChange::MovePartitions(MovePartitions {
             topic: topic.id,
             placements: vec![(0, vec![NodeId(2)]), (1, Vec::new())],
         })),
-        Transaction::System(SystemChange::PublishTopic(crate::transaction::PublishTopic {
+        LedgerEntry::System(SystemChange::PublishTopic(crate::entry::PublishTopic {
             topic: topic.clone(),
             created_ms: 9,
             settings: topic.settings.clone(),
             placements: vec![(0, vec![NodeId(2)])],
         })),
-        Transaction::System(SystemChange::Consent(crate::transaction::Consent { topic: topic.id, given: true })),
-        Transaction::System(SystemChange::Respond(crate::acceptance::Respond {
+        LedgerEntry::System(SystemChange::Consent(crate::entry::Consent { topic: topic.id, given: true })),
+        LedgerEntry::System(SystemChange::Respond(crate::acceptance::Respond {
             owner: org("acme"),
             topic: Some(topic.name.clone()),
             response: crate::acceptance::Response::Declined,
         })),
-        Transaction::System(SystemChange::Numbered(crate::transaction::Numbered {
+        LedgerEntry::System(SystemChange::Numbered(crate::entry::Numbered {
             number: 9,
             change: Box::new(SystemChange::AlterAccess(AlterAccess {
                 removed: Vec::new(),
                 added: vec![sample_rule()],
             })),
         })),
-        Transaction::System(SystemChange::AddPartitions(AddPartitions { topic, created_ms: 9, created_height: 2 })),
-        Transaction::System(SystemChange::LimitMember(crate::limits::LimitMember {
+        LedgerEntry::System(SystemChange::AddPartitions(AddPartitions { topic, created_ms: 9, created_height: 2 })),
+        LedgerEntry::System(SystemChange::LimitMember(crate::limits::LimitMember {
             member: sample_change().part.org.id,
             measure: crate::limits::Measure::Partitions,
             limit: Some(9),
         })),
-        Transaction::System(SystemChange::MeasureMember(crate::limits::MeasureMember {
+        LedgerEntry::System(SystemChange::MeasureMember(crate::limits::MeasureMember {
             member: sample_change().part.org.id,
             held_bytes: 1,
             room_bytes: 2,
         })),
-        Transaction::TakeOver(Box::new(sample_takeover())),
-        Transaction::Equivocation(Box::new(sample_equivocation())),
-        Transaction::Reconfigure(Reconfiguration {
+        LedgerEntry::TakeOver(Box::new(sample_takeover())),
+        LedgerEntry::Equivocation(Box::new(sample_equivocation())),
+        LedgerEntry::Reconfigure(Reconfiguration {
             membership: Membership { epoch: 2, ..sample_membership() },
             origins: sample_membership().members,
             left: vec![NodeId(9)],
         }),
-        Transaction::System(SystemChange::ChangeNetwork(sample_change())),
-        Transaction::System(SystemChange::AlterAccess(AlterAccess {
-            removed: vec![PartnerRule { partner: None, allow: false, ..sample_rule() }],
+        LedgerEntry::System(SystemChange::ChangeNetwork(sample_change())),
+        LedgerEntry::System(SystemChange::AlterAccess(AlterAccess {
+            removed: vec![Grant { partner: None, allow: false, ..sample_rule() }],
             added: vec![sample_rule()],
         })),
-        Transaction::System(SystemChange::AlterSettings(AlterSettings {
+        LedgerEntry::System(SystemChange::AlterSettings(AlterSettings {
             topic: TopicId([2; 16]),
             changes: vec![(String::from("retention.ms"), Some(String::from("1"))), (String::from("x"), None)],
         })),
-        Transaction::System(SystemChange::OfferTopics(OfferTopics {
+        LedgerEntry::System(SystemChange::OfferTopics(OfferTopics {
             topics: sample_rule().topics,
             description: Some(String::from("orders")),
         })),
-        Transaction::System(SystemChange::AskAccess(AskAccess {
+        LedgerEntry::System(SystemChange::AskAccess(AskAccess {
             request: AccessRequest {
                 owner: org("acme"),
                 topics: sample_rule().topics,
@@ -468,47 +471,47 @@ pub fn sample_transactions() -> Vec<Transaction> {
             },
             purpose: None,
         })),
-        Transaction::System(SystemChange::PublishSealingKey(SealingKey { x25519: [9; 32] })),
-        Transaction::System(SystemChange::DeclineAccess(DeclineAccess {
+        LedgerEntry::System(SystemChange::PublishSealingKey(SealingKey { x25519: [9; 32] })),
+        LedgerEntry::System(SystemChange::DeclineAccess(DeclineAccess {
             partner: org("globex"),
             topics: sample_rule().topics,
             operation: PartnerOperation::Read,
             reason: String::from("no"),
         })),
-        Transaction::System(SystemChange::InstallContract(InstallContract {
+        LedgerEntry::System(SystemChange::InstallContract(InstallContract {
             name: String::from("rules"),
             module: Bytes::from_static(b"\0asm"),
         })),
-        Transaction::LoadContract(Bytes::from_static(b"\0asm")),
-        Transaction::Decide(Decide {
+        LedgerEntry::LoadContract(Bytes::from_static(b"\0asm")),
+        LedgerEntry::Decide(Decide {
             offset: 1,
             ruling: Ruling::Release,
             principal: Digest([3; 32]),
             reason: String::from("seen"),
         }),
-        Transaction::System(SystemChange::HoldPartner(HoldPartner {
+        LedgerEntry::System(SystemChange::HoldPartner(HoldPartner {
             topic: TopicId([2; 16]),
             partner: org("globex"),
             scope: HoldScope::Pulls,
             reason: String::from("copies at night"),
         })),
-        Transaction::System(SystemChange::EndPartnerHold(EndPartnerHold {
+        LedgerEntry::System(SystemChange::EndPartnerHold(EndPartnerHold {
             topic: TopicId([2; 16]),
             partner: org("globex"),
             revoked: false,
             reason: String::from("a planned export"),
         })),
-        Transaction::Config(Config { held_partners: [(org("globex"), HoldScope::Both)].into(), ..sample_config() }),
-        Transaction::Config(Config { timestamp_after_ms_max: Some(7_200_000), ..sample_config() }),
-        Transaction::Admit(Admission { number: 1, origins: sample_membership().members, left: vec![NodeId(9)] }),
-        Transaction::System(SystemChange::ChangeNetwork(NetworkChange { role: Some(Role::Member), ..sample_change() })),
-        Transaction::TakeOver(Box::new(sample_founding())),
-        Transaction::Config(Config { has_files: true, ..sample_config() }),
+        LedgerEntry::Config(Config { held_partners: [(org("globex"), HoldScope::Both)].into(), ..sample_config() }),
+        LedgerEntry::Config(Config { timestamp_after_ms_max: Some(7_200_000), ..sample_config() }),
+        LedgerEntry::Admit(Admission { number: 1, origins: sample_membership().members, left: vec![NodeId(9)] }),
+        LedgerEntry::System(SystemChange::ChangeNetwork(NetworkChange { role: Some(Role::Member), ..sample_change() })),
+        LedgerEntry::TakeOver(Box::new(sample_founding())),
+        LedgerEntry::Config(Config { has_files: true, ..sample_config() }),
         piece(None, PieceKind::Note),
         piece(Some(0), PieceKind::Chunk(Chunk { writer: 1, index: 2, size_bytes: 30, in_place: true })),
         piece(Some(0), PieceKind::Manifest { guard, in_place: true }),
-        Transaction::FilesChecked(FilesChecked { first: 0, last: 2 }),
-        Transaction::DropFiles(DropFiles { files: vec![0, 2], reason: DropReason::Deleted, guard: Some(guard) }),
+        LedgerEntry::FilesChecked(FilesChecked { first: 0, last: 2 }),
+        LedgerEntry::DropFiles(DropFiles { files: vec![0, 2], reason: DropReason::Deleted, guard: Some(guard) }),
     ]
 }
 
@@ -524,8 +527,8 @@ fn sample_founding() -> crate::Takeover {
     founding
 }
 
-fn sample_rule() -> PartnerRule {
-    PartnerRule {
+fn sample_rule() -> Grant {
+    Grant {
         topics: TopicPattern::Literal(String::from("orders")),
         partner: Some(org("globex")),
         operation: PartnerOperation::Read,

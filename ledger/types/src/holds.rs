@@ -1,6 +1,6 @@
 //! Holds on partners: a topic's owner pauses what one partner does with the topic, and later releases or revokes it.
 //!
-//! Batches that a topic's contract holds are something else: see [`Decide`](crate::conditions::Decide).
+//! Batches that a topic's contract quarantines are something else: see [`Decide`](crate::conditions::Decide).
 
 use crate::access::PartnerOperation;
 use crate::ids::{OrgId, TopicId};
@@ -88,7 +88,7 @@ pub struct EndPartnerHold {
     pub topic: TopicId,
     /// Who was held.
     pub partner: OrgId,
-    /// The partner has lost the access that was paused. The contract accepts this only after the owner's rules have taken it away.
+    /// The partner has lost the access that was paused. The state machine accepts this only after the owner has revoked it.
     pub revoked: bool,
     /// Why. It stays on the ledger.
     pub reason: String,
@@ -98,7 +98,7 @@ codec_struct!(EndPartnerHold { topic, partner, revoked, reason });
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transaction::{Config, SystemChange, Transaction};
+    use crate::entry::{Config, LedgerEntry, SystemChange};
     use crate::{Codec, LedgerId, Rules};
 
     #[test]
@@ -110,10 +110,10 @@ mod tests {
             (SystemChange::HoldPartner(hold), 13, b"\0\0\0\x04acme\x03\0\0\0\x01a"),
             (SystemChange::EndPartnerHold(end), 14, b"\0\0\0\x04acme\x01\0\0\0\x01b"),
         ] {
-            let transaction = Transaction::System(change);
-            assert_eq!(transaction.to_bytes(), [&[7, tag][..], &[1; 16], rest].concat());
-            assert_eq!([Rules::FIRST, Rules::NEWEST].map(|rules| rules.allow(&transaction)), [false, true]);
-            assert_eq!(Codec::from_bytes(&transaction.to_bytes()), Ok(transaction));
+            let entry = LedgerEntry::System(change);
+            assert_eq!(entry.to_bytes(), [&[7, tag][..], &[1; 16], rest].concat());
+            assert_eq!([Rules::FIRST, Rules::NEWEST].map(|rules| rules.allow(&entry)), [false, true]);
+            assert_eq!(Codec::from_bytes(&entry.to_bytes()), Ok(entry));
         }
     }
 
@@ -142,6 +142,6 @@ mod tests {
         let start = bytes.strip_suffix(end).unwrap();
         assert_eq!(Config::from_bytes(&bytes).as_ref(), Ok(&config));
         assert!(Config::from_bytes(&[start, b"\x08\0\0\0\0\0"].concat().into()).is_err(), "one value has one encoding");
-        assert!(!Rules::FIRST.allow(&Transaction::Config(config)));
+        assert!(!Rules::FIRST.allow(&LedgerEntry::Config(config)));
     }
 }

@@ -1,7 +1,7 @@
 //! The data on Waybill's ledgers, and its canonical encoding.
 //!
 //! Everything that two organisations must agree on byte for byte is defined here: identifiers, commitments,
-//! transactions, envelopes, blocks and checkpoints. The crate uses no clock, sockets, threads or hash-ordered
+//! entries, envelopes, blocks and checkpoints. The crate uses no clock, sockets, threads or hash-ordered
 //! collections, so every replica computes the same result from the same input.
 //!
 //! # Invariants
@@ -26,22 +26,22 @@
 //! | [`conditions`] | contracts, sealing and deadlines of a topic |
 //! | [`holds`] | holds on partners |
 //! | [`limits`] | how much a member may make the core hold |
-//! | `system` | the changes of the system ledger, which [`transaction`] exports |
+//! | `system` | the changes of the system ledger, which [`entry`] exports |
 //! | [`rules`] | the rules that a ledger follows, and what each version of them adds |
-//! | [`transaction`] | the transactions that an organisation can submit |
-//! | `needs` | which rules a transaction or a body needs |
+//! | [`entry`] | the entries that an organisation can submit |
+//! | `needs` | which rules an entry or a body needs |
 //! | [`txn`] | identifiers and markers of Kafka transactions |
 //! | [`files`] | the pieces of a file, dropping it, and signing for it |
 //! | [`sealing`] | the flags of encrypted batches |
 //! | [`request`], [`claims`] | a receiver's signed request; demands, claims of non-delivery, disputes |
-//! | [`envelope`] | signed groups of transactions, and their execution order |
+//! | [`envelope`] | signed groups of entries, and their execution order |
 //! | [`block`], `header` | ordered bodies, derived headers, outcomes, Merkle leaves |
 //! | [`vote`] | what a replica signs when it votes; proof that it signed conflicting votes |
 //! | [`merkle`] | the RFC 6962 tree arithmetic: frontier, inclusion proofs |
 //! | [`checkpoint`] | signed notes over tree heads; certificates signed by a quorum |
 //!
 //! # Deliberately absent
-//! Storage, networking, and the contracts' rules: they are in `waybill-ledger` and above.
+//! Storage, networking, and the state machines' rules: they are in `waybill-ledger` and above.
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(clippy::unwrap_used, clippy::panic)]
@@ -57,6 +57,7 @@ pub mod claims;
 pub mod codec;
 pub mod conditions;
 pub mod digest;
+pub mod entry;
 pub mod envelope;
 pub mod files;
 #[cfg(feature = "fuzzing")]
@@ -77,7 +78,6 @@ pub mod rules;
 pub mod sealing;
 mod system;
 pub mod takeover;
-pub mod transaction;
 pub mod txn;
 pub mod vote;
 
@@ -85,6 +85,7 @@ pub use block::{Block, Body, Header, Leaf, Outcome, Rejection};
 pub use checkpoint::{Certificate, Checkpoint};
 pub use codec::{Codec, DecodeError};
 pub use digest::{Commitment, Digest, Salt};
+pub use entry::LedgerEntry;
 pub use envelope::{Envelope, Origins};
 pub use ids::{ClusterId, Epoch, Height, LedgerId, NetworkId, NodeId, Offset, OrgId, TopicId};
 pub use keys::{PublicKey, Signature};
@@ -92,5 +93,4 @@ pub use membership::{Admission, Member, Membership, Reconfiguration};
 pub use network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
 pub use rules::Rules;
 pub use takeover::Takeover;
-pub use transaction::Transaction;
 pub use vote::Equivocation;

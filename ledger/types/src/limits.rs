@@ -58,8 +58,8 @@ codec_struct!(MeasureMember { member, held_bytes, room_bytes });
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transaction::SystemChange;
-    use crate::{Codec, Rules, Transaction, hex};
+    use crate::entry::SystemChange;
+    use crate::{Codec, LedgerEntry, Rules, hex};
 
     #[test]
     fn the_entries_keep_their_encoding_and_need_rules_0_4() {
@@ -72,7 +72,7 @@ mod tests {
         ] {
             assert_eq!(hex::encode(&change.to_bytes()), encoded);
             assert_eq!(SystemChange::from_bytes(&change.to_bytes()).unwrap(), change);
-            assert_eq!(Rules::of(&Transaction::System(change)), Rules::FOURTH);
+            assert_eq!(Rules::of(&LedgerEntry::System(change)), Rules::FOURTH);
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::ids::{Epoch, NodeId, OrgId};
 use crate::keys::PublicKey;
 use alloc::{collections::BTreeSet, vec::Vec};
 
-/// A node that signs: a replica of a cluster, or an origin of transactions.
+/// A node that signs: a replica of a cluster, or an origin of entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     /// The node.
@@ -32,7 +32,7 @@ codec_struct!(Membership { epoch, members });
 pub struct Reconfiguration {
     /// The new replicas.
     pub membership: Membership,
-    /// Nodes that may submit transactions from then on, in addition to the replicas and the existing origins. Listing
+    /// Nodes that may submit entries from then on, in addition to the replicas and the existing origins. Listing
     /// an existing origin replaces its key. From rules 0.3 on, an [`Admission`] does that.
     pub origins: Vec<Member>,
     /// Nodes that may no longer submit. Newer rules are also encoded here: see
@@ -41,7 +41,7 @@ pub struct Reconfiguration {
 }
 codec_struct!(Reconfiguration { membership, origins, left });
 
-/// A change of the nodes that may submit transactions besides the replicas. Unlike a [`Reconfiguration`] it begins no epoch, so no
+/// A change of the nodes that may submit entries besides the replicas. Unlike a [`Reconfiguration`] it begins no epoch, so no
 /// receipt has to show it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admission {

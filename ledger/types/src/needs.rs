@@ -1,20 +1,20 @@
-//! Which [`Rules`] a transaction or a body needs.
+//! Which [`Rules`] an entry or a body needs.
 
 use crate::block::Body;
+use crate::entry::{LedgerEntry, SystemChange};
 use crate::request::Request;
 use crate::rules::Rules;
-use crate::transaction::{SystemChange, Transaction};
 
 impl Rules {
-    /// The oldest rules under which this transaction can be decoded.
-    pub fn of(transaction: &Transaction) -> Rules {
-        let is_new = match transaction {
-            Transaction::System(change) if matches!(change.unnumbered(), SystemChange::Respond(_)) => {
+    /// The oldest rules under which this entry can be decoded.
+    pub fn of(entry: &LedgerEntry) -> Rules {
+        let is_new = match entry {
+            LedgerEntry::System(change) if matches!(change.unnumbered(), SystemChange::Respond(_)) => {
                 return Rules::FOURTH;
             }
-            Transaction::System(SystemChange::CreateTopic(topic)) => topic.says_rules(),
-            Transaction::System(SystemChange::AddPartitions(add)) => add.topic.says_rules(),
-            Transaction::System(
+            LedgerEntry::System(SystemChange::CreateTopic(topic)) => topic.says_rules(),
+            LedgerEntry::System(SystemChange::AddPartitions(add)) => add.topic.says_rules(),
+            LedgerEntry::System(
                 SystemChange::AlterAccess(_)
                 | SystemChange::AlterSettings(_)
                 | SystemChange::PublishSealingKey(_)
@@ -24,34 +24,34 @@ impl Rules {
                 | SystemChange::HoldPartner(_)
                 | SystemChange::EndPartnerHold(_),
             ) => true,
-            Transaction::System(
+            LedgerEntry::System(
                 SystemChange::PublishTopic(_) | SystemChange::Consent(_) | SystemChange::Numbered(_),
             ) => return Rules::THIRD,
-            Transaction::System(SystemChange::InstallContract(_))
-            | Transaction::LoadContract(_)
-            | Transaction::Decide(_) => true,
-            Transaction::System(SystemChange::LimitMember(_) | SystemChange::MeasureMember(_)) => return Rules::FOURTH,
-            Transaction::TakeOver(_) | Transaction::Admit(_) => return Rules::THIRD,
-            Transaction::DropFiles(_) | Transaction::FilesChecked(_) => return Rules::THIRD,
-            Transaction::Send(send) if send.piece.is_some() => return Rules::THIRD,
-            Transaction::System(SystemChange::ChangeNetwork(change)) if change.role.is_some() => return Rules::THIRD,
-            Transaction::Config(config) if config.timestamp_after_ms_max.is_some() || config.has_files => {
+            LedgerEntry::System(SystemChange::InstallContract(_))
+            | LedgerEntry::LoadContract(_)
+            | LedgerEntry::Decide(_) => true,
+            LedgerEntry::System(SystemChange::LimitMember(_) | SystemChange::MeasureMember(_)) => return Rules::FOURTH,
+            LedgerEntry::TakeOver(_) | LedgerEntry::Admit(_) => return Rules::THIRD,
+            LedgerEntry::DropFiles(_) | LedgerEntry::FilesChecked(_) => return Rules::THIRD,
+            LedgerEntry::Send(send) if send.piece.is_some() => return Rules::THIRD,
+            LedgerEntry::System(SystemChange::ChangeNetwork(change)) if change.role.is_some() => return Rules::THIRD,
+            LedgerEntry::Config(config) if config.timestamp_after_ms_max.is_some() || config.has_files => {
                 return Rules::THIRD;
             }
-            Transaction::Config(config) => {
+            LedgerEntry::Config(config) => {
                 config.rules != Rules::FIRST
                     || config.retention.is_some()
                     || config.compacted
                     || !config.conditions.is_empty()
                     || !config.held_partners.is_empty()
             }
-            Transaction::Advance(_) | Transaction::Erase(_) | Transaction::Destroy(_) | Transaction::Rewrite(_) => true,
-            Transaction::Retrieve(retrieve) => matches!(retrieve.request, Request::Signed(_)),
-            Transaction::Dispute(_) | Transaction::Demand(_) | Transaction::NotServed(_) | Transaction::Answer(_) => {
+            LedgerEntry::Advance(_) | LedgerEntry::Erase(_) | LedgerEntry::Destroy(_) | LedgerEntry::Rewrite(_) => true,
+            LedgerEntry::Retrieve(retrieve) => matches!(retrieve.request, Request::Signed(_)),
+            LedgerEntry::Dispute(_) | LedgerEntry::Demand(_) | LedgerEntry::NotServed(_) | LedgerEntry::Answer(_) => {
                 true
             }
-            Transaction::Send(send) => send.txn_number().is_some() || send.declaration.is_some(),
-            Transaction::Marker(_) | Transaction::Expired(_) => true,
+            LedgerEntry::Send(send) => send.txn_number().is_some() || send.declaration.is_some(),
+            LedgerEntry::Marker(_) | LedgerEntry::Expired(_) => true,
             _ => false,
         };
         if is_new { Rules::SECOND } else { Rules::FIRST }
@@ -61,12 +61,12 @@ impl Rules {
     pub fn of_body(body: &Body) -> Rules {
         let first = body.config.iter().filter(|config| config.rules != Rules::FIRST);
         let first = first.map(|config| if config.has_files { Rules::THIRD } else { Rules::SECOND });
-        let transactions = body.envelopes.iter().flat_map(|envelope| &envelope.transactions);
-        first.chain(transactions.map(Rules::of)).max().unwrap_or(Rules::FIRST)
+        let entries = body.envelopes.iter().flat_map(|envelope| &envelope.entries);
+        first.chain(entries.map(Rules::of)).max().unwrap_or(Rules::FIRST)
     }
 
-    /// Whether these rules let replicas order the transaction. They neither propose nor accept any other.
-    pub fn allow(self, transaction: &Transaction) -> bool {
-        Rules::of(transaction) <= self && !matches!(transaction, Transaction::TakeOver(_))
+    /// Whether these rules let replicas order the entry. They neither propose nor accept any other.
+    pub fn allow(self, entry: &LedgerEntry) -> bool {
+        Rules::of(entry) <= self && !matches!(entry, LedgerEntry::TakeOver(_))
     }
 }

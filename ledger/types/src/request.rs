@@ -87,7 +87,7 @@ impl SignedPullRequest {
 pub enum Request {
     /// Under rules 0.1: its digest. The sender keeps the request itself.
     Digest(Digest),
-    /// From rules 0.2 on: the request, which the contract verifies.
+    /// From rules 0.2 on: the request, which the state machine verifies.
     Signed(Box<CompactRequest>),
 }
 

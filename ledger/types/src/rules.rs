@@ -8,7 +8,7 @@
 //! |---|---|
 //! | 0.1 | the baseline that every release supports |
 //! | 0.2 | topic names per organisation; changes to a topic's access rules and settings, after which a former reader can still confirm earlier deliveries; retention, erasure and compaction; cutting ledgers; throttling of origins whose transactions are rejected; delayed checkpoints; Kafka transactions and KIP-848 groups; contracts, events, sealing and delivery deadlines; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block names its initial rules |
-//! | 0.3 | takeovers; an erasure can be confirmed after the log start has passed it; every node takes copies of its organisation's batches; batches of 100 MiB, topics' own codecs, and timestamps more than an hour ahead; quotas without effect; settings of up to 32,767 bytes; throttling of origins whose accepted transactions append nothing; owners order their own topics, on one node or three, and keep private ones at home; numbered changes of access; keys count only with their root's certificate; countersignatures; pushed blocks and open pulls; core and members; nodes without an address; origins change without an epoch; topics of files, and access keys for S3; schema topics; unsigned votes among one owner's replicas; rarer checkpoints on crowded nodes |
+//! | 0.3 | takeovers; an erasure can be confirmed after the log start has passed it; every node takes copies of its organisation's batches; batches of 100 MiB, topics' own codecs, and timestamps more than an hour ahead; quotas without effect; settings of up to 32,767 bytes; throttling of origins whose accepted entries append nothing; owners order their own topics, on one node or three, and keep private ones at home; numbered changes of access; keys count only with their root's certificate; countersignatures; pushed blocks and open pulls; core and members; nodes without an address; origins change without an epoch; topics of files, and access keys for S3; schema topics; unsigned votes among one owner's replicas; rarer checkpoints on busy nodes |
 //! | 0.4 | organisations accept and decline what partners share, and reserve names; limits on what one organisation adds to the system ledger |
 //!
 //! # How a ledger switches to newer rules
@@ -57,7 +57,7 @@ impl Rules {
         self >= Rules::SECOND
     }
 
-    /// A primary may throttle an origin with too many rejected transactions. Backups on earlier releases would take
+    /// A primary may throttle an origin with too many rejected entries. Backups on earlier releases would take
     /// that for censorship and replace the primary.
     pub fn let_origins_wait(self) -> bool {
         self >= Rules::SECOND
@@ -147,7 +147,7 @@ impl Rules {
     }
 
     /// Replicas push certified blocks to learners, and readers can keep [open pulls](crate::request::PullRequest::is_open), whose time
-    /// the contract checks.
+    /// the state machine checks.
     pub fn deliver_at_once(self) -> bool {
         self >= Rules::THIRD
     }
@@ -172,7 +172,7 @@ impl Rules {
         self >= Rules::THIRD
     }
 
-    /// A primary may also throttle an origin for accepted transactions that append nothing.
+    /// A primary may also throttle an origin for accepted entries that append nothing.
     pub fn bound_overhead(self) -> bool {
         self >= Rules::THIRD
     }

@@ -1,14 +1,14 @@
 //! The ledgers' part of sealing: flags that mark encrypted batches, and the public keys that wrap their data keys.
 
 use crate::conditions::Sealing;
-use crate::transaction::Send;
+use crate::entry::SendEntry;
 
 pub use crate::keys::SealingKey;
 
 /// How much longer a sealed payload is than its batch: the hash of the data key, and the cipher's tag.
 pub const SEAL_BYTES: u32 = 32 + 16;
 
-impl Send {
+impl SendEntry {
     /// In `attributes`: the payload is encrypted. Kafka assigns its bits from the low end.
     pub const SEALED: i16 = 1 << 14;
     /// In `attributes`, beside [`SEALED`](Self::SEALED): a reader gets the key only after its `Receive`.
@@ -27,11 +27,11 @@ impl Send {
 }
 
 impl Sealing {
-    /// The bits that a batch sealed in this way has in [`Send::attributes`].
+    /// The bits that a batch sealed in this way has in [`SendEntry::attributes`].
     pub const fn attributes(self) -> i16 {
         match self {
-            Sealing::KeyOnPull => Send::SEALED,
-            Sealing::KeyOnReceipt => Send::SEALED | Send::KEY_ON_RECEIPT,
+            Sealing::KeyOnPull => SendEntry::SEALED,
+            Sealing::KeyOnReceipt => SendEntry::SEALED | SendEntry::KEY_ON_RECEIPT,
         }
     }
 }

@@ -128,7 +128,7 @@ pub struct Policy {
 codec_struct!(Policy { readers, writers, settings });
 
 /// The initial state of a range of partitions, where it differs from the network's genesis. It is included so that the
-/// topic's transaction alone proves who orders each partition and who may submit to it.
+/// topic's entry alone proves who orders each partition and who may submit to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beginning {
     /// The first partition of the range, which extends to the next `Beginning`.
@@ -179,7 +179,7 @@ impl Codec for Founders {
     }
 }
 
-/// Adds partitions to a topic. It repeats the whole topic, so that this transaction alone proves, like the topic's
+/// Adds partitions to a topic. It repeats the whole topic, so that this entry alone proves, like the topic's
 /// creation, who orders each partition and what its first block is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddPartitions {

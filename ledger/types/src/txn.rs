@@ -1,5 +1,5 @@
 //! Kafka's transactions (KIP-98) on a partition's ledger. They are called `Txn` in code, as in Kafka's protocol, since a
-//! [`Transaction`](crate::Transaction) is anything that is put on a ledger.
+//! [`LedgerEntry`](crate::LedgerEntry) is anything that is put on a ledger.
 
 use crate::ids::OrgId;
 use crate::{codec_enum, codec_struct};
@@ -39,7 +39,7 @@ codec_enum!(Ending { 0 => Abort, 1 => Commit });
 pub struct Marker {
     /// The producer.
     pub producer_id: i64,
-    /// The epoch that consumers see in the control batch. The contract uses `number` instead.
+    /// The epoch that consumers see in the control batch. The state machine uses `number` instead.
     pub producer_epoch: i16,
     /// See [`TxnId::number`].
     pub number: u64,

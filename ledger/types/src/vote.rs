@@ -1,7 +1,7 @@
 //! What a replica signs when it votes, and the proof that a replica signed conflicting votes.
 //!
 //! This is defined here rather than in the PBFT crate because ledgers verify it too: an [`Equivocation`] is a
-//! transaction.
+//! entry.
 
 use crate::digest::Digest;
 use crate::ids::{ClusterId, Epoch, NetworkId};
@@ -69,7 +69,7 @@ pub struct Equivocation {
 codec_struct!(Equivocation { epoch, replica, kind, view, sequence, first, second });
 
 impl Equivocation {
-    /// Sorts the two votes by digest, so that a pair gives the same transaction whichever vote was seen first.
+    /// Sorts the two votes by digest, so that a pair gives the same entry whichever vote was seen first.
     #[must_use]
     pub fn in_order(mut self) -> Self {
         if self.second.0 < self.first.0 {

@@ -20,16 +20,16 @@ use waybill_connector::{
     Acks, BatchCopy, Connector, Fate, Keeping, NetworkContext, NodeLedgers, Options, Ordered, Permissions, Refusal,
     Removal, Stored, Stores, Submitted,
 };
-use waybill_ledger::contract::{Grant, authorise};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity, node_name};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::{ReadPermit, authorise};
 use waybill_tasks::Tasks;
+use waybill_types::entry::SystemChange;
+use waybill_types::entry::{Config, SendEntry};
 use waybill_types::network::{NodeEntry, OrgEntry};
 use waybill_types::sealing::SealingKey;
-use waybill_types::transaction::SystemChange;
-use waybill_types::transaction::{Config, Send};
-use waybill_types::{LedgerId, NodeId, Offset, OrgId, Outcome, PublicKey, Rules, TopicId, Transaction};
+use waybill_types::{LedgerEntry, LedgerId, NodeId, Offset, OrgId, Outcome, PublicKey, Rules, TopicId};
 
 pub const LEDGER: LedgerId = LedgerId::new(TopicId([7; 16]), 3);
 pub const PLAIN: Keeping = Keeping { ledger: LEDGER, is_sealed: false, acks: Acks::All(1), in_place: None };
@@ -152,12 +152,12 @@ impl Authority {
 
 /// One partition's ledger as one node sees it.
 pub struct View {
-    entries: RwLock<BTreeMap<Offset, Arc<Entry>>>,
+    entries: RwLock<BTreeMap<Offset, Arc<BatchEntry>>>,
     readers: RwLock<BTreeSet<OrgId>>,
     /// Each question this node was asked, and what may happen then.
     asked: Mutex<Asked>,
     /// What gateways had ordered.
-    ordered: Mutex<Vec<Send>>,
+    ordered: Mutex<Vec<SendEntry>>,
     /// Its receivers are the open pulls that wait.
     appended: watch::Sender<()>,
 }
@@ -168,7 +168,7 @@ struct Asked {
     at: BTreeMap<usize, Action>,
 }
 
-type Action = Box<dyn FnOnce(&View) + std::marker::Send>;
+type Action = Box<dyn FnOnce(&View) + Send>;
 
 impl View {
     pub fn new(readers: &[&str]) -> Arc<Self> {
@@ -182,7 +182,7 @@ impl View {
         })
     }
 
-    pub fn append(&self, entry: Arc<Entry>) {
+    pub fn append(&self, entry: Arc<BatchEntry>) {
         self.entries.write().insert(entry.base_offset, entry);
         self.appended.send_replace(());
     }
@@ -206,20 +206,20 @@ impl View {
     }
 
     /// Does something just before the question of this number, from 1, is answered.
-    pub fn at_question(&self, number: usize, action: impl FnOnce(&View) + std::marker::Send + 'static) {
+    pub fn at_question(&self, number: usize, action: impl FnOnce(&View) + Send + 'static) {
         self.asked.lock().at.insert(number, Box::new(action));
     }
 
     /// What gateways had ordered, in its order.
-    pub fn ordered(&self) -> Vec<Send> {
+    pub fn ordered(&self) -> Vec<SendEntry> {
         self.ordered.lock().clone()
     }
 
-    pub fn grant(&self, name: &str, offset: Offset) -> Grant {
+    pub fn permit(&self, name: &str, offset: Offset) -> ReadPermit {
         self.decide(&org(name), LEDGER, offset).unwrap()
     }
 
-    fn decide(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<Grant, Refusal> {
+    fn decide(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<ReadPermit, Refusal> {
         if ledger != LEDGER {
             return Err(Refusal::UnknownLedger);
         }
@@ -248,7 +248,7 @@ impl View {
 }
 
 impl Permissions for View {
-    fn authorise(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<Grant, Refusal> {
+    fn authorise(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<ReadPermit, Refusal> {
         let action = {
             let mut asked = self.asked.lock();
             asked.count += 1;
@@ -267,7 +267,7 @@ impl Permissions for View {
         _: LedgerId,
         from: Offset,
         limit: usize,
-    ) -> Pending<'a, Option<Vec<Arc<Entry>>>> {
+    ) -> Pending<'a, Option<Vec<Arc<BatchEntry>>>> {
         Box::pin(async move {
             let mut appended = self.appended.subscribe();
             appended.wait_for(|()| self.entries.read().range(from..).next().is_some()).await.ok()?;
@@ -276,10 +276,10 @@ impl Permissions for View {
         })
     }
 
-    /// As the contract does: an idempotent producer's batch that comes again has its first offset.
-    fn order(&self, _: LedgerId, sends: Vec<Send>) -> Result<Submitted, Refusal> {
+    /// As the state machine does: an idempotent producer's batch that comes again has its first offset.
+    fn order(&self, _: LedgerId, sends: Vec<SendEntry>) -> Result<Submitted, Refusal> {
         let mut ordered = self.ordered.lock();
-        let one = |send: Send| {
+        let one = |send: SendEntry| {
             let known = ordered.iter().position(|known| send.producer.is_some() && known.producer == send.producer);
             let base_offset = known.unwrap_or(ordered.len()) as Offset;
             let outcome = match known {
@@ -296,7 +296,7 @@ impl Permissions for View {
 
 /// Everything that a connector reported, and what its node's ledger says of deliveries.
 pub struct Reports {
-    reported: watch::Sender<Vec<Transaction>>,
+    reported: watch::Sender<Vec<LedgerEntry>>,
     receivers: RwLock<Vec<OrgId>>,
     log_start: AtomicI64,
     panics_in: Mutex<Option<&'static str>>,
@@ -348,12 +348,12 @@ impl Reports {
         assert!(self.panics_in.lock().take_if(|doomed| *doomed == method).is_none(), "the test wants this");
     }
 
-    pub fn now(&self) -> Vec<Transaction> {
+    pub fn now(&self) -> Vec<LedgerEntry> {
         self.reported.borrow().clone()
     }
 
     /// Waits until what was reported is enough.
-    pub async fn wait(&self, enough: impl FnMut(&Vec<Transaction>) -> bool) -> Vec<Transaction> {
+    pub async fn wait(&self, enough: impl FnMut(&Vec<LedgerEntry>) -> bool) -> Vec<LedgerEntry> {
         let mut reports = self.reported.subscribe();
         let waited = timeout(PATIENCE, reports.wait_for(enough)).await;
         waited.unwrap_or_else(|_| panic!("only {:?} was reported", self.now())).unwrap().clone()
@@ -361,16 +361,16 @@ impl Reports {
 }
 
 impl NodeLedgers for Reports {
-    fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()> {
+    fn report(&self, entries: Vec<(LedgerId, LedgerEntry)>) -> Pending<'_, ()> {
         Box::pin(async move {
-            if let [(LedgerId::SYSTEM, Transaction::System(SystemChange::PublishSealingKey(key)))] = transactions[..] {
+            if let [(LedgerId::SYSTEM, LedgerEntry::System(SystemChange::PublishSealingKey(key)))] = entries[..] {
                 self.submitted_key.send_replace(Some(key));
                 return;
             }
             self.reported.send_modify(|all| {
-                all.extend(transactions.into_iter().map(|(ledger, transaction)| {
+                all.extend(entries.into_iter().map(|(ledger, entry)| {
                     assert_eq!(ledger, LEDGER);
-                    transaction
+                    entry
                 }));
             });
         })
@@ -435,13 +435,13 @@ impl Site {
     }
 
     /// Keeps a batch and puts it on everybody's ledger.
-    pub async fn send(&self, offset: Offset, record_count: u32, batch: Vec<u8>, others: &[&Site]) -> Arc<Entry> {
+    pub async fn send(&self, offset: Offset, record_count: u32, batch: Vec<u8>, others: &[&Site]) -> Arc<BatchEntry> {
         let stored = self.connector.keep(vec![batch.into()], PLAIN).await.unwrap();
         self.announce(offset, record_count, &stored, others)
     }
 
     /// Puts a batch that was kept on everybody's ledger.
-    pub fn announce(&self, offset: Offset, record_count: u32, stored: &Stored, others: &[&Site]) -> Arc<Entry> {
+    pub fn announce(&self, offset: Offset, record_count: u32, stored: &Stored, others: &[&Site]) -> Arc<BatchEntry> {
         let entry = Arc::new(entry(&self.org, offset, metadata(stored, record_count)));
         for site in others.iter().chain([&self]) {
             site.view.append(entry.clone());
@@ -449,8 +449,8 @@ impl Site {
         entry
     }
 
-    pub fn grant(&self, offset: Offset) -> Grant {
-        self.view.grant(self.org.as_str(), offset)
+    pub fn permit(&self, offset: Offset) -> ReadPermit {
+        self.view.permit(self.org.as_str(), offset)
     }
 
     /// Returns how many of them it had.
@@ -459,9 +459,9 @@ impl Site {
     }
 }
 
-/// The transaction about a batch.
-pub fn metadata(stored: &Stored, record_count: u32) -> Send {
-    Send {
+/// The ledger entry about a batch.
+pub fn metadata(stored: &Stored, record_count: u32) -> SendEntry {
+    SendEntry {
         connector: stored.connector(),
         commitment: stored.commitment(),
         size_bytes: stored.size_bytes(),
@@ -475,8 +475,8 @@ pub fn metadata(stored: &Stored, record_count: u32) -> Send {
     }
 }
 
-pub fn entry(sender: &OrgId, base_offset: Offset, send: Send) -> Entry {
-    Entry {
+pub fn entry(sender: &OrgId, base_offset: Offset, send: SendEntry) -> BatchEntry {
+    BatchEntry {
         ledger: LEDGER,
         base_offset,
         height: 1,

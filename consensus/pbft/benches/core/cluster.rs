@@ -6,11 +6,11 @@ use waybill_pbft::message::Message;
 use waybill_pbft::simulator::Plan;
 use waybill_pbft::simulator::keys::Keys;
 use waybill_pbft::{Config, Input, Limits, Output, Replica, Restored, Signatures, To};
-use waybill_types::transaction::Send;
-use waybill_types::{Checkpoint, Commitment, Digest, Envelope, NodeId, Transaction};
+use waybill_types::entry::SendEntry;
+use waybill_types::{Checkpoint, Commitment, Digest, Envelope, LedgerEntry, NodeId};
 
-/// Transactions in each envelope.
-pub const TRANSACTIONS: usize = 100;
+/// Entries in each envelope.
+pub const ENTRIES: usize = 100;
 const INTERVAL: u64 = 128;
 /// In an encoded body, behind the proposed time.
 const CHECKPOINT_FLAG_AT: usize = 8;
@@ -70,8 +70,8 @@ impl Cluster {
         let number = node.envelopes;
         node.envelopes += 1;
         let origin = NodeId(index as u32);
-        let transactions = (0..TRANSACTIONS).map(|_| transaction(origin, number)).collect();
-        Envelope::new(node.config.cluster, origin, 1, number, transactions, |preimage| node.keys.sign(preimage))
+        let entries = (0..ENTRIES).map(|_| entry(origin, number)).collect();
+        Envelope::new(node.config.cluster, origin, 1, number, entries, |preimage| node.keys.sign(preimage))
     }
 
     /// Submits an envelope and delivers until nothing is under way.
@@ -186,8 +186,8 @@ impl Cluster {
     }
 }
 
-fn transaction(connector: NodeId, number: u64) -> Transaction {
-    Transaction::Send(Send {
+fn entry(connector: NodeId, number: u64) -> LedgerEntry {
+    LedgerEntry::Send(SendEntry {
         connector,
         commitment: Commitment(Digest([number as u8; 32])),
         size_bytes: 10_240,

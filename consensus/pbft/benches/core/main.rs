@@ -8,7 +8,7 @@
 mod cluster;
 
 use bytes::Bytes;
-use cluster::{Cluster, TRANSACTIONS};
+use cluster::{Cluster, ENTRIES};
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ const SAMPLES: usize = 9;
 
 fn main() {
     for (n, (keys, real)) in SIZES.into_iter().flat_map(|n| KEYS.map(|keys| (n, keys))) {
-        measure(&format!("round of {TRANSACTIONS} transactions/{keys}/{n}"), |times| rounds(n, real, times));
+        measure(&format!("round of {ENTRIES} transactions/{keys}/{n}"), |times| rounds(n, real, times));
         measure(&format!("view change with a full log/{keys}/{n}"), |times| {
             (0..times).map(|_| view_change(n, real)).sum()
         });

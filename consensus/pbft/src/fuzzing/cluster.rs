@@ -24,7 +24,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use waybill_types::digest::Hasher;
 use waybill_types::fuzzing::{Choices, Target};
-use waybill_types::{Body, Certificate, Checkpoint, Codec, Digest, Epoch, Membership, Transaction};
+use waybill_types::{Body, Certificate, Checkpoint, Codec, Digest, Epoch, LedgerEntry, Membership};
 
 /// The replica's place, then one step after the other: see [`World::step`].
 pub(super) const REPLICA: Target =
@@ -464,18 +464,12 @@ impl World {
             4 => {
                 // A consent to other members: it closes, and no quorum joins in.
                 let members = Membership { epoch: 2, members: self.config.membership.members.clone() };
-                let transactions = vec![Transaction::Reconfigure(members.into())];
+                let entries = vec![LedgerEntry::Reconfigure(members.into())];
                 let header = own.header;
                 let sign = |preimage: &[u8]| Key::of(self.byzantine).sign(preimage);
                 let (incarnation, number) = (header.incarnation, header.number);
-                let closing = waybill_types::Envelope::new(
-                    header.cluster,
-                    header.origin,
-                    incarnation,
-                    number,
-                    transactions,
-                    sign,
-                );
+                let closing =
+                    waybill_types::Envelope::new(header.cluster, header.origin, incarnation, number, entries, sign);
                 Body { proposed_time_ms: self.now_ms, envelopes: vec![closing], ..Body::default() }
             }
             5 => {

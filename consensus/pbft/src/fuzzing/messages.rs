@@ -8,7 +8,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use waybill_types::fuzzing::{
-    DECODER_MEMORY_BYTES, Target, canonical, sample_certificate, sample_envelope, sample_transactions,
+    DECODER_MEMORY_BYTES, Target, canonical, sample_certificate, sample_entries, sample_envelope,
 };
 use waybill_types::{Body, Codec, Digest, Epoch, Signature};
 
@@ -34,7 +34,7 @@ fn run_message(input: &[u8]) -> bool {
 
 fn message_seeds() -> Vec<Vec<u8>> {
     let (digest, signature) = (Digest([7; 32]), Signature([8; 64]));
-    let (certificate, envelope) = (sample_certificate(), sample_envelope(sample_transactions()));
+    let (certificate, envelope) = (sample_certificate(), sample_envelope(sample_entries()));
     let body =
         Body { proposed_time_ms: 9, checkpoint: true, config: None, envelopes: vec![envelope.clone()] }.to_bytes();
     let prepares = vec![(0, signature), (3, signature)];

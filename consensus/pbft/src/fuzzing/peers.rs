@@ -15,11 +15,11 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use waybill_types::digest::Hasher;
+use waybill_types::entry::Commit as GroupCommit;
 use waybill_types::fuzzing::org;
-use waybill_types::transaction::Commit as GroupCommit;
 use waybill_types::{
-    Body, Certificate, Checkpoint, ClusterId, Codec, Digest, Envelope, LedgerId, Member, Membership, NetworkId, NodeId,
-    Origins, PublicKey, Rules, Signature, Transaction,
+    Body, Certificate, Checkpoint, ClusterId, Codec, Digest, Envelope, LedgerEntry, LedgerId, Member, Membership,
+    NetworkId, NodeId, Origins, PublicKey, Rules, Signature,
 };
 
 /// A member's key. Signatures are keyed hashes, which nothing here forges.
@@ -87,9 +87,9 @@ pub(super) fn sign(config: &Config, index: ReplicaIndex, vote: (Kind, View, Sequ
     Key::of(index).sign(&preimage(vote.0, scope, vote.1, vote.2, vote.3))
 }
 
-/// An envelope of a member's node with one transaction.
+/// An envelope of a member's node with one entry.
 pub(super) fn envelope(config: &Config, origin: ReplicaIndex, (incarnation, number): (u64, u64)) -> Envelope {
-    let commit = Transaction::Commit(GroupCommit { group: Digest([origin; 32]), offset: number as i64 });
+    let commit = LedgerEntry::Commit(GroupCommit { group: Digest([origin; 32]), offset: number as i64 });
     let sign = |preimage: &[u8]| Key::of(origin).sign(preimage);
     Envelope::new(config.cluster, NodeId(u32::from(origin)), incarnation, number, vec![commit], sign)
 }

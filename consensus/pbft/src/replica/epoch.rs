@@ -1,6 +1,6 @@
 //! The end of an epoch.
 //!
-//! Membership changes through transactions on the ledger itself. A body with such a transaction is a *closing* body:
+//! Membership changes through entries on the ledger itself. A body with such an entry is a *closing* body:
 //! nothing after it is proposed, accepted or executed until it has executed. So the pipeline is empty when the ledger
 //! reports whether the epoch ends there. If it does, nothing more is ordered in this epoch. The replicas continue,
 //! changing views if necessary, until that height has a stable checkpoint: **the old epoch certifies its own last

@@ -12,8 +12,8 @@ use alloc::vec::Vec;
 /// The interval of lazy checkpoints. A block waits for its checkpoint at most twice as long.
 const LAZY_CHECKPOINT_MS: u64 = 500;
 
-/// The same on a crowded node. A block waits at most this long.
-const CROWDED_CHECKPOINT_MS: u64 = 4_000;
+/// The same on a busy node. A block waits at most this long.
+const BUSY_CHECKPOINT_MS: u64 = 4_000;
 /// The interval of prompt checkpoints, unless the configured one is shorter.
 const PROMPT_CHECKPOINT_MS: u64 = 10;
 
@@ -25,7 +25,7 @@ pub(crate) struct Timers {
     /// Whether checkpoints may be delayed, because no node is waiting for this ledger's certificates.
     pub lazy_checkpoints: bool,
     /// Whether lazy checkpoints are delayed further, because the node has many busy ledgers.
-    pub crowded: bool,
+    pub busy: bool,
     /// Whether checkpoints are urgent, because consumers see a block only once it is certified.
     pub prompt_checkpoints: bool,
     /// A proposal of this view must be executed by then.
@@ -115,8 +115,8 @@ impl<S: Signatures> Replica<S> {
 
     /// As primary, lets lazy checkpoints wait up to four seconds, if the rules allow it. Where many ledgers take turns, each block
     /// would otherwise have its own, which costs as much as the block.
-    pub fn set_crowded(&mut self, crowded: bool) {
-        self.timers.crowded = crowded && self.config.rules.let_checkpoints_wait_longer();
+    pub fn set_busy(&mut self, busy: bool) {
+        self.timers.busy = busy && self.config.rules.let_checkpoints_wait_longer();
     }
 
     /// Certifies blocks within milliseconds. Meant for ledgers that an organisation reads through its learners alone.
@@ -157,20 +157,20 @@ impl<S: Signatures> Replica<S> {
 
     /// The minimum time between lazy checkpoints, or 0 if checkpoints are not lazy.
     pub(crate) fn lazy_ms(&self) -> u64 {
-        match (self.timers.lazy_checkpoints, self.timers.crowded) {
+        match (self.timers.lazy_checkpoints, self.timers.busy) {
             (false, _) => 0,
             (true, false) => LAZY_CHECKPOINT_MS,
-            (true, true) => CROWDED_CHECKPOINT_MS,
+            (true, true) => BUSY_CHECKPOINT_MS,
         }
     }
 
-    /// How long an executed block may lack its checkpoint before we miss that. Only the primary knows whether it is crowded, so it
+    /// How long an executed block may lack its checkpoint before we miss that. Only the primary knows whether it is busy, so it
     /// may be, unless it has asked for the checkpoint or has fallen silent.
     fn uncovered_ms_max(&self) -> u64 {
-        let may_be_crowded = self.config.rules.let_checkpoints_wait_longer()
+        let may_be_busy = self.config.rules.let_checkpoints_wait_longer()
             && self.tip.checkpoint <= self.log.low()
             && self.timers.view_timeout_ms >= self.config.timing.view_timeout_ms;
-        let delay_ms = 2 * LAZY_CHECKPOINT_MS + if may_be_crowded { CROWDED_CHECKPOINT_MS } else { 0 };
+        let delay_ms = 2 * LAZY_CHECKPOINT_MS + if may_be_busy { BUSY_CHECKPOINT_MS } else { 0 };
         if self.timers.lazy_checkpoints { delay_ms } else { 0 }
     }
 
@@ -338,8 +338,8 @@ impl<S: Signatures> Replica<S> {
             return Some(self.timers.progress_at + self.repeat_after(timing.view_timeout_ms / 2));
         }
         let at = self.timers.proposed_at + self.checkpoint_idle_ms().max(self.lazy_ms());
-        let since = self.timers.uncovered_since.filter(|_| self.timers.crowded);
-        Some(since.map_or(at, |since| at.min(since + CROWDED_CHECKPOINT_MS)))
+        let since = self.timers.uncovered_since.filter(|_| self.timers.busy);
+        Some(since.map_or(at, |since| at.min(since + BUSY_CHECKPOINT_MS)))
     }
 
     pub(crate) fn idle_checkpoint_due(&self) -> bool {

@@ -5,9 +5,9 @@ use waybill_sandbox::{Batch, Call, Module, State};
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Digest, NodeId};
 
-/// It allows, denies, holds, traps, loops or grows, by a batch's number of records.
+/// It allows, denies, quarantines, traps, loops or grows, by a batch's number of records.
 static MODULE: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let text = include_str!("../../../../ledger/src/contract/tests/by_count.wat");
+    let text = include_str!("../../../../ledger/src/state_machine/tests/by_count.wat");
     wat::parse_str(text).unwrap_or_else(|error| unreachable!("{error}"))
 });
 

@@ -2,7 +2,7 @@
 
 use super::world::{Event, World};
 use crate::io::Input;
-use waybill_types::{Certificate, Epoch, Reconfiguration, Rules, Transaction};
+use waybill_types::{Certificate, Epoch, LedgerEntry, Reconfiguration, Rules};
 
 /// How often members look whether their vote has come through.
 const VOTE_US: u64 = 400_000;
@@ -29,7 +29,7 @@ impl World {
             let bogus = !voter.correct && self.random.permille(400);
             let vote = if bogus { self.usurpation(epoch, self.nodes[node].number) } else { wanted.clone() };
             self.count(if bogus { "attack: bogus memberships" } else { "core: votes for a membership" });
-            if self.submit(node, Some(Transaction::Reconfigure(vote)))? {
+            if self.submit(node, Some(LedgerEntry::Reconfigure(vote)))? {
                 self.nodes[node].voted = epoch;
             }
         }

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::digest::Hasher;
-use waybill_types::transaction::Config as LedgerConfig;
+use waybill_types::entry::Config as LedgerConfig;
 use waybill_types::{
-    Body, Checkpoint, Codec, Digest, Epoch, LedgerId, Membership, NodeId, OrgId, Origins, Reconfiguration, Rules,
-    Transaction,
+    Body, Checkpoint, Codec, Digest, Epoch, LedgerEntry, LedgerId, Membership, NodeId, OrgId, Origins, Reconfiguration,
+    Rules,
 };
 
 /// One executed body.
@@ -39,8 +39,8 @@ pub(crate) struct Block {
 }
 
 /// What only ledgers that follow the newest rules can have.
-pub(crate) fn newer_transaction() -> Transaction {
-    Transaction::Config(LedgerConfig {
+pub(crate) fn newer_entry() -> LedgerEntry {
+    LedgerEntry::Config(LedgerConfig {
         version: 2,
         ledger: LedgerId::SYSTEM,
         topic: "newer".into(),
@@ -156,8 +156,8 @@ impl Ledger {
                 continue;
             }
             effective.push((header.origin, header.incarnation, header.number));
-            for transaction in &envelope.transactions {
-                if let Transaction::Reconfigure(wanted) = transaction
+            for entry in &envelope.entries {
+                if let LedgerEntry::Reconfigure(wanted) = entry
                     && wanted.membership.epoch == epoch + 1
                     && matches!(wanted.membership.size(), 1 | 3 | 4 | 7)
                     && members.index_of(header.origin).is_some()
@@ -200,7 +200,7 @@ impl Ledger {
     pub(crate) fn follows_its_rules(&self, height: Sequence) -> bool {
         let body = self.block(height).and_then(|block| Body::from_agreed(&block.body).ok()).unwrap_or_default();
         let rules = self.rules_at(height);
-        body.envelopes.iter().flat_map(|envelope| &envelope.transactions).all(|transaction| rules.allow(transaction))
+        body.envelopes.iter().flat_map(|envelope| &envelope.entries).all(|entry| rules.allow(entry))
     }
 
     /// The state at a height, as replicas sign it.

@@ -13,7 +13,7 @@ use crate::replica::Replica;
 use crate::{ReplicaIndex, Sequence, StartError};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
-use waybill_types::{Certificate, Checkpoint, Digest, Envelope, Epoch, Membership, NodeId, Transaction, transaction};
+use waybill_types::{Certificate, Checkpoint, Digest, Envelope, Epoch, LedgerEntry, Membership, NodeId, entry};
 
 /// The simulated clock starts here, in milliseconds since 1970.
 const EPOCH_MS: u64 = 1_800_000_000_000;
@@ -218,16 +218,16 @@ impl Node {
     }
 
     /// The next envelope of this incarnation.
-    pub(crate) fn next_envelope(&mut self, transaction: Option<Transaction>, real_keys: bool) -> Option<Envelope> {
+    pub(crate) fn next_envelope(&mut self, entry: Option<LedgerEntry>, real_keys: bool) -> Option<Envelope> {
         let cluster = self.config.as_ref()?.cluster;
         let group = Digest([self.number.wrapping_mul(2).wrapping_add(self.half); 32]);
-        let commit = transaction::Commit { group, offset: self.submitted as i64 };
-        let transaction = transaction.unwrap_or(Transaction::Commit(commit));
+        let commit = entry::Commit { group, offset: self.submitted as i64 };
+        let entry = entry.unwrap_or(LedgerEntry::Commit(commit));
         let keys = Keys::of(self.number, real_keys);
         let number = self.submitted;
         self.submitted += 1;
         let sign = |preimage: &[u8]| keys.sign(preimage);
-        Some(Envelope::new(cluster, self.id(), self.incarnation, number, vec![transaction], sign))
+        Some(Envelope::new(cluster, self.id(), self.incarnation, number, vec![entry], sign))
     }
 
     /// A copy of its machine, without the process.

@@ -1,12 +1,12 @@
 //! A toy shell around each replica: performs its outputs in order, executes, fetches blocks, submits.
 
 use super::byzantine::Behaviour;
-use super::ledger::newer_transaction;
+use super::ledger::newer_entry;
 use super::world::{Event, World};
 use crate::Sequence;
 use crate::io::{Event as Note, Input, Output, PersistId};
 use bytes::Bytes;
-use waybill_types::{Body, Certificate, Codec, Rules, Transaction};
+use waybill_types::{Body, Certificate, Codec, LedgerEntry, Rules};
 
 /// How long the system takes to take a record.
 const WRITE_US: u64 = 10;
@@ -289,19 +289,19 @@ impl World {
     }
 
     /// A node submits an envelope, if it can.
-    pub(super) fn submit(&mut self, node: usize, transaction: Option<Transaction>) -> Result<bool, String> {
+    pub(super) fn submit(&mut self, node: usize, entry: Option<LedgerEntry>) -> Result<bool, String> {
         let this = &mut self.nodes[node];
         let room = this.replica.as_ref().map_or(0, |replica| replica.room());
         if room == 0 || self.plan.behaves(this.number, Behaviour::Silent) {
             return Ok(false);
         }
         let newest = this.config.as_ref().is_some_and(|config| config.rules == Rules::NEWEST);
-        let transaction = transaction.or_else(|| (newest && self.random.permille(200)).then(newer_transaction));
-        if transaction.as_ref().is_some_and(|transaction| !Rules::FIRST.allow(transaction)) {
+        let entry = entry.or_else(|| (newest && self.random.permille(200)).then(newer_entry));
+        if entry.as_ref().is_some_and(|entry| !Rules::FIRST.allow(entry)) {
             self.count("requests by newer rules");
         }
         let this = &mut self.nodes[node];
-        let Some(envelope) = this.next_envelope(transaction, self.plan.real_keys) else { return Ok(false) };
+        let Some(envelope) = this.next_envelope(entry, self.plan.real_keys) else { return Ok(false) };
         self.count("requests");
         self.input(node, Input::Submit(envelope))?;
         Ok(true)

@@ -6,7 +6,7 @@ use super::opening::view_change;
 use super::votes::{certificate, commit, open, still};
 use crate::io::{Input, To};
 use crate::message::{Fetch, FetchedBody, Message, Status, ViewChangeContent};
-use crate::simulator::ledger::newer_transaction;
+use crate::simulator::ledger::newer_entry;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -282,7 +282,7 @@ fn an_envelope_that_the_rules_do_not_know_is_not_held() {
     for rules in [Rules::FIRST, Rules::NEWEST] {
         let mut cluster = Cluster::with(4, |config| config.rules = rules);
         let (origin, me) = (cluster.primary_of(1), cluster.primary_of(2));
-        let newer = cluster.envelope_of(origin, newer_transaction());
+        let newer = cluster.envelope_of(origin, newer_entry());
         for message in [Message::Submit(newer.clone()), Message::Complain(newer.clone())] {
             cluster.inject(origin, me, &message);
         }

@@ -14,9 +14,9 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use waybill_types::entry::Commit;
 use waybill_types::membership::Member;
-use waybill_types::transaction::Commit;
-use waybill_types::{Body, Certificate, Codec, Digest, Envelope, Epoch, Membership, NodeId, OrgId, Transaction};
+use waybill_types::{Body, Certificate, Codec, Digest, Envelope, Epoch, LedgerEntry, Membership, NodeId, OrgId};
 
 pub(super) const NOW_MS: u64 = 1_800_000_000_000;
 
@@ -378,11 +378,11 @@ impl Cluster {
         envelope(&node.config, &node.keys, index as u32, node.submitted - 1)
     }
 
-    /// The first envelope of a node's next incarnation, with one transaction.
-    pub(super) fn envelope_of(&self, index: usize, transaction: Transaction) -> Envelope {
+    /// The first envelope of a node's next incarnation, with one entry.
+    pub(super) fn envelope_of(&self, index: usize, entry: LedgerEntry) -> Envelope {
         let node = &self.nodes[index];
         let sign = |preimage: &[u8]| node.keys.sign(preimage);
-        Envelope::new(node.config.cluster, NodeId(index as u32), 2, 0, vec![transaction], sign)
+        Envelope::new(node.config.cluster, NodeId(index as u32), 2, 0, vec![entry], sign)
     }
 
     /// A slow disk catches up.
@@ -509,7 +509,7 @@ impl Cluster {
 pub(super) fn envelope(config: &Config, keys: &Keys, origin: u32, number: u64) -> Envelope {
     let commit = Commit { group: Digest([origin as u8; 32]), offset: number as i64 };
     let sign = |preimage: &[u8]| keys.sign(preimage);
-    Envelope::new(config.cluster, NodeId(origin), 1, number, vec![Transaction::Commit(commit)], sign)
+    Envelope::new(config.cluster, NodeId(origin), 1, number, vec![LedgerEntry::Commit(commit)], sign)
 }
 
 /// A body of envelopes, without a flag.

@@ -1,4 +1,4 @@
-//! Epochs: the ledger's own transactions change the replicas, and no vote crosses an epoch.
+//! Epochs: the ledger's own entries change the replicas, and no vote crosses an epoch.
 
 use super::cluster::{Cluster, NOW_MS};
 use super::normal::{prepare, signed};
@@ -8,7 +8,7 @@ use crate::vote::Kind;
 use alloc::vec;
 use alloc::vec::Vec;
 use waybill_types::membership::Member;
-use waybill_types::{Body, Codec, Envelope, Membership, NodeId, Transaction};
+use waybill_types::{Body, Codec, Envelope, LedgerEntry, Membership, NodeId};
 
 /// The membership of the next epoch, with these nodes of the present one and these others.
 fn next(cluster: &Cluster, stay: &[usize], newcomers: Vec<Member>) -> Membership {
@@ -21,11 +21,11 @@ fn next(cluster: &Cluster, stay: &[usize], newcomers: Vec<Member>) -> Membership
 /// A node's vote for a membership.
 fn vote(cluster: &mut Cluster, index: usize, membership: &Membership) -> Envelope {
     let node = &mut cluster.nodes[index];
-    let transactions = vec![Transaction::Reconfigure(membership.clone().into())];
+    let entries = vec![LedgerEntry::Reconfigure(membership.clone().into())];
     let sign = |preimage: &[u8]| node.keys.sign(preimage);
     let number = node.submitted;
     node.submitted += 1;
-    Envelope::new(node.config.cluster, NodeId(index as u32), 1, number, transactions, sign)
+    Envelope::new(node.config.cluster, NodeId(index as u32), 1, number, entries, sign)
 }
 
 fn submit_vote(cluster: &mut Cluster, index: usize, membership: &Membership) {

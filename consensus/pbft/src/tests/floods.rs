@@ -254,12 +254,12 @@ fn an_origin_may_fill_its_own_quota_and_nobody_elses() {
     cluster.submit(me);
     assert_eq!(held(&cluster, me), 1);
     let keys = Keys::of(bad as u8, false);
-    let huge = waybill_types::transaction::Commit { group: digest(0), offset: 0 };
-    let transactions = vec![waybill_types::Transaction::Commit(huge); 100];
+    let huge = waybill_types::entry::Commit { group: digest(0), offset: 0 };
+    let entries = vec![waybill_types::LedgerEntry::Commit(huge); 100];
     let cluster_id = cluster.nodes[me].config.cluster;
     let sign = |preimage: &[u8]| keys.sign(preimage);
     let next = held(&cluster, bad) as u64;
-    let huge = waybill_types::Envelope::new(cluster_id, NodeId(bad as u32), 1, next, transactions, sign);
+    let huge = waybill_types::Envelope::new(cluster_id, NodeId(bad as u32), 1, next, entries, sign);
     assert!(huge.to_bytes().len() > 3_000);
     let before = cluster.nodes[me].events.len();
     cluster.inject(bad, me, &Message::Submit(huge));
@@ -271,7 +271,7 @@ fn an_origin_may_fill_its_own_quota_and_nobody_elses() {
 }
 
 #[test]
-fn an_origin_whose_transactions_are_rejected_waits_and_the_others_go_on_in_the_same_view() {
+fn an_origin_whose_entries_are_rejected_waits_and_the_others_go_on_in_the_same_view() {
     let mut cluster = Cluster::with(4, |config| config.rules = Rules::NEWEST);
     let (bad, good) = (cluster.primary_of(2), cluster.primary_of(3));
     let reject = |cluster: &mut Cluster, bytes| {

@@ -1,8 +1,8 @@
 //! A simulator of load: four machines, each with one processor and one queue for the replicas of hundreds of partitions.
 
 use super::cluster::{NOW_MS, envelope};
+use crate::failure_detector::{FailureDetector, PING_INTERVAL_MS};
 use crate::message::Message;
-use crate::patience::{PING_INTERVAL_MS, Patience};
 use crate::simulator::Plan;
 use crate::simulator::keys::Keys;
 use crate::simulator::ledger::Ledger;
@@ -31,7 +31,7 @@ pub(super) struct Machine {
     /// How many inputs it handles in a second. With none it is dead.
     pub speed: u64,
     partitions: Vec<Partition>,
-    patience: RefCell<Patience>,
+    failure_detector: RefCell<FailureDetector>,
     queue: VecDeque<Work>,
     probe_at: Option<u64>,
     silent_peers: usize,
@@ -54,7 +54,7 @@ impl Machines {
         let machine = |_| Machine {
             speed: 1_000_000,
             partitions: Vec::new(),
-            patience: Patience::new(Timing::default().view_timeout_ms).into(),
+            failure_detector: FailureDetector::new(Timing::default().view_timeout_ms).into(),
             queue: VecDeque::new(),
             probe_at: Some(NOW_MS),
             silent_peers: 0,
@@ -120,7 +120,7 @@ impl Machines {
         for _ in 0..ms / STEP_MS {
             self.now += STEP_MS;
             for (from, to, work) in self.links.remove(&self.now).unwrap_or_default() {
-                self.machines[to].patience.get_mut().on_heard(NodeId(from as u32), self.now);
+                self.machines[to].failure_detector.get_mut().on_heard(NodeId(from as u32), self.now);
                 self.machines[to].queue.push_back(work);
             }
             for at in 0..MACHINES {
@@ -135,11 +135,11 @@ impl Machines {
 
     fn work(&mut self, at: usize, work: Work) {
         let Work::Input(index, input) = work else { return self.probe_and_ping(at) };
-        let Machine { partitions, patience, .. } = &mut self.machines[at];
+        let Machine { partitions, failure_detector, .. } = &mut self.machines[at];
         let (partition, mut out) = (&mut partitions[index], Vec::new());
         partition.tick_is_queued &= !matches!(input, Input::Tick);
         if self.are_patient {
-            partition.replica.handle_patiently(|| patience.borrow_mut(), self.now, input, &mut out);
+            partition.replica.handle_adaptively(|| failure_detector.borrow_mut(), self.now, input, &mut out);
         } else {
             partition.replica.handle(self.now, input, &mut out);
         }
@@ -148,17 +148,17 @@ impl Machines {
 
     fn probe_and_ping(&mut self, at: usize) {
         let (machine, now) = (&mut self.machines[at], self.now);
-        let patience = machine.patience.get_mut();
-        patience.on_probe(now, PING_INTERVAL_MS);
+        let failure_detector = machine.failure_detector.get_mut();
+        failure_detector.on_probe(now, PING_INTERVAL_MS);
         machine.probe_at = Some(now + PING_INTERVAL_MS);
-        let silent_peers = (0..MACHINES).filter(|peer| patience.is_silent(NodeId(*peer as u32), now)).count();
+        let silent_peers = (0..MACHINES).filter(|peer| failure_detector.is_silent(NodeId(*peer as u32), now)).count();
         if core::mem::replace(&mut machine.silent_peers, silent_peers) < silent_peers && self.are_patient {
-            machine.partitions.iter_mut().for_each(|partition| partition.replica.fit_timeout(patience, now));
+            machine.partitions.iter_mut().for_each(|partition| partition.replica.fit_timeout(failure_detector, now));
         }
         for peer in (0..MACHINES).filter(|peer| *peer != at) {
-            let patience = self.machines[peer].patience.get_mut();
-            patience.expect(NodeId(at as u32), now);
-            patience.on_heard(NodeId(at as u32), now);
+            let failure_detector = self.machines[peer].failure_detector.get_mut();
+            failure_detector.expect(NodeId(at as u32), now);
+            failure_detector.on_heard(NodeId(at as u32), now);
         }
     }
 

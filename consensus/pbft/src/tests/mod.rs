@@ -55,7 +55,7 @@
 //! | 14 catch-up | in waybill-ledger, `partition::tests::verifying`: `blocks_must_follow_each_other`, `a_header_names_the_one_before`, `the_right_certificate_with_a_wrong_body`, `an_altered_outcome`, `another_clusters_or_epochs_certificate`, `the_beginning_is_the_one_that_the_cluster_is_named_after`, `signatures_of_a_quorum`; in waybill-consensus, `replica::catch_up::tests`: `a_peer_that_goes_back_leaves_out_or_stands_still_is_given_up`, `a_height_that_no_quorum_has_certified_is_not_asked_for`; and here `catch_up::blocks_that_are_withheld_are_asked_for_again_and_first_of_those_who_signed_for_them`, `checkpoints::a_replica_beyond_the_reach_of_votes_asks_for_blocks_and_goes_on_after_them` |
 //! | 15 divergence | `checkpoints::a_replica_that_computed_something_else_than_a_quorum_stops_and_says_so`, `shell::a_replica_that_has_diverged_says_nothing_in_that_very_step` |
 //! | 16 replay | `replay::no_message_is_taken_for_another_networks_clusters_epochs_views_sequences_or_types`, `epochs::no_vote_crosses_an_epoch` |
-//! | 17 floods | `floods::no_flood_of_one_peer_takes_more_memory_than_the_limits_allow`, `floods::no_flood_of_one_peer_makes_a_replica_talk_without_end`, `floods::no_message_that_comes_a_thousand_times_is_worked_on_a_thousand_times`, `floods::after_a_flood_the_others_go_on_without_its_sender`, `floods::votes_of_one_peer_displace_only_its_own`, `floods::an_origin_may_fill_its_own_quota_and_nobody_elses`, `floods::an_origin_whose_transactions_are_rejected_waits_and_the_others_go_on_in_the_same_view`, `requests::a_peer_that_floods_with_questions_is_answered_at_a_limited_rate` |
+//! | 17 floods | `floods::no_flood_of_one_peer_takes_more_memory_than_the_limits_allow`, `floods::no_flood_of_one_peer_makes_a_replica_talk_without_end`, `floods::no_message_that_comes_a_thousand_times_is_worked_on_a_thousand_times`, `floods::after_a_flood_the_others_go_on_without_its_sender`, `floods::votes_of_one_peer_displace_only_its_own`, `floods::an_origin_may_fill_its_own_quota_and_nobody_elses`, `floods::an_origin_whose_entries_are_rejected_waits_and_the_others_go_on_in_the_same_view`, `requests::a_peer_that_floods_with_questions_is_answered_at_a_limited_rate` |
 //! | 18 commit before prepare, s + 1 before s | `normal::commits_may_come_before_prepares_and_later_sequences_before_earlier_ones` |
 //! | 19 generators | `tests/pbft/simulation.rs`, and the module `simulator` |
 //! | 20 the harness is itself proved | `guards/` beside the sources: a table of guards, and `just guards`, which takes each away in turn |
@@ -67,6 +67,7 @@ mod cluster;
 mod crashes;
 mod encoding;
 mod epochs;
+mod failure_detector;
 mod floods;
 mod forgotten;
 mod hand_over;
@@ -75,7 +76,6 @@ mod memory;
 mod model;
 mod normal;
 mod opening;
-mod patience;
 mod primaries;
 mod queues;
 mod reclaim;

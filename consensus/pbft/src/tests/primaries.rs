@@ -5,12 +5,12 @@ use super::normal::{has_sent, pre_prepare, prepare, signed};
 use crate::Limits;
 use crate::io::{Event, Input};
 use crate::message::{Commit, Message, NewView, NewViewContent, PrePrepare};
-use crate::simulator::ledger::newer_transaction;
+use crate::simulator::ledger::newer_entry;
 use crate::vote::Kind;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use waybill_types::{Body, Codec, Digest, Envelope, Rules, Transaction};
+use waybill_types::{Body, Codec, Digest, Envelope, LedgerEntry, Rules};
 
 /// Two bodies with the same envelope that differ in their flag.
 fn two_bodies(envelope: &Envelope) -> [Bytes; 2] {
@@ -185,7 +185,7 @@ fn what_the_rules_do_not_know_is_agreed_to_when_they_do() {
         let mut cluster = Cluster::with(4, |config| config.rules = rules);
         let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
         let at = cluster.heights()[0] + 1;
-        let newer = cluster.envelope_of(primary, newer_transaction());
+        let newer = cluster.envelope_of(primary, newer_entry());
         let proposal = pre_prepare(&cluster, 0, at, body(vec![newer]));
         cluster.inject(primary, me, &proposal);
         let refused = Event::ProposalRefused { sequence: at, why: "a transaction that the rules in force do not know" };
@@ -200,8 +200,8 @@ fn a_configuration_outside_an_envelope_is_refused_after_the_first_body() {
     let mut cluster = Cluster::new(4);
     let (primary, me) = (cluster.primary_of(0), cluster.primary_of(2));
     let at = cluster.heights()[0] + 1;
-    let Transaction::Config(config) = newer_transaction() else { panic!("a configuration") };
-    let config = waybill_types::transaction::Config { rules: Rules::FIRST, ..config };
+    let LedgerEntry::Config(config) = newer_entry() else { panic!("a configuration") };
+    let config = waybill_types::entry::Config { rules: Rules::FIRST, ..config };
     let smuggled = Body { proposed_time_ms: NOW_MS, checkpoint: true, config: Some(config), envelopes: vec![] };
     let smuggled = smuggled.to_bytes();
     let proposal = pre_prepare(&cluster, 0, at, smuggled);

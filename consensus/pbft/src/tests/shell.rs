@@ -286,7 +286,7 @@ fn an_epoch_that_ends_below_what_was_handed_out_stops_the_replica() {
             withhold(&mut cluster, me, Input::Message { from: from as u8, bytes: commit.to_wire(1) });
         }
     }
-    // Neither body closes: no contract can have ended the epoch with the first of them.
+    // Neither body closes: no state machine can have ended the epoch with the first of them.
     let out = withhold(&mut cluster, me, Input::Executed { sequence: at, checkpoint: None, ends_epoch: true });
     assert!(out.iter().any(|output| matches!(output, crate::Output::Event(Event::ShellMisbehaved(_)))));
     assert!(!cluster.replica(me).is_voting());
@@ -301,11 +301,11 @@ fn nothing_is_handed_out_after_a_closing_body_before_the_ledger_has_executed_it(
     let at = cluster.heights()[0] + 1;
     let config = cluster.nodes[primary].config.clone();
     let next = waybill_types::Membership { epoch: 2, ..config.membership.clone() };
-    let transactions = vec![waybill_types::Transaction::Reconfigure(next.into())];
+    let entries = vec![waybill_types::LedgerEntry::Reconfigure(next.into())];
     let origin = waybill_types::NodeId(primary as u32);
     let keys = Keys::of(primary as u8, false);
     let sign = |preimage: &[u8]| crate::Signatures::sign(&keys, preimage);
-    let closing = waybill_types::Envelope::new(config.cluster, origin, 1, 0, transactions, sign);
+    let closing = waybill_types::Envelope::new(config.cluster, origin, 1, 0, entries, sign);
     let other = cluster.primary_of(1);
     let bodies = [body(vec![closing]), body(vec![cluster.envelope(other)])];
     // Both are committed, the second one in a later view perhaps; both bodies are here.

@@ -5,7 +5,7 @@
 //! | `offering` | as the orderer: has its checkpoints countersigned, and hands the countersignatures to the topic's parties |
 //! | `witness` | as another organisation: countersigns what extends all that it has signed before |
 //! | `forks`, `doubt` | proves that two histories were signed, and stops the partition; finds where they part |
-//! | `unordered` | notices that the orderer leaves out our transactions |
+//! | `unordered` | notices that the orderer leaves out our entries |
 //! | `orphans`, `takeover` | follows a ledger whose replicas are lost to its successor; becomes that successor |
 //! | `wire` | the calls between them |
 
@@ -30,11 +30,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::epochs::Terms;
 use waybill_ledger::findings::Findings;
 use waybill_ledger::fork::{Fork, History};
 use waybill_ledger::identity::Identity;
+use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_ledger::witness::Countersigned;
 use waybill_tasks::Tasks;
 use waybill_types::{Certificate, Codec, LedgerId, Membership, NodeId};

@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::Visibility;
 use waybill_ledger::roster::Roster;
+use waybill_ledger::state_machine::Visibility;
 use waybill_types::{Height, LedgerId, Member, Membership, NetworkChange, NodeId, OrgId, Signature, Takeover};
 
 /// How long planning or carrying out may take in all. What was fetched meanwhile helps the next attempt.

@@ -1,4 +1,4 @@
-//! Raises an alert when an organisation that orders a ledger alone responds, but leaves our transactions out. Among several
+//! Raises an alert when an organisation that orders a ledger alone responds, but leaves our entries out. Among several
 //! organisations the others would replace such a primary.
 
 use super::{Context, ROUND};

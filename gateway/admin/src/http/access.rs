@@ -9,8 +9,8 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use waybill_ledger::audit::{self, PermissionQuery};
-use waybill_ledger::contract::Unaccepted;
 use waybill_ledger::receipt::utc;
+use waybill_ledger::state_machine::Unaccepted;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry::forwarding;
 use waybill_protocol::text::plain;
@@ -154,7 +154,7 @@ fn listed(ledgers: &Ledgers) -> Listed {
 pub(super) async fn tell(call: Call) -> Reply {
     let mut listed = listed(call.ledgers());
     if call.is_insider() {
-        listed.rules = call.ledgers().system().partner_rules(&call.ledgers().org).iter().map(describe).collect();
+        listed.rules = call.ledgers().system().grants_of(&call.ledgers().org).iter().map(describe).collect();
         listed.unaccepted = unaccepted(call.ledgers());
         listed.pending = pending(call.ledgers()).await;
     } else {

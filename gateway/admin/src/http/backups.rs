@@ -60,14 +60,14 @@ impl orders::Order for Confirming {
 }
 
 async fn confirm(broker: Arc<Broker>) -> Result<String, String> {
-    if broker.arrears.predecessor().is_none() {
+    if broker.restore_catch_up.predecessor().is_none() {
         return Err("this node was not restored from a backup: there is nothing to confirm".into());
     }
-    let count = broker.arrears.withheld(&broker.ledgers.consensus).len();
+    let count = broker.restore_catch_up.withheld(&broker.ledgers.consensus).len();
     if count == 0 {
         return Ok("this node has caught up, and serves partners already".into());
     }
-    broker.arrears.confirm().await.map_err(|error| format!("the confirmation cannot be stored: {error}"))?;
+    broker.restore_catch_up.confirm().await.map_err(|error| format!("the confirmation cannot be stored: {error}"))?;
     tracing::warn!(
         partitions = count,
         "an operator has confirmed that partners are served before this node has caught up"

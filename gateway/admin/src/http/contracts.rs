@@ -68,7 +68,7 @@ struct Installed {
 }
 
 #[derive(Serialize)]
-struct Held {
+struct Quarantined {
     partition: u32,
     first: i64,
     last: i64,
@@ -174,33 +174,37 @@ pub(super) async fn decide(mut call: Call) -> Reply {
     text(obey(&broker, &session, wanted).await.map_err(Refused::conflict)?)
 }
 
-/// The held batches of a topic.
-pub(super) async fn holds(call: Call) -> Reply {
+/// The quarantined batches of a topic.
+pub(super) async fn quarantined(call: Call) -> Reply {
     let (ledgers, topic) = (call.ledgers(), call.topic().unwrap_or_default());
     let known = ledgers.consensus.global().topic(&topic);
     let known = known.ok_or_else(|| Refused::not_found(format!("there is no topic {topic}")))?;
     check_not_withheld(ledgers, &topic, None)?;
-    let mut held = Vec::new();
+    let mut quarantined = Vec::new();
     for replica in known.topic.ledgers().filter_map(|ledger| ledgers.consensus.replica(ledger)) {
-        held.extend(replica.reader.holds().iter().map(|(first, hold)| Held {
+        quarantined.extend(replica.reader.quarantine().iter().map(|(first, batch)| Quarantined {
             partition: replica.ledger.partition,
             first,
-            last: hold.last,
-            sender: hold.sender.to_string(),
-            deadline: utc(hold.deadline_ms),
-            reason: hold.reason.clone(),
+            last: batch.last,
+            sender: batch.sender.to_string(),
+            deadline: utc(batch.deadline_ms),
+            reason: batch.reason.clone(),
         }));
     }
-    if only_format(call.query()).map_err(Refused::bad_request)? { json(&held) } else { text(table(&held)) }
+    if only_format(call.query()).map_err(Refused::bad_request)? {
+        json(&quarantined)
+    } else {
+        text(table(&quarantined))
+    }
 }
 
-fn table(held: &[Held]) -> String {
-    if held.is_empty() {
+fn table(quarantined: &[Quarantined]) -> String {
+    if quarantined.is_empty() {
         // Scripts take this exact line for the all-clear.
         return "nothing is held\n".into();
     }
     let mut out = format!("{:<9} {:<16} {:<16} {:<24}  REASON\n", "PARTITION", "OFFSETS", "SENDER", "DEADLINE (UTC)");
-    for Held { partition, first, last, sender, deadline, reason } in held {
+    for Quarantined { partition, first, last, sender, deadline, reason } in quarantined {
         let _ = writeln!(
             out,
             "{partition:<9} {:<16} {sender:<16} {deadline:<24}  {}",

@@ -14,15 +14,15 @@ use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::audit::{Answer, Copies, answers};
-use waybill_ledger::contract::Erasure;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::receipt::utc;
+use waybill_ledger::state_machine::Erasure;
 use waybill_node::deletion::erase;
 use waybill_node::ledgers::{self, Ledgers};
 use waybill_node::lookup;
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
-use waybill_types::Transaction;
+use waybill_types::LedgerEntry;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -97,7 +97,7 @@ fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, String> {
         // Our replica may have newer ones, but forgets those before the log start.
         let mut found = HashMap::new();
         for (erasure, leaf) in global.erasures_with_leaves(ledger, 0..=i64::MAX).map_err(unreadable)? {
-            if let Transaction::Erase(erase) = leaf.transaction {
+            if let LedgerEntry::Erase(erase) = leaf.entry {
                 found.insert(erasure, (leaf.time_ms, erase.reason));
             }
         }

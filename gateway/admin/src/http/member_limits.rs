@@ -12,13 +12,13 @@ use tokio::time::Instant;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_ledger::contract::Usage;
+use waybill_ledger::state_machine::Usage;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry::{self, member_limits};
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::grouped;
+use waybill_types::entry::SystemChange;
 use waybill_types::limits::{LimitMember, Measure};
-use waybill_types::transaction::SystemChange;
 use waybill_types::{OrgId, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -42,7 +42,7 @@ impl Limiting {
 
 impl Order for Limiting {
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.partner_rules()
+        session.may_change_grants()
     }
 
     fn change(&self, _: &Broker) -> Change {

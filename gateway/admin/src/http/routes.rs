@@ -89,7 +89,7 @@ pub fn routes() -> Vec<Route> {
         get(Installing::PATH, Topics, contracts::list),
         order::<Installing>(Installing::PATH),
         order::<Unbinding>(Unbinding::PATH),
-        get("/v1/holds/{topic}", Topics, contracts::holds),
+        get("/v1/holds/{topic}", Topics, contracts::quarantined),
         post(Deciding::PATH, ByOrder, contracts::decide),
         get(HoldOrder::PATH, Topics, partner_holds::tell),
         order::<HoldOrder>(HoldOrder::PATH),

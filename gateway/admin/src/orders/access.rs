@@ -11,9 +11,9 @@ use waybill_broker::access::rules::{check_partner, replaced};
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_broker::observe::detector::Signal;
-use waybill_ledger::contract::Unaccepted;
 use waybill_ledger::organisation::PartnerTopic;
 use waybill_ledger::receipt::{parse_utc, utc};
+use waybill_ledger::state_machine::Unaccepted;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::lookup;
 use waybill_node::names::{Naming, events_topic};
@@ -21,10 +21,10 @@ use waybill_node::policy::reachability::{NoPath, is_hidden};
 use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{
-    AccessRequest, AlterAccess, AskAccess, DeclineAccess, OfferTopics, PartnerOperation, PartnerRule, TopicPattern,
+    AccessRequest, AlterAccess, AskAccess, DeclineAccess, Grant, OfferTopics, PartnerOperation, TopicPattern,
 };
-use waybill_types::transaction::Consent;
-use waybill_types::transaction::SystemChange;
+use waybill_types::entry::Consent;
+use waybill_types::entry::SystemChange;
 use waybill_types::{OrgId, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -132,7 +132,7 @@ pub enum AccessChange {
 
 impl Order for AccessChange {
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.partner_rules()
+        session.may_change_grants()
     }
 
     fn change(&self, _: &Broker) -> Change {
@@ -287,9 +287,9 @@ fn grant(
     if until_ms.is_some_and(|until| until <= ledgers.now_ms()) {
         return Err(AccessError::TimePassed);
     }
-    let rule = PartnerRule { topics, partner: Some(partner.clone()), operation, allow: true, until_ms };
+    let rule = Grant { topics, partner: Some(partner.clone()), operation, allow: true, until_ms };
     check_partner(ledgers, &rule).map_err(AccessError::InvalidRule)?;
-    let denied = system.partner_rules(&ledgers.org).into_iter().any(|other| {
+    let denied = system.grants_of(&ledgers.org).into_iter().any(|other| {
         !other.allow
             && other.operation == operation
             && (other.partner.is_none() || other.partner == rule.partner)
@@ -334,13 +334,13 @@ fn revoke(
     topics: &TopicPattern,
     operations: &[PartnerOperation],
 ) -> Result<Proposal, AccessError> {
-    let allows = |rule: &PartnerRule| {
+    let allows = |rule: &Grant| {
         let is_for_it = rule.partner.as_ref().is_none_or(|named| named == partner);
         let overlaps = rule.topics.covers(topics) || topics.covers(&rule.topics);
         let has_ended = rule.until_ms.is_some_and(|until_ms| until_ms <= ledgers.now_ms());
         rule.allow && is_for_it && overlaps && operations.contains(&rule.operation) && !has_ended
     };
-    let rules = ledgers.system().partner_rules(&ledgers.org).into_iter().filter(allows);
+    let rules = ledgers.system().grants_of(&ledgers.org).into_iter().filter(allows);
     // `revoke globex 'lab-*'` ends the grant of lab-results too.
     let (removed, wider): (Vec<_>, Vec<_>) =
         rules.partition(|rule| rule.partner.is_some() && topics.covers(&rule.topics));
@@ -361,7 +361,7 @@ fn revoke(
 }
 
 /// A rule in words, such as `globex may read lab-*`.
-pub(crate) fn describe(rule: &PartnerRule) -> String {
+pub(crate) fn describe(rule: &Grant) -> String {
     let partner = rule.partner.as_ref().map_or("every partner", OrgId::as_str);
     let until = rule.until_ms.map(|until_ms| format!(" until {}", utc(until_ms))).unwrap_or_default();
     format!("{partner} {} {} {}{until}", if rule.allow { "may" } else { "must not" }, verb(rule.operation), rule.topics)

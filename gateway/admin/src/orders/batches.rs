@@ -1,4 +1,4 @@
-//! Releasing and rejecting the batches that a contract holds.
+//! Releasing and rejecting the batches that a contract quarantines.
 
 use super::{Order, Told, with_fields};
 use serde::{Deserialize, Serialize};
@@ -7,13 +7,13 @@ use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::AclOperation;
-use waybill_node::contracts::holds;
+use waybill_node::contracts::quarantine;
 use waybill_node::lookup;
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
 use waybill_types::conditions::Ruling;
 
-/// A decision about the held batches that have some of the offsets `first..=last`.
+/// A decision about the quarantined batches that have some of the offsets `first..=last`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Deciding {
@@ -57,14 +57,14 @@ impl Order for Deciding {
     }
 }
 
-/// Answers with a line for each batch. It is an error if one of them stays held.
+/// Answers with a line for each batch. It is an error if one of them stays quarantined.
 async fn decide(broker: Arc<Broker>, session: Session, wanted: Deciding) -> Result<String, String> {
     let Deciding { topic: name, partition: index, first, last, release, reason, .. } = wanted;
     let unknown = || format!("there is no partition {index} of a topic {name}");
     let topic = lookup::current(&broker.naming, &name).ok_or_else(unknown)?;
     let partition = broker.ledgers.partition(&topic.topic, index).map_err(|_| unknown())?;
     let (ruling, done) = if release { (Ruling::Release, "released") } else { (Ruling::Reject, "rejected") };
-    let decided = holds::decide(
+    let decided = quarantine::decide(
         &broker.ledgers,
         &partition,
         first..=last,

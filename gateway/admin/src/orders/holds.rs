@@ -53,7 +53,7 @@ impl HoldOrder {
 
 impl Order for HoldOrder {
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
-        session.partner_rules()
+        session.may_change_grants()
     }
 
     fn change(&self, _: &Broker) -> Change {

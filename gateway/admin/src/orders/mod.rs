@@ -26,7 +26,7 @@ use std::sync::Arc;
 use waybill_broker::access::Session;
 use waybill_broker::audit::{Change, Explain};
 use waybill_broker::broker::Broker;
-use waybill_ledger::contract::Topic;
+use waybill_ledger::state_machine::Topic;
 use waybill_node::lookup;
 use waybill_node::names::Naming;
 use waybill_protocol::error::Failure;

@@ -9,16 +9,16 @@ use tokio::time::Instant;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_ledger::contract::TOPIC_RESPONSES_MAX;
 use waybill_ledger::organisation::NameTarget;
 use waybill_ledger::organisation::partners::{Limit, PartnerChange};
+use waybill_ledger::state_machine::TOPIC_RESPONSES_MAX;
 use waybill_node::budgets::{self, ChangeError};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::{grouped, size};
 use waybill_types::acceptance::{Respond, Response};
-use waybill_types::transaction::SystemChange;
+use waybill_types::entry::SystemChange;
 use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 
 /// The command line waits 30 s, and the organisation's ledger may need some of that.

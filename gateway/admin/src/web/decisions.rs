@@ -2,13 +2,13 @@
 //! all of them at first, then only new ones.
 
 use std::collections::HashMap;
-use waybill_ledger::contract::SystemState;
 use waybill_ledger::global::{GlobalLedger, StoreError};
-use waybill_types::access::{PartnerRule, TopicPattern};
-use waybill_types::transaction::SystemChange;
-use waybill_types::{Height, Leaf, LedgerId, NodeId, OrgId, Outcome, TopicId, Transaction};
+use waybill_ledger::state_machine::SystemState;
+use waybill_types::access::{Grant, TopicPattern};
+use waybill_types::entry::SystemChange;
+use waybill_types::{Height, Leaf, LedgerEntry, LedgerId, NodeId, OrgId, Outcome, TopicId};
 
-/// A transaction of the system ledger.
+/// An entry of the system ledger.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Decision {
     pub node: NodeId,
@@ -22,7 +22,7 @@ pub(super) struct Decision {
 #[derive(Default)]
 pub(super) struct Decisions {
     read_to: Height,
-    rules: HashMap<PartnerRule, Decision>,
+    rules: HashMap<Grant, Decision>,
     topics: HashMap<TopicId, Decision>,
 }
 
@@ -38,7 +38,7 @@ impl Decisions {
         Ok(())
     }
 
-    pub fn of(&self, system: &SystemState, org: &OrgId, rule: &PartnerRule) -> Option<Decision> {
+    pub fn of(&self, system: &SystemState, org: &OrgId, rule: &Grant) -> Option<Decision> {
         let at_creation = || match &rule.topics {
             TopicPattern::Literal(name) => self.topics.get(&system.topic_of(org, name)?.id),
             TopicPattern::Prefixed(_) => None,
@@ -47,8 +47,8 @@ impl Decisions {
     }
 
     fn note(&mut self, system: &SystemState, org: &OrgId, leaf: Leaf) {
-        let (Some((header, _)), Transaction::System(change), Outcome::Recorded) =
-            (leaf.origin, leaf.transaction, leaf.outcome)
+        let (Some((header, _)), LedgerEntry::System(change), Outcome::Recorded) =
+            (leaf.origin, leaf.entry, leaf.outcome)
         else {
             return;
         };

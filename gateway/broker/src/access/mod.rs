@@ -393,13 +393,13 @@ impl Session {
         Err(Failure::new(Refusal::ClusterDenied, reason))
     }
 
-    /// What [`Self::partner_rules`] decides, without counting a denial.
+    /// What [`Self::grants_of`] decides, without counting a denial.
     pub fn may_share(&self) -> bool {
         self.gate.permissions.anyone_shares || self.is_super_user()
     }
 
     /// Only super users change what partners may do.
-    pub fn partner_rules(&self) -> Result<(), Failure> {
+    pub fn may_change_grants(&self) -> Result<(), Failure> {
         self.super_user("change what partners may do")
     }
 

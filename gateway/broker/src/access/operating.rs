@@ -2,8 +2,8 @@
 //! so only its own ACLs decide.
 
 use super::{CLUSTER, Session};
-use waybill_ledger::contract::Topic;
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
+use waybill_ledger::state_machine::Topic;
 use waybill_node::lookup;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::TopicId;

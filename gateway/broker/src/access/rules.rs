@@ -14,8 +14,8 @@ use waybill_node::names::events_topic;
 use waybill_node::policy::reachability;
 use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
-use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPattern};
-use waybill_types::transaction::SystemChange;
+use waybill_types::access::{AlterAccess, Grant, PartnerOperation, TopicPattern};
+use waybill_types::entry::SystemChange;
 use waybill_types::{OrgId, Outcome};
 
 /// The prefix of partners' principals.
@@ -34,7 +34,7 @@ pub enum Rule {
     /// For the organisation's users.
     User(Acl),
     /// For partners.
-    Partner(PartnerRule),
+    Partner(Grant),
 }
 
 impl Rule {
@@ -69,7 +69,7 @@ impl Rule {
         };
         let rule = |operation: &PartnerOperation| {
             let (topics, partner) = (topics.clone(), partner.clone());
-            Rule::Partner(PartnerRule { topics, partner, operation: *operation, allow: acl.allow, until_ms: None })
+            Rule::Partner(Grant { topics, partner, operation: *operation, allow: acl.allow, until_ms: None })
         };
         Ok(operations.iter().map(rule).collect())
     }
@@ -188,7 +188,7 @@ impl Session {
     pub fn rules(&self) -> BTreeSet<Rule> {
         let ledgers = &self.gate.ledgers;
         let (own, now_ms) = (ledgers.organisation().acls().into_iter().map(Rule::User), ledgers.now_ms());
-        let partners = ledgers.system().partner_rules(&ledgers.org).into_iter();
+        let partners = ledgers.system().grants_of(&ledgers.org).into_iter();
         let in_force = partners.filter(|rule| rule.until_ms.is_none_or(|until| now_ms < until));
         own.chain(in_force.map(Rule::Partner)).collect()
     }
@@ -197,7 +197,7 @@ impl Session {
     pub async fn alter_rules(&self, removed: Vec<Rule>, added: Vec<Rule>, deadline: Instant) -> Result<(), Failure> {
         for (rules, action) in [(&removed, "delete"), (&added, "create")] {
             if let Some(rule) = rules.iter().find(|rule| matches!(rule, Rule::Partner(_))) {
-                self.attempting(&rule.change(action)).partner_rules()?;
+                self.attempting(&rule.change(action)).may_change_grants()?;
             }
         }
         let changes =
@@ -227,7 +227,7 @@ impl Session {
                 }
                 _ => {
                     let in_force = || {
-                        let rules = ledgers.system().partner_rules(&ledgers.org);
+                        let rules = ledgers.system().grants_of(&ledgers.org);
                         let all = change.added.iter().all(|rule| rules.contains(rule))
                             && change.removed.iter().all(|rule| !rules.contains(rule) || change.added.contains(rule));
                         all.then_some(())
@@ -249,32 +249,31 @@ impl Session {
 }
 
 /// The rules that `added` replaces: the same ones with another expiry, and all expired ones.
-pub fn replaced(ledgers: &Ledgers, added: &[PartnerRule]) -> Vec<PartnerRule> {
+pub fn replaced(ledgers: &Ledgers, added: &[Grant]) -> Vec<Grant> {
     let now_ms = ledgers.now_ms();
-    let has_ended = |rule: &PartnerRule| rule.until_ms.is_some_and(|until| until <= now_ms);
-    let ends_otherwise = |rule: &PartnerRule| {
-        added.iter().any(|new| new != rule && PartnerRule { until_ms: rule.until_ms, ..new.clone() } == *rule)
-    };
+    let has_ended = |rule: &Grant| rule.until_ms.is_some_and(|until| until <= now_ms);
+    let ends_otherwise =
+        |rule: &Grant| added.iter().any(|new| new != rule && Grant { until_ms: rule.until_ms, ..new.clone() } == *rule);
     ledgers
         .system()
-        .partner_rules(&ledgers.org)
+        .grants_of(&ledgers.org)
         .into_iter()
         .filter(|rule| has_ended(rule) || ends_otherwise(rule))
         .collect()
 }
 
 /// Validates a grant: its partner exists, and could exchange the topics.
-pub fn check_partner(ledgers: &Ledgers, rule: &PartnerRule) -> Result<(), Failure> {
+pub fn check_partner(ledgers: &Ledgers, rule: &Grant) -> Result<(), Failure> {
     check_names(ledgers, rule)?;
     check_paths(ledgers, &[], std::slice::from_ref(rule))
 }
 
-fn check_paths(ledgers: &Ledgers, removed: &[PartnerRule], added: &[PartnerRule]) -> Result<(), Failure> {
+fn check_paths(ledgers: &Ledgers, removed: &[Grant], added: &[Grant]) -> Result<(), Failure> {
     reachability::check(ledgers, removed, added).map_err(|reason| Failure::new(Refusal::InvalidRequest, reason))
 }
 
-/// Validates the partner in a rule, with a more helpful message than the ledger's contract gives.
-fn check_names(ledgers: &Ledgers, rule: &PartnerRule) -> Result<(), Failure> {
+/// Validates the partner in a rule, with a more helpful message than the ledger's state machine gives.
+fn check_names(ledgers: &Ledgers, rule: &Grant) -> Result<(), Failure> {
     if matches!(&rule.topics, TopicPattern::Literal(name) if name == events_topic::NAME) {
         return Err(events_topic::read_only(Refusal::InvalidRequest));
     }
@@ -293,7 +292,7 @@ fn check_names(ledgers: &Ledgers, rule: &PartnerRule) -> Result<(), Failure> {
     Err(Failure::new(Refusal::InvalidRequest, reason))
 }
 
-fn divided(rules: Vec<Rule>) -> (Vec<Acl>, Vec<PartnerRule>) {
+fn divided(rules: Vec<Rule>) -> (Vec<Acl>, Vec<Grant>) {
     let (mut acls, mut partners) = (Vec::new(), Vec::new());
     for rule in rules {
         match rule {
@@ -360,7 +359,7 @@ mod tests {
         let partner = |until_ms| {
             let rule = Rule::of(acl("Org:globex", AclOperation::Read)).unwrap().remove(0);
             let Rule::Partner(rule) = rule else { panic!("{rule:?}") };
-            Rule::Partner(PartnerRule { until_ms, ..rule })
+            Rule::Partner(Grant { until_ms, ..rule })
         };
         // As `kafka-acls --remove` asks where no operation is named.
         let all = Filter { operation: AclOperation::All.code(), host: Some("*".into()), ..any.clone() };

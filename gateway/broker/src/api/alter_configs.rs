@@ -1,5 +1,5 @@
 //! AlterConfigs, versions 0 to 2, and IncrementalAlterConfigs, versions 0 and 1 (KIP-339): the owner changes a topic's
-//! settings by a transaction on the system ledger, and each partition gets them as its next configuration.
+//! settings by an entry on the system ledger, and each partition gets them as its next configuration.
 //!
 //! Group settings are on the organisation's ledger. A node's settings are in its configuration file, and are refused
 //! here.
@@ -16,9 +16,9 @@ use kafka_protocol::messages::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract;
-use waybill_ledger::contract::system::SETTINGS_MAX;
 use waybill_ledger::organisation::{AclOperation, Answer, Command, Configure, Configured};
+use waybill_ledger::state_machine;
+use waybill_ledger::state_machine::system::SETTINGS_MAX;
 use waybill_node::policy::settings;
 use waybill_protocol::error::{Failure, Refusal};
 
@@ -188,11 +188,13 @@ async fn alter_topic(
     topics.check_conditions(&settings)?;
     topics.check_schemas(Some(&topic.topic), &settings)?;
     let has_files = topic.topic.has_files();
-    if settings.iter().any(|(name, _)| name == contract::CONTENT) && contract::has_files(&settings) != has_files {
-        return Err(invalid(format!("{} is decided when a topic is created", contract::CONTENT)));
+    if settings.iter().any(|(name, _)| name == state_machine::CONTENT)
+        && state_machine::has_files(&settings) != has_files
+    {
+        return Err(invalid(format!("{} is decided when a topic is created", state_machine::CONTENT)));
     }
     let is_for =
-        |settings: &[(String, String)]| contract::Settings::parse(settings).map(|settings| settings.visibility);
+        |settings: &[(String, String)]| state_machine::Settings::parse(settings).map(|settings| settings.visibility);
     if is_for(&settings) != is_for(&topic.topic.policy.settings) {
         return Err(invalid("waybill.visibility is decided when a topic is created"));
     }

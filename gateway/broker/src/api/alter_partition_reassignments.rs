@@ -12,8 +12,8 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
 };
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 use std::time::Duration;
-use waybill_ledger::contract::Topic;
 use waybill_ledger::organisation::AclOperation;
+use waybill_ledger::state_machine::Topic;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::policy::placement::{self, Moving};
 use waybill_protocol::error::{Failure, Refusal};

@@ -1,4 +1,4 @@
-//! CreatePartitions, versions 0 to 3 (KIP-195): one transaction on the system ledger per topic sets its new partition
+//! CreatePartitions, versions 0 to 3 (KIP-195): one entry on the system ledger per topic sets its new partition
 //! count. Only the owner may add partitions.
 
 use crate::access::Session;

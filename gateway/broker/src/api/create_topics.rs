@@ -1,4 +1,4 @@
-//! CreateTopics, versions 2 to 7: a transaction on the system ledger per topic, or on the organisation's for a private one.
+//! CreateTopics, versions 2 to 7: an entry on the system ledger per topic, or on the organisation's for a private one.
 //!
 //! A replication factor below the default is raised to the default, because existing tools ask for 1 or 3 and must work
 //! unchanged. The response reports the actual factor. A client may also choose the replicas itself, with at most one

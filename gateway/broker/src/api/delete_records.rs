@@ -71,7 +71,7 @@ async fn shorten(
     let reader = &partition.replica.reader;
     let high_watermark = reader.high_watermark();
     let log_start = if wanted.offset == NONE { high_watermark } else { wanted.offset };
-    // A node that may be behind leaves it to the contract to say where the log ends.
+    // A node that may be behind leaves it to the state machine to say where the log ends.
     if log_start < 0 || log_start > high_watermark && !exchange.may_trail(&partition) {
         return Err(Refusal::OffsetOutOfRange);
     }

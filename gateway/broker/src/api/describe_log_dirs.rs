@@ -11,9 +11,9 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
 use std::path::Path;
 use std::sync::Arc;
-use waybill_ledger::contract::Topic;
 use waybill_ledger::files::DiskSpace;
 use waybill_ledger::organisation::AclOperation;
+use waybill_ledger::state_machine::Topic;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;
 

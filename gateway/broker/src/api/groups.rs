@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
     SyncGroupRequest, SyncGroupResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use waybill_groups::group::{CONSUMER, Heartbeat, Identity, Join, Leave, Protocol, Sync};
+use waybill_groups::group::{CONSUMER, Heartbeat, Identity, Join, Leave, Protocol, SyncRequest};
 use waybill_ledger::organisation::AclOperation;
 use waybill_protocol::error::codes::ANY_VERSION;
 use waybill_protocol::error::{GroupError, Refusal};
@@ -141,7 +141,7 @@ async fn sync(session: &Session, groups: &Coordinator, request: SyncGroupRequest
         Err(refusal) => return SyncGroupResponse::default().with_error_code(refusal.code()),
     };
     let assignments = request.assignments.iter();
-    let sync = Sync {
+    let sync = SyncRequest {
         token: NO_TOKEN,
         identity: Identity {
             member_id: request.member_id.to_string(),

@@ -16,9 +16,9 @@ use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{may_read, may_write};
 use waybill_ledger::organisation::AclOperation;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::{may_read, may_write};
 use waybill_node::ledgers::Partition;
 use waybill_node::names::NamedTopic;
 use waybill_node::payloads::with_records;
@@ -210,7 +210,7 @@ async fn locate_from(
 async fn locate(
     exchange: &Exchange,
     partition: &Partition,
-    entry: &Arc<Entry>,
+    entry: &Arc<BatchEntry>,
     timestamp_ms: i64,
     deadline: Instant,
 ) -> Result<Option<(i64, i64)>, Refusal> {

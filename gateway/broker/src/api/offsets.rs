@@ -1,5 +1,5 @@
 //! OffsetCommit 2 to 9 and OffsetFetch 1 to 9. Offsets are stored on the organisation's own ledger before the response
-//! is sent. They then go to the partitions' ledgers as batched `Commit` transactions ([`crate::groups::commits`]).
+//! is sent. They then go to the partitions' ledgers as batched `Commit` entries ([`crate::groups::commits`]).
 
 use crate::access::Session;
 use crate::api::groups::code;

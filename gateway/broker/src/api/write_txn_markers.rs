@@ -15,7 +15,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_node::ledgers;
 use waybill_protocol::error::Refusal;
 use waybill_types::txn::{Ending, Marker};
-use waybill_types::{Outcome, Rejection, Transaction};
+use waybill_types::{LedgerEntry, Outcome, Rejection};
 
 /// Answers for each partition of each marker.
 pub async fn handle(
@@ -71,7 +71,7 @@ async fn abort(
     }
     let marker =
         Marker { producer_id, producer_epoch: asked.producer_epoch, number: txn.number, ending: Ending::Abort };
-    match ledgers::order(&replica, Transaction::Marker(marker)).await.ok_or(Refusal::RequestTimedOut)? {
+    match ledgers::order(&replica, LedgerEntry::Marker(marker)).await.ok_or(Refusal::RequestTimedOut)? {
         Outcome::Rejected(Rejection::TxnExpired) => Ok(()),
         outcome => acknowledge(outcome).map(drop),
     }

@@ -62,7 +62,9 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.restarting("events", broker.clone(), |it| async move {
         events::follow(it.events.clone(), &it.exchange.denials, it.groups.state()).await
     });
-    tasks.restarting_job("arrears", (broker.arrears.clone(), node()), |(arrears, node)| arrears.follow(node));
+    tasks.restarting_job("arrears", (broker.restore_catch_up.clone(), node()), |(restore_catch_up, node)| {
+        restore_catch_up.follow(node)
+    });
     tasks.restarting("holds", ledgers.clone(), holds::follow);
     tasks.restarting("budgets", ledgers.clone(), budgets::follow);
     tasks.restarting("used-topics", (broker.exchange.uses.clone(), node()), |(uses, node)| uses.follow(node));

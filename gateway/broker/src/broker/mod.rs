@@ -34,7 +34,7 @@ use waybill_consensus::peers::Limits as LinkLimits;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::identity::{Directory, Identity};
 use waybill_ledger::roster::Roster;
-use waybill_node::backup::{Arrears, Backups};
+use waybill_node::backup::{Backups, RestoreCatchUp};
 use waybill_node::contracts::payloads::Checker;
 use waybill_node::delivery::dial_back;
 use waybill_node::delivery::evidence::EvidenceLedgers;
@@ -158,7 +158,7 @@ pub struct Broker {
     /// Takes backups.
     pub backups: Backups,
     /// What it must catch up on, if it was restored from a backup.
-    pub arrears: Arrears,
+    pub restore_catch_up: RestoreCatchUp,
     /// The memory for requests with many elements, while they are answered.
     pub(crate) decoding: Arc<Budget>,
     /// The audit log.
@@ -176,8 +176,8 @@ impl Broker {
     async fn assemble(parts: BrokerParts) -> Result<Arc<Self>, BrokerError> {
         let BrokerParts { identity, genesis, roster, directory, dir, port, connector_listener, settings } = parts;
         data_dir::check_unused(&dir)?;
-        let arrears =
-            Arrears::load(&dir).map_err(|source| BrokerError::File { path: dir.display().to_string(), source })?;
+        let restore_catch_up = RestoreCatchUp::load(&dir)
+            .map_err(|source| BrokerError::File { path: dir.display().to_string(), source })?;
         let audit = Audit::open(settings.audit.clone(), &dir, identity.org.clone(), identity.node);
         let audit = audit.map_err(BrokerError::Audit)?;
         let has_connector = roster.node(identity.node).is_some_and(|entry| entry.connector_address.is_some());
@@ -232,9 +232,9 @@ impl Broker {
                 let connector = Connector::open(&dir, context, evidence, options).await?;
                 detection.count_pulls(&connector);
                 connector.use_port(&port, dial_back::asking(&consensus));
-                let (arrears, startup, node) = (arrears.clone(), startup.clone(), consensus.clone());
+                let (restore_catch_up, startup, node) = (restore_catch_up.clone(), startup.clone(), consensus.clone());
                 let permissions = OwnLedgers::new(consensus.clone())
-                    .unless_behind(move |ledger| arrears.withholds(ledger) || startup.withholds(&node));
+                    .unless_behind(move |ledger| restore_catch_up.withholds(ledger) || startup.withholds(&node));
                 connector.serve(entrances, Arc::new(permissions));
                 dial_back::answer(&consensus, &connector);
                 embedded = Some(connector.clone());
@@ -254,7 +254,7 @@ impl Broker {
             consensus.balance_load();
         }
         let batch_bytes = settings.batches_in_flight_bytes;
-        let mut health = Monitor::new(ledgers.clone(), reconciler.clone(), arrears.clone(), startup);
+        let mut health = Monitor::new(ledgers.clone(), reconciler.clone(), restore_catch_up.clone(), startup);
         health.audit_log_fails = audit.fails.clone();
         let files = settings.own_files.clone();
         let quorums = health.quorums.clone();
@@ -286,8 +286,8 @@ impl Broker {
             alerts: Alerts::new(ledgers.clone()),
             invitations: Invitations::open(&dir),
             proposals,
-            backups: Backups::new(consensus.clone(), identity, embedded.clone(), arrears.clone(), files),
-            arrears,
+            backups: Backups::new(consensus.clone(), identity, embedded.clone(), restore_catch_up.clone(), files),
+            restore_catch_up,
             health,
             connector: embedded.clone(),
             reconciler,

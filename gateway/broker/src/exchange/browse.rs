@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::receipt::Record;
 use waybill_node::ledgers::Partition;
 use waybill_node::payloads::with_records;
@@ -198,6 +198,6 @@ fn start_before(partition: &Partition, end: Offset) -> Result<Offset, Refusal> {
     Ok(first)
 }
 
-fn shows_records(entry: &Entry, served_bytes: usize) -> bool {
+fn shows_records(entry: &BatchEntry, served_bytes: usize) -> bool {
     !entry.is_marker() && !entry.is_aborted() && served_bytes > HEADER_BYTES
 }

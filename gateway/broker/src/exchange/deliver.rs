@@ -12,9 +12,9 @@ use tokio::time::{Instant, timeout_at};
 use waybill_connector::outbox::OutboxError;
 use waybill_connector::pull::PullError;
 use waybill_connector::{Awaited, DeliverError, Verified};
-use waybill_ledger::contract::{Erasures, FetchDenied, Grant, authorise, authorise_sender};
 use waybill_ledger::manifest::Manifest;
-use waybill_ledger::partition::{Entry, Reader};
+use waybill_ledger::partition::{BatchEntry, Reader};
+use waybill_ledger::state_machine::{Erasures, FetchDenied, ReadPermit, authorise, authorise_sender};
 use waybill_node::delivery::awaiting;
 use waybill_node::delivery::claims::skip;
 use waybill_node::holds;
@@ -54,7 +54,7 @@ impl Isolation {
 }
 
 /// An entry's size in a response, according to the ledger.
-pub fn served_bytes(entry: &Entry, erasures: &Erasures) -> usize {
+pub fn served_bytes(entry: &BatchEntry, erasures: &Erasures) -> usize {
     match entry {
         _ if entry.is_marker() => Stamped::MARKER_BYTES,
         _ if has_records(entry, erasures) => entry.send.plain_bytes() as usize,
@@ -62,7 +62,7 @@ pub fn served_bytes(entry: &Entry, erasures: &Erasures) -> usize {
     }
 }
 
-fn has_records(entry: &Entry, erasures: &Erasures) -> bool {
+fn has_records(entry: &BatchEntry, erasures: &Erasures) -> bool {
     !entry.is_hidden()
         && !entry.is_marker()
         && entry.withheld.is_none()
@@ -100,8 +100,8 @@ pub async fn read(
     // Where the last batch begins, if it is an empty one.
     let mut empty_from = None;
     // The consumer drops such a batch, so it is served empty if we cannot have it, or would pull it only for that.
-    let is_unwanted = |entry: &Entry| isolation == Isolation::ReadCommitted && entry.is_aborted();
-    let is_left_out = |entry: &Entry| {
+    let is_unwanted = |entry: &BatchEntry| isolation == Isolation::ReadCommitted && entry.is_aborted();
+    let is_left_out = |entry: &BatchEntry| {
         let org = &exchange.ledgers.org;
         is_unwanted(entry)
             && (partition.topic.is_lazy() && entry.sender != *org
@@ -128,7 +128,7 @@ pub async fn read(
         entries.truncate(fitting.count().min(at_once(&entries)));
         let left_out: BTreeSet<_> =
             entries.iter().filter(|entry| is_left_out(entry)).map(|entry| entry.base_offset).collect();
-        let has_payload = |entry: &Entry| has_records(entry, &erasures) && !left_out.contains(&entry.base_offset);
+        let has_payload = |entry: &BatchEntry| has_records(entry, &erasures) && !left_out.contains(&entry.base_offset);
         let mut asked = entries.iter().enumerate().filter(|(_, entry)| has_payload(entry));
         match asked.find_map(|(place, entry)| Some((place, may_fetch(exchange, partition, entry).err()?))) {
             Some((0, refusal)) if batches.is_empty() => return Err(refusal),
@@ -189,14 +189,14 @@ pub fn await_batches(exchange: &Exchange, partition: &Partition, offset: Offset)
     sources.into_iter().filter_map(|source| connector.await_batches(partition.replica.ledger, source, linger)).collect()
 }
 
-fn prepare(connector: &dyn Payloads, reader: &Reader, org: &OrgId, entries: &[Arc<Entry>]) {
+fn prepare(connector: &dyn Payloads, reader: &Reader, org: &OrgId, entries: &[Arc<BatchEntry>]) {
     if let Some(config) = reader.config() {
         connector.read_ahead(&mut entries.iter().map_while(|entry| authorise(&config, org, entry).ok()));
     }
 }
 
 /// Asks the topic's contract. A Fetch response has no room for a reason, so that goes to the log.
-pub(super) fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &Entry) -> Result<(), Refusal> {
+pub(super) fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &BatchEntry) -> Result<(), Refusal> {
     let ledgers = &exchange.ledgers;
     partition.replica.reader.may_fetch(&ledgers.org, entry, ledgers.now_ms()).map_err(|denied| {
         let FetchDenied::Because(reason) = denied else { return Refusal::PayloadUnreachable };
@@ -213,18 +213,18 @@ pub(super) fn without_padding(batch: &Canonical) -> Option<Canonical> {
     Canonical::single(batch.facts().max_timestamp_ms, Some(&name), json.trim_ascii_end()).ok()
 }
 
-fn marker(entry: &Entry, leader_epoch: i32) -> Option<Stamped> {
+fn marker(entry: &BatchEntry, leader_epoch: i32) -> Option<Stamped> {
     let (producer, ending) = (entry.send.producer?, entry.txn?.ending?);
     entry
         .is_marker()
         .then(|| Stamped::marker(entry.base_offset, producer, ending, entry.max_timestamp_ms(), leader_epoch))
 }
 
-/// The batch of one entry, verified against the ledger, after the contract has allowed it.
+/// The batch of one entry, verified against the ledger, after the state machine has allowed it.
 pub async fn payload(
     exchange: &Exchange,
     partition: &Partition,
-    entry: &Arc<Entry>,
+    entry: &Arc<BatchEntry>,
     deadline: Instant,
 ) -> Result<Canonical, Refusal> {
     if holds::pauses(&partition.topic, &*partition.config()?, &exchange.ledgers.org, PartnerOperation::Read) {
@@ -239,24 +239,24 @@ pub async fn payload(
 async fn payloads(
     exchange: &Exchange,
     partition: &Partition,
-    entries: &[Arc<Entry>],
+    entries: &[Arc<BatchEntry>],
     deadline: Instant,
 ) -> Result<Vec<Result<Canonical, Refusal>>, Refusal> {
     let config = partition.config()?;
-    let grants = entries.iter().map(|entry| authorise(&config, &exchange.ledgers.org, entry));
-    let grants = grants.collect::<Result<Vec<_>, _>>().map_err(|_| Refusal::TopicDenied)?;
-    granted(exchange, partition, entries, &grants, deadline).await
+    let permits = entries.iter().map(|entry| authorise(&config, &exchange.ledgers.org, entry));
+    let permits = permits.collect::<Result<Vec<_>, _>>().map_err(|_| Refusal::TopicDenied)?;
+    permitted(exchange, partition, entries, &permits, deadline).await
 }
 
-/// Pieces of files, each with its own outcome. The organisation gets its own also if it may only write, or while they are held.
+/// Pieces of files, each with its own outcome. The organisation gets its own also if it may only write, or while they are quarantined.
 pub async fn pieces(
     exchange: &Exchange,
     partition: &Partition,
-    entries: &[Arc<Entry>],
+    entries: &[Arc<BatchEntry>],
     deadline: Instant,
 ) -> Result<Vec<Result<Canonical, Refusal>>, Refusal> {
     let (config, org) = (partition.config()?, &exchange.ledgers.org);
-    let grant = |entry: &Arc<Entry>| {
+    let permit = |entry: &Arc<BatchEntry>| {
         if !partition.replica.reader.is_live(entry) {
             return Err(Refusal::OffsetOutOfRange);
         }
@@ -271,27 +271,28 @@ pub async fn pieces(
         }
         authorise_sender(&config, org, entry).map_err(|_| Refusal::GatewayBehind)
     };
-    let asked: Vec<_> = entries.iter().map(grant).collect();
-    let (entries, grants): (Vec<_>, Vec<_>) = asked.iter().flatten().map(|it| (it.entry().clone(), it.clone())).unzip();
-    let mut batches = granted(exchange, partition, &entries, &grants, deadline).await?.into_iter();
-    Ok(asked.into_iter().map(|grant| grant.and_then(|_| batches.next().ok_or(Refusal::Internal)?)).collect())
+    let asked: Vec<_> = entries.iter().map(permit).collect();
+    let (entries, permits): (Vec<_>, Vec<_>) =
+        asked.iter().flatten().map(|it| (it.entry().clone(), it.clone())).unzip();
+    let mut batches = permitted(exchange, partition, &entries, &permits, deadline).await?.into_iter();
+    Ok(asked.into_iter().map(|permit| permit.and_then(|_| batches.next().ok_or(Refusal::Internal)?)).collect())
 }
 
 /// Has the connector prepare pieces that are read next.
-pub fn prepare_pieces(exchange: &Exchange, partition: &Partition, entries: &[Arc<Entry>]) {
+pub fn prepare_pieces(exchange: &Exchange, partition: &Partition, entries: &[Arc<BatchEntry>]) {
     if let Some(connector) = &exchange.connector {
         prepare(&**connector, &partition.replica.reader, &exchange.ledgers.org, entries);
     }
 }
 
-async fn granted(
+async fn permitted(
     exchange: &Exchange,
     partition: &Partition,
-    entries: &[Arc<Entry>],
-    grants: &[Grant],
+    entries: &[Arc<BatchEntry>],
+    permits: &[ReadPermit],
     deadline: Instant,
 ) -> Result<Vec<Result<Canonical, Refusal>>, Refusal> {
-    let payloads = exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?.read(grants, deadline).await;
+    let payloads = exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?.read(permits, deadline).await;
     servable(exchange, partition, entries, payloads, deadline).await
 }
 
@@ -299,14 +300,14 @@ async fn granted(
 pub(super) async fn servable(
     exchange: &Exchange,
     partition: &Partition,
-    entries: &[Arc<Entry>],
+    entries: &[Arc<BatchEntry>],
     payloads: Vec<Result<Verified, DeliverError>>,
     deadline: Instant,
 ) -> Result<Vec<Result<Canonical, Refusal>>, Refusal> {
     if payloads.iter().any(Result::is_err) {
         exchange.unserved.note(&exchange.ledgers, partition, entries, &payloads);
     }
-    let batch = |(entry, payload): (&Arc<Entry>, Result<Verified, DeliverError>)| {
+    let batch = |(entry, payload): (&Arc<BatchEntry>, Result<Verified, DeliverError>)| {
         let verified = payload.map_err(|error| refusal(&exchange.undelivered, partition, entry, &error))?;
         let refused = |reason: &dyn std::fmt::Display| {
             // The commitment matches, so the sender's gateway must have skipped its checks.
@@ -355,7 +356,7 @@ pub(super) async fn servable(
 /// A batch that fails its contract's `check` loses all its records, so consumers skip it.
 async fn checked(
     exchange: &Exchange,
-    entry: &Arc<Entry>,
+    entry: &Arc<BatchEntry>,
     payload: Commitment,
     batch: Canonical,
     deadline: Instant,
@@ -365,7 +366,7 @@ async fn checked(
 }
 
 /// Erased records are filtered out immediately, even while our copy of the batch still has them.
-async fn without_erased(entry: Arc<Entry>, batch: &Canonical, erasures: Erasures) -> Result<Canonical, Refusal> {
+async fn without_erased(entry: Arc<BatchEntry>, batch: &Canonical, erasures: Erasures) -> Result<Canonical, Refusal> {
     let all = erasures.touch(entry.base_offset, entry.last_offset());
     let thin =
         move |batch: &Canonical| without(batch, |record| all || erasures.covers_record(&entry, record.offset_delta));
@@ -373,7 +374,7 @@ async fn without_erased(entry: Arc<Entry>, batch: &Canonical, erasures: Erasures
     Ok(thinned.unwrap_or_else(|| batch.clone()))
 }
 
-fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &Entry, error: &DeliverError) -> Refusal {
+fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &BatchEntry, error: &DeliverError) -> Refusal {
     let now = partition.replica.reader.entry_at(entry.base_offset).ok().flatten();
     if matches!(error, DeliverError::Pull(PullError::Rewritten { .. })) || now.is_some_and(|now| now.send != entry.send)
     {
@@ -421,7 +422,7 @@ pub fn internal(error: impl std::fmt::Display) -> Refusal {
     Refusal::Internal
 }
 
-fn stamp(batch: &Canonical, entry: &Entry, leader_epoch: i32) -> Stamped {
+fn stamp(batch: &Canonical, entry: &BatchEntry, leader_epoch: i32) -> Stamped {
     if entry.log_append_time {
         batch.stamp_with_log_append_time(entry.base_offset, leader_epoch, entry.max_timestamp_ms())
     } else {

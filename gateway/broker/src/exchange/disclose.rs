@@ -5,9 +5,9 @@ use super::deliver::{internal, may_fetch, servable, without_padding};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
-use waybill_ledger::contract::authorise_sender;
-use waybill_ledger::partition::{Entry, Reader};
+use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_ledger::receipt::Opening;
+use waybill_ledger::state_machine::authorise_sender;
 use waybill_node::holds;
 use waybill_node::ledgers::Partition;
 use waybill_node::payloads::{at_once, canonical};
@@ -33,7 +33,7 @@ pub async fn openings(
         entries.extend(shown_at(reader, *offset)?);
     }
     let end = entries.split_off(at_once(&entries)).first().map_or(Offset::MAX, |later| later.base_offset);
-    let mut grants = Vec::with_capacity(entries.len());
+    let mut permits = Vec::with_capacity(entries.len());
     for entry in &entries {
         // An organisation that may only write gets the manifests of its own files.
         if !entry.is_manifest() || entry.sender != *org {
@@ -42,9 +42,9 @@ pub async fn openings(
             }
             may_fetch(exchange, partition, entry)?;
         }
-        grants.push(authorise_sender(&config, org, entry).map_err(|_| Refusal::TopicDenied)?);
+        permits.push(authorise_sender(&config, org, entry).map_err(|_| Refusal::TopicDenied)?);
     }
-    let payloads = exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?.read(&grants, deadline).await;
+    let payloads = exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?.read(&permits, deadline).await;
     let batches = servable(exchange, partition, &entries, payloads.clone(), deadline).await?;
     let mut openings = BTreeMap::new();
     for ((entry, payload), batch) in entries.iter().zip(payloads).zip(batches) {
@@ -61,7 +61,7 @@ pub async fn openings(
 }
 
 /// The batch that begins at an offset, if the ledger lets it be shown. Of a file that is only the manifest, also after a drop.
-fn shown_at(reader: &Reader, offset: Offset) -> Result<Option<Arc<Entry>>, Refusal> {
+fn shown_at(reader: &Reader, offset: Offset) -> Result<Option<Arc<BatchEntry>>, Refusal> {
     if offset < reader.log_start_offset() {
         return Ok(None);
     }

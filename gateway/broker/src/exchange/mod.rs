@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use waybill_connector::Tally;
-use waybill_ledger::contract::{may_read, may_write};
+use waybill_ledger::state_machine::{may_read, may_write};
 use waybill_node::budgets::Uses;
 use waybill_node::contracts::denials::Denials;
 use waybill_node::contracts::payloads::Checker;
@@ -33,7 +33,7 @@ use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::Tasks;
 use waybill_types::LedgerId;
 use waybill_types::access::PartnerOperation;
-use waybill_types::transaction::Config;
+use waybill_types::entry::Config;
 
 /// After running this long, a node is assumed to have caught up with what it acknowledged before: see
 /// [`Exchange::is_settled`].

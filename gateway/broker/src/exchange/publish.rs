@@ -23,8 +23,8 @@ use waybill_protocol::batch::{Canonical, Facts, HEADER_BYTES};
 use waybill_protocol::error::Refusal;
 use waybill_tasks::Tasks;
 use waybill_types::conditions::Sealing;
+use waybill_types::entry::{Producer, SendEntry};
 use waybill_types::files::Piece;
-use waybill_types::transaction::{Producer, Send};
 use waybill_types::{Commitment, LedgerId, Outcome, Rejection};
 
 /// How many batches of one partition may be stored concurrently.
@@ -159,7 +159,7 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
             | Rejection::OffsetOutOfRange
             | Rejection::AlreadyRecorded => Refusal::ContractRejected,
         }),
-        // These outcomes occur only for transactions other than a batch.
+        // These outcomes occur only for ledger entries other than a batch.
         Outcome::Recorded | Outcome::Reconfigured => Err(Refusal::Internal),
     }
 }
@@ -213,7 +213,7 @@ async fn drive(
     }
 }
 
-type Kept = (Result<(Send, Stored), KeepError>, oneshot::Sender<Result<(Submitted, Commitment), Refusal>>);
+type Kept = (Result<(SendEntry, Stored), KeepError>, oneshot::Sender<Result<(Submitted, Commitment), Refusal>>);
 
 async fn keep(payloads: &dyn Payloads, ledger: LedgerId, sealing: Option<Sealing>, queued: Queued) -> Kept {
     let Batch { canonical, acks, txn_number, declaration, piece, in_place } = queued.batch;
@@ -241,7 +241,7 @@ fn refusal(ledger: LedgerId, error: KeepError, not_stored: &NotStored) -> Refusa
     }
 }
 
-/// Builds a batch's `Send` transaction. It requires proof that the payload is durable.
+/// Builds a batch's `Send` entry. It requires proof that the payload is durable.
 fn metadata(
     stored: &Stored,
     sealing: Option<Sealing>,
@@ -249,15 +249,15 @@ fn metadata(
     txn_number: Option<u64>,
     declaration: Option<Declared>,
     piece: Option<Box<Piece>>,
-) -> Send {
-    Send {
+) -> SendEntry {
+    SendEntry {
         connector: stored.connector(),
         commitment: stored.commitment(),
         size_bytes: stored.size_bytes(),
         record_count: facts.record_count,
         attributes: facts.codec.id()
             | sealing.map_or(0, Sealing::attributes)
-            | if facts.transactional { Send::TRANSACTIONAL } else { 0 },
+            | if facts.transactional { SendEntry::TRANSACTIONAL } else { 0 },
         base_timestamp_ms: facts.base_timestamp_ms,
         max_timestamp_ms: facts.max_timestamp_ms,
         producer: facts.producer.map(|producer| Producer {

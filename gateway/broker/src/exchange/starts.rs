@@ -1,6 +1,6 @@
 //! Keeps an idempotent producer's later batches off a partition until its first one is on it.
 //!
-//! As in Kafka, the contract lets an unknown producer start at any sequence number. If its first batch were refused and its second
+//! As in Kafka, the state machine lets an unknown producer start at any sequence number. If its first batch were refused and its second
 //! taken, the retry of the first would look like a duplicate of something old, and clients would report it as delivered. Kafka's
 //! brokers remember a `lowestSequence` against that. Here the second batch also waits, because the first can still be refused after
 //! it has been submitted. If it is, the second gets an error that clients retry: after OUT_OF_ORDER_SEQUENCE_NUMBER librdkafka would
@@ -16,7 +16,7 @@ use waybill_protocol::batch::Header;
 use waybill_protocol::error::Refusal;
 use waybill_types::TopicId;
 
-/// A producer that is silent for this long starts anew. The contract forgets one only much later.
+/// A producer that is silent for this long starts anew. The state machine forgets one only much later.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 /// A producer that has not repeated a refused first batch for this long has given it up. Not all clients then begin a new epoch.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(60);
@@ -73,7 +73,7 @@ impl Fate {
 
 /// Where a batch stands among its producer's.
 pub enum Start {
-    /// It may go on: the contract checks its sequence number, or it has none.
+    /// It may go on: the state machine checks its sequence number, or it has none.
     Free,
     /// No earlier one is known. Whoever has this sends its fate, or drops it to leave that open.
     First(watch::Sender<Fate>),
@@ -106,7 +106,7 @@ impl Starts {
             if place.0 == started.lowest.0 && place.1 > lowest {
                 return Start::Later(started.fate.clone(), Key(key));
             }
-            // The contract fences an older epoch, or would once the newer one is there.
+            // The state machine fences an older epoch, or would once the newer one is there.
             if place.0 < started.lowest.0 {
                 return Start::Free;
             }

@@ -14,14 +14,14 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use waybill_ledger::evidence::Level;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_node::holds;
 use waybill_node::ledgers::order;
 use waybill_types::files::FilesChecked;
-use waybill_types::{Offset, OrgId, Transaction};
+use waybill_types::{LedgerEntry, Offset, OrgId};
 
 const FILES_AT_ONCE: usize = 256;
-/// How long checks collect, so that one transaction covers many.
+/// How long checks collect, so that one ledger entry covers many.
 const SIGN_EVERY: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long after a range was read the receipts for its chunks may take.
@@ -55,7 +55,7 @@ pub(super) async fn follow(topic: FileTopic) {
 }
 
 /// A file has been read whole, and matches.
-pub(super) fn pass(log: &Log, manifest: &Entry) {
+pub(super) fn pass(log: &Log, manifest: &BatchEntry) {
     if manifest.sender != *log.org() && !is_signed(log, manifest.base_offset) {
         log.checks.unsigned.lock().insert(manifest.base_offset);
         log.checks.passed.notify_one();
@@ -63,7 +63,7 @@ pub(super) fn pass(log: &Log, manifest: &Entry) {
 }
 
 /// A client has read some of a file.
-pub(super) fn touch(log: &Log, manifest: &Entry) {
+pub(super) fn touch(log: &Log, manifest: &BatchEntry) {
     if manifest.sender != *log.org() && holds::pulls_lazily(&log.ledgers().consensus, log.ledger) {
         log.checks.touched.lock().insert(manifest.base_offset, Instant::now());
         log.checks.unchecked.add(&manifest.sender, manifest.base_offset);
@@ -71,7 +71,7 @@ pub(super) fn touch(log: &Log, manifest: &Entry) {
 }
 
 /// Tells the ledger and the operators that a partner's file is not taken.
-pub(super) fn refuse(log: &Log, manifest: &Entry, reason: &str) {
+pub(super) fn refuse(log: &Log, manifest: &BatchEntry, reason: &str) {
     if manifest.sender != *log.org() {
         let finding = Finding::failed(Check::BadFile, Subject::Partner(manifest.sender.clone())).on(log.ledger);
         log.ledgers().consensus.findings().raise(finding.with("offset", manifest.base_offset).with("reason", reason));
@@ -96,7 +96,7 @@ async fn check(topic: &FileTopic, offsets: &[Offset]) -> Result<Vec<Offset>, Fil
         return Ok(log.entries(&due)?.iter().filter(|it| it.dropped.is_none()).map(|it| it.base_offset).collect());
     }
     // Finding a file pulls its first chunk, which must wait while its sender has no room.
-    let must_wait = |manifest: &&Arc<Entry>| {
+    let must_wait = |manifest: &&Arc<BatchEntry>| {
         manifest.dropped.is_none()
             && log.exchange.tally().is_some_and(|tally| tally.room(&manifest.sender) == 0)
             && !manifest.file().is_some_and(|file| {
@@ -141,7 +141,7 @@ async fn sign(log: &Log) -> Result<bool, FileError> {
             _ => ranges.push(FilesChecked { first: offset, last: offset }),
         }
     }
-    let outcomes = join_all(ranges.iter().map(|range| order(&replica, Transaction::FilesChecked(*range)))).await;
+    let outcomes = join_all(ranges.iter().map(|range| order(&replica, LedgerEntry::FilesChecked(*range)))).await;
     let mut unsigned = log.checks.unsigned.lock();
     for (range, _) in ranges.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_some()) {
         let count = unsigned.extract_if(range.first..=range.last, |_| true).count();

@@ -11,8 +11,8 @@
 use super::FileError;
 use super::log::Log;
 use std::collections::{BTreeMap, BTreeSet};
-use waybill_ledger::contract::Unaccepted;
 use waybill_ledger::evidence::Level;
+use waybill_ledger::state_machine::Unaccepted;
 use waybill_node::ledgers::Partition;
 use waybill_types::access::PartnerOperation;
 use waybill_types::{Offset, OrgId};

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use waybill_ledger::manifest::Manifest;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_node::ledgers::Partition;
 use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;
@@ -35,15 +35,15 @@ pub type Content = BoxStream<'static, Result<Bytes, FileError>>;
 pub struct File {
     /// What it is.
     pub manifest: Arc<Manifest>,
-    /// The manifest's batch: offset, sender and time, and whether it was held or dropped when it was looked up.
-    pub entry: Arc<Entry>,
+    /// The manifest's batch: offset, sender and time, and whether it was quarantined or dropped when it was looked up.
+    pub entry: Arc<BatchEntry>,
     pub(super) topic: FileTopic,
     /// The file's first batch, if that is a chunk and has been read.
-    pub(super) first_chunk: Option<(Arc<Entry>, Bytes)>,
+    pub(super) first_chunk: Option<(Arc<BatchEntry>, Bytes)>,
 }
 
 impl File {
-    pub(super) fn new(topic: FileTopic, entry: Arc<Entry>, manifest: Manifest) -> Self {
+    pub(super) fn new(topic: FileTopic, entry: Arc<BatchEntry>, manifest: Manifest) -> Self {
         File { manifest: Arc::new(manifest), entry, topic, first_chunk: None }
     }
 
@@ -240,7 +240,7 @@ pub(super) async fn chunks(log: &Log, chunks: &[(Offset, u64)]) -> Result<Vec<By
     sized.collect()
 }
 
-fn entries(log: &Log, chunks: &[(Offset, u64)]) -> Result<Vec<Arc<Entry>>, FileError> {
+fn entries(log: &Log, chunks: &[(Offset, u64)]) -> Result<Vec<Arc<BatchEntry>>, FileError> {
     let entries = log.entries(&Vec::from_iter(chunks.iter().map(|(offset, _)| *offset)))?;
     if entries.len() == chunks.len() { Ok(entries) } else { Err(FileError::NoFile) }
 }

@@ -7,7 +7,7 @@ use super::{FILES_MAX, FileError, checking};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_ledger::partition::{Entry, Reader, Withheld};
+use waybill_ledger::partition::{BatchEntry, Reader, Withheld};
 use waybill_types::files::DropReason;
 use waybill_types::{Height, Offset};
 
@@ -65,7 +65,7 @@ impl Position {
         }
         while let drops @ [.., last] = &reader.drops_after(dropped_through)?[..] {
             for dropped in drops {
-                // The contract has checked who drops an upload.
+                // The state machine has checked who drops an upload.
                 self.uploads.remove(&dropped.file);
                 let mut catalogue = log.catalogue.write();
                 if catalogue.get(dropped.file).is_some_and(|version| dropped.counts_for(&version.sender)) {
@@ -93,7 +93,7 @@ impl Position {
         Ok(())
     }
 
-    fn add(&mut self, log: &Log, entry: &Entry) {
+    fn add(&mut self, log: &Log, entry: &BatchEntry) {
         let Some(file) = entry.file() else { return };
         *self.uploads.entry(file).or_default() += u64::from(entry.send.size_bytes);
         if !entry.is_manifest() {

@@ -16,11 +16,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use waybill_consensus::peers::Service;
 use waybill_ledger::manifest::Manifest;
-use waybill_ledger::partition::{Entry, Reader};
+use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_node::ledgers::{Ledgers, Partition, order};
 use waybill_protocol::error::Refusal;
 use waybill_types::files::{DropFiles, DropReason, Guard};
-use waybill_types::{Codec, Height, LedgerId, NodeId, Offset, OrgId, Outcome, TopicId, Transaction};
+use waybill_types::{Codec, Height, LedgerEntry, LedgerId, NodeId, Offset, OrgId, Outcome, TopicId};
 
 /// How many manifests or notes are read together.
 pub(super) const AT_ONCE: usize = 512;
@@ -146,7 +146,7 @@ impl Log {
     }
 
     /// The entries at these offsets, without those that are cut off. Ascending neighbours are looked up together.
-    pub fn entries(&self, offsets: &[Offset]) -> Result<Vec<Arc<Entry>>, FileError> {
+    pub fn entries(&self, offsets: &[Offset]) -> Result<Vec<Arc<BatchEntry>>, FileError> {
         let (reader, mut entries) = (self.reader()?, Vec::with_capacity(offsets.len()));
         for near in offsets.chunk_by(|before, after| (1..16).contains(&(after - before))) {
             let found = reader.entries(near[0], (near[near.len() - 1] - near[0] + 1) as usize)?;
@@ -158,7 +158,7 @@ impl Log {
     /// The key and the value of each batch. They must fit into memory together.
     pub async fn records(
         &self,
-        entries: &[Arc<Entry>],
+        entries: &[Arc<BatchEntry>],
         within: Duration,
     ) -> Result<Vec<Result<(Bytes, Bytes), FileError>>, FileError> {
         let partition = self.partition()?;
@@ -173,7 +173,7 @@ impl Log {
 
     pub async fn manifests(
         &self,
-        entries: &[Arc<Entry>],
+        entries: &[Arc<BatchEntry>],
         within: Duration,
     ) -> Result<Vec<Result<Manifest, FileError>>, FileError> {
         let parse = |(name, json): (Bytes, Bytes)| Manifest::parse(&name, &json).map_err(|_| FileError::Mismatch);
@@ -182,7 +182,7 @@ impl Log {
 
     pub async fn notes(
         &self,
-        mut entries: &[Arc<Entry>],
+        mut entries: &[Arc<BatchEntry>],
         within: Duration,
     ) -> Result<Vec<Result<Note, FileError>>, FileError> {
         let parse = |(_, json): (Bytes, Bytes)| serde_json::from_slice(&json).map_err(|_| FileError::Mismatch);
@@ -194,7 +194,7 @@ impl Log {
         Ok(notes)
     }
 
-    /// Drops files, oldest first. Stops at the first transaction that is rejected, and returns the last outcome.
+    /// Drops files, oldest first. Stops at the first ledger entry that is rejected, and returns the last outcome.
     pub async fn drop_files(
         &self,
         mut files: Vec<Offset>,
@@ -206,7 +206,7 @@ impl Log {
         files.dedup();
         for some in files.chunks(DropFiles::FILES_MAX) {
             let drop = DropFiles { files: some.to_vec(), reason, guard };
-            match order(&replica, Transaction::DropFiles(drop)).await.ok_or(Refusal::RequestTimedOut)? {
+            match order(&replica, LedgerEntry::DropFiles(drop)).await.ok_or(Refusal::RequestTimedOut)? {
                 Outcome::Recorded => {
                     metrics::counter!("waybill_files_dropped_total", "reason" => reason.to_string())
                         .increment(some.len() as u64);

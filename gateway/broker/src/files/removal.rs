@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
-use waybill_ledger::contract::UploadStage;
 use waybill_ledger::organisation::AclOperation;
-use waybill_ledger::partition::{Entry, Withheld};
+use waybill_ledger::partition::{BatchEntry, Withheld};
+use waybill_ledger::state_machine::UploadStage;
 use waybill_node::deletion::erase::{check_reason, erase_files};
 use waybill_types::access::PartnerOperation;
 use waybill_types::files::DropReason;
@@ -25,7 +25,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Erased {
     /// The versions and uploads that are erased now.
     pub versions: usize,
-    /// Those whose names cannot be read now, because they are held or their senders are away. The erasure should be repeated.
+    /// Those whose names cannot be read now, because they are quarantined or their senders are away. The erasure should be repeated.
     pub unknown: usize,
 }
 
@@ -51,12 +51,12 @@ impl FileTopic {
         Err(FileError::Unavailable("too many concurrent changes to the topic's files".into()))
     }
 
-    /// Whether deleting the topic would lose no file, also none that is held or unread, and no partner's upload.
+    /// Whether deleting the topic would lose no file, also none that is quarantined or unread, and no partner's upload.
     pub async fn is_empty(&self) -> Result<bool, FileError> {
         self.log.settle().await?;
         let is_awaited = self.log.reader()?.uploads().iter().any(|(_, upload)| match upload.stage {
             UploadStage::Open => upload.sender != *self.log.org(),
-            UploadStage::Held(_) => true,
+            UploadStage::Quarantined(_) => true,
             UploadStage::Rejected => false,
         });
         Ok(!is_awaited && self.log.catalogue.read().versions().len() == 0)
@@ -91,7 +91,7 @@ impl FileTopic {
         &self,
         name: &str,
         sender: Option<&OrgId>,
-    ) -> Result<(Vec<Arc<Entry>>, usize), FileError> {
+    ) -> Result<(Vec<Arc<BatchEntry>>, usize), FileError> {
         let (reader, mut found, mut unknown) = (self.log.reader()?, Vec::new(), 0);
         let (mut next, end) = (reader.log_start_offset(), reader.log_end_offset());
         while next < end {

@@ -4,7 +4,7 @@ use super::layout::Note;
 use super::{Delivery, FileError, FileTopic, delivery};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use waybill_ledger::contract::Unaccepted;
+use waybill_ledger::state_machine::Unaccepted;
 use waybill_types::{Offset, OrgId};
 
 impl FileTopic {

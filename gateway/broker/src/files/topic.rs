@@ -7,7 +7,7 @@ use crate::observe::detector::Signal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
-use waybill_ledger::partition::{Entry, Withheld};
+use waybill_ledger::partition::{BatchEntry, Withheld};
 use waybill_node::ledgers::Partition;
 use waybill_types::access::PartnerOperation;
 use waybill_types::files::{Guard, PieceKind};
@@ -105,7 +105,7 @@ impl FileTopic {
         }
     }
 
-    /// The file whose manifest is at this offset, also if it is held or dropped. Authorised like [`current`](Self::current).
+    /// The file whose manifest is at this offset, also if it is quarantined or dropped. Authorised like [`current`](Self::current).
     pub async fn version(&self, offset: Offset) -> Result<File, FileError> {
         let (sender, mut entries) = (self.visible_sender()?, self.log.entries(&[offset])?);
         entries.retain(|entry| entry.is_manifest() && sender.is_none_or(|sender| *sender == entry.sender));
@@ -114,7 +114,7 @@ impl FileTopic {
     }
 
     /// Waits until the log has passed `from`. Returns the manifests of the next files, perhaps none, and where to go on.
-    pub async fn arrivals(&self, from: Offset) -> Result<(Vec<Arc<Entry>>, Offset), FileError> {
+    pub async fn arrivals(&self, from: Offset) -> Result<(Vec<Arc<BatchEntry>>, Offset), FileError> {
         let passed =
             async { self.log.seen.subscribe().wait_for(|(_, end)| *end > from).await.map_or(from, |seen| seen.1) };
         let end = tokio::time::timeout(TIMEOUT / 6, passed).await.unwrap_or(from);
@@ -140,7 +140,7 @@ impl FileTopic {
         let (manifests, chunks) =
             tokio::try_join!(self.log.manifests(&entries, TIMEOUT), self.log.records(&small, TIMEOUT))?;
         let mut chunks: BTreeMap<_, _> = small.into_iter().zip(chunks).map(|it| (it.0.base_offset, it)).collect();
-        let mut open = |entry: &Arc<Entry>, manifest| {
+        let mut open = |entry: &Arc<BatchEntry>, manifest| {
             let mut file = File::new(self.clone(), entry.clone(), manifest);
             if entry.withheld.is_some() || self.is_contested(&file) {
                 return Err(FileError::Unavailable("the file waits for the topic's owner".into()));
@@ -208,7 +208,7 @@ impl FileTopic {
         let (log, slot, is_conditional) = (&self.log, self.log.slot(name)?, *condition != Condition::None);
         let may_collide = log.partition()?.topic.owner != *log.org();
         let seen = if is_conditional || may_collide { Some(log.settle().await?) } else { None };
-        let is_in_slot = |it: &Arc<Entry>| {
+        let is_in_slot = |it: &Arc<BatchEntry>| {
             let kind = it.send.piece.as_ref().filter(|_| it.dropped.is_none()).map(|piece| piece.kind);
             matches!(kind, Some(PieceKind::Manifest { guard, .. }) if guard.slot == slot)
         };

@@ -7,14 +7,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{Settings, UploadStage};
+use waybill_ledger::state_machine::{Settings, UploadStage};
 use waybill_node::deletion::retention::delete_before;
 use waybill_node::holds;
 use waybill_node::ledgers::Partition;
 use waybill_node::policy::settings::{delete_delay, upload_timeout};
 use waybill_types::Offset;
+use waybill_types::entry::Retention;
 use waybill_types::files::DropReason;
-use waybill_types::transaction::Retention;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Names with several versions take turns.
@@ -58,7 +58,7 @@ async fn abandon(log: &Log, Partition { topic, replica }: &Partition) -> Result<
     for (file, upload) in reader.uploads().iter().filter(|(_, it)| [&it.sender, &topic.owner].contains(&log.org())) {
         let idle_ms = now_ms.saturating_sub(upload.touched_ms);
         let is_due = match upload.stage {
-            UploadStage::Held(_) => false,
+            UploadStage::Quarantined(_) => false,
             UploadStage::Rejected => true,
             UploadStage::Open if idle_ms >= timeout_ms || file < reader.log_start_offset() => true,
             // Only for a while, so that idle uploads cost no lookups.

@@ -7,8 +7,8 @@ use super::{Condition, Description, FILES_MAX, File, FileError, FileTopic, Part,
 use ring::rand::SystemRandom;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
-use waybill_ledger::contract::UploadStage;
 use waybill_ledger::manifest::{self, Manifest, Metadata};
+use waybill_ledger::state_machine::UploadStage;
 use waybill_protocol::batch::Canonical;
 use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;

@@ -10,8 +10,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use waybill_connector::{Acks, Extent, InPlace};
-use waybill_ledger::contract::UPLOADS_PER_ORGANISATION_MAX;
 use waybill_ledger::manifest::{self, Metadata};
+use waybill_ledger::state_machine::UPLOADS_PER_ORGANISATION_MAX;
 use waybill_node::contracts;
 use waybill_node::ledgers::Partition;
 use waybill_node::policy::ordering;
@@ -100,7 +100,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes the file appear, unless the topic's contract [holds](File::entry) it.
+    /// Makes the file appear, unless the topic's contract [quarantines](File::entry) it.
     pub async fn commit(mut self, commit: Commit) -> Result<File, FileError> {
         Box::pin(self.flush()).await?;
         let runs: Vec<_> = self.earlier.iter().copied().chain([self.run]).filter(|run| run.count > 0).collect();

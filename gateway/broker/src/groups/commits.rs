@@ -15,8 +15,8 @@ use waybill_node::coordination::CoordinatorState;
 use waybill_node::names::events_topic;
 use waybill_node::participation;
 use waybill_tasks::{Tasks, contain_now};
-use waybill_types::transaction::Commit;
-use waybill_types::{Digest, LedgerId, Offset, TopicId, Transaction};
+use waybill_types::entry::Commit;
+use waybill_types::{Digest, LedgerEntry, LedgerId, Offset, TopicId};
 
 /// How long commits collect before they are submitted.
 const LINGER: Duration = Duration::from_millis(100);
@@ -86,7 +86,7 @@ impl Commits {
             let Some(replica) = node.replica(ledger) else { continue };
             let commit = Commit { group: group_digest(&key, &group), offset };
             // The outcome is not awaited. The receipt will show it.
-            if let Err(error) = replica.submit(Transaction::Commit(commit)) {
+            if let Err(error) = replica.submit(LedgerEntry::Commit(commit)) {
                 tracing::debug!(%ledger, %error, "a commit was not submitted; the next one will cover it");
                 if participation::reads(node, &replica) {
                     self.passed(&group, ledger.topic, ledger.partition, offset);

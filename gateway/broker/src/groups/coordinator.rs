@@ -29,7 +29,7 @@ use waybill_consensus::node::Node;
 use waybill_groups::consumer::{self, Catalog, ConsumerHeartbeat, HeartbeatReply};
 use waybill_groups::group::{
     CONSUMER, Commit, Description, GroupMetadata, Heartbeat, Join, JoinRefusal, Joined, Leave, Left, Limits,
-    MetadataError, Sync, Synced, Token,
+    MetadataError, SyncRequest, Synced, Token,
 };
 use waybill_groups::settings::Timing;
 use waybill_ledger::organisation::{self, Answer, Command, Configured, GROUP_NAME_BYTES_MAX, NoteTopics, Organisation};
@@ -117,7 +117,7 @@ enum Request {
     /// A classic group replies with `None`.
     DescribeConsumers(oneshot::Sender<Option<consumer::State>>),
     Join(Join, Box<dyn Catalog>, oneshot::Sender<Result<Joined, JoinRefusal>>),
-    Sync(Sync, oneshot::Sender<Result<Synced, GroupError>>),
+    Sync(SyncRequest, oneshot::Sender<Result<Synced, GroupError>>),
     Heartbeat(Heartbeat, oneshot::Sender<Result<(), GroupError>>),
     Leave(Leave, oneshot::Sender<Result<Vec<Left>, GroupError>>),
     Commit(Commit, oneshot::Sender<Result<(), GroupError>>),
@@ -254,7 +254,11 @@ impl Coordinator {
     }
 
     /// SyncGroup: the answer waits for the leader's assignment.
-    pub async fn sync(&self, group: &Authorised<GroupId>, sync: Sync) -> Result<Result<Synced, GroupError>, Refusal> {
+    pub async fn sync(
+        &self,
+        group: &Authorised<GroupId>,
+        sync: SyncRequest,
+    ) -> Result<Result<Synced, GroupError>, Refusal> {
         self.ask(group, |answer| Request::Sync(sync, answer)).await
     }
 

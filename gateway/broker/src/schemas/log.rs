@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 use waybill_connector::Acks;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_node::ledgers::Partition;
 use waybill_node::payloads::at_once;
 use waybill_node::policy::schema_topics::BATCH_BYTES_MAX;
@@ -73,7 +73,7 @@ struct Index {
     /// How many those were. Offsets do not tell, since a takeover skips billions.
     seen: usize,
     /// Those before `end` whose payloads are still to be read. One that is lost must not hide the later ones.
-    unread: BTreeMap<Offset, Arc<Entry>>,
+    unread: BTreeMap<Offset, Arc<BatchEntry>>,
 }
 
 pub(super) struct Log {
@@ -156,7 +156,7 @@ impl Log {
     }
 
     /// Returns the entries whose payloads are still to be read.
-    fn note_entries(&self, partition: &Partition) -> Result<Vec<Arc<Entry>>, Refusal> {
+    fn note_entries(&self, partition: &Partition) -> Result<Vec<Arc<BatchEntry>>, Refusal> {
         let reader = &partition.replica.reader;
         let (from, room) = {
             let index = self.index.read();
@@ -164,7 +164,7 @@ impl Log {
         };
         let is_behind = room > 0 && from < reader.high_watermark();
         let entries = if is_behind { reader.entries(from, room).map_err(deliver::internal)? } else { Vec::new() };
-        let counts = |entry: &Entry| {
+        let counts = |entry: &BatchEntry| {
             entry.sender == self.registry
                 && entry.send.record_count == 1
                 && entry.size_bytes_max() <= BATCH_BYTES_MAX + SEAL_BYTES

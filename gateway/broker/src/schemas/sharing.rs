@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
-use waybill_ledger::contract::registry_in;
+use waybill_ledger::state_machine::registry_in;
 use waybill_node::names::NamedTopic;
 use waybill_node::payloads::with_records;
 use waybill_protocol::batch::{Canonical, RecordPart, SchemaId, schema_ids};

@@ -7,7 +7,9 @@ use crate::audit::Change;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{Orderer, Ordering, SCHEMAS, Topic, Visibility, conditions, has_files, registry_in};
+use waybill_ledger::state_machine::{
+    Orderer, Ordering, SCHEMAS, Topic, Visibility, conditions, has_files, registry_in,
+};
 use waybill_node::names::NamedTopic;
 use waybill_node::policy::placement::{self, Placer, check_ordering, orderer_of};
 use waybill_node::policy::{PARTITIONS_MAX, ordering, settings};
@@ -15,7 +17,7 @@ use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_sandbox::Module;
 use waybill_types::access::AlterSettings;
-use waybill_types::transaction::{AddPartitions, MovePartitions, SystemChange};
+use waybill_types::entry::{AddPartitions, MovePartitions, SystemChange};
 use waybill_types::{NodeId, OrgId, Outcome, Rejection, Rules, TopicId};
 
 /// How long a change of `waybill.ordering` waits for the new replicas to take over. It succeeds without that too.
@@ -78,7 +80,7 @@ impl Topics {
         Ok(())
     }
 
-    /// Plans the transaction that brings a topic of ours to `count` partitions.
+    /// Plans the ledger entry that brings a topic of ours to `count` partitions.
     pub fn plan_partitions(
         &self,
         topic: &Authorised<NamedTopic>,

@@ -1,4 +1,4 @@
-//! Creates topics by transactions on the system ledger, or on the organisation's. A topic is usable once this node's replicas have started.
+//! Creates topics by entries on the system ledger, or on the organisation's. A topic is usable once this node's replicas have started.
 
 use super::Topics;
 use crate::access::Session;
@@ -6,23 +6,23 @@ use crate::audit::Change;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{DEFAULT_ORDERING, Ordering, Topic, described_by, has_files};
 use waybill_ledger::organisation::NameTarget;
+use waybill_ledger::state_machine::{DEFAULT_ORDERING, Ordering, Topic, described_by, has_files};
 use waybill_node::names::{Use, events_topic, is_own_state};
 use waybill_node::policy::placement::{Placer, check_ordering, orderer_of};
 use waybill_node::policy::reachability;
 use waybill_node::policy::{INTERNAL, NewTopic, PARTITIONS_MAX, check_name, random_id, settings};
 use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
-use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPattern};
-use waybill_types::transaction::{CreateTopic, SystemChange};
+use waybill_types::access::{AlterAccess, Grant, PartnerOperation, TopicPattern};
+use waybill_types::entry::{CreateTopic, SystemChange};
 use waybill_types::{OrgId, Outcome, Rejection};
 
 /// The pause before planning a topic again after the network has changed.
 const STALE_PAUSE: Duration = Duration::from_millis(50);
 
 impl Topics {
-    /// Plans the transaction that creates this topic: validated, placed, and with a fresh id.
+    /// Plans the ledger entry that creates this topic: validated, placed, and with a fresh id.
     pub fn plan(&self, new: &NewTopic) -> Result<CreateTopic, Failure> {
         self.plan_with(new, true).map(|(create, _)| create)
     }
@@ -88,8 +88,7 @@ impl Topics {
             return Ok(outcome);
         }
         let operation = PartnerOperation::Read;
-        let rule =
-            |org| PartnerRule { topics: topics.clone(), partner: Some(org), operation, allow: true, until_ms: None };
+        let rule = |org| Grant { topics: topics.clone(), partner: Some(org), operation, allow: true, until_ms: None };
         let grants = AlterAccess { removed: Vec::new(), added: readers.into_iter().map(rule).collect() };
         if let Outcome::Rejected(rejection) =
             registry::order_at_home(&self.ledgers, SystemChange::AlterAccess(grants)).await?
@@ -113,7 +112,7 @@ impl Topics {
         });
         let can_pull = in_network.filter(move |org| {
             let (topics, partner) = (TopicPattern::Literal(topic.to_owned()), Some((*org).clone()));
-            let rule = PartnerRule { topics, partner, operation: PartnerOperation::Read, allow: true, until_ms: None };
+            let rule = Grant { topics, partner, operation: PartnerOperation::Read, allow: true, until_ms: None };
             let refused =
                 |reason: &_| tracing::warn!("a new topic is not shared with one of default.readers: {reason}");
             reachability::check(&self.ledgers, &[], &[rule]).inspect_err(refused).is_ok()

@@ -3,13 +3,13 @@
 use crate::topics::Topics;
 use bytes::Bytes;
 use tokio::time::Instant;
-use waybill_ledger::contract::{MODULE_BYTES_PER_ORGANISATION_MAX, Ordering, Topic, check_topic_name, conditions};
+use waybill_ledger::state_machine::{MODULE_BYTES_PER_ORGANISATION_MAX, Ordering, Topic, check_topic_name, conditions};
 use waybill_node::lookup;
 use waybill_node::registry::{self, order_at_home};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_sandbox::{Hook, Module};
 use waybill_types::conditions::{Binding, InstallContract, Runtime};
-use waybill_types::transaction::SystemChange;
+use waybill_types::entry::SystemChange;
 use waybill_types::{Outcome, Rejection, Rules};
 
 const SETTING: &str = "waybill.contract";

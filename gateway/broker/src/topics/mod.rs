@@ -8,7 +8,7 @@ pub mod install;
 use crate::settings::Settings;
 use std::sync::Arc;
 use std::time::Duration;
-use waybill_ledger::contract::system::PARTITIONS_PER_ORGANISATION_MAX;
+use waybill_ledger::state_machine::system::PARTITIONS_PER_ORGANISATION_MAX;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::Naming;
 use waybill_node::policy::PARTITIONS_MAX;

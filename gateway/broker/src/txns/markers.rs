@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::{TXN_OPEN_MAX_MS, may_read, may_write};
 use waybill_ledger::organisation::partners::PartnerChange;
+use waybill_ledger::state_machine::{TXN_OPEN_MAX_MS, may_read, may_write};
 use waybill_node::budgets;
 use waybill_node::ledgers::{Ledgers, order};
 use waybill_types::access::PartnerOperation;
 use waybill_types::txn::{Marker, TxnId};
-use waybill_types::{LedgerId, Rules, Transaction};
+use waybill_types::{LedgerEntry, LedgerId, Rules};
 
-/// Resubmitting is harmless, since the contract accepts one marker per transaction.
+/// Resubmitting is harmless, since the state machine accepts one marker per transaction.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Tries until the transaction, which began at `since_ms`, is not open on the partition any more.
@@ -18,7 +18,7 @@ pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, s
     loop {
         let replica = ledgers.consensus.replica(ledger);
         if let Some(replica) = &replica
-            && order(replica, Transaction::Marker(marker)).await.is_some()
+            && order(replica, LedgerEntry::Marker(marker)).await.is_some()
             && replica
                 .reader
                 .pending_txns()
@@ -60,6 +60,6 @@ pub async fn catch_up(ledgers: &Ledgers, replica: &ReplicaHandle) -> bool {
         && reader.rules().is_some_and(Rules::know_txns)
         && reader.config().is_some_and(|config| may_write(&config, org) && may_read(&config, org));
     // A barrier: it executes after everything decided before.
-    let question = Transaction::Expired(TxnId::none_of(org.clone()));
+    let question = LedgerEntry::Expired(TxnId::none_of(org.clone()));
     !may_have_some || order(replica, question).await.is_some()
 }

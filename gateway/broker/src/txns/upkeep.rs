@@ -1,4 +1,4 @@
-//! Ends abandoned transactions: our own at their time-out, and partners' when the partition's contract allows it.
+//! Ends abandoned transactions: our own at their time-out, and partners' when the partition's state machine allows it.
 
 use super::TxnCoordinator;
 use futures_util::stream::{self, StreamExt};
@@ -10,7 +10,7 @@ use waybill_ledger::organisation::{Txn, TxnPhase, TxnStep};
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::{ledgers, participation};
 use waybill_types::txn::TxnId;
-use waybill_types::{Outcome, Rejection, Transaction};
+use waybill_types::{LedgerEntry, Outcome, Rejection};
 
 const CHECK_OWN_EVERY: Duration = Duration::from_secs(1);
 const CHECK_PARTNERS_EVERY: Duration = Duration::from_secs(10);
@@ -99,7 +99,7 @@ impl TxnCoordinator {
 
 /// On an idle ledger the first block only moves the clock, and the second records the abort.
 async fn record_expiry(replica: ReplicaHandle, txn: TxnId) {
-    let ask = || ledgers::order(&replica, Transaction::Expired(txn.clone()));
+    let ask = || ledgers::order(&replica, LedgerEntry::Expired(txn.clone()));
     let outcome = match ask().await {
         Some(Outcome::Rejected(Rejection::TxnOpen)) => ask().await,
         outcome => outcome,

@@ -28,7 +28,7 @@ use waybill_broker::broker::Broker;
 use waybill_broker::files::{Backlog, FileError};
 use waybill_ledger::evidence::Level;
 use waybill_ledger::findings::Check;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::table::Change;
 use waybill_tasks::{Backoff, tick};
 use waybill_types::digest::Hasher;
@@ -164,7 +164,7 @@ impl Sink {
 }
 
 impl Pending {
-    fn row(manifest: &Entry, is_written: bool) -> Change {
+    fn row(manifest: &BatchEntry, is_written: bool) -> Change {
         Row::Pending(manifest.base_offset).set(&Pending { sender: manifest.sender.clone(), is_written })
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use waybill_broker::files::File;
 use waybill_connector::{Connector, Lack};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_tasks::blocking;
 use waybill_types::Height;
 use waybill_types::files::DropReason;
@@ -51,7 +51,7 @@ impl Source {
     }
 
     /// What a manifest of this node, or of the one that it replaces, means for the state.
-    async fn adopt(&self, connector: &Connector, entry: &Entry) -> Result<Option<(Key, Outcome)>, Failure> {
+    async fn adopt(&self, connector: &Connector, entry: &BatchEntry) -> Result<Option<(Key, Outcome)>, Failure> {
         let (manifest, state) = (entry.base_offset, &self.session.state);
         let file = match self.file(manifest).await {
             Err(_) if self.is_lost(entry) => None,
@@ -81,7 +81,7 @@ impl Source {
         Ok(true)
     }
 
-    fn is_lost(&self, entry: &Entry) -> bool {
+    fn is_lost(&self, entry: &BatchEntry) -> bool {
         let mut losses = self.session.status.broker.reconciler.iter().flat_map(|reconciler| reconciler.losses());
         losses.any(|it| it.ledger == entry.ledger && it.lack == Lack::Lost && it.offsets.contains(&entry.base_offset))
     }

@@ -19,7 +19,7 @@ pub enum Input {
     /// JoinGroup.
     Join(Join),
     /// SyncGroup.
-    Sync(Sync),
+    Sync(SyncRequest),
     /// Heartbeat.
     Heartbeat(Heartbeat),
     /// LeaveGroup.
@@ -126,7 +126,7 @@ pub struct Protocol {
 
 /// A SyncGroup request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Sync {
+pub struct SyncRequest {
     /// Identifies the reply.
     pub token: Token,
     /// The requesting member.

@@ -49,7 +49,7 @@ use sync::Persisting;
 
 pub use interface::{
     Bounded, Commit, Description, GroupError, Heartbeat, Identity, Input, Join, JoinRefusal, Joined, JoinedMember,
-    Leave, Left, Limits, MemberDescription, Output, Protocol, Sync, Synced, Ticket, Token,
+    Leave, Left, Limits, MemberDescription, Output, Protocol, SyncRequest, Synced, Ticket, Token,
 };
 pub(super) use member::make_member_id;
 pub use metadata::{GroupMetadata, MemberMetadata, MetadataError};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::interface::{GroupError, Output, Sync, Synced, Ticket, Token};
+use super::interface::{GroupError, Output, SyncRequest, Synced, Ticket, Token};
 use super::metadata::GroupMetadata;
 use super::{Group, State};
 
@@ -25,14 +25,14 @@ pub(super) enum After {
 }
 
 impl Group {
-    pub(super) fn handle_sync(&mut self, now_ms: u64, sync: Sync) {
+    pub(super) fn handle_sync(&mut self, now_ms: u64, sync: SyncRequest) {
         let token = sync.token;
         if let Err(error) = self.check_sync(&sync).and_then(|()| self.sync_member(now_ms, sync)) {
             self.outputs.push(Output::Sync { token, reply: Err(error) });
         }
     }
 
-    fn check_sync(&self, sync: &Sync) -> Result<(), GroupError> {
+    fn check_sync(&self, sync: &SyncRequest) -> Result<(), GroupError> {
         if self.state == State::Dead {
             return Err(GroupError::Gone);
         }
@@ -45,7 +45,7 @@ impl Group {
         if bytes > self.limits.assignment_bytes_max { Err(GroupError::TooLarge) } else { Ok(()) }
     }
 
-    fn sync_member(&mut self, now_ms: u64, sync: Sync) -> Result<(), GroupError> {
+    fn sync_member(&mut self, now_ms: u64, sync: SyncRequest) -> Result<(), GroupError> {
         let Some(member) = self.members.get_mut(&sync.identity.member_id) else {
             return Err(GroupError::UnknownMember);
         };

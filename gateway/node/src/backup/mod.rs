@@ -8,20 +8,20 @@
 //! | `format` | the index, and what the command and the node say to each other |
 //! | `run` | one run: whose backup it continues, and the moment that it shows |
 //! | `partition` | which of a ledger's pieces stay, and the new ones |
-//! | `arrears` | what a successor must catch up on before it serves partners |
+//! | `catch_up` | what a successor must catch up on before it serves partners |
 
-mod arrears;
+mod catch_up;
 mod format;
 mod partition;
 mod run;
 
-pub use arrears::{Arrears, Debts, may_have_sent, takeovers_since};
+pub use catch_up::{RestoreCatchUp, RestoreState, may_have_sent, takeovers_since};
 pub use format::{
     Batches, Blocks, Chain, Frame, Index, IndexError, Kept, Lacking, ORDER_BYTES_MAX, Order, Piece, Signed, State,
 };
 pub use run::{Backups, OwnFile, Run, S3_KEY_FILE};
 
-use waybill_ledger::contract::SystemState;
+use waybill_ledger::state_machine::SystemState;
 use waybill_types::LedgerId;
 
 /// A ledger in words.

@@ -15,7 +15,7 @@ use waybill_connector::Connector;
 use waybill_connector::backup::Exported;
 use waybill_consensus::node::{Node, Stretch};
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_types::digest::Hasher;
 use waybill_types::{Digest, Height, LedgerId, Offset};
 
@@ -224,7 +224,7 @@ impl Copier<'_> {
         while open.offsets.end < end && open.size_bytes < PIECE_BYTES {
             let (mut entries, mut next) = self.wanted(open.offsets.end..end).await?;
             let mut size_bytes = open.size_bytes;
-            let has_room = |entry: &&Arc<Entry>| {
+            let has_room = |entry: &&Arc<BatchEntry>| {
                 let before = size_bytes;
                 size_bytes += entry.send.size_bytes as usize + BATCH_BYTES;
                 before < PIECE_BYTES
@@ -255,7 +255,7 @@ impl Copier<'_> {
     }
 
     /// The first of the batches within these offsets that a backup should have, and the offset up to which that list is complete.
-    async fn wanted(&self, offsets: Range<Offset>) -> Result<(Vec<Arc<Entry>>, Offset), Failure> {
+    async fn wanted(&self, offsets: Range<Offset>) -> Result<(Vec<Arc<BatchEntry>>, Offset), Failure> {
         let (reader, Some(connector)) = (&self.replica.reader, self.connector) else {
             return Ok((Vec::new(), offsets.end));
         };

@@ -3,7 +3,7 @@
 //! The organisation ledger is copied first, and then the end of every partition is noted, before anything else is read. So no group's
 //! offset and no decided transaction is ahead of the records, however long the copying takes.
 
-use super::arrears::Arrears;
+use super::catch_up::RestoreCatchUp;
 use super::format::{Frame, Index, Lacking, Order, Piece, Signed, State};
 use super::partition::{Copier, Point};
 use bytes::Bytes;
@@ -53,7 +53,7 @@ pub struct Backups {
     node: Node,
     identity: Arc<Identity>,
     connector: Option<Arc<Connector>>,
-    arrears: Arrears,
+    restore_catch_up: RestoreCatchUp,
     files: Vec<OwnFile>,
     turn: Arc<Mutex<()>>,
 }
@@ -83,10 +83,10 @@ impl Backups {
         node: Node,
         identity: Arc<Identity>,
         connector: Option<Arc<Connector>>,
-        arrears: Arrears,
+        restore_catch_up: RestoreCatchUp,
         files: Vec<OwnFile>,
     ) -> Self {
-        Backups { node, identity, connector, arrears, files, turn: Arc::default() }
+        Backups { node, identity, connector, restore_catch_up, files, turn: Arc::default() }
     }
 
     /// Checks an order, and waits for its turn. The run will send its [`Frame`]s to `frames`. The error is a message.
@@ -129,7 +129,7 @@ impl Backups {
         if index.network != node.network() {
             return Err(format!("the destination has a backup of another network: {other}"));
         }
-        if index.node != node.id() && Some(index.node) != self.arrears.predecessor() {
+        if index.node != node.id() && Some(index.node) != self.restore_catch_up.predecessor() {
             let (theirs, org, ours) = (index.node, &index.org, node.id());
             return Err(format!(
                 "the destination has a backup of node {theirs} of {org}, and this is node {ours}: {other}"

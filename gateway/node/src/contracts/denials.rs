@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use waybill_ledger::contract::Topic;
+use waybill_ledger::state_machine::Topic;
 use waybill_sandbox::Hook;
 use waybill_types::TopicId;
 

@@ -4,13 +4,13 @@
 //! |---|---|
 //! | this one | prepares a producer's batch for the contract, and finds out why it was denied |
 //! | [`denials`] | passes the reasons for denials to the log and the events |
-//! | [`holds`] | releases and rejects held batches |
+//! | [`quarantine`] | releases and rejects quarantined batches |
 //! | [`payloads`] | runs `transform` and `check` |
-//! | [`upkeep`] | loads modules into partitions, and ends holds at their deadlines |
+//! | [`upkeep`] | loads modules into partitions, and ends quarantines at their deadlines |
 
 pub mod denials;
-pub mod holds;
 pub mod payloads;
+pub mod quarantine;
 pub mod upkeep;
 
 use crate::ledgers::{Ledgers, Partition};
@@ -18,7 +18,7 @@ use ring::hmac;
 use std::time::Duration;
 use tokio::time::timeout;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::{NoticeKind, Settings, conditions};
+use waybill_ledger::state_machine::{NoticeKind, Settings, conditions};
 use waybill_protocol::error::Refusal;
 use waybill_sandbox::{Hook, Module};
 use waybill_types::conditions::Declaration;

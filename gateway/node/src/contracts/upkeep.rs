@@ -1,4 +1,4 @@
-//! Loads missing contract modules into partitions, and ends holds at their deadlines.
+//! Loads missing contract modules into partitions, and ends quarantines at their deadlines.
 //!
 //! The topic's owner does both immediately. If it is down, every other organisation on the ledger stands in.
 
@@ -13,7 +13,7 @@ use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_sandbox::Module;
 use waybill_types::conditions::{Decide, Ruling};
-use waybill_types::{Digest, Transaction};
+use waybill_types::{Digest, LedgerEntry};
 
 /// How long the others wait for the owner.
 const STAND_BY: Duration = Duration::from_secs(3);
@@ -45,7 +45,7 @@ pub async fn follow(node: Node) {
 
 fn needs_tending(replica: &ReplicaHandle) -> bool {
     let is_bound = replica.reader.config().is_some_and(|config| config.conditions.contract.is_some());
-    (is_bound || replica.reader.holds().first().is_some()) && replica.progress().has_changed().is_ok()
+    (is_bound || replica.reader.quarantine().first().is_some()) && replica.progress().has_changed().is_ok()
 }
 
 async fn tend(node: &Node, replica: &ReplicaHandle) {
@@ -54,7 +54,7 @@ async fn tend(node: &Node, replica: &ReplicaHandle) {
     let due = || match reader.awaits_contract() {
         true => Some(Duration::ZERO),
         false => {
-            let deadline_ms = reader.holds().iter().map(|(_, hold)| hold.deadline_ms).min()?;
+            let deadline_ms = reader.quarantine().iter().map(|(_, batch)| batch.deadline_ms).min()?;
             Some(Duration::from_millis(deadline_ms.saturating_sub(node.clock().now_ms())))
         }
     };
@@ -69,8 +69,8 @@ async fn tend(node: &Node, replica: &ReplicaHandle) {
             sleep(STAND_BY).await;
         }
         if node.looks_after(replica.ledger) && !progress.borrow().behind && config == reader.config() {
-            let transactions = expiries(replica, now_ms).into_iter().chain(missing_module(node, replica));
-            join_all(transactions.map(|transaction| order(replica, transaction))).await;
+            let entries = expiries(replica, now_ms).into_iter().chain(missing_module(node, replica));
+            join_all(entries.map(|entry| order(replica, entry))).await;
         }
         if due() == Some(Duration::ZERO) {
             sleep(RETRY_AFTER).await;
@@ -79,20 +79,20 @@ async fn tend(node: &Node, replica: &ReplicaHandle) {
 }
 
 /// Fetches the module from the system ledger, by its hash.
-fn missing_module(node: &Node, replica: &ReplicaHandle) -> Option<Transaction> {
+fn missing_module(node: &Node, replica: &ReplicaHandle) -> Option<LedgerEntry> {
     let config = replica.reader.config().filter(|_| replica.reader.awaits_contract())?;
     let bound = config.conditions.contract.as_ref()?;
     let module = node.global().system().modules().get(&bound.module)?.clone();
     // A dishonest owner can install anything. Check that it loads, or we would be the ones filling the ledger with it.
-    Module::load(bound.runtime, &module).is_ok().then(|| Transaction::LoadContract(Bytes::from_owner(module)))
+    Module::load(bound.runtime, &module).is_ok().then(|| LedgerEntry::LoadContract(Bytes::from_owner(module)))
 }
 
-fn expiries(replica: &ReplicaHandle, now_ms: u64) -> Vec<Transaction> {
+fn expiries(replica: &ReplicaHandle, now_ms: u64) -> Vec<LedgerEntry> {
     let expiry = |offset| Decide { offset, ruling: Ruling::Expire, principal: Digest::ZERO, reason: String::new() };
-    let holds = replica.reader.holds();
-    holds
+    let quarantine = replica.reader.quarantine();
+    quarantine
         .iter()
-        .filter(|(_, hold)| hold.deadline_ms <= now_ms)
-        .map(|(first, _)| Transaction::Decide(expiry(first)))
+        .filter(|(_, batch)| batch.deadline_ms <= now_ms)
+        .map(|(first, _)| LedgerEntry::Decide(expiry(first)))
         .collect()
 }

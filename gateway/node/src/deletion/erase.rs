@@ -5,11 +5,11 @@ use crate::ledgers::{Partition, unreadable};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use tokio::time::{Instant, timeout_at};
-use waybill_ledger::contract::{ERASE_REASON_BYTES_MAX, ERASURES_MAX};
 use waybill_ledger::partition::ReadError;
+use waybill_ledger::state_machine::{ERASE_REASON_BYTES_MAX, ERASURES_MAX};
+use waybill_types::entry::Erase;
 use waybill_types::files::{DropFiles, DropReason};
-use waybill_types::transaction::Erase;
-use waybill_types::{Offset, OrgId, Outcome, Rejection, Rules, Transaction};
+use waybill_types::{LedgerEntry, Offset, OrgId, Outcome, Rejection, Rules};
 
 const FILES_AT_ONCE: usize = 128;
 
@@ -53,7 +53,7 @@ pub async fn erase(
         return Err(format!("offsets {} to {} are erased already: leave them out", known.first, known.last));
     }
     check_room(erasures.by(sender).len() + 1)?;
-    let erase = Transaction::Erase(Erase { first, last, reason: reason.to_owned(), records_only });
+    let erase = LedgerEntry::Erase(Erase { first, last, reason: reason.to_owned(), records_only });
     order_all(partition, vec![erase], deadline).await.map(|()| first..=last)
 }
 
@@ -83,11 +83,11 @@ pub async fn erase_files(
         let drop =
             DropFiles { files: some.iter().map(|(file, _)| *file).collect(), reason: DropReason::Erased, guard: None };
         let erase = |(_, at): &(Offset, Offset)| {
-            Transaction::Erase(Erase { first: *at, last: *at, reason: reason.to_owned(), records_only })
+            LedgerEntry::Erase(Erase { first: *at, last: *at, reason: reason.to_owned(), records_only })
         };
         order_all(
             partition,
-            [Transaction::DropFiles(drop)].into_iter().chain(some.iter().map(erase)).collect(),
+            [LedgerEntry::DropFiles(drop)].into_iter().chain(some.iter().map(erase)).collect(),
             deadline,
         )
         .await?;
@@ -115,9 +115,9 @@ fn check_room(erasures: usize) -> Result<(), String> {
 }
 
 /// Submits all before it waits for any.
-async fn order_all(partition: &Partition, transactions: Vec<Transaction>, deadline: Instant) -> Result<(), String> {
+async fn order_all(partition: &Partition, entries: Vec<LedgerEntry>, deadline: Instant) -> Result<(), String> {
     let no_quorum = || "the partition's cluster does not answer: try again".to_owned();
-    let submitted: Result<Vec<_>, _> = transactions.into_iter().map(|it| partition.replica.submit(it)).collect();
+    let submitted: Result<Vec<_>, _> = entries.into_iter().map(|it| partition.replica.submit(it)).collect();
     for executed in submitted.map_err(|_| no_quorum())? {
         match timeout_at(deadline, executed).await.ok().and_then(Result::ok).ok_or_else(no_quorum)?.outcome {
             Outcome::Recorded => {}

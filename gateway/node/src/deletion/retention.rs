@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::Settings;
+use waybill_ledger::state_machine::Settings;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::blocking;
-use waybill_types::transaction::Advance;
-use waybill_types::{Offset, Outcome, Rejection, Rules, Transaction};
+use waybill_types::entry::Advance;
+use waybill_types::{LedgerEntry, Offset, Outcome, Rejection, Rules};
 
 /// Partitions truncated concurrently, so that an unresponsive cluster does not hold up the rest.
 const AT_ONCE: usize = 256;
@@ -43,7 +43,7 @@ fn due(node: &Node, replica: &ReplicaHandle, check_every: Duration) -> Option<Of
     // Files expire whole, which takes their catalogue.
     let config = reader.config().filter(|config| !config.has_files)?;
     if config.owner == *node.org() && node.looks_after(replica.ledger) {
-        // The contract's configuration lacks `retention.bytes` of a compacted topic.
+        // The state machine's configuration lacks `retention.bytes` of a compacted topic.
         let topic = node.global().system().topic(replica.ledger.topic).cloned()?;
         let retention = Settings::parse(&topic.policy.settings).ok()?.retention?;
         let log_start = reader.log_start_by(retention, now_ms).inspect_err(|error| {
@@ -76,7 +76,7 @@ pub async fn delete_before(replica: &ReplicaHandle, log_start: Offset, deadline:
         let reason = "some nodes of the partition run a release that cannot delete records";
         return Err(Failure::new(Refusal::UnsupportedVersion, reason));
     }
-    let advance = Transaction::Advance(Advance { log_start });
+    let advance = LedgerEntry::Advance(Advance { log_start });
     let executed = replica.submit(advance).map_err(|_| Refusal::QuorumUnavailable)?;
     let executed = timeout_at(deadline, executed).await.map_err(|_| Refusal::RequestTimedOut)?;
     match executed.map_err(|_| Refusal::QuorumUnavailable)?.outcome {

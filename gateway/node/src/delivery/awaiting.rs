@@ -5,8 +5,8 @@ use crate::ledgers::Partition;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use waybill_consensus::node::Node;
-use waybill_ledger::contract::may_read;
 use waybill_ledger::partition::Reader;
+use waybill_ledger::state_machine::may_read;
 use waybill_types::{NodeId, Offset, Rules};
 
 /// From a nearer sender ordinary pulls are nearly as quick, and cheaper, since each takes many batches.

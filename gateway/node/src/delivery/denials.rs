@@ -8,9 +8,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::{Executed, ReplicaHandle};
-use waybill_ledger::contract::may_read;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_types::transaction::Refuse;
+use waybill_ledger::state_machine::may_read;
+use waybill_types::entry::Refuse;
 
 /// A pull that was refused because its organisation is no reader.
 pub(super) struct Denial {

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use waybill_connector::store::Pending;
 use waybill_connector::{BatchCopy, Fate, NodeLedgers};
 use waybill_consensus::node::Node;
-use waybill_ledger::contract::RefuseReason;
 use waybill_ledger::findings::Findings;
 use waybill_ledger::partition::Reader;
+use waybill_ledger::state_machine::RefuseReason;
 use waybill_types::files::DropReason;
 use waybill_types::sealing::SealingKey;
-use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId, Rules, Transaction};
+use waybill_types::{Commitment, Height, LedgerEntry, LedgerId, NodeId, Offset, OrgId, Rules};
 
 /// By this age the other nodes of a sender that runs release 0.2 have pulled a batch.
 const COPIED_AFTER_MS: u64 = 2_000;
@@ -23,22 +23,22 @@ const COPIED_AFTER_MS: u64 = 2_000;
 pub struct EvidenceLedgers(pub Node, pub CopyRule);
 
 impl NodeLedgers for EvidenceLedgers {
-    fn report(&self, transactions: Vec<(LedgerId, Transaction)>) -> Pending<'_, ()> {
+    fn report(&self, entries: Vec<(LedgerId, LedgerEntry)>) -> Pending<'_, ()> {
         Box::pin(async move {
             let (mut served, mut denials) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-            for (ledger, transaction) in transactions {
-                if let Transaction::Retrieve(retrieve) = transaction {
+            for (ledger, entry) in entries {
+                if let LedgerEntry::Retrieve(retrieve) = entry {
                     served.entry(ledger).or_default().push(retrieve);
                     continue;
                 }
                 let Some(replica) = self.0.replica(ledger) else { continue };
                 // Only a denial waits for the outcome. Receipts show the others.
-                let executed = match &transaction {
+                let executed = match &entry {
                     // The ledger takes no name of an organisation that it has never had to do with.
-                    Transaction::Refuse(refuse) if !replica.reader.submitters().include(&refuse.to) => None,
-                    _ => submit_when_ready(&replica, || transaction.clone()).await,
+                    LedgerEntry::Refuse(refuse) if !replica.reader.submitters().include(&refuse.to) => None,
+                    _ => submit_when_ready(&replica, || entry.clone()).await,
                 };
-                if let Transaction::Refuse(refuse) = transaction
+                if let LedgerEntry::Refuse(refuse) = entry
                     && refuse.reason == RefuseReason::NotAReader as u16
                 {
                     denials.push(Denial { replica, refuse, executed });

@@ -18,8 +18,8 @@ pub mod permissions;
 mod retrieves;
 pub(crate) mod unsigned;
 
-use waybill_ledger::contract::Erasures;
 use waybill_ledger::partition::Reader;
+use waybill_ledger::state_machine::Erasures;
 use waybill_types::Offset;
 
 /// What a partition has deleted or erased, at one moment.

@@ -8,12 +8,12 @@ use tokio::time::{Instant, timeout_at};
 use waybill_connector::{Permissions, Refusal, Submitted};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::{Denied, FetchDenied, Grant, authorise_sender, may_read};
-use waybill_ledger::partition::{Entry, Withheld};
+use waybill_ledger::partition::{BatchEntry, Withheld};
+use waybill_ledger::state_machine::{Denied, FetchDenied, ReadPermit, authorise_sender, may_read};
 use waybill_tasks::BoxFuture;
 use waybill_types::access::PartnerOperation;
-use waybill_types::transaction::{Config, Send};
-use waybill_types::{Height, LedgerId, Offset, OrgId, Rules, Transaction};
+use waybill_types::entry::{Config, SendEntry};
+use waybill_types::{Height, LedgerEntry, LedgerId, Offset, OrgId, Rules};
 
 /// How long a gateway waits for the outcome of its batches.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Answers the connector's permission checks from the node's own copies of the ledgers.
 pub struct OwnLedgers {
     node: Node,
-    is_behind: Box<dyn Fn(LedgerId) -> bool + core::marker::Send + Sync>,
+    is_behind: Box<dyn Fn(LedgerId) -> bool + Send + Sync>,
 }
 
 impl OwnLedgers {
@@ -31,7 +31,7 @@ impl OwnLedgers {
     }
 
     /// Refuses partners while `is_behind` says that a ledger may lack erasures or revocations.
-    pub fn unless_behind(self, is_behind: impl Fn(LedgerId) -> bool + core::marker::Send + Sync + 'static) -> Self {
+    pub fn unless_behind(self, is_behind: impl Fn(LedgerId) -> bool + Send + Sync + 'static) -> Self {
         OwnLedgers { is_behind: Box::new(is_behind), ..self }
     }
 
@@ -79,7 +79,7 @@ impl OwnLedgers {
 }
 
 impl Permissions for OwnLedgers {
-    fn authorise(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<Grant, Refusal> {
+    fn authorise(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<ReadPermit, Refusal> {
         let (replica, config) = self.readable(org, ledger, offset)?;
         let entry = replica.reader.entry_at(offset).map_err(|error| {
             tracing::error!(%ledger, offset, %error, "the ledger cannot be read");
@@ -92,12 +92,12 @@ impl Permissions for OwnLedgers {
         if entry.is_discarded() {
             return Err(Refusal::Gone);
         }
-        let grant = authorise_sender(&config, org, &entry).map_err(|denied| match denied {
+        let permit = authorise_sender(&config, org, &entry).map_err(|denied| match denied {
             Denied::NotAReader => Refusal::Denied,
             Denied::OtherLedger => Refusal::UnknownLedger,
             Denied::Marker => Refusal::NoBatch,
             // The caller's node may know of a release that ours has yet to execute.
-            Denied::Withheld(Withheld::Held) => Refusal::NotReached,
+            Denied::Withheld(Withheld::Quarantined) => Refusal::NotReached,
             Denied::Withheld(Withheld::Rejected) => Refusal::Gone,
         })?;
         if entry.sender != *org {
@@ -106,7 +106,7 @@ impl Permissions for OwnLedgers {
                 FetchDenied::Because(_) => Refusal::ContractDenied,
             })?;
         }
-        Ok(grant)
+        Ok(permit)
     }
 
     fn still_allows(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> bool {
@@ -119,7 +119,7 @@ impl Permissions for OwnLedgers {
         ledger: LedgerId,
         from: Offset,
         limit: usize,
-    ) -> BoxFuture<'a, Option<Vec<Arc<Entry>>>> {
+    ) -> BoxFuture<'a, Option<Vec<Arc<BatchEntry>>>> {
         Box::pin(async move {
             let mut progress = self.node.replica(ledger)?.progress();
             loop {
@@ -138,10 +138,10 @@ impl Permissions for OwnLedgers {
         self.node.replica(ledger).map_or(0, |replica| replica.reader.erasures().newest())
     }
 
-    fn order(&self, ledger: LedgerId, sends: Vec<Send>) -> Result<Submitted, Refusal> {
+    fn order(&self, ledger: LedgerId, sends: Vec<SendEntry>) -> Result<Submitted, Refusal> {
         let replica = self.node.replica(ledger).ok_or(Refusal::UnknownLedger)?;
         // Stop at the first one that does not fit, to keep their order.
-        let submitted = sends.into_iter().map_while(|send| replica.submit(Transaction::Send(send)).ok());
+        let submitted = sends.into_iter().map_while(|send| replica.submit(LedgerEntry::Send(send)).ok());
         let submitted: Vec<_> = submitted.collect();
         let (count, deadline) = (submitted.len(), Instant::now() + ORDER_TIMEOUT);
         let outcomes = Box::pin(async move {

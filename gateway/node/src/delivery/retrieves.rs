@@ -7,9 +7,9 @@ use tokio::time::{sleep, timeout};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::{Executed, ReplicaHandle};
 use waybill_ledger::partition::Reader;
+use waybill_types::entry::Retrieve;
 use waybill_types::request::Request;
-use waybill_types::transaction::Retrieve;
-use waybill_types::{Offset, OrgId, Outcome, PublicKey, Rejection, Rules, Transaction};
+use waybill_types::{LedgerEntry, Offset, OrgId, Outcome, PublicKey, Rejection, Rules};
 
 /// How many markers and batches of other senders one `Retrieve` may span between two of our batches.
 const GAP_ENTRIES_MAX: usize = 16;
@@ -92,7 +92,7 @@ impl Report {
     }
 
     /// The report in the form that the ledger's current rules demand.
-    fn transaction(&self) -> Transaction {
+    fn entry(&self) -> LedgerEntry {
         let (reader, mut retrieve) = (&self.replica.reader, self.retrieve.clone());
         if let Some(signed) = retrieve.signed_request(reader.network(), self.replica.ledger, self.node.id()) {
             if records_requests(reader) {
@@ -102,11 +102,11 @@ impl Report {
                 retrieve.request = Request::Digest(signed.digest());
             }
         }
-        Transaction::Retrieve(retrieve)
+        LedgerEntry::Retrieve(retrieve)
     }
 
     async fn submit(&self) -> Option<oneshot::Receiver<Executed>> {
-        submit_when_ready(&self.replica, || self.transaction()).await
+        submit_when_ready(&self.replica, || self.entry()).await
     }
 
     async fn submit_when_known(&self) -> Option<oneshot::Receiver<Executed>> {

@@ -5,7 +5,7 @@ use crate::payloads::at_once;
 use waybill_connector::Connector;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::authorise;
+use waybill_ledger::state_machine::authorise;
 use waybill_types::Offset;
 
 /// How far back a restarted node looks.

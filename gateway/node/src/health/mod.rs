@@ -25,7 +25,7 @@ pub use peers::{Peer, clock_offset_ms, peers};
 pub use problem::{Health, Kind, Problem};
 pub use quorums::{Awaited, Quorums, Stall, Unwritable};
 
-use crate::backup::Arrears;
+use crate::backup::RestoreCatchUp;
 use crate::ledgers::Ledgers;
 use crate::reconcile::{Reconciler, Status};
 use catch_up::Stage;
@@ -56,7 +56,7 @@ pub struct Monitor {
     pub audit_log_fails: Arc<AtomicBool>,
     ledgers: Ledgers,
     reconciler: Option<Arc<Reconciler>>,
-    arrears: Arrears,
+    restore_catch_up: RestoreCatchUp,
     stage: watch::Sender<Stage>,
     lagging: in_sync::Lagging,
     halted: Arc<parking_lot::Mutex<Selection>>,
@@ -64,7 +64,12 @@ pub struct Monitor {
 
 impl Monitor {
     /// The node counts as starting until [`follow`](Self::follow) runs.
-    pub fn new(ledgers: Ledgers, reconciler: Option<Arc<Reconciler>>, arrears: Arrears, startup: Startup) -> Self {
+    pub fn new(
+        ledgers: Ledgers,
+        reconciler: Option<Arc<Reconciler>>,
+        restore_catch_up: RestoreCatchUp,
+        startup: Startup,
+    ) -> Self {
         let halted = Selection::new(&ledgers.consensus, |_, replica| replica.progress().borrow().halted);
         let (stage, lagging) = (startup.0, Default::default());
         let quorums = Arc::new(Quorums::new(ledgers.consensus.clone()));
@@ -73,7 +78,7 @@ impl Monitor {
             audit_log_fails: Arc::default(),
             ledgers,
             reconciler,
-            arrears,
+            restore_catch_up,
             stage,
             lagging,
             halted: Arc::new(halted.into()),
@@ -106,7 +111,7 @@ impl Monitor {
             copying.filter(|_| stage == Stage::Current).map(Problem::copying),
         ];
         let (failed, unwritable) = (node.tasks().failed(), self.quorums.unwritable());
-        let withheld = self.arrears.withheld(node);
+        let withheld = self.restore_catch_up.withheld(node);
         let warnings = [
             (!away.is_empty()).then(|| Problem::peers_away(&away)),
             self.lacks_quorum(&peers).then(Problem::no_quorum),

@@ -1,7 +1,7 @@
 //! Tells which partitions cannot order anything, and whom they wait for. Producers, Metadata, `/readyz`, the metrics and the web page
 //! all ask here.
 //!
-//! Mostly the links show it. A replica can also be connected and not vote. So after a time-out we submit a transaction
+//! Mostly the links show it. A replica can also be connected and not vote. So after a time-out we submit a ledger entry
 //! without effect, and the partition counts as stalled until that is executed.
 
 use crate::ledgers::Partition;
@@ -16,9 +16,9 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::{Instant, timeout_at};
 use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::{Executed, Progress, ReplicaHandle};
-use waybill_ledger::contract::Topic;
+use waybill_ledger::state_machine::Topic;
 use waybill_types::txn::TxnId;
-use waybill_types::{LedgerId, NodeId, OrgId, Rules, Transaction};
+use waybill_types::{LedgerEntry, LedgerId, NodeId, OrgId, Rules};
 
 /// How often a waiting request looks at the links.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -151,7 +151,7 @@ impl Quorums {
         if self.probes.contains_key(&replica.ledger) || !replica.reader.rules().is_some_and(Rules::know_txns) {
             return;
         }
-        if let Ok(executed) = replica.submit(Transaction::Expired(TxnId::none_of(self.node.org().clone()))) {
+        if let Ok(executed) = replica.submit(LedgerEntry::Expired(TxnId::none_of(self.node.org().clone()))) {
             self.probes.insert(replica.ledger, Probe { since: Instant::now(), executed });
         }
     }

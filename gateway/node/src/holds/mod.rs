@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! operator or alert -> system ledger -> every sender's connector refuses the partner's pulls
-//!                                    -> each partition's configuration -> its contract rejects the partner's batches and claims
+//!                                    -> each partition's configuration -> its state machine rejects the partner's batches and claims
 //!                                    -> the partner's own gateways tell their clients to try again
 //! ```
 //!
@@ -21,9 +21,9 @@ use crate::participation;
 use std::sync::Arc;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::Topic;
+use waybill_ledger::state_machine::Topic;
 use waybill_types::access::PartnerOperation;
-use waybill_types::transaction::Config;
+use waybill_types::entry::Config;
 use waybill_types::{LedgerId, Offset, OrgId};
 
 /// The refusal under rules that know no holds.
@@ -60,7 +60,8 @@ pub struct Reach {
 pub fn list(ledgers: &Ledgers) -> Vec<Held> {
     let mut listed = Vec::new();
     // A schema topic only repeats the holds of the topic that it describes.
-    for topic in ledgers.system().topics().filter(|topic| waybill_ledger::contract::described_by(&topic.name).is_none())
+    for topic in
+        ledgers.system().topics().filter(|topic| waybill_ledger::state_machine::described_by(&topic.name).is_none())
     {
         let ours = topic.holds().filter(|(partner, _)| topic.owner == ledgers.org || **partner == ledgers.org);
         listed.extend(ours.map(|(partner, hold)| Held {
@@ -88,7 +89,7 @@ pub fn reach(ledgers: &Ledgers, topic: &Topic, partner: &OrgId) -> Result<Vec<Re
 }
 
 /// Whether a hold pauses an organisation's operation on a partition. It begins as soon as the system ledger has it, and lasts until the
-/// partition's contract has the release, too.
+/// partition's state machine has the release, too.
 pub fn pauses(topic: &Topic, config: &Config, org: &OrgId, operation: PartnerOperation) -> bool {
     topic.is_held(org, operation) || config.is_held(org, operation)
 }

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{PARTNER_HOLDS_MAX, Topic};
-use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPattern};
+use waybill_ledger::state_machine::{PARTNER_HOLDS_MAX, Topic};
+use waybill_types::access::{AlterAccess, Grant, PartnerOperation, TopicPattern};
+use waybill_types::entry::SystemChange;
 use waybill_types::holds::{EndPartnerHold, HOLD_REASON_BYTES_MAX, HoldPartner};
-use waybill_types::transaction::SystemChange;
 use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 
 /// For all steps of one order. The command line waits 30 s.
@@ -91,7 +91,7 @@ pub async fn revoke(
 ) -> Result<String, String> {
     let ((topic, reason), deadline) = (checked(ledgers, topic, reason)?, Instant::now() + TIMEOUT);
     let scope = topic.hold_on(partner).ok_or_else(|| not_held(&topic, partner))?.scope;
-    let change = revocation(&ledgers.system().partner_rules(&ledgers.org), &topic.name, partner, scope);
+    let change = revocation(&ledgers.system().grants_of(&ledgers.org), &topic.name, partner, scope);
     let denies = !change.added.is_empty();
     if (denies || !change.removed.is_empty())
         && order(ledgers, SystemChange::AlterAccess(change), deadline).await?.is_some()
@@ -111,7 +111,7 @@ pub async fn revoke(
 }
 
 /// Removes the rules that name this very topic and partner. Wider ones are others' access, too: they stay, and are overridden.
-fn revocation(rules: &BTreeSet<PartnerRule>, topic: &str, partner: &OrgId, scope: HoldScope) -> AlterAccess {
+fn revocation(rules: &BTreeSet<Grant>, topic: &str, partner: &OrgId, scope: HoldScope) -> AlterAccess {
     let (literal, mut change) =
         (TopicPattern::Literal(topic.to_owned()), AlterAccess { removed: Vec::new(), added: Vec::new() });
     for &operation in scope.operations() {
@@ -126,7 +126,7 @@ fn revocation(rules: &BTreeSet<PartnerRule>, topic: &str, partner: &OrgId, scope
         change.removed.extend(exact.into_iter().cloned());
         if !wider.is_empty() {
             let (topics, partner) = (literal.clone(), Some(partner.clone()));
-            change.added.push(PartnerRule { topics, partner, operation, allow: false, until_ms: None });
+            change.added.push(Grant { topics, partner, operation, allow: false, until_ms: None });
         }
     }
     change
@@ -172,7 +172,7 @@ fn checked(ledgers: &Ledgers, topic: TopicId, reason: &str) -> Result<(Arc<Topic
     Ok((topic.clone(), reason.to_owned()))
 }
 
-/// The contract's objection, if it has one. Otherwise the change shows on this node when this returns.
+/// The state machine's objection, if it has one. Otherwise the change shows on this node when this returns.
 async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Option<Rejection>, String> {
     let outcome = registry::order(ledgers, change, deadline).await;
     if let Outcome::Rejected(rejection) =
@@ -196,20 +196,19 @@ mod tests {
     use super::*;
     use PartnerOperation::{Read, Write};
 
-    fn rule(topics: &str, partner: &str, operation: PartnerOperation) -> PartnerRule {
-        PartnerRule { topics: topics.into(), partner: OrgId::new(partner).ok(), operation, allow: true, until_ms: None }
+    fn rule(topics: &str, partner: &str, operation: PartnerOperation) -> Grant {
+        Grant { topics: topics.into(), partner: OrgId::new(partner).ok(), operation, allow: true, until_ms: None }
     }
 
     #[test]
     fn a_revocation_takes_only_what_was_held_and_nothing_from_others() {
         let globex = OrgId::new("globex").unwrap();
-        let revoked =
-            |rules: &[PartnerRule], scope| revocation(&rules.iter().cloned().collect(), "lab", &globex, scope);
+        let revoked = |rules: &[Grant], scope| revocation(&rules.iter().cloned().collect(), "lab", &globex, scope);
         let (reads, writes) = (rule("lab", "globex", Read), rule("lab", "globex", Write));
         let rules = [reads.clone(), writes.clone(), rule("lab", "initech", Read), rule("orders", "globex", Read)];
         assert_eq!(revoked(&rules, HoldScope::Pulls), AlterAccess { removed: vec![reads.clone()], added: vec![] });
         for wider in [rule("la*", "globex", Read), rule("*", "globex", Read), rule("lab", "*", Read)] {
-            let added = vec![PartnerRule { allow: false, ..reads.clone() }];
+            let added = vec![Grant { allow: false, ..reads.clone() }];
             assert_eq!(
                 revoked(&[wider, writes.clone()], HoldScope::Both),
                 AlterAccess { removed: vec![writes.clone()], added }

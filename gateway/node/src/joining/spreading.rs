@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_consensus::peers::Service;
 use waybill_ledger::proposal::{Filed, Proposal, Standing};
-use waybill_types::transaction::SystemChange;
+use waybill_types::entry::SystemChange;
 use waybill_types::{Codec, Digest, NetworkChange, NodeId, Outcome, Rejection};
 
 /// How often to look for nodes that have come back, while there are proposals.
@@ -23,7 +23,7 @@ const OFFER_AGAIN_AFTER: Duration = Duration::from_secs(10);
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long others leave a signed change to the node that has added the last signature.
 const STEP_IN_AFTER: Duration = Duration::from_secs(5);
-/// Each attempt that the contract rejects stays on the ledger.
+/// Each attempt that the state machine rejects stays on the ledger.
 const AFTER_REJECTION: Duration = Duration::from_secs(600);
 
 /// Why a fully signed change is not in force.
@@ -35,7 +35,7 @@ pub enum OrderError {
     /// Another change came first.
     #[error("the network has changed at the same time: sync again")]
     Overtaken,
-    /// The contract refuses it.
+    /// The state machine refuses it.
     #[error("too few replicas of the system ledger would be left: let others join first")]
     Rejected,
 }

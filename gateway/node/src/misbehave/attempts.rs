@@ -6,12 +6,12 @@ use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::{Connector, misbehave};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::{Grant, authorise};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::{ReadPermit, authorise};
 use waybill_types::claims::Demand;
+use waybill_types::entry::{Config, Producer, Receive, Retrieve, SendEntry};
 use waybill_types::request::{PullRequest, SignedPullRequest};
-use waybill_types::transaction::{Config, Producer, Receive, Retrieve, Send};
-use waybill_types::{Commitment, LedgerId, NodeId, Salt, Signature, Transaction};
+use waybill_types::{Commitment, LedgerEntry, LedgerId, NodeId, Salt, Signature};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -39,21 +39,21 @@ struct Liar<'a> {
 impl Liar<'_> {
     async fn attempt(&self, words: &[&str]) -> Option<String> {
         let [what, topic, rest @ ..] = words else { return None };
-        let (replica, grant) = (self.replica(topic)?, self.grant(topic)?);
-        let (reader, entry, me) = (&replica.reader, grant.entry(), self.node.id());
+        let (replica, permit) = (self.replica(topic)?, self.permit(topic)?);
+        let (reader, entry, me) = (&replica.reader, permit.entry(), self.node.id());
         let (first, last) = (entry.base_offset, entry.last_offset());
-        let announced_by_us = Send { connector: me, producer: None, ..entry.send.clone() };
+        let announced_by_us = SendEntry { connector: me, producer: None, ..entry.send.clone() };
         match (*what, rest) {
-            ("pull", [from]) => self.pull(&grant, NodeId(from.parse().ok()?), None).await,
-            ("replay-request", []) => self.pull(&grant, entry.origin, Some(ledgered_request(&replica, entry)?)).await,
-            ("borrow-commitment", [own]) => order(&self.replica(own)?, Transaction::Send(announced_by_us)).await,
+            ("pull", [from]) => self.pull(&permit, NodeId(from.parse().ok()?), None).await,
+            ("replay-request", []) => self.pull(&permit, entry.origin, Some(ledgered_request(&replica, entry)?)).await,
+            ("borrow-commitment", [own]) => order(&self.replica(own)?, LedgerEntry::Send(announced_by_us)).await,
             ("fence", []) => {
                 let producer =
                     entry.send.producer.map(|it| Producer { epoch: it.epoch + 1, base_sequence: 0, ..it })?;
-                order(&replica, Transaction::Send(Send { producer: Some(producer), ..announced_by_us })).await
+                order(&replica, LedgerEntry::Send(SendEntry { producer: Some(producer), ..announced_by_us })).await
             }
             ("false-receive", []) => {
-                order(&replica, Transaction::Receive(Receive { first, last, salts: entry.send.commitment.0 })).await
+                order(&replica, LedgerEntry::Receive(Receive { first, last, salts: entry.send.commitment.0 })).await
             }
             ("false-retrieve", [signer]) => {
                 let signer = NodeId(signer.parse().ok()?);
@@ -72,20 +72,20 @@ impl Liar<'_> {
                 };
                 order(
                     &replica,
-                    Transaction::Retrieve(Retrieve::requested(first, last, &request.sign(|_| Signature([0; 64])))),
+                    LedgerEntry::Retrieve(Retrieve::requested(first, last, &request.sign(|_| Signature([0; 64])))),
                 )
                 .await
             }
-            ("demand", []) => order(&replica, Transaction::Demand(Demand { first, last })).await,
+            ("demand", []) => order(&replica, LedgerEntry::Demand(Demand { first, last })).await,
             ("deny-receipt", []) => {
-                order(&replica, Transaction::Demand(Demand { first, last })).await;
+                order(&replica, LedgerEntry::Demand(Demand { first, last })).await;
                 let claim =
                     reader.demands().of(self.node.org()).iter().find_map(|demand| demand.narrowed(first, last))?;
                 sleep(Duration::from_millis(claim.deadline_ms)).await;
-                order(&replica, Transaction::NotServed(claim)).await
+                order(&replica, LedgerEntry::NotServed(claim)).await
             }
             ("guess", [own]) => {
-                let guess = self.connector.payload(&self.grant(own)?, Instant::now() + TIMEOUT).await.ok()?;
+                let guess = self.connector.payload(&self.permit(own)?, Instant::now() + TIMEOUT).await.ok()?;
                 let salts = [misbehave::salt(&guess), Salt([0; 32]), Salt(entry.send.commitment.0.0)];
                 let fits =
                     salts.iter().any(|salt| Commitment::new(&[&guess.to_bytes()], salt) == entry.send.commitment);
@@ -99,27 +99,27 @@ impl Liar<'_> {
         self.node.replica(LedgerId::new(self.node.global().system().topic_named(topic)?.id, 0))
     }
 
-    /// The grant that we would have as a reader.
-    fn grant(&self, topic: &str) -> Option<Grant> {
+    /// The permit that we would have as a reader.
+    fn permit(&self, topic: &str) -> Option<ReadPermit> {
         let reader = self.replica(topic)?.reader;
         let config = Config { readers: vec![self.node.org().clone()], ..Arc::unwrap_or_clone(reader.config()?) };
         authorise(&config, self.node.org(), &reader.entry_at(0).ok()??).ok()
     }
 
-    async fn pull(&self, grant: &Grant, from: NodeId, replayed: Option<SignedPullRequest>) -> Option<String> {
-        let pulled = self.connector.pull_from(grant, from, replayed).await?;
+    async fn pull(&self, permit: &ReadPermit, from: NodeId, replayed: Option<SignedPullRequest>) -> Option<String> {
+        let pulled = self.connector.pull_from(permit, from, replayed).await?;
         Some(pulled.map_or_else(|error| error.to_string(), |_| "served".into()))
     }
 }
 
 /// A reader's signed request for a batch, which its `Retrieve` makes public.
-fn ledgered_request(replica: &ReplicaHandle, entry: &Entry) -> Option<SignedPullRequest> {
+fn ledgered_request(replica: &ReplicaHandle, entry: &BatchEntry) -> Option<SignedPullRequest> {
     let reader = &replica.reader;
     let (_, index) = reader.retrieves(entry.base_offset).ok()?.pop_first()?;
-    let Transaction::Retrieve(retrieve) = reader.leaf(index).ok()??.transaction else { return None };
+    let LedgerEntry::Retrieve(retrieve) = reader.leaf(index).ok()??.entry else { return None };
     retrieve.signed_request(reader.network(), entry.ledger, entry.origin)
 }
 
-async fn order(replica: &ReplicaHandle, transaction: Transaction) -> Option<String> {
-    Some(format!("{:?}", replica.submit(transaction).ok()?.await.ok()?.outcome))
+async fn order(replica: &ReplicaHandle, entry: LedgerEntry) -> Option<String> {
+    Some(format!("{:?}", replica.submit(entry).ok()?.await.ok()?.outcome))
 }

@@ -5,14 +5,14 @@ use super::facts::{Found, granted_name, prefix_entry};
 use super::rules::{Facts, Meaning, Use, decide};
 use super::{By, NamedTopic, Names, partner_topic};
 use std::collections::BTreeSet;
-use waybill_ledger::contract::described_by;
 use waybill_ledger::organisation::{
     AwaitName, AwaitedTopic, BindName, Binding, BoundBy, NameChange, NameTarget, Organisation, PartnerTopic,
     ReplaceName,
 };
+use waybill_ledger::state_machine::described_by;
 use waybill_types::OrgId;
 use waybill_types::acceptance::Response;
-use waybill_types::access::{PartnerOperation, PartnerRule};
+use waybill_types::access::{Grant, PartnerOperation};
 
 impl Names<'_> {
     /// Binds a name under which a client uses a partner's topic.
@@ -113,7 +113,7 @@ impl Names<'_> {
             };
             Some(self.binding(&name, Some(was), bound, by))
         });
-        let rules = self.system.partner_rules(self.org);
+        let rules = self.system.grants_of(self.org);
         let granted = rules.iter().filter_map(granted_name).map(str::to_owned);
         let ours: BTreeSet<String> = granted.chain(deleted).filter(|name| described_by(name).is_none()).collect();
         let missing = ours.iter().filter(|name| self.system.topic_of(self.org, name).is_none());
@@ -145,7 +145,7 @@ impl Names<'_> {
 /// Reserves the names that these rules of ours grant. Needs rules 0.4.
 pub(crate) fn reserve_granted<'a>(
     organisation: &Organisation,
-    rules: impl Iterator<Item = &'a PartnerRule>,
+    rules: impl Iterator<Item = &'a Grant>,
 ) -> Vec<NameChange> {
     let names: BTreeSet<&str> = rules.filter_map(granted_name).collect();
     names.into_iter().filter_map(|name| reserve_unless_bound(organisation, name)).collect()

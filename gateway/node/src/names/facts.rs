@@ -3,11 +3,11 @@
 use super::rules::{Facts, Sharing, Trust, Use, is_own_state};
 use super::{Names, PlainNames, events_topic};
 use std::sync::Arc;
-use waybill_ledger::contract::{Topic, described_by};
 use waybill_ledger::organisation::{BoundBy, NameTarget, PartnerTopic};
+use waybill_ledger::state_machine::{Topic, described_by};
 use waybill_types::OrgId;
 use waybill_types::acceptance::Response;
-use waybill_types::access::{PartnerOperation, PartnerRule, TopicPattern};
+use waybill_types::access::{Grant, PartnerOperation, TopicPattern};
 
 /// The facts about a name, and what they refer to.
 #[derive(Default)]
@@ -137,7 +137,7 @@ impl Names<'_> {
         full: Option<&PartnerTopic>,
         operation: Option<PartnerOperation>,
     ) -> Option<PartnerTopic> {
-        let is_exact = |rule: &PartnerRule| {
+        let is_exact = |rule: &Grant| {
             granted_name(rule).is_some()
                 && rule.partner.as_ref() == Some(self.org)
                 && operation.is_none_or(|operation| operation == rule.operation)
@@ -158,7 +158,7 @@ impl Names<'_> {
 }
 
 /// The one topic that a rule grants. `None` for a pattern or a denial.
-pub(super) fn granted_name(rule: &PartnerRule) -> Option<&str> {
+pub(super) fn granted_name(rule: &Grant) -> Option<&str> {
     match &rule.topics {
         TopicPattern::Literal(name) if rule.allow && name != TopicPattern::ALL => Some(name),
         _ => None,

@@ -28,11 +28,11 @@ pub use rules::{Use, is_own_state};
 use facts::Found;
 use rules::{Meaning, Sharing, decide};
 use std::sync::Arc;
-use waybill_ledger::contract::{SystemState, Topic};
 use waybill_ledger::organisation::{AwaitedTopic, Binding, NameTarget, Organisation, PartnerTopic};
+use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::digest::Hasher;
-use waybill_types::transaction::CreateTopic;
+use waybill_types::entry::CreateTopic;
 use waybill_types::{Codec, LedgerId, OrgId, TopicId};
 
 /// Which partners' topics clients can use by their plain names: `plain.names.of.partners`.

@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::{Awaited, Connector, DeliverError, KeepError, Keeping, Stored, Tally, Verified};
 use waybill_consensus::replica::{ReplicaHandle, SubmitError};
-use waybill_ledger::contract::Grant;
+use waybill_ledger::state_machine::ReadPermit;
 use waybill_protocol::error::Refusal;
 use waybill_tasks::BoxFuture;
-use waybill_types::transaction::Send;
-use waybill_types::{LedgerId, NodeId, Outcome, Transaction};
+use waybill_types::entry::SendEntry;
+use waybill_types::{LedgerEntry, LedgerId, NodeId, Outcome};
 
 /// A connector in this process.
 pub struct Embedded(pub Arc<Connector>);
@@ -27,16 +27,16 @@ impl Payloads for Embedded {
 
     fn read<'a>(
         &'a self,
-        grants: &'a [Grant],
+        permits: &'a [ReadPermit],
         deadline: Instant,
     ) -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>> {
-        Box::pin(self.0.payloads(grants, deadline))
+        Box::pin(self.0.payloads(permits, deadline))
     }
 
-    fn read_ahead(&self, grants: &mut dyn Iterator<Item = Grant>) {
-        let grants: Vec<_> = grants.collect();
-        if !grants.is_empty() {
-            self.0.read_ahead(&grants);
+    fn read_ahead(&self, permits: &mut dyn Iterator<Item = ReadPermit>) {
+        let permits: Vec<_> = permits.collect();
+        if !permits.is_empty() {
+            self.0.read_ahead(&permits);
         }
     }
 
@@ -53,8 +53,8 @@ impl Payloads for Embedded {
     }
 }
 
-fn submit(replica: &ReplicaHandle, send: Send, stored: Stored) -> Result<Submitted, Refusal> {
-    let executed = replica.submit(Transaction::Send(send)).map_err(|error| match error {
+fn submit(replica: &ReplicaHandle, send: SendEntry, stored: Stored) -> Result<Submitted, Refusal> {
+    let executed = replica.submit(LedgerEntry::Send(send)).map_err(|error| match error {
         SubmitError::Busy => Refusal::QuorumUnavailable,
         SubmitError::NotAMember | SubmitError::Stopped | SubmitError::TooLarge(_) => Refusal::NotLeader,
     })?;

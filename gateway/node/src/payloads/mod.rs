@@ -14,12 +14,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::{Awaited, DeliverError, KeepError, Keeping, Stored, Tally, Verified};
 use waybill_consensus::replica::{Executed, ReplicaHandle};
-use waybill_ledger::contract::Grant;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::ReadPermit;
 use waybill_protocol::batch::{BatchError, Canonical, HEADER_BYTES};
 use waybill_protocol::error::Refusal;
 use waybill_tasks::BoxFuture;
-use waybill_types::{LedgerId, NodeId, transaction};
+use waybill_types::{LedgerId, NodeId, entry};
 
 /// How many bytes are asked of the connector at a time, unless the first batch alone is larger.
 const BYTES_AT_ONCE: usize = 16 << 20;
@@ -32,12 +32,15 @@ pub trait Payloads: Send + Sync {
     /// The way to a partition's ledger for batches that this connector has kept.
     fn submitter(&self, replica: ReplicaHandle) -> Submitter;
 
-    /// Gets granted batches in the order asked for, each verified against the ledger.
-    fn read<'a>(&'a self, grants: &'a [Grant], deadline: Instant)
-    -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>>;
+    /// Gets permitted batches in the order asked for, each verified against the ledger.
+    fn read<'a>(
+        &'a self,
+        permits: &'a [ReadPermit],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>>;
 
     /// Prepares batches that are about to be read, if the connector can.
-    fn read_ahead(&self, _grants: &mut dyn Iterator<Item = Grant>) {}
+    fn read_ahead(&self, _permits: &mut dyn Iterator<Item = ReadPermit>) {}
 
     /// Keeps a pull open, if the connector can: see [`Connector::await_batches`](waybill_connector::Connector::await_batches).
     fn await_batches(&self, _ledger: LedgerId, _connector: NodeId, _linger: Duration) -> Option<Awaited> {
@@ -54,13 +57,13 @@ pub trait Payloads: Send + Sync {
 }
 
 /// Submits batches in the order of the calls, and never waits.
-pub type Submitter = Box<dyn Fn(transaction::Send, Stored) -> Result<Submitted, Refusal> + Send + Sync>;
+pub type Submitter = Box<dyn Fn(entry::SendEntry, Stored) -> Result<Submitted, Refusal> + Send + Sync>;
 
 /// Resolves when a submitted batch is on the ledger, or has failed. The batch goes on if this is dropped.
 pub type Submitted = BoxFuture<'static, Result<Executed, Refusal>>;
 
 /// How many of these batches to request from the connector together. At least one, unless there are none.
-pub fn at_once(entries: &[Arc<Entry>]) -> usize {
+pub fn at_once(entries: &[Arc<BatchEntry>]) -> usize {
     let mut bytes = 0;
     let fitting = entries.iter().take_while(|entry| {
         let is_first = bytes == 0;

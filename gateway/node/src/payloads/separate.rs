@@ -15,15 +15,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use waybill_connector::{DeliverError, KeepError, Keeping, OrderError, Ordering, SeparateConnector, Stored, Verified};
 use waybill_consensus::replica::{Executed, Progress, ReplicaHandle};
-use waybill_ledger::contract::Grant;
+use waybill_ledger::state_machine::ReadPermit;
 use waybill_protocol::error::Refusal;
 use waybill_tasks::{BoxFuture, Tasks};
-use waybill_types::transaction::Send;
+use waybill_types::entry::SendEntry;
 use waybill_types::{Commitment, NodeId, Outcome};
 
 /// Batches of one partition that wait for a request.
 const QUEUE_MAX: usize = 8192;
-/// Transactions in one request.
+/// Ledger entries in one request.
 const REQUEST_MAX: usize = 1024;
 /// Requests of one partition whose outcomes are still to come.
 const REQUESTS_AT_ONCE: usize = 8;
@@ -60,10 +60,10 @@ impl Payloads for Separate {
 
     fn read<'a>(
         &'a self,
-        grants: &'a [Grant],
+        permits: &'a [ReadPermit],
         deadline: Instant,
     ) -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>> {
-        Box::pin(self.connector.payloads(grants, deadline))
+        Box::pin(self.connector.payloads(permits, deadline))
     }
 
     fn shutdown(&self) -> BoxFuture<'_, ()> {
@@ -71,9 +71,9 @@ impl Payloads for Separate {
     }
 }
 
-/// A transaction that waits for its turn.
+/// A ledger entry that waits for its turn.
 struct Waiting {
-    send: Send,
+    send: SendEntry,
     executed: Waiter,
 }
 

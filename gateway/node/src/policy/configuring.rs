@@ -1,5 +1,5 @@
 //! Propagates topics' policies to their partitions. The owner records a topic's permissions and settings on the system
-//! ledger, but each partition's contract follows only the configuration ordered on that partition.
+//! ledger, but each partition's state machine follows only the configuration ordered on that partition.
 //!
 //! Revocations take effect sooner, because gateways and connectors also check the system ledger.
 
@@ -11,10 +11,10 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::{Topic, described_by};
+use waybill_ledger::state_machine::{Topic, described_by};
 use waybill_types::access::PartnerOperation;
-use waybill_types::transaction::Config;
-use waybill_types::{LedgerId, OrgId, Outcome, TopicId, Transaction};
+use waybill_types::entry::Config;
+use waybill_types::{LedgerEntry, LedgerId, OrgId, Outcome, TopicId};
 
 /// How long to wait for a configuration before resubmitting it.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -91,7 +91,7 @@ async fn configure(node: &Node, topic: &Topic, ledger: LedgerId) {
     let Some(replica) = node.replica(ledger) else { return };
     let Some(config) = next_config(topic, &replica, node.clock().now_ms()) else { return };
     let version = config.version;
-    let Ok(executed) = replica.submit(Transaction::Config(config)) else { return };
+    let Ok(executed) = replica.submit(LedgerEntry::Config(config)) else { return };
     match timeout(TIMEOUT, executed).await.map(|executed| executed.map(|executed| executed.outcome)) {
         Ok(Ok(Outcome::Recorded)) => {
             tracing::info!(topic = %topic.name, %ledger, version, "the partition has the topic's policy")

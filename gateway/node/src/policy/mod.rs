@@ -9,7 +9,7 @@ pub mod schema_topics;
 pub mod settings;
 
 use ring::rand::{SecureRandom, SystemRandom};
-use waybill_ledger::contract::{TopicNameError, check_topic_name};
+use waybill_ledger::state_machine::{TopicNameError, check_topic_name};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::{NodeId, TopicId};
 

@@ -14,10 +14,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::{Orderer, Ordering, SystemState, Topic};
 use waybill_ledger::placement::BFT_FACTOR_MIN;
+use waybill_ledger::state_machine::{Orderer, Ordering, SystemState, Topic};
 use waybill_protocol::error::{Failure, Refusal};
-use waybill_types::transaction::{MovePartitions, SystemChange};
+use waybill_types::entry::{MovePartitions, SystemChange};
 use waybill_types::{LedgerId, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(20);

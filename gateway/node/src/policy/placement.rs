@@ -5,8 +5,8 @@
 use crate::ledgers::{Ledgers, turn};
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_consensus::load::Load;
-use waybill_ledger::contract::{Orderer, Ordering, SystemState, Topic, Visibility};
 use waybill_ledger::placement::{BFT_FACTOR_MIN, OWN_FACTOR_MAX, REPLICATION_FACTORS, shared_factor_max, spread};
+use waybill_ledger::state_machine::{Orderer, Ordering, SystemState, Topic, Visibility};
 use waybill_pbft::primary_of;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::digest::Hasher;

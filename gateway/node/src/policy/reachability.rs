@@ -7,7 +7,7 @@
 use crate::ledgers::Ledgers;
 use std::collections::BTreeSet;
 use waybill_ledger::roster::Roster;
-use waybill_types::access::{PartnerOperation, PartnerRule, TopicPattern};
+use waybill_types::access::{Grant, PartnerOperation, TopicPattern};
 use waybill_types::{NodeEntry, OrgId};
 
 /// Two hidden organisations that a change would have exchange a topic's batches.
@@ -34,7 +34,7 @@ pub fn is_hidden(roster: &Roster, org: &OrgId) -> bool {
 }
 
 /// Checks a change of our organisation's rules for partners. One that only restricts always passes.
-pub fn check(ledgers: &Ledgers, removed: &[PartnerRule], added: &[PartnerRule]) -> Result<(), NoPath> {
+pub fn check(ledgers: &Ledgers, removed: &[Grant], added: &[Grant]) -> Result<(), NoPath> {
     let (system, now_ms) = (ledgers.system(), ledgers.now_ms());
     let roster = system.roster();
     let hidden: BTreeSet<&OrgId> = roster.organisations().filter(|org| is_hidden(roster, org)).collect();
@@ -43,7 +43,7 @@ pub fn check(ledgers: &Ledgers, removed: &[PartnerRule], added: &[PartnerRule]) 
     if hidden.len() < 2 || opened.is_empty() {
         return Ok(());
     }
-    let before = system.partner_rules(&ledgers.org);
+    let before = system.grants_of(&ledgers.org);
     let after = before.iter().filter(|rule| !removed.contains(rule)).chain(added);
     let (allowing, denying) =
         after.filter(|rule| rule.until_ms.is_none_or(|until| now_ms < until)).partition(|rule| rule.allow);
@@ -55,13 +55,13 @@ pub fn check(ledgers: &Ledgers, removed: &[PartnerRule], added: &[PartnerRule]) 
 struct Access<'a> {
     owner: &'a OrgId,
     hidden: BTreeSet<&'a OrgId>,
-    allowing: Vec<&'a PartnerRule>,
-    denying: Vec<&'a PartnerRule>,
+    allowing: Vec<&'a Grant>,
+    denying: Vec<&'a Grant>,
 }
 
 impl Access<'_> {
     /// Looks only at the partners, topics and operation of the rule that has changed.
-    fn no_path(&self, changed: &PartnerRule) -> Option<NoPath> {
+    fn no_path(&self, changed: &Grant) -> Option<NoPath> {
         let counterpart = match changed.operation {
             PartnerOperation::Read => PartnerOperation::Write,
             PartnerOperation::Write => PartnerOperation::Read,
@@ -96,7 +96,7 @@ impl Access<'_> {
     }
 }
 
-fn concerns(rule: &PartnerRule, org: &OrgId) -> bool {
+fn concerns(rule: &Grant, org: &OrgId) -> bool {
     rule.partner.as_ref().is_none_or(|partner| partner == org)
 }
 
@@ -110,11 +110,11 @@ mod tests {
     use super::*;
 
     /// `allow globex read orders`, with `*` for every organisation.
-    fn rule(text: &str) -> PartnerRule {
+    fn rule(text: &str) -> Grant {
         let [allow, partner, operation, topics] = text.split(' ').collect::<Vec<_>>()[..] else { panic!("{text}") };
         let operation = if operation == "read" { PartnerOperation::Read } else { PartnerOperation::Write };
         let (partner, allow) = (OrgId::new(partner).ok(), allow == "allow");
-        PartnerRule { topics: topics.into(), partner, operation, allow, until_ms: None }
+        Grant { topics: topics.into(), partner, operation, allow, until_ms: None }
     }
 
     /// Who could not exchange what after `changed`, under these rules. Globex and initech are hidden, and acme is not.

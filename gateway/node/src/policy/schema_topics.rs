@@ -1,7 +1,7 @@
 //! Keeps a schema topic beside each of the organisation's topics that asks for one: creates it, gives it those of the topic's settings
 //! that say who holds and orders payloads, and deletes it after the topic.
 //!
-//! All of that follows from the directory alone. Who may use it is the [system ledger's](waybill_ledger::contract::SystemState::schema_topic) matter.
+//! All of that follows from the directory alone. Who may use it is the [system ledger's](waybill_ledger::state_machine::SystemState::schema_topic) matter.
 
 use super::placement::{Placer, orderer_of};
 use super::random_id;
@@ -13,10 +13,10 @@ use futures_util::stream::{self, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use waybill_ledger::contract::{SCHEMAS, SystemState, Topic, described_by, registry_in, schema_topic_name};
+use waybill_ledger::state_machine::{SCHEMAS, SystemState, Topic, described_by, registry_in, schema_topic_name};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::AlterSettings;
-use waybill_types::transaction::{CreateTopic, SystemChange};
+use waybill_types::entry::{CreateTopic, SystemChange};
 use waybill_types::{LedgerId, OrgId, Outcome, Rejection};
 
 /// The largest batch of a schema topic, which is one schema.

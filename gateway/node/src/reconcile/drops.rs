@@ -5,7 +5,7 @@ use super::{StepError, Work};
 use std::sync::Arc;
 use waybill_connector::Removal;
 use waybill_connector::store::Disposal;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_types::Height;
 use waybill_types::files::DropReason;
 
@@ -38,7 +38,7 @@ impl Work<'_> {
     }
 
     /// A batch's payload, if it goes with its file.
-    pub(super) fn discarded(self, entry: &Arc<Entry>) -> Option<Removal> {
+    pub(super) fn discarded(self, entry: &Arc<BatchEntry>) -> Option<Removal> {
         let is_kept = entry.dropped == Some(DropReason::Erased) && self.all.keeps_erased.is_some();
         (entry.is_discarded() && !is_kept).then(|| Removal::of(entry, &entry.version()))
     }

@@ -24,12 +24,12 @@ use waybill_connector::store::{Disposal, Label, Labelled, Origin, StoreError};
 use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::audit::{self, Copies};
-use waybill_ledger::contract::{ERASURES_MAX, Erasure, authorise_sender};
 use waybill_ledger::global::SentBatch;
-use waybill_ledger::partition::{Entry, Reader};
+use waybill_ledger::partition::{BatchEntry, Reader};
+use waybill_ledger::state_machine::{ERASURES_MAX, Erasure, authorise_sender};
 use waybill_protocol::batch::{Canonical, WholeRecords};
-use waybill_types::transaction::Destroy;
-use waybill_types::{Codec, Commitment, Height, LedgerId, Offset, Rules, Transaction};
+use waybill_types::entry::Destroy;
+use waybill_types::{Codec, Commitment, Height, LedgerEntry, LedgerId, Offset, Rules};
 
 /// How long a store may take to answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,7 +39,7 @@ const SIBLING_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct State {
     stages: HashMap<Erasure, Stage>,
-    /// How many erasures the partition's contract had at the last look, and the newest's block.
+    /// How many erasures the partition's state machine had at the last look, and the newest's block.
     in_force: (usize, u64),
     /// How far the global ledger had come at the last look at it.
     anchored: Option<Anchored>,
@@ -53,7 +53,7 @@ enum Standing {
     /// Without a replica it can neither check nor answer.
     #[default]
     NotFollowing,
-    /// The contract rejects the answer of an organisation that never could read, and others would take that for an attack.
+    /// The state machine rejects the answer of an organisation that never could read, and others would take that for an attack.
     Bystander,
     /// Its receipts may still be on their way to the ledger.
     FormerReader,
@@ -173,7 +173,7 @@ impl Work<'_> {
         if self.node.looks_after(self.ledger) {
             for erasure in self.erased_everywhere(state.at(Stage::CarriedOut)).await {
                 let destroy = Destroy { first: erasure.first, last: erasure.last, kept: self.all.keeps_erased.clone() };
-                let Some(outcome) = order(replica, Transaction::Destroy(destroy)).await else { break };
+                let Some(outcome) = order(replica, LedgerEntry::Destroy(destroy)).await else { break };
                 tracing::debug!(ledger = %self.ledger, erasure.first, ?outcome, "answered an erasure");
                 state.stages.insert(erasure, Stage::Answered);
             }
@@ -192,7 +192,7 @@ impl Work<'_> {
         })
     }
 
-    /// The contract forgets an erasure when the log start passes it. The global ledger does not.
+    /// The state machine forgets an erasure when the log start passes it. The global ledger does not.
     fn learn_of_erasures(self, source: &Source, state: &mut State) -> Result<(), StepError> {
         let global = self.node.global();
         let in_force = source.replica().map(|replica| replica.reader.erasures()).unwrap_or_default();
@@ -382,7 +382,7 @@ impl Work<'_> {
     /// behind after a restore. No later rewrite can contain erased records.
     async fn unused_rewrite(
         self,
-        entry: &Entry,
+        entry: &BatchEntry,
         key: Commitment,
         erasure: &Erasure,
     ) -> Result<Option<Removal>, StepError> {
@@ -402,7 +402,7 @@ impl Work<'_> {
     }
 
     /// Whether the only copy of a batch that is left here, if any, has no erased record.
-    async fn is_replaced(self, reader: &Reader, erasure: &Erasure, entry: &Arc<Entry>) -> Result<bool, StepError> {
+    async fn is_replaced(self, reader: &Reader, erasure: &Erasure, entry: &Arc<BatchEntry>) -> Result<bool, StepError> {
         if entry.version().erased_through < erasure.height {
             return Ok(false);
         }
@@ -411,12 +411,12 @@ impl Work<'_> {
             return Ok(holding.former.is_none());
         }
         // We sign the confirmation, so we check instead of trusting the sender.
-        let Some(Ok(grant)) = reader.config().map(|config| authorise_sender(&config, self.node.org(), entry)) else {
+        let Some(Ok(permit)) = reader.config().map(|config| authorise_sender(&config, self.node.org(), entry)) else {
             // We may no longer read it, so the copy is of no use.
             let copy: Vec<_> = Removal::all_of(entry).collect();
             return Ok(self.discard(&copy, &[], Disposal::Destroy).await.map(|_| true)?);
         };
-        let payload = self.connector.payload(&grant, Instant::now() + READ_TIMEOUT).await;
+        let payload = self.connector.payload(&permit, Instant::now() + READ_TIMEOUT).await;
         let Ok(Ok(batch)) = payload.map(|payload| canonical(&payload)) else { return Ok(false) };
         Ok(has_erased_records(&batch, entry, erasure).await == Some(false))
     }
@@ -455,7 +455,7 @@ impl Work<'_> {
 }
 
 /// Whether a payload of this entry has any record of an erasure. `None` if its records cannot be read.
-async fn has_erased_records(batch: &Canonical, entry: &Entry, erasure: &Erasure) -> Option<bool> {
+async fn has_erased_records(batch: &Canonical, entry: &BatchEntry, erasure: &Erasure) -> Option<bool> {
     let erased = erasure.first - entry.base_offset..=erasure.last - entry.base_offset;
     let search = move |batch: &Canonical| {
         for record in WholeRecords::of(batch).ok()? {

@@ -20,9 +20,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 use waybill_connector::{Lack, Tally};
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::authorise_sender;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_ledger::partition::{Entry, Reader};
+use waybill_ledger::partition::{BatchEntry, Reader};
+use waybill_ledger::state_machine::authorise_sender;
 use waybill_types::{Offset, OrgId};
 
 /// How often a busy ledger is looked at.
@@ -152,7 +152,7 @@ impl Work<'_> {
                 );
                 (due_at, filling.cursor())
             };
-            let note_at = noted_at + replica.crowd.stretch(NOTE_EVERY);
+            let note_at = noted_at + replica.busy_partitions.stretch(NOTE_EVERY);
             if cursor != noted && now >= note_at {
                 notes.write(self.ledger, &cursor)?;
                 (noted, noted_at) = (cursor, now);
@@ -279,15 +279,15 @@ impl Work<'_> {
 
     /// Whether this process synced the batch's payload before it was ordered, so that there is no need to look for it. Clocks may
     /// differ, but the scrub after a start compares everything.
-    fn has_just_stored(self, entry: &Entry) -> bool {
+    fn has_just_stored(self, entry: &BatchEntry) -> bool {
         entry.send.connector == self.node.id() && entry.former().is_empty() && entry.time_ms > self.all.started_ms
     }
 
     /// What each of our batches needs. A repeated attempt reads all: one that is here may be damaged.
-    async fn sort_own(self, entries: &[Arc<Entry>], attempt: &Attempt) -> Vec<Need> {
+    async fn sort_own(self, entries: &[Arc<BatchEntry>], attempt: &Attempt) -> Vec<Need> {
         let holdings = if attempt.kind == Kind::Repeated { None } else { self.connector.holdings(entries).await.ok() };
         let now_ms = self.node.clock().now_ms();
-        let need = |(place, entry): (usize, &Arc<Entry>)| match holdings.as_ref().map(|holdings| holdings[place]) {
+        let need = |(place, entry): (usize, &Arc<BatchEntry>)| match holdings.as_ref().map(|holdings| holdings[place]) {
             Some(holding) if holding.is_whole() => Need::Nothing,
             _ if attempt.kind == Kind::Repeated => Need::Get,
             Some(_) if now_ms < entry.time_ms + COPIED_AFTER_MS => Need::Wait(Open::Arriving),
@@ -298,12 +298,12 @@ impl Work<'_> {
     }
 
     /// The same for a partner's batches.
-    async fn sort_partners(self, replica: &ReplicaHandle, entries: &[Arc<Entry>]) -> Result<Vec<Need>, StepError> {
+    async fn sort_partners(self, replica: &ReplicaHandle, entries: &[Arc<BatchEntry>]) -> Result<Vec<Need>, StepError> {
         let (Some(first), Some(last), org) = (entries.first(), entries.last(), self.node.org()) else {
             return Ok(Vec::new());
         };
         let received = self.node.global().received(self.ledger, org, first.base_offset..=last.last_offset())?;
-        let is_received = |entry: &Entry| {
+        let is_received = |entry: &BatchEntry| {
             let range = received.get(received.partition_point(|range| range.last < entry.base_offset));
             range.is_some_and(|range| range.first <= entry.base_offset)
         };
@@ -316,7 +316,7 @@ impl Work<'_> {
             Ok(None)
         };
         let (pulls, now_ms) = (self.node.looks_after(self.ledger), self.node.clock().now_ms());
-        let need = |(place, entry): (usize, &Arc<Entry>)| match &holdings {
+        let need = |(place, entry): (usize, &Arc<BatchEntry>)| match &holdings {
             // A chunk that waits for its manifest is pulled when the file is checked.
             _ if entry.withheld.is_some() => Need::Nothing,
             Err(_) => Need::Wait(Open::Lacking(Lack::Unavailable)),
@@ -331,7 +331,7 @@ impl Work<'_> {
     }
 
     /// See [`Connector::obtain`](waybill_connector::Connector::obtain).
-    pub(super) async fn obtain(self, reader: &Reader, entries: &[Arc<Entry>]) -> Vec<Result<(), Lack>> {
+    pub(super) async fn obtain(self, reader: &Reader, entries: &[Arc<BatchEntry>]) -> Vec<Result<(), Lack>> {
         let Some(first) = entries.first() else { return Vec::new() };
         let turns = self
             .all
@@ -345,11 +345,11 @@ impl Work<'_> {
         let is_allowed = first.sender == *self.node.org()
             || self.node.replica(self.ledger).is_some_and(|it| holds::pulls_ahead(self.node, &it))
                 && self.connector.tally().has_room(&first.sender, self.ledger);
-        let grant = |entry| authorise_sender(&*reader.config()?, self.node.org(), entry).ok();
-        let Some(grants) = entries.iter().map(grant).collect::<Option<Vec<_>>>().filter(|_| is_allowed) else {
+        let permit = |entry| authorise_sender(&*reader.config()?, self.node.org(), entry).ok();
+        let Some(permits) = entries.iter().map(permit).collect::<Option<Vec<_>>>().filter(|_| is_allowed) else {
             return vec![Err(Lack::Unavailable); entries.len()];
         };
-        let mut obtained = self.connector.obtain(&grants).await;
+        let mut obtained = self.connector.obtain(&permits).await;
         if first.sender == *self.node.org() {
             self.all.note_copied(obtained.iter().flatten().count() as u64);
             self.await_reissues(entries, &mut obtained).await;
@@ -359,7 +359,7 @@ impl Work<'_> {
 
     /// A batch is not lost while another of our nodes can read an earlier payload: that one puts it on the ledger again.
     /// An earlier payload without its key is no copy, so a new node that has only that must wait too.
-    async fn await_reissues(self, entries: &[Arc<Entry>], obtained: &mut [Result<(), Lack>]) {
+    async fn await_reissues(self, entries: &[Arc<BatchEntry>], obtained: &mut [Result<(), Lack>]) {
         let mut readable = Vec::new();
         if obtained.contains(&Err(Lack::Outdated)) {
             readable = self.all.has_each(entries).await.unwrap_or_default();
@@ -379,7 +379,7 @@ impl Work<'_> {
 }
 
 /// How many batches it takes to use up this room, or all. At least one.
-fn fitting(entries: &[Arc<Entry>], mut room_bytes: u64) -> usize {
+fn fitting(entries: &[Arc<BatchEntry>], mut room_bytes: u64) -> usize {
     let last = entries.iter().position(|entry| {
         room_bytes = room_bytes.saturating_sub(Tally::cost(entry.send.size_bytes));
         room_bytes == 0
@@ -388,7 +388,11 @@ fn fitting(entries: &[Arc<Entry>], mut room_bytes: u64) -> usize {
 }
 
 /// The first entries of an attempt that begin before `limit`, and the offset up to which they are all.
-pub(super) fn page(reader: &Reader, attempt: &Attempt, limit: Offset) -> Result<(Vec<Arc<Entry>>, Offset), StepError> {
+pub(super) fn page(
+    reader: &Reader,
+    attempt: &Attempt,
+    limit: Offset,
+) -> Result<(Vec<Arc<BatchEntry>>, Offset), StepError> {
     let (mut entries, mut end) = (Vec::new(), attempt.ranges[0].start);
     for range in &attempt.ranges {
         let (start, stop) = (range.start.max(reader.log_start_offset()), range.end.min(limit));

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::Node;
 use waybill_consensus::peers::Service;
-use waybill_ledger::contract::Visibility;
 use waybill_ledger::global::{Deletions, DeletionsWanted};
+use waybill_ledger::state_machine::Visibility;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Codec, LedgerId, NodeId};
 

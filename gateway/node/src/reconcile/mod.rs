@@ -59,10 +59,10 @@ use waybill_connector::store::{Disposal, Removed, StoreError};
 use waybill_connector::{Connector, Lack, Removal};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::Erasure;
 use waybill_ledger::global::Heard;
 use waybill_ledger::partition::ReadError;
 use waybill_ledger::receipt::SourceError;
+use waybill_ledger::state_machine::Erasure;
 use waybill_tasks::Tasks;
 use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId};
 
@@ -129,7 +129,7 @@ struct Partition {
     erased: Mutex<Vec<Erasure>>,
     /// What others have proved of the ledger since this node stopped following it.
     heard: Mutex<Arc<Heard>>,
-    /// Held while this node has a transaction under way that shuts out its abandoned ones.
+    /// Held while this node has a ledger entry under way that shuts out its abandoned ones.
     fence: Arc<Semaphore>,
 }
 
@@ -345,9 +345,9 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// See [`Crowd::stretch`](waybill_consensus::replica::Crowd::stretch).
+    /// See [`BusyPartitions::stretch`](waybill_consensus::replica::BusyPartitions::stretch).
     fn stretch(self, pause: Duration) -> Duration {
-        self.node.replica(self.ledger).map_or(pause, |replica| replica.crowd.stretch(pause))
+        self.node.replica(self.ledger).map_or(pause, |replica| replica.busy_partitions.stretch(pause))
     }
 
     /// One attempt at each step that is due. True if nothing is left to do until the ledger changes. A step that fails does not hold

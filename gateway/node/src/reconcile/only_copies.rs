@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::Lack;
 use waybill_consensus::node::Node;
 use waybill_consensus::peers::Service;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_types::network::OrganisationNodes;
 use waybill_types::{Codec, LedgerId, NodeId, Offset, codec_struct};
 
@@ -151,12 +151,12 @@ impl Reconciler {
     }
 
     /// Whether each batch can be read here. An earlier payload has all the records of the current one.
-    pub(super) async fn has_each(&self, entries: &[Arc<Entry>]) -> Result<Vec<bool>, StepError> {
+    pub(super) async fn has_each(&self, entries: &[Arc<BatchEntry>]) -> Result<Vec<bool>, StepError> {
         Ok(self.connector.holdings(entries).await?.iter().map(|held| held.is_whole() || held.can_read_former).collect())
     }
 
     /// The same for another node, as far as it says. Releases up to 0.2 say nothing, and are taken to have their copies.
-    pub(super) async fn held_by(&self, other: NodeId, ledger: LedgerId, entries: &[Arc<Entry>]) -> Vec<bool> {
+    pub(super) async fn held_by(&self, other: NodeId, ledger: LedgerId, entries: &[Arc<BatchEntry>]) -> Vec<bool> {
         if entries.is_empty() || siblings::is_outdated(&self.node, other) {
             return vec![true; entries.len()];
         }

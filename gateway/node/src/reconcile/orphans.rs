@@ -21,8 +21,8 @@ use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::ReadError;
 use waybill_tasks::Tasks;
-use waybill_types::transaction::Advance;
-use waybill_types::{Codec, Commitment, Height, LedgerId, NodeId, Offset, Transaction, codec_struct};
+use waybill_types::entry::Advance;
+use waybill_types::{Codec, Commitment, Height, LedgerEntry, LedgerId, NodeId, Offset, codec_struct};
 
 /// How often a partition that is written to is searched.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
@@ -62,7 +62,7 @@ pub(super) fn answer_siblings(node: &Node, reconciler: Option<&Arc<Reconciler>>,
     });
 }
 
-/// `None` while abandoned proposals may still execute. With a `fence`, a transaction that changes nothing is submitted to end that.
+/// `None` while abandoned proposals may still execute. With a `fence`, a ledger entry that changes nothing is submitted to end that.
 fn verdict(
     replica: &ReplicaHandle,
     proposals: &Proposals,
@@ -75,7 +75,7 @@ fn verdict(
     }
     let turn = fence?.try_acquire_owned().ok()?;
     let proposal = proposals.open(replica.ledger, || (reader.executed_height(), reader.log_end_offset()));
-    let executed = replica.submit(Transaction::Advance(Advance { log_start: 0 })).ok()?;
+    let executed = replica.submit(LedgerEntry::Advance(Advance { log_start: 0 })).ok()?;
     tasks.job("fence", async move {
         if executed.await.is_ok() {
             proposal.executed(true);

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::store::{Disposal, Label, Labelled, Origin};
-use waybill_ledger::contract::Topic;
+use waybill_ledger::state_machine::Topic;
 use waybill_types::{Offset, OrgId};
 
 /// Payloads that are listed together.
@@ -126,7 +126,7 @@ fn delay_at(us: &OrgId, topic: &Topic) -> Duration {
 mod tests {
     use super::*;
     use waybill_types::TopicId;
-    use waybill_types::transaction::CreateTopic;
+    use waybill_types::entry::CreateTopic;
 
     #[test]
     fn only_its_owner_keeps_a_topics_deleted_payloads_for_longer_than_an_hour() {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use waybill_connector::store::Disposal;
 use waybill_connector::{Decided, Holding, Removal};
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_types::Offset;
 
 /// After each step the scrub rests this many times as long, so it takes at most 2 % of the stores' time.
@@ -127,7 +127,11 @@ impl Work<'_> {
     }
 
     /// Destroys what is erased or replaced at these offsets, and has come back.
-    async fn destroy_stale(self, replica: &ReplicaHandle, held: &[(Arc<Entry>, Holding)]) -> Result<(), StepError> {
+    async fn destroy_stale(
+        self,
+        replica: &ReplicaHandle,
+        held: &[(Arc<BatchEntry>, Holding)],
+    ) -> Result<(), StepError> {
         let (reader, keeps_erased) = (&replica.reader, self.all.keeps_erased.is_some());
         let (erasures, mut stale, mut partners) = (reader.erasures(), Vec::new(), Vec::new());
         for (entry, holding) in held {

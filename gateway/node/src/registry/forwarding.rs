@@ -12,13 +12,13 @@ use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use waybill_ledger::contract::SystemState;
-use waybill_ledger::contract::home::{HomeAnswer, HomeStep, QUEUED_MAX, Queued};
+use waybill_ledger::state_machine::SystemState;
+use waybill_ledger::state_machine::home::{HomeAnswer, HomeStep, QUEUED_MAX, Queued};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::acceptance::Respond;
-use waybill_types::access::{PartnerOperation, PartnerRule};
-use waybill_types::transaction::SystemChange;
-use waybill_types::{LedgerId, NodeId, OrgId, Outcome, Rejection, Transaction};
+use waybill_types::access::{Grant, PartnerOperation};
+use waybill_types::entry::SystemChange;
+use waybill_types::{LedgerEntry, LedgerId, NodeId, OrgId, Outcome, Rejection};
 
 /// How long a restriction, which is in force already, waits for a system ledger that is within reach.
 const RESTRICTION_WAIT: Duration = Duration::from_secs(5);
@@ -103,9 +103,9 @@ async fn forward(ledgers: &Ledgers, Queued { numbered, node, .. }: Queued) {
     if node != ledgers.node && ledgers.consensus.responds(node) {
         sleep(STEP_IN_AFTER).await;
     }
-    let transaction = || Transaction::System(SystemChange::Numbered(numbered.clone()));
+    let entry = || LedgerEntry::System(SystemChange::Numbered(numbered.clone()));
     if let Some(system) = ledgers.consensus.replica(LedgerId::SYSTEM)
-        && let Some(executed) = submit_when_ready(&system, transaction).await
+        && let Some(executed) = submit_when_ready(&system, entry).await
         && let Ok(executed) = executed.await
         // A stale one was forwarded by another of our nodes.
         && !matches!(executed.outcome, Outcome::Recorded | Outcome::Rejected(Rejection::StaleVersion))
@@ -163,7 +163,7 @@ pub fn pending(system: &SystemState) -> Vec<Pending> {
 
 fn describe(system: &SystemState, change: &SystemChange) -> String {
     let name = |id| system.topic(id).map_or("a deleted topic", |topic| &topic.name);
-    let rule = |rule: &PartnerRule, is_added: bool| {
+    let rule = |rule: &Grant, is_added: bool| {
         let partner = rule.partner.as_ref().map_or("every partner", OrgId::as_str);
         let operation = if rule.operation == PartnerOperation::Read { "read" } else { "write" };
         let may = match (rule.allow, is_added) {

@@ -20,15 +20,15 @@ pub use system::reaches_system;
 use crate::ledgers::Ledgers;
 use crate::names;
 use tokio::time::Instant;
-use waybill_ledger::contract::home::{HomeAnswer, HomeCommand, HomeStep};
-use waybill_ledger::contract::{Ordering, SystemState, Topic, conditions};
 use waybill_ledger::organisation::{Answer, Command};
+use waybill_ledger::state_machine::home::{HomeAnswer, HomeCommand, HomeStep};
+use waybill_ledger::state_machine::{Ordering, SystemState, Topic, conditions};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::BoxFuture;
-use waybill_types::transaction::SystemChange;
+use waybill_types::entry::SystemChange;
 use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 
-/// Orders a change of topics, access or the network on the ledger that registers it, and returns the contract's outcome.
+/// Orders a change of topics, access or the network on the ledger that registers it, and returns the state machine's outcome.
 pub fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> BoxFuture<'_, Result<Outcome, Failure>> {
     Box::pin(route(ledgers, change, deadline))
 }

@@ -10,10 +10,10 @@ use super::{member_limits, reaches_system, write};
 use crate::ledgers::Ledgers;
 use std::sync::Arc;
 use tokio::time::Instant;
-use waybill_ledger::contract::home::HomeStep;
-use waybill_ledger::contract::{SystemState, Topic};
+use waybill_ledger::state_machine::home::HomeStep;
+use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_protocol::error::{Failure, Refusal};
-use waybill_types::transaction::SystemChange;
+use waybill_types::entry::SystemChange;
 use waybill_types::{Digest, Outcome, Rejection, TopicId};
 
 /// Whether a private topic must be published. While changes of access are queued, its partners are not settled.

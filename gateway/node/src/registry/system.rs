@@ -5,11 +5,11 @@ use crate::ledgers::Ledgers;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use waybill_consensus::replica::SubmitError;
-use waybill_ledger::contract::Call;
+use waybill_ledger::state_machine::Call;
 use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::entry::SystemChange;
 use waybill_types::limits::Measure;
-use waybill_types::transaction::SystemChange;
-use waybill_types::{LedgerId, Member, Outcome, Rejection, Transaction};
+use waybill_types::{LedgerEntry, LedgerId, Member, Outcome, Rejection};
 
 /// How long a change waits for a quorum to be connected. Clients then still wait for the reason.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +27,7 @@ fn awaited(ledgers: &Ledgers) -> Option<Vec<Member>> {
     Some(if replicas.size() - away.len() >= replicas.quorum() { Vec::new() } else { away })
 }
 
-/// Returns the contract's outcome. Nothing is submitted without a quorum, since it would be carried out whenever that is back.
+/// Returns the state machine's outcome. Nothing is submitted without a quorum, since it would be carried out whenever that is back.
 pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
     member_limits::check_change(ledgers, &change)?;
     if let Some(rejection) = foreseen_beyond_limit(ledgers, &change) {
@@ -48,7 +48,7 @@ pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Ins
     }
     let unavailable = || Failure::new(Refusal::QuorumUnavailable, "the system ledger's cluster cannot be reached now");
     let replica = ledgers.consensus.replica(LedgerId::SYSTEM).ok_or_else(unavailable)?;
-    let executed = replica.submit(Transaction::System(change)).map_err(|error| match error {
+    let executed = replica.submit(LedgerEntry::System(change)).map_err(|error| match error {
         SubmitError::TooLarge(_) => Failure::new(Refusal::InvalidRequest, error),
         _ => unavailable(),
     })?;

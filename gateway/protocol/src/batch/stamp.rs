@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use crc32c::{crc32c, crc32c_combine};
-use waybill_types::transaction::{Producer, Send};
+use waybill_types::entry::{Producer, SendEntry};
 use waybill_types::txn::Ending;
 
 use super::build::Builder;
@@ -52,7 +52,7 @@ impl Stamped {
         let (key, value) = ([0, 0, 0, u8::from(ending == Ending::Commit)], [0; 6]);
         let builder =
             Builder::new(time_ms).record(time_ms, Some(&key), Some(&value)).producer(producer.id, producer.epoch, -1);
-        let attributes = Send::TRANSACTIONAL | Send::CONTROL;
+        let attributes = SendEntry::TRANSACTIONAL | SendEntry::CONTROL;
         let bytes = builder
             .header(|header| *header = Header { base_offset: offset, leader_epoch, attributes, ..*header })
             .build();

@@ -1,7 +1,7 @@
 //! The aborted transactions of one partition's response (KIP-98).
 //!
 //! A `read_committed` consumer drops a producer's batches from a listed offset until that producer's abort marker, and it
-//! tells producers by their ids alone. Here two organisations may use one id, and a transaction that the contract aborted has
+//! tells producers by their ids alone. Here two organisations may use one id, and a transaction that the state machine aborted has
 //! no marker. So an aborted transaction that could be mistaken for another gets a spare id. Consumers keep nothing of the
 //! list from one response to the next, so neither do we. Batches that were not aborted never change.
 
@@ -60,12 +60,12 @@ mod tests {
     use crate::batch::{Canonical, produced};
     use proptest::prelude::*;
     use std::collections::HashSet;
-    use waybill_types::transaction::{Producer, Send};
+    use waybill_types::entry::{Producer, SendEntry};
     use waybill_types::txn::Ending;
 
     fn data(offset: i64, id: i64, aborted_from: Option<i64>) -> Stamped {
         let builder = Builder::new(0).record(0, None, None).producer(id, 0, 0);
-        let batch = produced(builder.header(|header| header.attributes = Send::TRANSACTIONAL).build()).unwrap();
+        let batch = produced(builder.header(|header| header.attributes = SendEntry::TRANSACTIONAL).build()).unwrap();
         let mut stamped = batch.stamp(offset, 0);
         stamped.aborted_from = aborted_from;
         stamped
@@ -115,7 +115,7 @@ mod tests {
     }
 
     proptest! {
-        /// Three organisations use two ids. A step is a batch, a marker, or the contract's abort, which has no marker.
+        /// Three organisations use two ids. A step is a batch, a marker, or the state machine's abort, which has no marker.
         #[test]
         fn a_consumer_gets_the_committed_batches_of_any_part_of_a_log(
             steps in prop::collection::vec((0..3, 0..2_i64, 0..5, any::<bool>()), 1..40),

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{Commit, Delivery, Description, File, FileError, FileTopic, Listing};
-use waybill_ledger::partition::{Entry, Reader};
+use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_protocol::batch;
 
 const MIB: usize = 1 << 20;
@@ -76,7 +76,7 @@ fn reader(topic: &FileTopic) -> Reader {
     brokers()[0].ledgers.consensus.replica(topic.ledger()).unwrap().reader
 }
 
-fn entries(topic: &FileTopic) -> Vec<Arc<Entry>> {
+fn entries(topic: &FileTopic) -> Vec<Arc<BatchEntry>> {
     reader(topic).entries(0, 1000).unwrap()
 }
 

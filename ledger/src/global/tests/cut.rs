@@ -28,7 +28,7 @@ impl Story {
         story
     }
 
-    fn block(&mut self, envelopes: Vec<(u32, Vec<Transaction>)>) {
+    fn block(&mut self, envelopes: Vec<(u32, Vec<LedgerEntry>)>) {
         let outcomes = self.orders.execute(START_MS + 1000 * (self.orders.blocks.len() as u64 + 1), envelopes);
         assert!(!outcomes.iter().any(|outcome| matches!(outcome, Outcome::Rejected(_))), "{outcomes:?}");
         self.orders.certify(&[0, 1, 2]);
@@ -265,7 +265,7 @@ fn a_cut_must_prove_its_state_its_replicas_and_that_its_batches_are_deleted() {
     assert_eq!(refusal(&|_| ()), None);
     assert_eq!(refusal(&|cut| cut.advance = None), deleted);
     assert_eq!(refusal(&|cut| cut.advance = earlier.advance.clone()), deleted);
-    assert_eq!(refusal(&|cut| cut.advance.as_mut().unwrap().signed.leaf.transaction = advance(2000)), deleted);
+    assert_eq!(refusal(&|cut| cut.advance.as_mut().unwrap().signed.leaf.entry = advance(2000)), deleted);
     assert_eq!(refusal(&|cut| cut.epoch_ends.clear()), deleted);
     assert_eq!(refusal(&|cut| cut.epoch_ends[0].certificate.signatures.truncate(2)), epoch);
     assert_eq!(refusal(&|cut| cut.epoch_ends[0].signed.signed.as_mut().unwrap().0.0[0] ^= 1), epoch);
@@ -277,7 +277,7 @@ fn a_cut_must_prove_its_state_its_replicas_and_that_its_batches_are_deleted() {
 fn a_deleted_topic_is_cut_whole_once_all_nodes_can_start_from_a_cut() {
     for (genesis, end) in [(four(), 0), (four_upgraded(), 20)] {
         let (mut system, orders) = handed_over(&genesis);
-        system.execute(START_MS + 9_000, vec![(1, vec![Transaction::System(SystemChange::DeleteTopic(ORDERS))])]);
+        system.execute(START_MS + 9_000, vec![(1, vec![LedgerEntry::System(SystemChange::DeleteTopic(ORDERS))])]);
         system.certify(&[0, 1, 2]);
         let story = Story { system, orders };
         let (global, new) = (story.node(), story.empty_node());
@@ -311,7 +311,7 @@ fn an_owners_bytes_count_batches_and_large_entries_until_they_are_cut() {
     let bytes = |global: &GlobalLedger| global.bytes_by_organisation().unwrap()[&org("acme")];
     let of_batches = bytes(&story.node());
     assert!((300_000..400_000).contains(&of_batches), "{of_batches} for a thousand");
-    story.orders.execute(START_MS + 900_000, vec![(1, vec![Transaction::LoadContract(vec![0; 200_000].into())])]);
+    story.orders.execute(START_MS + 900_000, vec![(1, vec![LedgerEntry::LoadContract(vec![0; 200_000].into())])]);
     story.block(vec![(1, vec![advance(1020)])]);
     let global = story.node();
     assert!((200_000..205_000).contains(&(bytes(&global) - of_batches)));

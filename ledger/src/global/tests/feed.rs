@@ -4,9 +4,9 @@ use super::cut::{ALL, cut, install, proved};
 use super::parties::{tell, tells_of_batches};
 use super::*;
 use crate::audit::{self, AuditError, PermissionQuery};
-use crate::contract::home::{Home, HomeCommand, HomeStep};
 use crate::receipt::ExportError;
 use crate::receipt::fixture::{advance, among_parties, create_orders, four_upgraded, handed_over};
+use crate::state_machine::home::{Home, HomeCommand, HomeStep};
 use waybill_types::NodeId;
 
 /// Feeds a node what it lacks of a chain, up to a height.
@@ -100,17 +100,17 @@ fn blocks_are_not_cut_before_they_are_shared_although_raft_has_not_brought_their
 fn a_private_topic_reaches_nobody_until_it_is_published_even_if_it_was_cut_meanwhile() {
     let genesis = Genesis { rules: Rules::NEWEST, ..four() };
     let (mut system, mut home) = (Chain::system(&genesis), Home::default());
-    let Transaction::System(SystemChange::CreateTopic(mut create)) = create_orders(&[1]) else { panic!("no topic") };
+    let LedgerEntry::System(SystemChange::CreateTopic(mut create)) = create_orders(&[1]) else { panic!("no topic") };
     (create.readers, create.writers) = Default::default();
     let step = HomeStep::Change(SystemChange::CreateTopic(create));
     home.apply(HomeCommand { owner: org("acme"), node: NodeId(1), time_ms: START_MS, forwarded: 0, step });
     let mut published = Chain::system(&genesis);
-    let publish = Transaction::System(SystemChange::PublishTopic(home.publication(ORDERS).unwrap()));
+    let publish = LedgerEntry::System(SystemChange::PublishTopic(home.publication(ORDERS).unwrap()));
     assert_eq!(published.execute(START_MS + 9_000, vec![(1, vec![publish])]), [Outcome::Recorded]);
     published.certify(&[0, 1, 2]);
     let mut orders = Chain::partition(&genesis, &published, ORDERS_0);
-    for (second, transaction) in (1..).zip([send(1, 5), send(1, 5), advance(5)]) {
-        orders.execute(START_MS + 1_000 * second, vec![(1, vec![transaction])]);
+    for (second, entry) in (1..).zip([send(1, 5), send(1, 5), advance(5)]) {
+        orders.execute(START_MS + 1_000 * second, vec![(1, vec![entry])]);
         orders.certify(&[0]);
     }
 

@@ -37,12 +37,12 @@ fn a_key_counts_once_its_root_has_certified_it_and_receipts_then_carry_that() {
     let global = anchored(archive.clone(), &[&system, &orders]);
     let membership = Membership { epoch: 2, ..orders.membership.clone() };
     let next = Reconfiguration { origins: vec![member(7, "globex")], ..membership.into() };
-    orders.execute(fixture::START_MS, vec![(1, vec![Transaction::Reconfigure(next)])]);
+    orders.execute(fixture::START_MS, vec![(1, vec![LedgerEntry::Reconfigure(next)])]);
     orders.certify(&[0]);
     assert_eq!(offer(&global, &orders, 3), Some(Reason::UnknownLedger));
 
     let change = change(&rooted(), &[member(7, "globex")], root("globex"), &[("globex", "globex")]);
-    let change = vec![(1, vec![Transaction::System(SystemChange::ChangeNetwork(change))])];
+    let change = vec![(1, vec![LedgerEntry::System(SystemChange::ChangeNetwork(change))])];
     assert_eq!(system.execute(fixture::START_MS, change), [Outcome::Recorded]);
     system.certify(&[0, 2, 3]);
     // What this node has fed itself, another may lack.

@@ -39,7 +39,7 @@ pub(super) fn told(genesis: &Genesis) -> (Archive, GlobalLedger, Chain) {
 
 /// Whether anything is stored of what the story's batches are.
 pub(super) fn tells_of_batches(archive: &Archive) -> bool {
-    let Transaction::Send(batch) = send(1, 5) else { panic!("no batch") };
+    let LedgerEntry::Send(batch) = send(1, 5) else { panic!("no batch") };
     let commitment = batch.commitment.to_bytes();
     archive.scan(&[]).any(|row| row.unwrap().1.windows(commitment.len()).any(|bytes| bytes == commitment))
 }
@@ -99,7 +99,7 @@ fn headers_count_only_with_a_certificate_and_the_next_epoch_only_with_the_vote_f
 
     let proved = succession(&orders);
     let mut others = proved.clone();
-    if let Transaction::Reconfigure(next) = &mut others.leaf.transaction {
+    if let LedgerEntry::Reconfigure(next) = &mut others.leaf.entry {
         next.membership.members[0] = member(6, "impostor");
     }
     let elsewhere = Succession { leaf_index: proved.leaf_index - 1, ..proved.clone() };

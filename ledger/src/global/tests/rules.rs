@@ -8,7 +8,7 @@ fn following(genesis: &Genesis, rules: Rules) -> Chain {
     let (mut system, _) = story(genesis);
     let same = Membership { epoch: 2, ..genesis.system_membership() };
     let next = Reconfiguration { left: vec![rules.as_node()], ..same.into() };
-    let vote = |node| (node, vec![Transaction::Reconfigure(next.clone())]);
+    let vote = |node| (node, vec![LedgerEntry::Reconfigure(next.clone())]);
     system.execute(START_MS + 9_000, [1, 2, 3].map(vote).to_vec());
     system.certify(&[0, 1, 2]);
     system
@@ -52,7 +52,7 @@ fn a_topics_ledger_cannot_make_a_node_stop() {
         left: vec!["9.3".parse::<Rules>().unwrap().as_node()],
         ..Membership { epoch: 2, ..orders.membership.clone() }.into()
     };
-    let vote = |node| (node, vec![Transaction::Reconfigure(next.clone())]);
+    let vote = |node| (node, vec![LedgerEntry::Reconfigure(next.clone())]);
     orders.execute(START_MS + 9_000, [1, 2, 3].map(vote).to_vec());
     orders.certify(&[0, 1, 2]);
     let archive = Archive::temporary();
@@ -71,7 +71,7 @@ fn what_programs_of_the_rules_in_force_cannot_decode_is_rejected_by_all() {
         let system = following(&genesis, rules);
         let (_, mut orders) = story(&genesis);
         let Some(config) = genesis.system_body().config else { panic!("a configuration") };
-        let newer = Transaction::Config(waybill_types::transaction::Config { rules: Rules::NEWEST, ..config });
+        let newer = LedgerEntry::Config(waybill_types::entry::Config { rules: Rules::NEWEST, ..config });
         orders.execute(START_MS + 9_000, vec![(1, vec![newer])]);
         orders.certify(&[0, 1, 2]);
         let global = open(&Archive::temporary(), &genesis);

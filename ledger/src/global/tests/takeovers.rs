@@ -13,7 +13,7 @@ const NEXT: Offset = 3 + GAP as Offset;
 /// The system ledger, and the partition with two records in its certified block 2.
 fn lost(visibility: &str) -> (Chain, Chain) {
     let (mut system, mut create) = (Chain::system(&rooted()), fixture::create_orders(&[1]));
-    if let Transaction::System(SystemChange::CreateTopic(create)) = &mut create {
+    if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         create.settings.push(("waybill.visibility".into(), visibility.into()));
     }
     assert_eq!(system.execute(START_MS, vec![(1, vec![create])]), [Outcome::Recorded]);
@@ -175,7 +175,7 @@ fn founded_anew(signers: &[(&str, &str)], is_admitted: bool) -> (Chain, Outcome)
         step.consents = signers.iter().map(consent).collect();
     });
     let change = fixture::change(&rooted(), &[successor], fixture::root("acme"), &[("acme", "acme")]);
-    let admission = is_admitted.then_some(Transaction::System(SystemChange::ChangeNetwork(change)));
+    let admission = is_admitted.then_some(LedgerEntry::System(SystemChange::ChangeNetwork(change)));
     let outcome = system.execute(START_MS, vec![(21, [step].into_iter().chain(admission).collect())])[0];
     system.certify(&[0]);
     (system, outcome)

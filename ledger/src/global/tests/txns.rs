@@ -2,9 +2,9 @@
 
 use super::cut::{ALL, cut, install, proved};
 use super::*;
-use crate::contract::TXN_OPEN_MAX_MS;
 use crate::receipt::fixture::{advance, expired, four_upgraded, marker, send_in_txn};
 use crate::receipt::{self, Evidence, ExportError, Receipt, verify};
+use crate::state_machine::TXN_OPEN_MAX_MS;
 use Level::{TxnAborted, TxnCommitted, TxnContradicted};
 use waybill_types::Offset;
 use waybill_types::txn::Ending::{Abort, Commit};
@@ -36,8 +36,8 @@ fn node(certifies_each_block: bool) -> GlobalLedger {
         (late_ms, 1, vec![send(1, 1), advance(27)]),
     ];
     let count = blocks.len();
-    for (number, (time_ms, node, transactions)) in (1..).zip(blocks) {
-        orders.execute(time_ms, vec![(node, transactions)]);
+    for (number, (time_ms, node, entries)) in (1..).zip(blocks) {
+        orders.execute(time_ms, vec![(node, entries)]);
         if certifies_each_block || number == count {
             let height = orders.certify(&[0, 1, 2]).checkpoint.height;
             assert_eq!(apply(&global, height, &whole(&orders)), Answer::Anchored(height));

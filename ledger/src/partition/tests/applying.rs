@@ -3,10 +3,10 @@
 use super::super::{ApplyError, CertifiedError, Partition};
 use super::fixture::*;
 use crate::archive::Archive;
-use crate::contract::BeginError;
+use crate::state_machine::BeginError;
 use bytes::Bytes;
 use proptest::prelude::*;
-use waybill_types::transaction::Config;
+use waybill_types::entry::Config;
 use waybill_types::*;
 
 fn fresh(cluster: ClusterId) -> Partition {
@@ -106,7 +106,7 @@ fn the_owner_changes_the_configuration_for_what_follows() {
         false,
         vec![
             (WRITER, vec![send(WRITER, 1)]),
-            (OWNER, vec![Transaction::Config(second)]),
+            (OWNER, vec![LedgerEntry::Config(second)]),
             (WRITER, vec![send(WRITER, 1)]),
             (READER, vec![send(READER, 1)]),
         ],
@@ -197,8 +197,8 @@ proptest! {
         damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4), cut in any::<prop::sample::Index>(),
     ) {
         let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
-        let transactions = vec![send(OWNER, 1), retrieve("reader", 0, 0), commit(1), Transaction::Config(config())];
-        let mut body = bodies.body(true, vec![(OWNER, transactions), (READER, vec![receive(0, 0)])]).to_vec();
+        let entries = vec![send(OWNER, 1), retrieve("reader", 0, 0), commit(1), LedgerEntry::Config(config())];
+        let mut body = bodies.body(true, vec![(OWNER, entries), (READER, vec![receive(0, 0)])]).to_vec();
         for (place, byte) in damage {
             *place.get_mut(&mut body) ^= byte;
         }

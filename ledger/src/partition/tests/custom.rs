@@ -1,10 +1,12 @@
-//! A topic's WebAssembly contract: its verdicts, holds and faults, and that every replica gets the same result.
+//! A topic's WebAssembly contract: its verdicts, quarantines and faults, and that every replica gets the same result.
 
 use super::fixture::*;
 use super::txns::{certify, upgraded};
-use crate::contract::{Denied, FetchDenied, HOLDS_PER_ORGANISATION_MAX, NoticeKind, authorise, authorise_sender};
 use crate::partition::Withheld;
 use crate::receipt::fixture::{advance, send_in_txn};
+use crate::state_machine::{
+    Denied, FetchDenied, NoticeKind, QUARANTINED_PER_ORGANISATION_MAX, authorise, authorise_sender,
+};
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -12,36 +14,36 @@ use std::sync::LazyLock;
 use waybill_types::Outcome::{Appended, Duplicate, Recorded, Rejected};
 use waybill_types::Rejection::*;
 use waybill_types::conditions::{Binding, Conditions, Decide, Declaration, Ruling, Runtime};
-use waybill_types::transaction::{Config, Producer, Retention, Send};
-use waybill_types::{Digest, Height, NodeId, Offset, Outcome, Transaction};
+use waybill_types::entry::{Config, Producer, Retention, SendEntry};
+use waybill_types::{Digest, Height, LedgerEntry, NodeId, Offset, Outcome};
 
 static MODULE: LazyLock<Bytes> =
-    LazyLock::new(|| wat::parse_str(include_str!("../../contract/tests/by_count.wat")).unwrap().into());
+    LazyLock::new(|| wat::parse_str(include_str!("../../state_machine/tests/by_count.wat")).unwrap().into());
 const HOUR_MS: u64 = 3_600_000;
 
-fn bind(version: u32, name: Option<&str>, module: &[u8]) -> Transaction {
+fn bind(version: u32, name: Option<&str>, module: &[u8]) -> LedgerEntry {
     let contract =
         name.map(|name| Binding { name: name.into(), module: waybill_sandbox::hash(module), runtime: Runtime::Wasmi2 });
-    Transaction::Config(Config { version, conditions: Conditions { contract, ..Conditions::default() }, ..config() })
+    LedgerEntry::Config(Config { version, conditions: Conditions { contract, ..Conditions::default() }, ..config() })
 }
 
-fn load(module: &Bytes) -> Transaction {
-    Transaction::LoadContract(module.clone())
+fn load(module: &Bytes) -> LedgerEntry {
+    LedgerEntry::LoadContract(module.clone())
 }
 
-fn declared(batch: Transaction, record_count: u32) -> Transaction {
-    let Transaction::Send(send) = batch else { unreachable!() };
+fn declared(batch: LedgerEntry, record_count: u32) -> LedgerEntry {
+    let LedgerEntry::Send(send) = batch else { unreachable!() };
     let module = waybill_sandbox::hash(&MODULE);
     let declaration = Declaration { module, runtime: Runtime::Wasmi2, principal: Digest::ZERO, input: None };
-    Transaction::Send(Send { record_count, declaration: Some(Box::new(declaration)), ..send })
+    LedgerEntry::Send(SendEntry { record_count, declaration: Some(Box::new(declaration)), ..send })
 }
 
-fn batch(origin: NodeId, records: u32) -> Transaction {
+fn batch(origin: NodeId, records: u32) -> LedgerEntry {
     declared(send(origin, records), records)
 }
 
-fn decide(offset: Offset, ruling: Ruling) -> Transaction {
-    Transaction::Decide(Decide { offset, ruling, principal: Digest::ZERO, reason: String::new() })
+fn decide(offset: Offset, ruling: Ruling) -> LedgerEntry {
+    LedgerEntry::Decide(Decide { offset, ruling, principal: Digest::ZERO, reason: String::new() })
 }
 
 struct Bound(Replica, Bodies);
@@ -54,8 +56,8 @@ impl Bound {
         Bound(replica, bodies)
     }
 
-    fn one(&mut self, origin: NodeId, transaction: Transaction) -> Outcome {
-        self.0.execute(&mut self.1, origin, vec![transaction])[0]
+    fn one(&mut self, origin: NodeId, entry: LedgerEntry) -> Outcome {
+        self.0.execute(&mut self.1, origin, vec![entry])[0]
     }
 
     /// The events and reasons of the last block.
@@ -64,7 +66,7 @@ impl Bound {
         let text = |kind| match kind {
             NoticeKind::Emitted(event) => event.data,
             NoticeKind::Failed { .. } => "failed".into(),
-            NoticeKind::Denied { reason, .. } | NoticeKind::Held { reason, .. } => reason,
+            NoticeKind::Denied { reason, .. } | NoticeKind::Quarantined { reason, .. } => reason,
             other => format!("{other:?}"),
         };
         notices.into_iter().map(|notice| text(notice.kind)).collect()
@@ -149,13 +151,13 @@ fn a_new_version_inherits_the_state_and_another_contract_does_not() {
 }
 
 #[test]
-fn the_high_watermark_waits_for_each_hold_to_end() {
+fn the_high_watermark_waits_for_each_quarantine_to_end() {
     let mut it = Bound::new();
     it.0.execute(&mut it.1, WRITER, [1, 3, 3, 3, 1].map(|records| batch(WRITER, records)).to_vec());
-    let (reader, held, rejected) = (it.0.reader.clone(), Some(Withheld::Held), Some(Withheld::Rejected));
+    let (reader, quarantined, rejected) = (it.0.reader.clone(), Some(Withheld::Quarantined), Some(Withheld::Rejected));
     assert_eq!((reader.last_stable_offset(), reader.high_watermark(), reader.log_end_offset()), (1, 1, 11));
     let (config, entry) = (reader.config().unwrap(), reader.entry_at(2).unwrap().unwrap());
-    assert_eq!(authorise(&config, &org("owner"), &entry).err(), Some(Denied::Withheld(Withheld::Held)));
+    assert_eq!(authorise(&config, &org("owner"), &entry).err(), Some(Denied::Withheld(Withheld::Quarantined)));
     assert!(
         authorise_sender(&config, &org("reader"), &entry).is_err()
             && authorise_sender(&config, &org("writer"), &entry).is_ok()
@@ -166,7 +168,7 @@ fn the_high_watermark_waits_for_each_hold_to_end() {
     assert_eq!(it.one(WRITER, decide(1, Ruling::Release)), Rejected(NotAuthorised));
     assert_eq!(it.one(WITNESS, decide(1, Ruling::Expire)), Rejected(NotHeld));
     assert_eq!(it.one(OWNER, decide(4, Ruling::Reject)), Recorded);
-    assert_eq!((reader.high_watermark(), it.withheld()), (1, vec![None, held, rejected, held, None]));
+    assert_eq!((reader.high_watermark(), it.withheld()), (1, vec![None, quarantined, rejected, quarantined, None]));
     assert_eq!(it.one(OWNER, decide(4, Ruling::Release)), Rejected(NotHeld));
     assert_eq!(it.one(OWNER, bind(3, None, &[])), Recorded);
     assert_eq!((it.one(OWNER, decide(1, Ruling::Release)), reader.high_watermark()), (Recorded, 7));
@@ -180,9 +182,9 @@ fn the_high_watermark_waits_for_each_hold_to_end() {
 }
 
 #[test]
-fn one_organisation_cannot_use_up_the_holds_of_another() {
+fn one_organisation_cannot_use_up_the_quarantine_of_another() {
     let mut it = Bound::new();
-    it.0.execute(&mut it.1, WRITER, vec![batch(WRITER, 3); HOLDS_PER_ORGANISATION_MAX]);
+    it.0.execute(&mut it.1, WRITER, vec![batch(WRITER, 3); QUARANTINED_PER_ORGANISATION_MAX]);
     assert_eq!(it.one(WRITER, batch(WRITER, 3)), Rejected(ContractDenied));
     assert!(matches!(it.one(OWNER, batch(OWNER, 3)), Appended { .. }));
 }
@@ -223,7 +225,7 @@ proptest! {
             restarting = Replica::open(restarting.archive, restarting.journal);
             restarting.recover();
             let [expected, found] = [&reader, &restarting.reader]
-                .map(|reader| (reader.holds(), reader.entries(0, usize::MAX).unwrap(), reader.notices(0..=Height::MAX).unwrap()));
+                .map(|reader| (reader.quarantine(), reader.entries(0, usize::MAX).unwrap(), reader.notices(0..=Height::MAX).unwrap()));
             prop_assert_eq!(expected, found);
         }
     }

@@ -19,8 +19,8 @@ fn replaced(epoch: Epoch) -> Membership {
     Membership { epoch, members }
 }
 
-fn votes(wanted: &Membership) -> Vec<(NodeId, Vec<Transaction>)> {
-    [OWNER, READER, WRITER].map(|origin| (origin, vec![Transaction::Reconfigure(wanted.clone().into())])).to_vec()
+fn votes(wanted: &Membership) -> Vec<(NodeId, Vec<LedgerEntry>)> {
+    [OWNER, READER, WRITER].map(|origin| (origin, vec![LedgerEntry::Reconfigure(wanted.clone().into())])).to_vec()
 }
 
 fn certified_by(membership: &Membership, checkpoint: Checkpoint) -> Certificate {
@@ -127,7 +127,7 @@ fn an_epochs_first_leaf_is_the_vote_that_decided() {
     let index = replica.reader.leaf_of_epoch(2).unwrap().unwrap();
     let leaf = replica.reader.leaf(index).unwrap().unwrap();
     assert_eq!((leaf.height, leaf.outcome), (3, Outcome::Reconfigured));
-    assert_eq!(leaf.transaction, Transaction::Reconfigure(replaced(2).into()));
+    assert_eq!(leaf.entry, LedgerEntry::Reconfigure(replaced(2).into()));
     assert_eq!([1, 3].map(|epoch| replica.reader.leaf_of_epoch(epoch).unwrap()), [None, None]);
 }
 
@@ -165,8 +165,8 @@ fn evidence_of_an_earlier_epoch_is_taken_in_a_later_one() {
     replica.apply(bodies.body(false, votes(&replaced(2))));
     // The writer's replica signed twice before it left; the newcomer in its place did not.
     assert_eq!(replica.execute(&mut bodies, OWNER, vec![equivocation(2, 2)]), [Outcome::Recorded]);
-    let Transaction::Equivocation(proof) = equivocation(2, 2) else { panic!("not evidence") };
-    let relabelled = Transaction::Equivocation(Box::new(Equivocation { epoch: 2, ..*proof }));
+    let LedgerEntry::Equivocation(proof) = equivocation(2, 2) else { panic!("not evidence") };
+    let relabelled = LedgerEntry::Equivocation(Box::new(Equivocation { epoch: 2, ..*proof }));
     let refused = Outcome::Rejected(Rejection::Invalid);
     assert_eq!(replica.execute(&mut bodies, OWNER, vec![relabelled]), [refused]);
 }
@@ -197,7 +197,7 @@ proptest! {
             let current = replica.partition.membership().clone();
             let wanted = shaped(shape, current.epoch + u32::from(!stale));
             let voting = VOTERS.into_iter().enumerate().filter(|(place, _)| voters >> place & 1 == 1);
-            let vote = |(_, node)| (node, vec![Transaction::Reconfigure(wanted.clone().into())]);
+            let vote = |(_, node)| (node, vec![LedgerEntry::Reconfigure(wanted.clone().into())]);
             let groups = voting.map(vote).chain([(OWNER, vec![send(OWNER, 1)])]).collect();
             let applied = replica.apply(bodies.body(false, groups));
             if let Some(checkpoint) = &applied.checkpoint {

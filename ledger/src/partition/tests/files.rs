@@ -3,12 +3,12 @@
 use super::super::{Partition, Reader};
 use super::fixture::*;
 use crate::archive::Archive;
-use crate::contract::UPLOADS_PER_ORGANISATION_MAX;
+use crate::state_machine::UPLOADS_PER_ORGANISATION_MAX;
 use waybill_types::Outcome::{Appended, Recorded, Rejected};
 use waybill_types::Rejection::*;
+use waybill_types::entry::{Advance, Config, SendEntry};
 use waybill_types::files::DropReason::{Abandoned, Deleted, Erased, Expired};
 use waybill_types::files::{DropFiles, DropReason, FilesChecked, Guard, Piece, PieceKind};
-use waybill_types::transaction::{Advance, Config, Send};
 use waybill_types::*;
 
 struct Topic {
@@ -44,15 +44,14 @@ impl Topic {
     }
 
     /// Executes and certifies one block, and returns its last outcome.
-    fn run(&mut self, origin: NodeId, mut transactions: Vec<Transaction>) -> Outcome {
-        for transaction in &mut transactions {
-            if let Transaction::Send(send) = transaction {
+    fn run(&mut self, origin: NodeId, mut entries: Vec<LedgerEntry>) -> Outcome {
+        for entry in &mut entries {
+            if let LedgerEntry::Send(send) = entry {
                 send.connector = origin;
             }
         }
         let number = &mut self.numbers[origin.0 as usize];
-        let envelopes =
-            vec![Envelope::new(self.reader.cluster(), origin, 1, *number, transactions, |it| sign(origin, it))];
+        let envelopes = vec![Envelope::new(self.reader.cluster(), origin, 1, *number, entries, |it| sign(origin, it))];
         *number += 1;
         let body = Body { config: None, envelopes, ..first_body() }.to_bytes();
         let applied = self.partition.apply(self.reader.executed_height() + 1, body).unwrap();
@@ -66,32 +65,32 @@ impl Topic {
     }
 }
 
-fn piece(file: Option<Offset>, kind: PieceKind) -> Transaction {
-    let Transaction::Send(send) = send(OWNER, 1) else { unreachable!() };
-    Transaction::Send(Send { piece: Some(Box::new(Piece { file, kind })), ..send })
+fn piece(file: Option<Offset>, kind: PieceKind) -> LedgerEntry {
+    let LedgerEntry::Send(send) = send(OWNER, 1) else { unreachable!() };
+    LedgerEntry::Send(SendEntry { piece: Some(Box::new(Piece { file, kind })), ..send })
 }
 
-fn note(file: Option<Offset>) -> Transaction {
+fn note(file: Option<Offset>) -> LedgerEntry {
     piece(file, PieceKind::Note)
 }
 
-fn manifest(file: Option<Offset>, slot: u16, seen: Option<Height>) -> Transaction {
+fn manifest(file: Option<Offset>, slot: u16, seen: Option<Height>) -> LedgerEntry {
     piece(file, PieceKind::Manifest { guard: Guard { slot, seen }, in_place: false })
 }
 
-fn drop(file: Offset, reason: DropReason) -> Transaction {
-    Transaction::DropFiles(DropFiles { files: vec![file], reason, guard: None })
+fn drop(file: Offset, reason: DropReason) -> LedgerEntry {
+    LedgerEntry::DropFiles(DropFiles { files: vec![file], reason, guard: None })
 }
 
 #[test]
 fn files_need_rules_0_3_and_never_mix_with_records() {
-    let checked = Transaction::FilesChecked(FilesChecked { first: 0, last: 0 });
+    let checked = LedgerEntry::FilesChecked(FilesChecked { first: 0, last: 0 });
     let (mut records, mut bodies) = (Replica::started(), Bodies::default());
-    for new in [note(None), drop(0, Deleted), checked, Transaction::Config(Config { has_files: true, ..config() })] {
+    for new in [note(None), drop(0, Deleted), checked, LedgerEntry::Config(Config { has_files: true, ..config() })] {
         assert!(!Rules::SECOND.allow(&new) && Rules::NEWEST.allow(&new));
         assert_eq!(records.execute(&mut bodies, OWNER, vec![new]), [Rejected(Invalid)]);
     }
-    for old in [send(OWNER, 1), Transaction::Config(Config { version: 2, has_files: false, ..files_config() })] {
+    for old in [send(OWNER, 1), LedgerEntry::Config(Config { version: 2, has_files: false, ..files_config() })] {
         assert_eq!(Topic::new().run(OWNER, vec![old]), Rejected(Invalid));
     }
 }
@@ -132,7 +131,7 @@ fn a_drop_counts_from_the_sender_or_the_owner_and_spares_the_manifest_unless_it_
 #[test]
 fn a_log_start_within_a_file_takes_all_of_it() {
     let mut topic = Topic::new();
-    let advance = Transaction::Advance(Advance { log_start: 2 });
+    let advance = LedgerEntry::Advance(Advance { log_start: 2 });
     topic.run(OWNER, vec![note(None), note(None), note(Some(0)), manifest(Some(0), 0, None), advance]);
     assert_eq!((topic.live(), topic.reader.entry_at(3).unwrap().unwrap().dropped), (vec![3], Some(Expired)));
     assert_eq!(topic.run(OWNER, vec![manifest(Some(1), 0, None)]), Rejected(UploadNotOpen));
@@ -144,7 +143,7 @@ fn of_two_changes_that_have_seen_the_same_block_one_is_rejected() {
     assert_eq!(topic.run(OWNER, vec![manifest(None, 5, Some(1)); 2]), Rejected(NameChanged));
     assert_eq!(topic.run(OWNER, vec![manifest(None, 6, Some(1))]), Appended { base_offset: 1 });
     let delete = DropFiles { files: vec![0], reason: Deleted, guard: Some(Guard { slot: 5, seen: Some(2) }) };
-    assert_eq!(topic.run(OWNER, vec![Transaction::DropFiles(delete)]), Recorded);
+    assert_eq!(topic.run(OWNER, vec![LedgerEntry::DropFiles(delete)]), Recorded);
     assert_eq!(topic.run(OWNER, vec![manifest(None, 5, Some(3))]), Rejected(NameChanged));
     assert_eq!(topic.run(OWNER, vec![manifest(None, Guard::SLOTS, None)]), Rejected(Invalid));
 }

@@ -8,8 +8,8 @@ use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::digest::Hasher;
+use waybill_types::entry::{Commit, Config, Producer, Receive, Retrieve, SendEntry};
 use waybill_types::request::Request;
-use waybill_types::transaction::{Commit, Config, Producer, Receive, Retrieve, Send};
 use waybill_types::vote::{Kind, preimage};
 use waybill_types::*;
 
@@ -85,8 +85,8 @@ pub fn digest_of(number: u64) -> Digest {
     Hasher::digest(b"test", &number.to_be_bytes())
 }
 
-pub fn send(connector: NodeId, record_count: u32) -> Transaction {
-    Transaction::Send(Send {
+pub fn send(connector: NodeId, record_count: u32) -> LedgerEntry {
+    LedgerEntry::Send(SendEntry {
         connector,
         commitment: Commitment(digest_of(u64::from(record_count))),
         size_bytes: 100,
@@ -100,34 +100,34 @@ pub fn send(connector: NodeId, record_count: u32) -> Transaction {
     })
 }
 
-pub fn send_at(connector: NodeId, record_count: u32, max_timestamp_ms: i64) -> Transaction {
+pub fn send_at(connector: NodeId, record_count: u32, max_timestamp_ms: i64) -> LedgerEntry {
     match send(connector, record_count) {
-        Transaction::Send(send) => Transaction::Send(Send { max_timestamp_ms, ..send }),
+        LedgerEntry::Send(send) => LedgerEntry::Send(SendEntry { max_timestamp_ms, ..send }),
         other => other,
     }
 }
 
-pub fn send_as(connector: NodeId, record_count: u32, producer: Producer) -> Transaction {
+pub fn send_as(connector: NodeId, record_count: u32, producer: Producer) -> LedgerEntry {
     match send(connector, record_count) {
-        Transaction::Send(send) => Transaction::Send(Send { producer: Some(producer), ..send }),
+        LedgerEntry::Send(send) => LedgerEntry::Send(SendEntry { producer: Some(producer), ..send }),
         other => other,
     }
 }
 
-pub fn retrieve(receiver: &str, first: Offset, last: Offset) -> Transaction {
-    Transaction::Retrieve(Retrieve { receiver: org(receiver), first, last, request: Request::Digest(digest_of(1)) })
+pub fn retrieve(receiver: &str, first: Offset, last: Offset) -> LedgerEntry {
+    LedgerEntry::Retrieve(Retrieve { receiver: org(receiver), first, last, request: Request::Digest(digest_of(1)) })
 }
 
-pub fn receive(first: Offset, last: Offset) -> Transaction {
-    Transaction::Receive(Receive { first, last, salts: digest_of(2) })
+pub fn receive(first: Offset, last: Offset) -> LedgerEntry {
+    LedgerEntry::Receive(Receive { first, last, salts: digest_of(2) })
 }
 
-pub fn commit(offset: Offset) -> Transaction {
-    Transaction::Commit(Commit { group: digest_of(3), offset })
+pub fn commit(offset: Offset) -> LedgerEntry {
+    LedgerEntry::Commit(Commit { group: digest_of(3), offset })
 }
 
 /// Two prepares for this sequence that the replica with this index has signed.
-pub fn equivocation(replica: u8, sequence: Height) -> Transaction {
+pub fn equivocation(replica: u8, sequence: Height) -> LedgerEntry {
     let node = members()[usize::from(replica)].node;
     let vote = |number| {
         let digest = digest_of(number);
@@ -135,7 +135,7 @@ pub fn equivocation(replica: u8, sequence: Height) -> Transaction {
     };
     let proof =
         Equivocation { epoch: 1, replica, kind: Kind::Prepare, view: 0, sequence, first: vote(4), second: vote(5) };
-    Transaction::Equivocation(Box::new(proof.in_order()))
+    LedgerEntry::Equivocation(Box::new(proof.in_order()))
 }
 
 /// Numbers envelopes and makes bodies of them.
@@ -146,19 +146,18 @@ pub struct Bodies {
 }
 
 impl Bodies {
-    pub fn envelope(&mut self, origin: NodeId, transactions: Vec<Transaction>) -> Envelope {
+    pub fn envelope(&mut self, origin: NodeId, entries: Vec<LedgerEntry>) -> Envelope {
         let number = self.numbers.entry(origin).or_default();
-        let envelope = Envelope::new(cluster(), origin, 1, *number, transactions, |preimage| sign(origin, preimage));
+        let envelope = Envelope::new(cluster(), origin, 1, *number, entries, |preimage| sign(origin, preimage));
         *number += 1;
         envelope
     }
 
     /// A body a millisecond after the one before.
-    pub fn body(&mut self, checkpoint: bool, envelopes: Vec<(NodeId, Vec<Transaction>)>) -> Bytes {
+    pub fn body(&mut self, checkpoint: bool, envelopes: Vec<(NodeId, Vec<LedgerEntry>)>) -> Bytes {
         self.time_ms = self.time_ms.max(1000) + 1;
         let proposed_time_ms = self.time_ms;
-        let envelopes =
-            envelopes.into_iter().map(|(origin, transactions)| self.envelope(origin, transactions)).collect();
+        let envelopes = envelopes.into_iter().map(|(origin, entries)| self.envelope(origin, entries)).collect();
         Body { proposed_time_ms, checkpoint, config: None, envelopes }.to_bytes()
     }
 }
@@ -200,8 +199,8 @@ impl Replica {
     }
 
     /// Executes one body of one envelope and returns its outcomes.
-    pub fn execute(&mut self, bodies: &mut Bodies, origin: NodeId, transactions: Vec<Transaction>) -> Vec<Outcome> {
-        self.apply(bodies.body(false, vec![(origin, transactions)])).outcomes
+    pub fn execute(&mut self, bodies: &mut Bodies, origin: NodeId, entries: Vec<LedgerEntry>) -> Vec<Outcome> {
+        self.apply(bodies.body(false, vec![(origin, entries)])).outcomes
     }
 
     fn decided(&self, height: Height) -> Option<Bytes> {

@@ -1,14 +1,14 @@
 //! Fixed inputs lead to fixed hashes. A change here is a change of protocol.
 
 use super::fixture::*;
-use waybill_types::transaction::{Config, Producer, Refuse};
+use waybill_types::entry::{Config, Producer, Refuse};
 use waybill_types::*;
 
 /// One of everything, by everyone.
 pub fn script(bodies: &mut Bodies) -> Vec<bytes::Bytes> {
     let producer = |base_sequence| Producer { id: 7, epoch: 0, base_sequence, txn_number: None };
     let second = Config { version: 2, log_append_time: true, readers: vec![org("reader"), org("witness")], ..config() };
-    let refuse = Transaction::Refuse(Refuse { to: org("witness"), offset: 0, reason: 1 });
+    let refuse = LedgerEntry::Refuse(Refuse { to: org("witness"), offset: 0, reason: 1 });
     vec![
         first_body().to_bytes(),
         bodies.body(false, vec![(OWNER, vec![send(OWNER, 3), send_as(OWNER, 2, producer(0))])]),
@@ -24,7 +24,7 @@ pub fn script(bodies: &mut Bodies) -> Vec<bytes::Bytes> {
             true,
             vec![
                 (READER, vec![receive(0, 4), receive(5, 9), commit(5), send(READER, 1)]),
-                (OWNER, vec![Transaction::Config(second), refuse]),
+                (OWNER, vec![LedgerEntry::Config(second), refuse]),
                 (WITNESS, vec![commit(5)]),
             ],
         ),

@@ -3,7 +3,7 @@
 use super::super::SnapshotError;
 use super::fixture::*;
 use crate::archive::Archive;
-use waybill_types::transaction::Producer;
+use waybill_types::entry::Producer;
 use waybill_types::*;
 
 /// A ledger with some history and a certificate of its last block.
@@ -28,8 +28,8 @@ fn a_head_comes_to_the_same_blocks_and_checkpoints_as_the_whole_ledger() {
     assert_eq!((head.tip(), certificate.checkpoint.height), (replica.partition.tip(), 5));
     // A duplicate that can only be detected with the producers' state, a commit, and a block with a checkpoint.
     let producer = Producer { id: 3, epoch: 0, base_sequence: 5, txn_number: None };
-    for transactions in [vec![send_as(OWNER, 1, producer)], vec![commit(2)], vec![send(OWNER, 1)], vec![]] {
-        let envelopes = if transactions.is_empty() { vec![] } else { vec![(OWNER, transactions)] };
+    for entries in [vec![send_as(OWNER, 1, producer)], vec![commit(2)], vec![send(OWNER, 1)], vec![]] {
+        let envelopes = if entries.is_empty() { vec![] } else { vec![(OWNER, entries)] };
         let body = bodies.body(envelopes.is_empty(), envelopes);
         let applied = replica.apply(body.clone());
         let advanced = head.apply(applied.header.height, &body).unwrap();

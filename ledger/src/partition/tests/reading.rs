@@ -1,12 +1,12 @@
 //! What readers see: batches by offset and time, leaves and their proofs, deliveries.
 
-use super::super::{BlockRow, Entry, Reader};
+use super::super::{BatchEntry, BlockRow, Reader};
 use super::fixture::*;
-use crate::contract::{Denied, authorise};
 use crate::keys::Key;
+use crate::state_machine::{Denied, authorise};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
-use waybill_types::transaction::{Advance, Config, Retention, Rewrite, Rewritten};
+use waybill_types::entry::{Advance, Config, Retention, Rewrite, Rewritten};
 use waybill_types::*;
 
 /// Many entries, most of them flushed and out of memory. Every seventh bears an old timestamp.
@@ -71,8 +71,8 @@ fn batches_are_found_by_time() {
 fn log_append_time_is_the_blocks_time() {
     let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
     let second = Config { version: 2, log_append_time: true, ..config() };
-    let transactions = vec![send_at(OWNER, 1, 99), Transaction::Config(second), send_at(OWNER, 1, 99)];
-    replica.execute(&mut bodies, OWNER, transactions);
+    let entries = vec![send_at(OWNER, 1, 99), LedgerEntry::Config(second), send_at(OWNER, 1, 99)];
+    replica.execute(&mut bodies, OWNER, entries);
     let entries = replica.reader.entries(0, 9).unwrap();
     assert_eq!(entries.iter().map(|entry| entry.max_timestamp_ms()).collect::<Vec<_>>(), [99, 1001]);
     assert_eq!(replica.reader.entry_for_timestamp(100).unwrap().as_ref(), Some(&entries[1]));
@@ -97,7 +97,7 @@ fn a_log_is_kept_from_the_first_batch_that_is_young_enough_and_fits() {
     assert_eq!(replica.reader.log_bytes().unwrap(), 200_000);
     let within = all[502].base_offset + 1;
     assert_eq!(all[502].send.record_count, 3);
-    let advance = Transaction::Advance(Advance { log_start: within });
+    let advance = LedgerEntry::Advance(Advance { log_start: within });
     assert_eq!(replica.execute(&mut bodies, OWNER, vec![advance]), [Outcome::Recorded]);
     assert_eq!((replica.reader.log_start_offset(), replica.reader.log_bytes().unwrap()), (within, 149_800));
     assert_eq!(replica.reader.log_start_by(Retention { time_ms: None, bytes: Some(180_000) }, 0).unwrap(), within);
@@ -108,7 +108,7 @@ fn a_batch_without_timestamps_is_as_old_as_its_block() {
     for largest_ms in [-1, 0] {
         let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
         let mut untimed = send_at(OWNER, 1, largest_ms);
-        let Transaction::Send(send) = &mut untimed else { unreachable!() };
+        let LedgerEntry::Send(send) = &mut untimed else { unreachable!() };
         send.base_timestamp_ms = -1;
         replica.execute(&mut bodies, OWNER, vec![send_at(OWNER, 1, 0), untimed, send_at(OWNER, 1, 5)]);
         let (reader, week) = (&replica.reader, Retention { time_ms: Some(604_800_000), bytes: None });
@@ -122,7 +122,7 @@ fn a_batch_without_timestamps_is_as_old_as_its_block() {
 fn a_batch_has_the_payload_that_its_sender_named_last() {
     let (mut replica, mut bodies) = (Replica::started(), Bodies::default());
     let payload = |number| Commitment(digest_of(number));
-    let compact = Transaction::Config(Config { version: 2, compacted: true, ..config() });
+    let compact = LedgerEntry::Config(Config { version: 2, compacted: true, ..config() });
     let sends = vec![compact, send(OWNER, 3), send(OWNER, 2), send(OWNER, 1)];
     replica.execute(&mut bodies, OWNER, sends);
     replica.execute(&mut bodies, WRITER, vec![send(WRITER, 1)]);
@@ -137,7 +137,7 @@ fn a_batch_has_the_payload_that_its_sender_named_last() {
             after: payload(after),
             size_bytes: 40,
         };
-        Transaction::Rewrite(Rewrite { erased_through: 0, batches: batches.iter().map(batch).collect() })
+        LedgerEntry::Rewrite(Rewrite { erased_through: 0, batches: batches.iter().map(batch).collect() })
     };
     let first = rewrite(&[(0, sent[0].send.commitment, 901), (3, sent[1].send.commitment, 902)]);
     assert_eq!(replica.execute(&mut bodies, OWNER, vec![first]), [Outcome::Recorded]);
@@ -151,8 +151,9 @@ fn a_batch_has_the_payload_that_its_sender_named_last() {
         let now = reader.entries(0, 9).unwrap();
         let payloads: Vec<_> = now.iter().map(|entry| entry.send.commitment).collect();
         assert_eq!(payloads, [payload(904), payload(902), sent[2].send.commitment, sent[3].send.commitment], "{when}");
-        let former =
-            |entry: &Entry| -> Vec<Commitment> { entry.former().iter().map(|version| version.commitment).collect() };
+        let former = |entry: &BatchEntry| -> Vec<Commitment> {
+            entry.former().iter().map(|version| version.commitment).collect()
+        };
         assert_eq!(former(&now[0]), [sent[0].send.commitment, payload(901)], "{when}");
         assert_eq!((former(&now[2]), now[3].versions.as_ref()), (vec![], None), "{when}");
         assert_eq!((now[0].base_offset, now[0].last_offset(), now[0].send.size_bytes), (0, 2, 40));
@@ -190,7 +191,7 @@ fn every_leaf_is_proved_and_signed() {
         let (signature, path) = signed.signed.unwrap();
         let member = members.iter().find(|member| member.node == header.origin).unwrap();
         assert!(member.key.verifies(&header.preimage(), &signature));
-        let hash = merkle::leaf_hash(&signed.leaf.transaction.to_bytes());
+        let hash = merkle::leaf_hash(&signed.leaf.entry.to_bytes());
         let count = u64::from(header.count);
         assert!(merkle::verify_inclusion(&hash, u64::from(place), count, &path, &header.root));
     }
@@ -298,15 +299,15 @@ fn readers_see_no_gap_while_blocks_are_applied_and_flushed() {
 }
 
 #[test]
-fn only_readers_are_granted() {
+fn only_readers_get_permits() {
     let replica = long_log();
     let entry = replica.reader.entry_at(0).unwrap().unwrap();
     let config = replica.reader.config().unwrap();
     for (name, allowed) in [("owner", true), ("reader", true), ("writer", false), ("witness", false)] {
-        let granted = authorise(&config, &org(name), &entry);
-        assert_eq!(granted.as_ref().err().copied(), (!allowed).then_some(Denied::NotAReader), "{name}");
-        if let Ok(grant) = granted {
-            assert_eq!((grant.reader(), grant.entry()), (&org(name), &entry));
+        let permitted = authorise(&config, &org(name), &entry);
+        assert_eq!(permitted.as_ref().err().copied(), (!allowed).then_some(Denied::NotAReader), "{name}");
+        if let Ok(permit) = permitted {
+            assert_eq!((permit.reader(), permit.entry()), (&org(name), &entry));
         }
     }
     let other = Config { ledger: LedgerId { partition: 1, ..LEDGER }, ..(*config).clone() };
@@ -332,10 +333,10 @@ proptest! {
             let (first, last) = (one.min(other), one.max(other));
             let (node, name) = if by_owner { (OWNER, "owner") } else { (READER, "reader") };
             let leaf = replica.reader.tree_size();
-            let transactions = vec![receive(first, last), commit(last)];
+            let entries = vec![receive(first, last), commit(last)];
             // The writer says first what only the owner, who sent these, can say.
             let retrieve = |node| (node, vec![retrieve(name, first, last)]);
-            let body = bodies.body(true, vec![retrieve(WRITER), (node, transactions), retrieve(OWNER)]);
+            let body = bodies.body(true, vec![retrieve(WRITER), (node, entries), retrieve(OWNER)]);
             let applied = replica.apply(body);
             prop_assert_eq!(&applied.outcomes, &[Outcome::Recorded; 4]);
             for offset in first..=last {

@@ -5,11 +5,11 @@ use super::fixture::*;
 use crate::archive::Archive;
 use crate::keys::{self, Key};
 use proptest::prelude::*;
-use waybill_types::transaction::Producer;
+use waybill_types::entry::Producer;
 use waybill_types::*;
 
-/// The transactions of one envelope.
-type Group = (NodeId, Vec<Transaction>);
+/// The ledger entries of one envelope.
+type Group = (NodeId, Vec<LedgerEntry>);
 
 /// A random group; not all are accepted.
 fn groups() -> impl Strategy<Value = Group> {
@@ -19,7 +19,7 @@ fn groups() -> impl Strategy<Value = Group> {
         base_sequence,
         txn_number: None,
     });
-    let transaction = prop_oneof![
+    let entry = prop_oneof![
         4 => (1u32..4, 0i64..5000).prop_map(|(count, time)| send_at(OWNER, count, time)),
         2 => (1u32..3, producer).prop_map(|(count, producer)| send_as(OWNER, count, producer)),
         1 => (0i64..40, 0i64..20).prop_map(|(first, length)| receive(first, first + length)),
@@ -28,7 +28,7 @@ fn groups() -> impl Strategy<Value = Group> {
         1 => (0u8..4, 2u64..4).prop_map(|(replica, sequence)| equivocation(replica, sequence)),
     ];
     let origin = prop_oneof![3 => Just(OWNER), 1 => Just(READER), 1 => Just(WITNESS)];
-    (origin, prop::collection::vec(transaction, 1..6))
+    (origin, prop::collection::vec(entry, 1..6))
 }
 
 fn blocks() -> impl Strategy<Value = Vec<(bool, Vec<Group>)>> {
@@ -217,7 +217,7 @@ fn damaged_state_is_not_opened() {
     assert!(open(&replica.archive, cluster()).is_ok());
     let other = open(&replica.archive, ClusterId(Digest::ZERO));
     assert!(matches!(other, Err(OpenError::OtherCluster)));
-    for key in [Key::Applied(LEDGER), Key::Contract(LEDGER), Key::Tile(LEDGER, 0, 0)] {
+    for key in [Key::Applied(LEDGER), Key::StateMachine(LEDGER), Key::Tile(LEDGER, 0, 0)] {
         let archive = copy(&replica.archive);
         let mut row = archive.get(key.encode()).unwrap().unwrap().to_vec();
         row.truncate(row.len() - 32);

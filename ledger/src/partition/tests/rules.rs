@@ -6,10 +6,10 @@ use bytes::Bytes;
 use waybill_types::*;
 
 /// The members stay, and have the next epoch follow these rules.
-pub(super) fn votes(epoch: Epoch, rules: Rules) -> Vec<(NodeId, Vec<Transaction>)> {
+pub(super) fn votes(epoch: Epoch, rules: Rules) -> Vec<(NodeId, Vec<LedgerEntry>)> {
     let same = Membership { epoch, members: members() };
     let next = Reconfiguration { left: vec![rules.as_node()], ..same.into() };
-    [OWNER, READER, WRITER].map(|origin| (origin, vec![Transaction::Reconfigure(next.clone())])).to_vec()
+    [OWNER, READER, WRITER].map(|origin| (origin, vec![LedgerEntry::Reconfigure(next.clone())])).to_vec()
 }
 
 fn rules_around(partition: &Partition, height: Height) -> [Option<Rules>; 2] {

@@ -2,8 +2,8 @@
 
 use super::fixture::*;
 use super::rules::votes;
-use crate::contract::TXN_OPEN_MAX_MS;
 use crate::receipt::fixture::{expired, marker, send_in_txn};
+use crate::state_machine::TXN_OPEN_MAX_MS;
 use waybill_types::txn::Ending::{Abort, Commit};
 use waybill_types::txn::TxnId;
 use waybill_types::{Offset, Outcome, Rejection, Rules};
@@ -57,7 +57,7 @@ fn assert_reads(replica: &mut Replica, bodies: &mut Bodies, expected: &str, stab
 #[test]
 fn endings_and_the_last_stable_offset_are_the_same_after_a_flush_and_a_restart() {
     let (mut replica, mut bodies) = upgraded();
-    for (node, transactions, expected, stable) in [
+    for (node, entries, expected, stable) in [
         (OWNER, vec![send(OWNER, 1), send_in_txn(OWNER.0, 7, 1, 0)], "co", 1),
         (WRITER, vec![send_in_txn(WRITER.0, 7, 1, 0), send(WRITER, 1)], "cooc", 1),
         (OWNER, vec![send_in_txn(OWNER.0, 7, 1, 1), marker(7, 1, Abort)], "caocaA", 2),
@@ -65,7 +65,7 @@ fn endings_and_the_last_stable_offset_are_the_same_after_a_flush_and_a_restart()
         (WRITER, vec![marker(7, 1, Commit)], "caccaAcCC", 9),
         (OWNER, vec![marker(7, 3, Abort), marker(7, 4, Commit)], "caccaAcCCAC", 11),
     ] {
-        replica.execute(&mut bodies, node, transactions);
+        replica.execute(&mut bodies, node, entries);
         assert_reads(&mut replica, &mut bodies, expected, stable);
     }
     let sequences = replica.reader.producers().unwrap().into_iter().map(|(who, last)| (who, last.last_sequence));

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::{
-    Certificate, Checkpoint, ClusterId, Codec, Digest, Epoch, Height, Leaf, Member, NodeId, Outcome, Signature,
-    Transaction, codec_struct, merkle,
+    Certificate, Checkpoint, ClusterId, Codec, Digest, Epoch, Height, Leaf, LedgerEntry, Member, NodeId, Outcome,
+    Signature, codec_struct, merkle,
 };
 
 /// Leaves by their index, each with the node that signed it.
@@ -33,32 +33,32 @@ pub(crate) struct Certified {
 }
 codec_struct!(Certified { epoch, height, head, time_ms, tree_size, tree_root, state_root, signatures, extracts, path });
 
-/// Some transactions of one executed envelope.
+/// Some entries of one executed envelope.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Extract {
     pub height: Height,
     pub time_ms: u64,
-    /// The leaf index of the envelope's first transaction.
+    /// The leaf index of the envelope's first entry.
     pub first_leaf: u64,
     pub origin: NodeId,
     pub incarnation: u64,
     pub number: u64,
     pub count: u32,
     pub signature: Signature,
-    pub entries: Vec<Entry>,
-    /// The path from the entries' transactions to the root that the origin signed.
+    pub entries: Vec<ExtractedEntry>,
+    /// The path from the entries to the root that the origin signed.
     pub branch: Vec<Digest>,
 }
 codec_struct!(Extract { height, time_ms, first_leaf, origin, incarnation, number, count, signature, entries, branch });
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
-    /// The transaction's index in its envelope.
+pub(crate) struct ExtractedEntry {
+    /// The entry's index in its envelope.
     pub place: u32,
-    pub transaction: Transaction,
+    pub entry: LedgerEntry,
     pub outcome: Outcome,
 }
-codec_struct!(Entry { place, transaction, outcome });
+codec_struct!(ExtractedEntry { place, entry, outcome });
 
 impl Certified {
     pub fn new(certificate: Certificate, extracts: Vec<Extract>, path: Vec<Digest>) -> Self {
@@ -106,10 +106,10 @@ impl Certified {
 impl Extract {
     /// An extract of just this leaf. `None` if the leaf was not in an envelope.
     pub fn of_leaf(index: u64, SignedLeaf { leaf, signed }: SignedLeaf) -> Option<Self> {
-        let Leaf { height, time_ms, origin, transaction, outcome } = leaf;
+        let Leaf { height, time_ms, origin, entry, outcome } = leaf;
         let ((EnvelopeHeader { origin, incarnation, number, count, .. }, place), (signature, branch)) =
             (origin?, signed?);
-        let (first_leaf, entries) = (index.checked_sub(place.into())?, vec![Entry { place, transaction, outcome }]);
+        let (first_leaf, entries) = (index.checked_sub(place.into())?, vec![ExtractedEntry { place, entry, outcome }]);
         Some(Extract { height, time_ms, first_leaf, origin, incarnation, number, count, signature, entries, branch })
     }
 
@@ -118,10 +118,10 @@ impl Extract {
         let Excerpt { height, time_ms, first_leaf, envelope, outcomes } = excerpt;
         let (EnvelopeHeader { origin, incarnation, number, count, .. }, signature) =
             (envelope.header, envelope.signature);
-        let hashes: Vec<_> = envelope.transactions.iter().map(hash).collect();
+        let hashes: Vec<_> = envelope.entries.iter().map(hash).collect();
         let entries: Vec<_> = (0..)
-            .zip(envelope.transactions.into_iter().zip(outcomes))
-            .map(|(place, (transaction, outcome))| Entry { place, transaction, outcome })
+            .zip(envelope.entries.into_iter().zip(outcomes))
+            .map(|(place, (entry, outcome))| ExtractedEntry { place, entry, outcome })
             .filter(|entry| wanted.binary_search(&(first_leaf + u64::from(entry.place))).is_ok())
             .collect();
         let places: Vec<_> = entries.iter().map(|entry| u64::from(entry.place)).collect();
@@ -132,21 +132,21 @@ impl Extract {
 
     fn header(&self, cluster: ClusterId) -> Option<EnvelopeHeader> {
         let Extract { origin, incarnation, number, count, .. } = *self;
-        let hashes: Vec<_> = self.entries.iter().map(|entry| (entry.place.into(), hash(&entry.transaction))).collect();
+        let hashes: Vec<_> = self.entries.iter().map(|it| (it.place.into(), hash(&it.entry))).collect();
         let root = path::root(&hashes, count.into(), &self.branch)?;
         Some(EnvelopeHeader { cluster, origin, incarnation, number, count, root })
     }
 
     fn leaves(&self, header: EnvelopeHeader) -> impl Iterator<Item = (u64, Leaf)> {
         let Extract { height, time_ms, first_leaf, .. } = *self;
-        self.entries.iter().cloned().map(move |Entry { place, transaction, outcome }| {
-            let leaf = Leaf { height, time_ms, origin: Some((header, place)), transaction, outcome };
+        self.entries.iter().cloned().map(move |ExtractedEntry { place, entry, outcome }| {
+            let leaf = Leaf { height, time_ms, origin: Some((header, place)), entry, outcome };
             // Saturating is safe: no tree has a leaf at the largest index.
             (first_leaf.saturating_add(place.into()), leaf)
         })
     }
 }
 
-fn hash(transaction: &Transaction) -> Digest {
-    merkle::leaf_hash(&transaction.to_bytes())
+fn hash(entry: &LedgerEntry) -> Digest {
+    merkle::leaf_hash(&entry.to_bytes())
 }

@@ -117,7 +117,7 @@ pub(super) fn head(global: &GlobalLedger, leaf_index: u64, carried: &mut Carried
 
 fn add_signers(proved: &Certified, carried: &mut Carried) {
     for extract in &proved.extracts {
-        extract.entries.iter().for_each(|entry| carried.add_transaction(extract.origin, &entry.transaction));
+        extract.entries.iter().for_each(|it| carried.add_entry(extract.origin, &it.entry));
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Head {
     pub network: NetworkId,
     /// The votes that ended the system ledger's epochs before that of `created`.
     pub steps: Vec<Certified>,
-    /// The transaction that created the topic, or last added partitions to it.
+    /// The entry that created the topic, or last added partitions to it.
     pub created: Certified,
     /// The changes by which roots have certified keys since the genesis.
     pub changes: Trailing<NetworkChange>,

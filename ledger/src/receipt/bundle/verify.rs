@@ -2,13 +2,13 @@
 
 use super::frames::{CONTENT_BYTES_MAX, CONTENT_TITLE, FrameReader, TITLE, decode, read_up_to};
 use super::{Certified, Claim, Head, Section};
-use crate::contract::Topic;
 use crate::epochs::takeover_in;
 use crate::genesis::Genesis;
 use crate::receipt::content::Opened;
 use crate::receipt::step::{hand_over, take_over};
 use crate::receipt::verify::{Created, Trusted, event, verify_with};
 use crate::receipt::{Event, ParseError, RECEIPT_BYTES_MAX, ReadBatch, Story, VerifyError};
+use crate::state_machine::Topic;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::Read;
@@ -178,8 +178,8 @@ impl Verifier {
 pub(super) fn follow(steps: &[Certified], trusted: &mut Trusted) -> Result<(), VerifyError> {
     steps.iter().try_for_each(|step| {
         let section = format!("the end of epoch {}", step.epoch);
-        let entry = step.extracts.iter().find_map(|extract| extract.entries.first());
-        if let Some(takeover) = entry.and_then(|entry| takeover_in(&entry.transaction, entry.outcome)) {
+        let first = step.extracts.iter().find_map(|extract| extract.entries.first());
+        if let Some(takeover) = first.and_then(|first| takeover_in(&first.entry, first.outcome)) {
             take_over(trusted, takeover).map_err(|reason| error(&section, reason))?;
         }
         let (certificate, leaf, actor) = only_leaf(step, trusted, &section)?;

@@ -3,19 +3,19 @@
 use super::*;
 use crate::archive::Archive;
 use crate::audit;
-use crate::contract::{RefuseReason, TXN_OPEN_MAX_MS};
 use crate::global::{CutLimits, GlobalLedger};
 use crate::receipt::bundle::{FrameReader, FrameWriter, Section, TITLE};
 use crate::receipt::fixture::{ORDERS, ORDERS_0, anchored, bundle, commit, four_upgraded, marker, send_in_txn};
+use crate::state_machine::{RefuseReason, TXN_OPEN_MAX_MS};
 use bytes::Bytes;
-use waybill_types::Transaction;
+use waybill_types::LedgerEntry;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
 use waybill_types::conditions::{Decide, Declaration, InstallContract, Ruling, Runtime};
-use waybill_types::transaction::{Destroy, Erase, Refuse, Rewrite, Rewritten, Send, SystemChange};
+use waybill_types::entry::{Destroy, Erase, Refuse, Rewrite, Rewritten, SendEntry, SystemChange};
 use waybill_types::txn::Ending;
 use waybill_types::{Commitment, Digest};
 
-const HOLDS_PAIRS: &str = r#"(module
+const QUARANTINES_PAIRS: &str = r#"(module
     (import "waybill" "number" (func $number (param i32) (result i64)))
     (import "waybill" "hold" (func $hold (param i32 i32 i64)))
     (memory (export "memory") 1)
@@ -25,9 +25,9 @@ const HOLDS_PAIRS: &str = r#"(module
 
 /// A sealed topic with a contract and a deadline, on which every level occurs. All but its last batch is deleted in the end.
 pub(super) fn eventful() -> GlobalLedger {
-    let (genesis, wasm) = (four_upgraded(), Bytes::from(wat::parse_str(HOLDS_PAIRS).unwrap()));
+    let (genesis, wasm) = (four_upgraded(), Bytes::from(wat::parse_str(QUARANTINES_PAIRS).unwrap()));
     let (module, mut create) = (waybill_sandbox::hash(&wasm), fixture::create_orders(&[1, 2, 3, 4]));
-    if let Transaction::System(SystemChange::CreateTopic(create)) = &mut create {
+    if let LedgerEntry::System(SystemChange::CreateTopic(create)) = &mut create {
         let settings = [
             ("waybill.contract", &format!("pairs@{module}")[..]),
             ("waybill.sealing", "key-on-pull"),
@@ -39,39 +39,39 @@ pub(super) fn eventful() -> GlobalLedger {
     }
     let install = SystemChange::InstallContract(InstallContract { name: "pairs".into(), module: wasm.clone() });
     let mut system = Chain::system(&genesis);
-    system.execute(START_MS, vec![(1, vec![Transaction::System(install), create])]);
+    system.execute(START_MS, vec![(1, vec![LedgerEntry::System(install), create])]);
     system.certify(&[0, 1, 2]);
 
     let (digest, commitment) = (Digest([2; 32]), Commitment(Digest([6; 32])));
-    let declared = |transaction| {
-        let Transaction::Send(send) = transaction else { unreachable!() };
+    let declared = |entry| {
+        let LedgerEntry::Send(send) = entry else { unreachable!() };
         let declaration = Declaration { module, runtime: Runtime::Wasmi2, principal: digest, input: Some(commitment) };
-        Transaction::Send(Send {
-            attributes: send.attributes | Send::SEALED,
+        LedgerEntry::Send(SendEntry {
+            attributes: send.attributes | SendEntry::SEALED,
             declaration: Some(declaration.into()),
             ..send
         })
     };
     let decide = |offset, ruling, reason: &str| {
-        Transaction::Decide(Decide { offset, ruling, principal: digest, reason: reason.into() })
+        LedgerEntry::Decide(Decide { offset, ruling, principal: digest, reason: reason.into() })
     };
-    let destroy = |kept| Transaction::Destroy(Destroy { first: 2, last: 2, kept });
+    let destroy = |kept| LedgerEntry::Destroy(Destroy { first: 2, last: 2, kept });
     let claim = NotServed { first: 4, last: 4, demanded_ms: START_MS + 2_000, deadline_ms: 1_000 };
     let answer = Answer { reader: org("globex"), first: 4, last: 4, text: "our disk\nwas full".into() };
     let failed = Refuse { to: org("globex"), offset: 5, reason: RefuseReason::FailedCheck as u16 };
     let rewritten = Rewritten { first: 0, last: 2, before: commitment, after: commitment, size_bytes: 200 };
     let late = 20 + TXN_OPEN_MAX_MS / 1000;
     let blocks = [
-        (0, 1, vec![Transaction::LoadContract(wasm)]),
+        (0, 1, vec![LedgerEntry::LoadContract(wasm)]),
         (1, 1, [3, 1, 1, 2, 2, 2].map(|records| declared(send(1, records))).into()),
         (1, 1, vec![decide(5, Ruling::Release, "checked"), decide(7, Ruling::Reject, "wrong price")]),
-        (2, 2, vec![Transaction::Demand(Demand { first: 4, last: 4 }), commit(1)]),
-        (3, 2, vec![receive(0, 2), receive(3, 3), Transaction::NotServed(claim), Transaction::Refuse(failed)]),
-        (4, 1, vec![retrieve("globex", 0, 3), Transaction::Answer(answer), fixture::refuse("initech", 4)]),
-        (5, 1, vec![Transaction::Dispute(Dispute { receiver: org("globex"), first: 3, last: 3, salts: digest })]),
+        (2, 2, vec![LedgerEntry::Demand(Demand { first: 4, last: 4 }), commit(1)]),
+        (3, 2, vec![receive(0, 2), receive(3, 3), LedgerEntry::NotServed(claim), LedgerEntry::Refuse(failed)]),
+        (4, 1, vec![retrieve("globex", 0, 3), LedgerEntry::Answer(answer), fixture::refuse("initech", 4)]),
+        (5, 1, vec![LedgerEntry::Dispute(Dispute { receiver: org("globex"), first: 3, last: 3, salts: digest })]),
         (6, 3, vec![decide(9, Ruling::Expire, "")]),
-        (7, 1, vec![Transaction::Erase(Erase { first: 2, last: 2, reason: "request 7".into(), records_only: true })]),
-        (8, 1, vec![Transaction::Rewrite(Rewrite { erased_through: 10, batches: vec![rewritten] }), destroy(None)]),
+        (7, 1, vec![LedgerEntry::Erase(Erase { first: 2, last: 2, reason: "request 7".into(), records_only: true })]),
+        (8, 1, vec![LedgerEntry::Rewrite(Rewrite { erased_through: 10, batches: vec![rewritten] }), destroy(None)]),
         (9, 2, vec![destroy(Some("a court wants it".into()))]),
         (
             10,
@@ -84,8 +84,8 @@ pub(super) fn eventful() -> GlobalLedger {
         (late, 1, vec![declared(send(1, 1))]),
     ];
     let mut orders = Chain::partition(&genesis, &system, ORDERS_0);
-    for (second, node, transactions) in blocks {
-        orders.execute(START_MS + 1000 * second, vec![(node, transactions)]);
+    for (second, node, entries) in blocks {
+        orders.execute(START_MS + 1000 * second, vec![(node, entries)]);
         orders.certify(&[0, 1, 2]);
     }
     anchored(Archive::temporary(), &[&system, &orders])
@@ -136,7 +136,7 @@ fn every_level_is_shown_with_consistent_times_in_both_formats_also_after_a_cut()
 }
 
 #[test]
-fn stories_explanations_summaries_and_audits_tell_of_claims_holds_and_contracts() {
+fn stories_explanations_summaries_and_audits_tell_of_claims_quarantine_and_contracts() {
     let global = eventful();
     let (mut words, mut summary, mut table) = (String::new(), Summary::default(), Vec::new());
     for story in told(&bundle(&global, 0..=13), global.genesis()).unwrap() {

@@ -10,7 +10,7 @@ use crate::receipt::content_fixture::{Stocked, manifest};
 use crate::receipt::fixture::rooted;
 use bytes::Bytes;
 use waybill_types::files::{DropFiles, DropReason, Guard, Piece, PieceKind};
-use waybill_types::{Salt, Transaction, hex};
+use waybill_types::{LedgerEntry, Salt, hex};
 
 /// The receipt with other frames, and correct checksums.
 fn forged(file: &[u8], change: impl FnOnce(&mut Vec<Bytes>)) -> Vec<u8> {
@@ -112,7 +112,7 @@ fn lying_replicas_cannot_put_files_on_a_topic_of_records() {
     let good = Draft::new(fixture::four_upgraded());
     good.check("statement.manifest-among-records", |Draft { evidence, .. }| {
         evidence.reissue(0, 1, 1, |sent| {
-            let Transaction::Send(send) = sent else { unreachable!() };
+            let LedgerEntry::Send(send) = sent else { unreachable!() };
             let kind = PieceKind::Manifest { guard: Guard { slot: 0, seen: None }, in_place: false };
             (send.record_count, send.piece) = (1, Some(Box::new(Piece { file: None, kind })));
         });
@@ -120,7 +120,7 @@ fn lying_replicas_cannot_put_files_on_a_topic_of_records() {
     });
     good.check("statement.dropped-record", |Draft { evidence, .. }| {
         let drop = DropFiles { files: vec![20], reason: DropReason::Deleted, guard: None };
-        evidence.reissue(3, 1, 1, |last| *last = Transaction::DropFiles(drop));
+        evidence.reissue(3, 1, 1, |last| *last = LedgerEntry::DropFiles(drop));
         evidence.certify(&[0, 1, 2]);
     });
 }

@@ -5,11 +5,11 @@ use super::vectors::{Draft, Part, check, record};
 use super::*;
 use crate::genesis::Agreement;
 use crate::receipt::fixture::{change, countersign, member, root, rooted, sign, sign_as_root};
+use waybill_types::entry::{Beginning, Founders, Retrieve, SystemChange};
 use waybill_types::network::Role;
 use waybill_types::request::PullRequest;
 use waybill_types::takeover::Consent;
-use waybill_types::transaction::{Beginning, Founders, Retrieve, SystemChange};
-use waybill_types::{Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Takeover, Transaction};
+use waybill_types::{LedgerEntry, Member, Membership, NodeId, Outcome, Reconfiguration, Rules, Takeover};
 
 /// A delivery in the second epoch of a partition that acme orders on node 1. It began with these nodes besides the genesis'.
 fn by_acme(genesis: Genesis, added: Option<Member>) -> Draft {
@@ -17,8 +17,7 @@ fn by_acme(genesis: Genesis, added: Option<Member>) -> Draft {
     let mut system = Chain::system(&genesis);
     system.execute(START_MS, vec![(1, vec![fixture::create_orders(&[1])])]);
     system.certify(signers);
-    if let (Some(added), Transaction::System(SystemChange::CreateTopic(create))) =
-        (added, &mut system.leaves[1].transaction)
+    if let (Some(added), LedgerEntry::System(SystemChange::CreateTopic(create))) = (added, &mut system.leaves[1].entry)
     {
         let with = Founders { nodes: [genesis.members(), vec![added]].concat(), rules: Rules::SECOND };
         create.beginnings.push(Beginning { partition: 0, with, policy: None });
@@ -31,8 +30,8 @@ fn by_acme(genesis: Genesis, added: Option<Member>) -> Draft {
     orders.vote(START_MS + 1_000, &[1], &[member(1, "acme")]);
     orders.certify(&[0]);
     let delivery = [(1, send(1, 2)), (1, retrieve("globex", 0, 0)), (2, receive(0, 1)), (2, fixture::commit(2))];
-    for (second, (node, transaction)) in (2..).zip(delivery) {
-        orders.execute(START_MS + 1000 * second, vec![(node, vec![transaction])]);
+    for (second, (node, entry)) in (2..).zip(delivery) {
+        orders.execute(START_MS + 1000 * second, vec![(node, vec![entry])]);
     }
     orders.certify(&[0]);
     let step = Part::new(&orders, &[1], orders.membership.clone());
@@ -45,7 +44,7 @@ impl Draft {
     fn step_to(&mut self, members: Vec<Member>, signers: &[u8], origins: Vec<Member>) {
         self.evidence.membership.members = members;
         let next = Reconfiguration { origins, ..self.evidence.membership.clone().into() };
-        self.steps[0].reissue(0, 1, 1, |vote| *vote = Transaction::Reconfigure(next));
+        self.steps[0].reissue(0, 1, 1, |vote| *vote = LedgerEntry::Reconfigure(next));
         self.steps[0].certify(&[0]);
         self.evidence.certify(signers);
     }
@@ -100,13 +99,13 @@ fn an_orderer_cannot_invent_a_key_an_organisation_or_a_root() {
         (config.version, config.ledger, config.founding) = (2, fixture::ORDERS_0, None);
         config.origins.push(member(7, "globex"));
         let mut configured = draft.evidence.clone();
-        configured.reissue(3, 1, 1, |transaction| *transaction = Transaction::Config(config));
+        configured.reissue(3, 1, 1, |entry| *entry = LedgerEntry::Config(config));
         draft.evidence.tree.push(configured.leaves[3].1.leaf.hash());
         draft.received_by_node_7("globex");
     });
     good.check("key.invented-requester", |draft| {
-        draft.evidence.reissue(1, 1, 1, |transaction| {
-            let Transaction::Retrieve(retrieve) = transaction else { unreachable!() };
+        draft.evidence.reissue(1, 1, 1, |entry| {
+            let LedgerEntry::Retrieve(retrieve) = entry else { unreachable!() };
             let signed = retrieve.signed_request(genesis.network_id(), fixture::ORDERS_0, NodeId(1)).unwrap();
             let request = PullRequest { signer: NodeId(7), ..signed.request };
             *retrieve = Retrieve::requested(0, 0, &request.sign(|bytes| sign(NodeId(7), bytes)));
@@ -137,7 +136,7 @@ fn old_rules_let_an_orderer_vouch_for_its_own_keys_only() {
     good.check("key.after-the-upgrade", |draft| {
         draft.step_to(vec![member(7, "acme")], &[0], Vec::new());
         draft.steps[0].reissue(0, 1, 1, |vote| {
-            let Transaction::Reconfigure(next) = vote else { unreachable!() };
+            let LedgerEntry::Reconfigure(next) = vote else { unreachable!() };
             next.left.push(rooted().rules.as_node());
         });
         draft.steps[0].certify(&[0]);
@@ -206,7 +205,7 @@ fn a_takeover_counts_only_by_the_root_of_the_lost_replicas() {
     orders.certify(&[0]);
     let signed_by = |draft: &mut Draft, root_name, change: fn(&mut Takeover)| {
         let takeover = orders.takeover(root_name, change);
-        let Transaction::TakeOver(step) = &takeover else { unreachable!() };
+        let LedgerEntry::TakeOver(step) = &takeover else { unreachable!() };
         (draft.steps[0].membership, draft.evidence.membership) = (step.membership(), step.membership());
         draft.steps[0].leaves[0].1.leaf.outcome = Outcome::Appended { base_offset: 0 };
         draft.steps[0].reissue(0, step.successor.node.0, 1, |vote| *vote = takeover.clone());
@@ -269,7 +268,7 @@ fn the_system_ledger_is_founded_anew_only_by_the_roots_of_a_quorum() {
             };
             takeover.consents = consents.into_iter().flatten().map(consent).collect();
         });
-        let Transaction::TakeOver(founding) = &takeover else { unreachable!() };
+        let LedgerEntry::TakeOver(founding) = &takeover else { unreachable!() };
         draft.created.membership = founding.membership();
         let mut step = draft.created.clone();
         step.leaves[0].1.leaf.outcome = Outcome::Appended { base_offset: 0 };

@@ -9,10 +9,10 @@ use crate::receipt::bundle::{Certified, Claim, Extract, FrameWriter, Head, Secti
 use crate::receipt::fixture::{four_upgraded, handed_over, member, sign};
 use std::path::Path;
 use strum::VariantArray;
+use waybill_types::entry::Retrieve;
 use waybill_types::request::{PullRequest, Request};
-use waybill_types::transaction::Retrieve;
 use waybill_types::{Certificate, Digest, Envelope, Membership, NodeId, merkle};
-use waybill_types::{Leaf, Transaction};
+use waybill_types::{Leaf, LedgerEntry};
 
 /// Leaves under one certificate, as a forger who has every key can change them.
 #[derive(Clone)]
@@ -31,11 +31,11 @@ impl Part {
         Part { certificate, membership, leaves, tree }
     }
 
-    /// A node signs the transaction of one of the leaves anew, in an envelope of `count`.
-    pub fn reissue(&mut self, which: usize, node: u32, count: usize, change: impl FnOnce(&mut Transaction)) {
+    /// A node signs the entry of one of the leaves anew, in an envelope of `count`.
+    pub fn reissue(&mut self, which: usize, node: u32, count: usize, change: impl FnOnce(&mut LedgerEntry)) {
         let (SignedLeaf { leaf, signed }, node) = (&mut self.leaves[which].1, NodeId(node));
-        change(&mut leaf.transaction);
-        let (cluster, all) = (self.certificate.checkpoint.cluster, vec![leaf.transaction.clone(); count]);
+        change(&mut leaf.entry);
+        let (cluster, all) = (self.certificate.checkpoint.cluster, vec![leaf.entry.clone(); count]);
         let envelope = Envelope::new(cluster, node, 1, which as u64, all, |bytes| sign(node, bytes));
         (leaf.origin, *signed) = (Some((envelope.header, 0)), Some((envelope.signature, envelope.path(0))));
     }
@@ -95,8 +95,8 @@ impl Draft {
         let delivery =
             [(1, send(1, 2)), (1, retrieve("globex", 20, 20)), (2, receive(20, 21)), (2, fixture::commit(22))];
         let first = orders.leaves.len() as u64;
-        for (second, (node, transaction)) in (7..).zip(delivery) {
-            orders.execute(START_MS + 1000 * second, vec![(node, vec![transaction])]);
+        for (second, (node, entry)) in (7..).zip(delivery) {
+            orders.execute(START_MS + 1000 * second, vec![(node, vec![entry])]);
         }
         orders.certify(&[1, 2, 3]);
         let step = Part::new(&orders, &[orders.leaf_of_epoch(2).unwrap().unwrap()], orders.membership.clone());
@@ -206,8 +206,8 @@ fn each_forgery_is_rejected_for_its_own_reason_in_both_formats() {
 
     // Even with all replicas on its side, a sender cannot speak for a receiver.
     let lie = |draft: &mut Draft, node, change: fn(&mut Retrieve)| {
-        draft.evidence.reissue(1, node, 1, |transaction| {
-            let Transaction::Retrieve(retrieve) = transaction else { unreachable!() };
+        draft.evidence.reissue(1, node, 1, |entry| {
+            let LedgerEntry::Retrieve(retrieve) = entry else { unreachable!() };
             change(retrieve);
         });
         draft.evidence.certify(&[0, 1, 2]);
@@ -239,7 +239,7 @@ fn several_replicas_of_one_organisation_are_one_witness() {
         good.check(name, |Draft { steps, evidence, .. }| {
             evidence.membership.members =
                 vec![member(1, "acme"), member(4, "acme"), member(6, "acme"), member(2, "globex")];
-            steps[0].reissue(0, 1, 1, |vote| *vote = Transaction::Reconfigure(evidence.membership.clone().into()));
+            steps[0].reissue(0, 1, 1, |vote| *vote = LedgerEntry::Reconfigure(evidence.membership.clone().into()));
             steps[0].certify(&[0, 1, 2]);
             evidence.certify(&signers);
         });

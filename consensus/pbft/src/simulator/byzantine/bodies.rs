@@ -2,7 +2,7 @@
 
 use super::{Attacker, Sent};
 use crate::message::{Message, PrePrepare};
-use crate::simulator::ledger::newer_transaction;
+use crate::simulator::ledger::newer_entry;
 use bytes::Bytes;
 use waybill_types::{Body, ClusterId, Codec, Digest, Envelope, NodeId, Signature};
 
@@ -70,7 +70,7 @@ impl Attacker<'_> {
     fn newer_envelope(&self) -> Envelope {
         let sign = |bytes: &[u8]| crate::io::Signatures::sign(self.keys, bytes);
         let origin = NodeId(u32::from(self.node));
-        Envelope::new(self.config.cluster, origin, 1 << 42, 0, vec![newer_transaction()], sign)
+        Envelope::new(self.config.cluster, origin, 1 << 42, 0, vec![newer_entry()], sign)
     }
 
     fn bad_envelope(&mut self) -> Envelope {
@@ -82,12 +82,12 @@ impl Attacker<'_> {
             2 => envelope.header.origin = NodeId(1_000_000),
             3 => return self.foreign_envelope(),
             4 => return self.newer_envelope(),
-            _ => envelope.transactions = vec![envelope.transactions[0].clone(); 300],
+            _ => envelope.entries = vec![envelope.entries[0].clone(); 300],
         }
-        if envelope.transactions.len() > 1 {
+        if envelope.entries.len() > 1 {
             let origin = NodeId(u32::from(self.node));
             let sign = |bytes: &[u8]| crate::io::Signatures::sign(self.keys, bytes);
-            return Envelope::new(self.config.cluster, origin, 1 << 41, 0, envelope.transactions, sign);
+            return Envelope::new(self.config.cluster, origin, 1 << 41, 0, envelope.entries, sign);
         }
         envelope
     }

@@ -32,7 +32,7 @@ use crate::vote::{Kind, preimage};
 use crate::{ReplicaIndex, Sequence, View};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
-use waybill_types::{Body, Certificate, Digest, Envelope, NodeId, Signature, Transaction, transaction};
+use waybill_types::{Body, Certificate, Digest, Envelope, LedgerEntry, NodeId, Signature, entry};
 
 /// How many messages a faulty node remembers, to repeat them.
 const SEEN_MAX: usize = 128;
@@ -208,8 +208,8 @@ impl Attacker<'_> {
     /// An envelope of this node's, of any number and content, validly signed.
     fn envelope(&self, incarnation: u64, number: u64, content: &[u8]) -> Envelope {
         let group = Body::digest(content);
-        let transactions = vec![Transaction::Commit(transaction::Commit { group, offset: number as i64 })];
+        let entries = vec![LedgerEntry::Commit(entry::Commit { group, offset: number as i64 })];
         let origin = NodeId(u32::from(self.node));
-        Envelope::new(self.config.cluster, origin, incarnation, number, transactions, |bytes| self.keys.sign(bytes))
+        Envelope::new(self.config.cluster, origin, incarnation, number, entries, |bytes| self.keys.sign(bytes))
     }
 }

@@ -107,7 +107,7 @@ impl Attacker<'_> {
                 cut_or_double(&mut slots, truncates);
                 it.slots = Bytes::from(slots);
             }
-            Message::Submit(it) | Message::Complain(it) => cut_or_double(&mut it.transactions, truncates),
+            Message::Submit(it) | Message::Complain(it) => cut_or_double(&mut it.entries, truncates),
             _ => {}
         }
     }

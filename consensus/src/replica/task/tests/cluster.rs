@@ -20,13 +20,13 @@ use waybill_ledger::archive::Archive;
 use waybill_ledger::identity::Identity;
 use waybill_ledger::journal::{Journal, Options};
 use waybill_pbft::Timing;
+use waybill_pbft::failure_detector::FailureDetector;
 use waybill_pbft::message::{Message, Status};
-use waybill_pbft::patience::Patience;
 use waybill_pbft::{self as pbft, ReplicaIndex};
-use waybill_types::transaction::{Config, Send};
+use waybill_types::entry::{Config, SendEntry};
 use waybill_types::{
-    Body, ClusterId, Codec, Commitment, Digest, Height, LedgerId, Member, Membership, NetworkId, NodeId, OrgId,
-    Outcome, Rules, TopicId, Transaction,
+    Body, ClusterId, Codec, Commitment, Digest, Height, LedgerEntry, LedgerId, Member, Membership, NetworkId, NodeId,
+    OrgId, Outcome, Rules, TopicId,
 };
 
 pub(super) const SITES: usize = 4;
@@ -112,8 +112,8 @@ impl Stage {
 }
 
 /// A batch's metadata.
-pub(super) fn batch(connector: NodeId, commitment: Commitment) -> Transaction {
-    Transaction::Send(Send {
+pub(super) fn batch(connector: NodeId, commitment: Commitment) -> LedgerEntry {
+    LedgerEntry::Send(SendEntry {
         connector,
         commitment,
         size_bytes: 100,
@@ -237,10 +237,10 @@ impl<'a> Cluster<'a> {
             clock: Clock::start_at(self.now_ms),
             boot: [site.boots; 16],
             outdated_until_ms: 0,
-            patience: Arc::new(Patience::new(Timing::default().view_timeout_ms).into()),
+            failure_detector: Arc::new(FailureDetector::new(Timing::default().view_timeout_ms).into()),
             events: Default::default(),
             turns: Default::default(),
-            crowd: Default::default(),
+            busy_partitions: Default::default(),
             stable: mpsc::unbounded_channel().0,
             tasks: Default::default(),
         };
@@ -394,7 +394,7 @@ impl<'a> Cluster<'a> {
         let running = self.sites[at].running.as_ref().unwrap();
         let config = running.handle.reader.config().unwrap();
         let config = Config { topic: "x".repeat(bytes), version: config.version + 1, ..config.as_ref().clone() };
-        running.handle.submit(Transaction::Config(config)).unwrap();
+        running.handle.submit(LedgerEntry::Config(config)).unwrap();
     }
 
     /// Submits a configuration of about 64 KB that the owner may set, and drops the outcome.
@@ -404,7 +404,7 @@ impl<'a> Cluster<'a> {
         config.version += 1;
         config.writers.truncate(SITES);
         config.writers.extend((0..1_000).map(|number| OrgId::new(&format!("z{number:059}")).unwrap()));
-        running.handle.submit(Transaction::Config(config)).unwrap();
+        running.handle.submit(LedgerEntry::Config(config)).unwrap();
     }
 
     /// The replicas' time.

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use waybill_ledger::archive::Archive;
 use waybill_ledger::journal::{Journal, Options, Probe, Step, Tail};
 use waybill_pbft::Timing;
-use waybill_pbft::patience::Patience;
+use waybill_pbft::failure_detector::FailureDetector;
 use waybill_types::{Commitment, Digest, Height, LedgerId, Outcome, TopicId};
 
 const PARTITIONS: u32 = 50;
@@ -70,10 +70,10 @@ impl Partition {
             clock: Clock::start(),
             boot: [1; 16],
             outdated_until_ms: 0,
-            patience: Arc::new(Patience::new(Timing::default().view_timeout_ms).into()),
+            failure_detector: Arc::new(FailureDetector::new(Timing::default().view_timeout_ms).into()),
             events: Default::default(),
             turns: Default::default(),
-            crowd: Default::default(),
+            busy_partitions: Default::default(),
             stable: mpsc::unbounded_channel().0,
             tasks: Default::default(),
         };

@@ -24,7 +24,7 @@
 //! - a vote, checkpoint, view change or new view that was ever sent is sent again in the same bytes or not at all;
 //! - what any node has acknowledged, the stopped one included, is in every ledger at the offset it was told, once;
 //! - all four ledgers are the same block for block (their tips are), under certificates;
-//! - the replica takes new transactions.
+//! - the replica takes new entries.
 
 mod catching_up;
 mod cluster;

@@ -1,4 +1,4 @@
-//! A node that fills a ledger with transactions that append nothing.
+//! A node that fills a ledger with entries that append nothing.
 
 use super::{Cluster, SITES, Stage};
 

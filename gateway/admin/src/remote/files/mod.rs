@@ -101,7 +101,7 @@ pub struct Sent {
     pub offset: Offset,
     /// It was there before.
     pub is_unchanged: bool,
-    /// The topic's contract holds it.
+    /// The topic's contract quarantines it.
     pub is_held: bool,
 }
 

@@ -122,7 +122,7 @@ fn fate(file: &mut File) -> Result<Fate, FileError> {
         _ if !declining.is_empty() => Fate::Failed(format!(
             "the topic was declined by {declining}: the file arrives after `waybill partner accept` there"
         )),
-        (None, Some(Withheld::Held)) => Fate::Awaits("a release (see `waybill contract holds`)".into()),
+        (None, Some(Withheld::Quarantined)) => Fate::Awaits("a release (see `waybill contract holds`)".into()),
         _ if !unanswered.is_empty() => {
             Fate::Awaits(format!("{unanswered} to accept the topic, with `waybill partner accept`"))
         }

@@ -123,5 +123,9 @@ pub(in crate::remote) async fn remove(
 }
 
 fn sent(file: File) -> Sent {
-    Sent { offset: file.entry.base_offset, is_unchanged: false, is_held: file.entry.withheld == Some(Withheld::Held) }
+    Sent {
+        offset: file.entry.base_offset,
+        is_unchanged: false,
+        is_held: file.entry.withheld == Some(Withheld::Quarantined),
+    }
 }

@@ -7,8 +7,8 @@ use crate::web::viewer::Viewer;
 use crate::wire::Hex;
 use std::sync::Arc;
 use waybill_broker::broker::Broker;
-use waybill_ledger::contract::EXPLANATION_BYTES_MAX;
 use waybill_ledger::invitation::VALID_MS_MAX;
+use waybill_ledger::state_machine::EXPLANATION_BYTES_MAX;
 use waybill_types::OrgId;
 use waybill_types::network::Role;
 

@@ -10,18 +10,18 @@ use crate::web::widgets::{choice, confirmed, date, end_date, form, panel, sectio
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 use waybill_broker::access::rules::Rule;
-use waybill_types::access::{PartnerRule, TopicPattern};
+use waybill_types::access::{Grant, TopicPattern};
 
 /// Those that are in force and pass the filter.
-pub(super) fn list(visit: &Visit, filter: impl Fn(&PartnerRule) -> bool) -> Markup {
+pub(super) fn list(visit: &Visit, filter: impl Fn(&Grant) -> bool) -> Markup {
     let (ledgers, mut decisions) = (visit.ledgers(), visit.site.decisions.lock());
     if let Err(error) = decisions.catch_up(ledgers.consensus.global(), &ledgers.org) {
         return html! { p.bad { "The system ledger cannot be read: " (text(error)) } };
     }
-    let rules = visit.system.partner_rules(&ledgers.org).into_iter();
+    let rules = visit.system.grants_of(&ledgers.org).into_iter();
     let rules: Vec<_> =
         rules.filter(|rule| rule.until_ms.is_none_or(|until| visit.now_ms < until) && filter(rule)).collect();
-    let decision = |rule: &PartnerRule| decisions.of(&visit.system, &ledgers.org, rule);
+    let decision = |rule: &Grant| decisions.of(&visit.system, &ledgers.org, rule);
     let list = List::new(visit, "rules", &rules)
         .text("Partner", |rule| partner(rule).to_owned())
         .text("Topics", |rule| rule.topics.to_string())
@@ -71,7 +71,7 @@ pub(super) fn end(until_ms: Option<u64>) -> Markup {
     until_ms.map_or_else(|| html! { span.quiet { "no end" } }, date)
 }
 
-fn partner(rule: &PartnerRule) -> &str {
+fn partner(rule: &Grant) -> &str {
     rule.partner.as_ref().map_or("every partner", |org| org.as_str())
 }
 
@@ -84,7 +84,7 @@ fn decided(Decision { node, time_ms, height, at_creation }: Decision) -> Markup 
     }
 }
 
-fn revocation(visit: &Visit, rule: &PartnerRule) -> Markup {
+fn revocation(visit: &Visit, rule: &Grant) -> Markup {
     if visit.viewer.may_decide_for_partners().is_err() {
         return html! {};
     }

@@ -21,12 +21,13 @@ pub(super) fn page(visit: &Visit) -> Page {
         .cards("No partner is on hold.", |(named, held)| {
             (format!("{} {}", named.name, held.partner), card(visit, named, held))
         });
-    let quarantined = batches::list(visit, &batches::held(visit, None));
+    let quarantined = batches::list(visit, &batches::quarantined(visit, None));
     Page::new("Holds", html! { (search) (section("Partners on hold", list)) (quarantined) })
 }
 
 pub(super) fn count(visit: &Visit) -> usize {
-    visible(visit).len() + batches::held(visit, None).iter().map(|held| held.holds.iter().count()).sum::<usize>()
+    visible(visit).len()
+        + batches::quarantined(visit, None).iter().map(|it| it.quarantine.iter().count()).sum::<usize>()
 }
 
 /// The holds that we have placed, and those on us.

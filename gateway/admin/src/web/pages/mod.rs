@@ -34,7 +34,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
-use waybill_ledger::contract::SystemState;
+use waybill_ledger::state_machine::SystemState;
 use waybill_node::health::Unwritable;
 use waybill_node::ledgers::Ledgers;
 

@@ -6,7 +6,7 @@ use crate::web::actions::{APPROVE, DECLINE};
 use crate::web::lists::List;
 use crate::web::widgets::{Tone, ago, badge, end_date, form, section, text};
 use maud::{Markup, html};
-use waybill_ledger::contract::Request;
+use waybill_ledger::state_machine::Request;
 use waybill_types::OrgId;
 use waybill_types::access::AccessRequest;
 

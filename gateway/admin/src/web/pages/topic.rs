@@ -7,7 +7,7 @@ use crate::web::request::link;
 use crate::web::widgets::{date, facts, section, size, text};
 use maud::html;
 use std::collections::BTreeSet;
-use waybill_ledger::contract::{Ordering, Topic};
+use waybill_ledger::state_machine::{Ordering, Topic};
 use waybill_types::access::PartnerOperation;
 
 pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavailable> {
@@ -15,7 +15,7 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
     let topic = &named.topic;
     let shown = named.ledger(visit.query.number("partition").unwrap_or(0));
     let shown = shown.map_err(|_| Unavailable::NotFound(format!("{} has no such partition.", named.name)))?;
-    let held = batches::held(visit, Some(topic.id));
+    let quarantined = batches::quarantined(visit, Some(topic.id));
     let readers = backlogs::visible(visit, |backlog| backlog.topic == topic.id);
     let (usage, is_ours) = (Usage::of(visit, topic.ledgers()), topic.owner == visit.ledgers().org);
     let partners = |operation| topics::partners(visit, topic, operation).unwrap_or_else(|| text("only the owner"));
@@ -40,7 +40,7 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
             @if is_ours { a href="#partners" { "partners" } }
             a href="#settings" { "settings" }
         }
-        @if !held.is_empty() { (batches::list(visit, &held)) }
+        @if !quarantined.is_empty() { (batches::list(visit, &quarantined)) }
         @if let Some(files) = &files { (files::list(visit, &named.name, files)) }
         (section("Partitions", partitions::list(visit, &named)))
         (section("Backlogs", backlogs::list(visit, "backlogs", &readers, "It has no reader that you may see.")))

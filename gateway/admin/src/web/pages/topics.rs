@@ -6,7 +6,7 @@ use crate::web::actions::CREATE_TOPIC;
 use crate::web::lists::{List, search};
 use crate::web::widgets::{Tone, badge, choice, count, folded, form, number, panel, size, text, topic_link};
 use maud::{Markup, html};
-use waybill_ledger::contract::{Topic, Unaccepted};
+use waybill_ledger::state_machine::{Topic, Unaccepted};
 use waybill_node::names::NamedTopic;
 use waybill_types::OrgId;
 use waybill_types::access::PartnerOperation;

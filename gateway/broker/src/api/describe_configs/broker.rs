@@ -4,10 +4,10 @@ use super::{Refused, Setting, Source};
 use crate::access::Session;
 use crate::api::brokers;
 use crate::settings::Settings;
-use waybill_ledger::contract::PRODUCER_EXPIRATION_MS;
 use waybill_ledger::organisation::{
     AclOperation, Configured, OFFSET_METADATA_BYTES_MAX, TRANSACTIONAL_ID_EXPIRATION_MS,
 };
+use waybill_ledger::state_machine::PRODUCER_EXPIRATION_MS;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::policy::placement;
 use waybill_node::policy::settings::{Kind, TOPIC_SETTINGS};

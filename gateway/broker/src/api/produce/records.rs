@@ -6,15 +6,15 @@
 
 use super::answer::Refused;
 use std::sync::Arc;
-use waybill_ledger::contract::TIMESTAMP_AFTER_MAX_MS;
+use waybill_ledger::state_machine::TIMESTAMP_AFTER_MAX_MS;
 use waybill_node::ledgers::{Ledgers, Partition};
 use waybill_node::payloads::{with_records, with_records_at_length};
 use waybill_node::policy::settings::{self, NEEDS_THIRD_RULES};
 use waybill_protocol::batch::{self, Canonical, Checked, Compression, HELD_BYTES_MAX, RecordRules, RecordsError};
 use waybill_protocol::error::Refusal;
 use waybill_types::Rules;
+use waybill_types::entry::Config;
 use waybill_types::sealing::SEAL_BYTES;
-use waybill_types::transaction::Config;
 
 /// The largest zstd window that release 0.2 reads.
 const OLD_WINDOW_BYTES_MAX: u64 = 32 << 20;
@@ -69,7 +69,7 @@ impl Admission {
         Ok(batch.dated(checked.max_timestamp_ms))
     }
 
-    /// Refuses what the partition's contract would refuse without a reason, and what a partner's node could not read.
+    /// Refuses what the partition's state machine would refuse without a reason, and what a partner's node could not read.
     fn check_network_rules(&self, batch: &Canonical, checked: &Checked) -> Result<(), Refused> {
         let ahead_ms = checked.max_timestamp_ms.saturating_sub(self.now_ms);
         let is_bound = !self.config.log_append_time && self.config.timestamp_after_ms_max.is_none();

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_node::ledgers::Partition;
 use waybill_types::{LedgerId, Offset};
 
@@ -39,7 +39,7 @@ impl Cursors {
 pub(super) fn read_after(
     exchange: &Exchange,
     partition: &Partition,
-    served: &[Arc<Entry>],
+    served: &[Arc<BatchEntry>],
     end: Offset,
     bytes_max: usize,
 ) {

@@ -18,8 +18,8 @@ use waybill_consensus::Clock;
 use waybill_consensus::node::Node;
 use waybill_groups::consumer::{self, ConsumerGroup};
 use waybill_groups::group::{
-    Commit, Group, GroupMetadata, Heartbeat, Input, Join, JoinRefusal, Joined, Leave, Left, Limits, Output, Sync,
-    Synced, Ticket, Token,
+    Commit, Group, GroupMetadata, Heartbeat, Input, Join, JoinRefusal, Joined, Leave, Left, Limits, Output,
+    SyncRequest, Synced, Ticket, Token,
 };
 use waybill_ledger::organisation::{Answer, AsCoordinator, Command, SaveGroup};
 use waybill_protocol::error::{GroupError, Refusal};
@@ -176,7 +176,7 @@ impl GroupTask {
             }
             Request::Sync(sync, answer) => {
                 self.syncs.insert(token, answer);
-                self.handle(Input::Sync(Sync { token, ..sync }));
+                self.handle(Input::Sync(SyncRequest { token, ..sync }));
             }
             Request::Heartbeat(heartbeat, answer) => {
                 self.heartbeats.insert(token, answer);

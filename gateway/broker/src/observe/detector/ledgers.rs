@@ -8,10 +8,10 @@ use std::collections::HashMap;
 use std::ops::Range;
 use waybill_consensus::node::{Node, TopicEvents};
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::{Fuel, NoticeKind, RefuseReason, SystemState};
 use waybill_ledger::partition::{ReadError, Reader};
-use waybill_types::transaction::SystemChange;
-use waybill_types::{Height, Leaf, LedgerId, Offset, OrgId, Outcome, Rejection, Transaction};
+use waybill_ledger::state_machine::{Fuel, NoticeKind, RefuseReason, SystemState};
+use waybill_types::entry::SystemChange;
+use waybill_types::{Height, Leaf, LedgerEntry, LedgerId, Offset, OrgId, Outcome, Rejection};
 
 /// Of a partition with more new blocks, a round reads an even sample, so that its cost does not grow with the load.
 const BLOCKS_PER_ROUND: u64 = 8;
@@ -110,7 +110,7 @@ impl Reading<'_> {
                 let signal = match notice.kind {
                     _ if notice.time_ms < since_ms => continue,
                     NoticeKind::Denied { .. } | NoticeKind::DecisionDenied { .. } => Signal::ContractRefusals,
-                    NoticeKind::Held { .. } => Signal::ContractHolds,
+                    NoticeKind::Quarantined { .. } => Signal::ContractQuarantines,
                     _ => continue,
                 };
                 self.add(Subject::Topic, signal, Tally::of(1));
@@ -128,14 +128,14 @@ impl Reading<'_> {
             return Ok(());
         };
         let author = if actor == self.us { Subject::Node(origin) } else { Subject::Partner(actor.clone()) };
-        match (&leaf.transaction, leaf.outcome) {
+        match (&leaf.entry, leaf.outcome) {
             // Several nodes often report the same thing, and a contract's refusals have a signal of their own.
             (
                 _,
                 Outcome::Rejected(Rejection::AlreadyRecorded | Rejection::AlreadyReceived | Rejection::ContractDenied),
             ) => {}
-            (_, Outcome::Rejected(_)) => self.add(author, Signal::RejectedTransactions, Tally::of(1)),
-            (Transaction::Send(send), Outcome::Appended { .. }) => {
+            (_, Outcome::Rejected(_)) => self.add(author, Signal::RejectedEntries, Tally::of(1)),
+            (LedgerEntry::Send(send), Outcome::Appended { .. }) => {
                 let bytes = u64::from(send.plain_bytes());
                 self.add(
                     self.subject(actor),
@@ -146,14 +146,14 @@ impl Reading<'_> {
                     self.add(author, Signal::SentBytes, Tally::of(bytes.saturating_mul(weight)));
                 }
             }
-            (Transaction::Retrieve(served), _) => {
+            (LedgerEntry::Retrieve(served), _) => {
                 self.delay(leaf, &served.receiver, served.last, Signal::RetrieveDelay)?
             }
-            (Transaction::Receive(receive), _) => self.delay(leaf, actor, receive.last, Signal::ReceiveDelay)?,
-            (Transaction::Commit(commit), _) if commit.offset > 0 => {
+            (LedgerEntry::Receive(receive), _) => self.delay(leaf, actor, receive.last, Signal::ReceiveDelay)?,
+            (LedgerEntry::Commit(commit), _) if commit.offset > 0 => {
                 self.delay(leaf, actor, commit.offset - 1, Signal::CommitDelay)?;
             }
-            (Transaction::Refuse(refuse), _) => match RefuseReason::from_repr(refuse.reason) {
+            (LedgerEntry::Refuse(refuse), _) => match RefuseReason::from_repr(refuse.reason) {
                 Some(RefuseReason::NotAReader) if actor == self.us => {
                     self.add(self.subject(&refuse.to), Signal::RefusedPulls, Tally::of(1));
                 }
@@ -162,13 +162,13 @@ impl Reading<'_> {
                 }
                 _ => {}
             },
-            (Transaction::System(change), _) if matches!(change.unnumbered(), SystemChange::AlterAccess(_)) => {
+            (LedgerEntry::System(change), _) if matches!(change.unnumbered(), SystemChange::AlterAccess(_)) => {
                 self.add(author, Signal::PermissionChanges, Tally::of(1));
             }
-            (Transaction::System(SystemChange::PublishSealingKey(_)), _) => {
+            (LedgerEntry::System(SystemChange::PublishSealingKey(_)), _) => {
                 self.add(author, Signal::KeyChanges, Tally::of(1));
             }
-            (Transaction::System(SystemChange::ChangeNetwork(change)), _) => {
+            (LedgerEntry::System(SystemChange::ChangeNetwork(change)), _) => {
                 // Any node may bring another organisation's change.
                 let changed = &change.part.org.id;
                 let subject =

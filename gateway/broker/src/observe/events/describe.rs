@@ -2,14 +2,14 @@
 
 use super::format::TYPES;
 use serde_json::{Value, json};
-use waybill_ledger::contract::{Notice, NoticeKind};
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::events::Event;
 use waybill_ledger::receipt::{refusal, utc};
+use waybill_ledger::state_machine::{Notice, NoticeKind};
 use waybill_types::acceptance::Respond;
 use waybill_types::access::PartnerOperation;
-use waybill_types::transaction::SystemChange;
-use waybill_types::{Leaf, Offset, OrgId, Outcome, Transaction};
+use waybill_types::entry::SystemChange;
+use waybill_types::{Leaf, LedgerEntry, Offset, OrgId, Outcome};
 
 /// What events are about.
 pub(super) struct Subject {
@@ -39,7 +39,7 @@ impl Subject {
         let batch = |first, last, reason| json!({ "first_offset": first, "last_offset": last, "reason": reason });
         let (kind, mut data) = match &notice.kind {
             NoticeKind::Denied { reason, .. } => ("denied", json!({ "reason": reason })),
-            NoticeKind::Held { first, last, reason, deadline_ms } => {
+            NoticeKind::Quarantined { first, last, reason, deadline_ms } => {
                 let mut data = batch(first, last, reason);
                 data["deadline"] = utc(*deadline_ms).into();
                 ("held", data)
@@ -58,12 +58,12 @@ impl Subject {
 
     /// The event of a partition's leaf, which a node of `actor` has signed.
     pub fn of_leaf(&self, leaf: &Leaf, actor: &OrgId) -> Option<Event> {
-        let (kind, first, last, mut data) = match (&leaf.transaction, leaf.outcome) {
-            (Transaction::Send(send), Outcome::Appended { base_offset }) => {
+        let (kind, first, last, mut data) = match (&leaf.entry, leaf.outcome) {
+            (LedgerEntry::Send(send), Outcome::Appended { base_offset }) => {
                 let data = json!({ "bytes": send.plain_bytes(), "transactional": send.txn_number().is_some() });
                 ("sent", base_offset, base_offset + Offset::from(send.record_count) - 1, data)
             }
-            (transaction, Outcome::Recorded) => recorded(transaction)?,
+            (entry, Outcome::Recorded) => recorded(entry)?,
             _ => return None,
         };
         data["first_offset"] = first.into();
@@ -74,27 +74,27 @@ impl Subject {
 }
 
 /// The type, the first and last offset, and further fields.
-fn recorded(transaction: &Transaction) -> Option<(&'static str, Offset, Offset, Value)> {
-    Some(match transaction {
-        Transaction::Receive(receive) => ("delivered", receive.first, receive.last, json!({})),
-        Transaction::Refuse(refuse) => (
+fn recorded(entry: &LedgerEntry) -> Option<(&'static str, Offset, Offset, Value)> {
+    Some(match entry {
+        LedgerEntry::Receive(receive) => ("delivered", receive.first, receive.last, json!({})),
+        LedgerEntry::Refuse(refuse) => (
             "refused",
             refuse.offset,
             refuse.offset,
             json!({ "reader": refuse.to.as_str(), "reason": refusal(refuse.reason) }),
         ),
-        Transaction::Demand(demand) => ("demanded", demand.first, demand.last, json!({})),
-        Transaction::NotServed(claim) => {
+        LedgerEntry::Demand(demand) => ("demanded", demand.first, demand.last, json!({})),
+        LedgerEntry::NotServed(claim) => {
             ("not_served", claim.first, claim.last, json!({ "demanded": utc(claim.demanded_ms) }))
         }
-        Transaction::Answer(answer) => {
+        LedgerEntry::Answer(answer) => {
             ("answered", answer.first, answer.last, json!({ "reader": answer.reader.as_str(), "text": answer.text }))
         }
-        Transaction::Dispute(dispute) => {
+        LedgerEntry::Dispute(dispute) => {
             ("disputed", dispute.first, dispute.last, json!({ "reader": dispute.receiver.as_str() }))
         }
-        Transaction::Erase(erase) => ("erased", erase.first, erase.last, json!({ "reason": erase.reason })),
-        Transaction::Destroy(destroy) => match &destroy.kept {
+        LedgerEntry::Erase(erase) => ("erased", erase.first, erase.last, json!({ "reason": erase.reason })),
+        LedgerEntry::Destroy(destroy) => match &destroy.kept {
             None => ("destroyed", destroy.first, destroy.last, json!({})),
             Some(reason) => ("kept", destroy.first, destroy.last, json!({ "reason": reason })),
         },
@@ -104,7 +104,7 @@ fn recorded(transaction: &Transaction) -> Option<(&'static str, Offset, Offset, 
 
 /// The event of a leaf of the system ledger, if it concerns `us`.
 pub(super) fn of_system_leaf(leaf: &Leaf, actor: &OrgId, us: &OrgId) -> Option<Event> {
-    let (Transaction::System(change), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) else { return None };
+    let (LedgerEntry::System(change), Outcome::Recorded) = (&leaf.entry, leaf.outcome) else { return None };
     if let SystemChange::Respond(respond) = change.unnumbered() {
         return of_response(respond, leaf.time_ms, actor, us);
     }
@@ -151,7 +151,7 @@ pub(super) fn of_hold(
     owner: &OrgId,
     us: &OrgId,
 ) -> Result<Option<Event>, &'static str> {
-    let (Transaction::System(change), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) else { return Ok(None) };
+    let (LedgerEntry::System(change), Outcome::Recorded) = (&leaf.entry, leaf.outcome) else { return Ok(None) };
     let (kind, topic, partner, mut data) = match change.unnumbered() {
         SystemChange::HoldPartner(hold) => {
             ("partner_held", hold.topic, &hold.partner, json!({ "paused": hold.scope.name(), "reason": hold.reason }))

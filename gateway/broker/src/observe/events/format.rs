@@ -2,9 +2,9 @@
 
 use super::alerts::ALERT;
 use std::str::FromStr;
-use waybill_ledger::contract::check_topic_name;
 use waybill_ledger::organisation::events::{Event, EventLog};
 use waybill_ledger::receipt::utc;
+use waybill_ledger::state_machine::check_topic_name;
 use waybill_node::names::Names;
 use waybill_types::Offset;
 

@@ -5,12 +5,12 @@ use super::describe::{Subject, of_hold, of_system_leaf};
 use serde_json::json;
 use std::error::Error;
 use waybill_consensus::node::Node;
-use waybill_ledger::contract::{may_read, may_write};
 use waybill_ledger::organisation::events::{Cursor, Event};
 use waybill_ledger::partition::Reader;
+use waybill_ledger::state_machine::{may_read, may_write};
 use waybill_node::names::Names;
-use waybill_types::transaction::Config;
-use waybill_types::{Height, Leaf, LedgerId, OrgId, Outcome, Transaction};
+use waybill_types::entry::Config;
+use waybill_types::{Height, Leaf, LedgerEntry, LedgerId, OrgId, Outcome};
 
 /// A new log begins with what happened within this time before its start, …
 pub(super) const LOOK_BACK_MS: u64 = 3_600_000;
@@ -159,11 +159,11 @@ impl<'a> Source<'a> {
         let known = self.node.global().topic_by_id(self.ledger.topic);
         let is_unaccepted = known.is_some_and(|known| system.why_unaccepted(&known.topic, us).is_some());
         for leaf in &leaves {
-            if let (Transaction::Config(config), Outcome::Recorded) = (&leaf.transaction, leaf.outcome) {
+            if let (LedgerEntry::Config(config), Outcome::Recorded) = (&leaf.entry, leaf.outcome) {
                 after.is_party = is_party(config, us);
                 after.has_contract = config.conditions.contract.is_some();
             }
-            after.has_contract |= matches!(&leaf.transaction, Transaction::Send(send) if send.declaration.is_some());
+            after.has_contract |= matches!(&leaf.entry, LedgerEntry::Send(send) if send.declaration.is_some());
             let Some((envelope, _)) = leaf.origin.as_ref().filter(|_| after.is_party) else { continue };
             let actor = system.org_of(envelope.origin).ok_or("a block names a node that is not known yet")?;
             events.extend(match self.ledger {
@@ -178,7 +178,7 @@ impl<'a> Source<'a> {
             // Only a running replica has a contract's notices.
             None if cursor.has_contract
                 || after.has_contract
-                || leaves.iter().any(|leaf| matches!(leaf.transaction, Transaction::Decide(_))) =>
+                || leaves.iter().any(|leaf| matches!(leaf.entry, LedgerEntry::Decide(_))) =>
             {
                 cursor.taken = cursor.taken.min(events.len() as u32);
                 events.push(self.gap(subject, "topic_deleted", after.height, after.height));

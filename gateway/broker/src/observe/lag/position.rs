@@ -2,9 +2,9 @@
 
 use super::PartitionBacklog;
 use waybill_consensus::node::Node;
-use waybill_ledger::contract::FetchDenied;
 use waybill_ledger::global::StoreError;
-use waybill_ledger::partition::{Entry, Reader, Withheld};
+use waybill_ledger::partition::{BatchEntry, Reader, Withheld};
+use waybill_ledger::state_machine::FetchDenied;
 use waybill_types::{Offset, OrgId};
 
 /// After passing so many batches that the reader does not need, a search jumps to this many offsets before the end. This bounds the
@@ -39,7 +39,7 @@ pub(super) fn of_group(reader: &Reader, committed: Offset) -> Result<PartitionBa
 fn first_needed(
     reader: &Reader,
     from: Offset,
-    needs: impl Fn(&Entry) -> Result<bool, StoreError>,
+    needs: impl Fn(&BatchEntry) -> Result<bool, StoreError>,
 ) -> Result<PartitionBacklog, StoreError> {
     let (partition, end, erasures) = (reader.ledger().partition, reader.high_watermark(), reader.erasures());
     let (mut next, mut passed) = (from.max(reader.log_start_offset()), 0);

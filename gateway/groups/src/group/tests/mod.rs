@@ -105,14 +105,14 @@ impl Story {
         self.sync_with(name, assignments, |_| {});
     }
 
-    pub(super) fn sync_with(&mut self, name: &str, assignments: &str, change: impl FnOnce(&mut Sync)) {
+    pub(super) fn sync_with(&mut self, name: &str, assignments: &str, change: impl FnOnce(&mut SyncRequest)) {
         let assignments = assignments
             .split_whitespace()
             .filter_map(|pair| pair.split_once('='))
             .map(|(member, work)| (self.id_or(member), Bytes::copy_from_slice(work.as_bytes())))
             .collect();
         let (token, identity) = (self.token(name), self.identity(name));
-        let mut sync = Sync { token, identity, protocol_type: None, protocol: None, assignments };
+        let mut sync = SyncRequest { token, identity, protocol_type: None, protocol: None, assignments };
         change(&mut sync);
         self.happens(&format!("{name} syncs"), Input::Sync(sync));
     }

@@ -99,7 +99,7 @@ impl World {
                 identity.generation -= i32::from(stale);
                 let assignments = self.ids.iter().map(|id| (id.clone(), Bytes::from_static(b"work"))).collect();
                 let token = self.token(client);
-                Input::Sync(Sync { token, identity, protocol_type: None, protocol: None, assignments })
+                Input::Sync(SyncRequest { token, identity, protocol_type: None, protocol: None, assignments })
             }
             Step::Heartbeat { client } => {
                 let identity = self.identity(client);

@@ -103,7 +103,7 @@ fn joining() {
 
 #[test]
 fn syncing() {
-    let sync = |what, who: &'static str, answers, change: fn(&mut Sync)| {
+    let sync = |what, who: &'static str, answers, change: fn(&mut SyncRequest)| {
         table("sync", what, who, answers, |story| story.sync_with(who, "a=1 b=2", change));
     };
     sync("the leader", "a", [UNKNOWN, REBALANCE, "waits", "", GONE], |_| {});

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::Connector;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::{authorise, conditions};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::{authorise, conditions};
 use waybill_tasks::Tasks;
 use waybill_types::{Offset, Rules};
 
@@ -109,26 +109,26 @@ impl Follower {
         }
     }
 
-    async fn check(&mut self, entries: Vec<Arc<Entry>>) {
+    async fn check(&mut self, entries: Vec<Arc<BatchEntry>>) {
         let (reader, org) = (&self.replica.reader, self.node.org());
         let (Some(config), erasures) = (reader.config(), reader.erasures()) else { return };
-        let (mut wanted, mut grants) = (Vec::new(), Vec::new());
+        let (mut wanted, mut permits) = (Vec::new(), Vec::new());
         for entry in entries {
             let (first, last) = (entry.base_offset, entry.last_offset());
             let is_kept = last >= reader.log_start_offset() && !erasures.touch(first, last);
-            let Some(grant) = authorise(&config, org, &entry).ok().filter(|_| is_kept) else { continue };
+            let Some(permit) = authorise(&config, org, &entry).ok().filter(|_| is_kept) else { continue };
             let fits = self.connector.tally().room(&entry.sender) > 0
                 || self.connector.has(&entry.sender, entry.send.commitment).await == Ok(true);
             match self.checker.module_for(&entry).await {
                 Ok(None) => {}
                 Ok(Some(_)) if fits && reader.may_fetch(org, &entry, self.node.clock().now_ms()).is_ok() => {
                     wanted.push(entry);
-                    grants.push(grant);
+                    permits.push(permit);
                 }
                 _ => self.missed.push(first),
             }
         }
-        for (entry, payload) in wanted.iter().zip(self.connector.payloads(&grants, Instant::now() + TIMEOUT).await) {
+        for (entry, payload) in wanted.iter().zip(self.connector.payloads(&permits, Instant::now() + TIMEOUT).await) {
             let is_done = match payload.map(|payload| (payload.commitment(), canonical(&payload))) {
                 Ok((payload, Ok(batch))) => self.checker.passes(entry, payload, &batch).await.is_ok(),
                 // Consumers never get a malformed batch, so it needs no check.

@@ -10,14 +10,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::SubmitError;
-use waybill_ledger::contract::RefuseReason;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::RefuseReason;
 use waybill_protocol::batch::Canonical;
 use waybill_protocol::error::Refusal;
 use waybill_sandbox::{Hook, Module};
-use waybill_types::transaction::Refuse;
-use waybill_types::{Commitment, LedgerId, Offset, OrgId, Outcome, Transaction};
+use waybill_types::entry::Refuse;
+use waybill_types::{Commitment, LedgerEntry, LedgerId, Offset, OrgId, Outcome};
 
 /// Verdicts that are remembered, so that several consumers cost one check.
 const VERDICTS_MAX: usize = 28_000;
@@ -49,7 +49,7 @@ impl Checker {
     /// Whether consumers may have `batch`, the copy of `entry` that was verified against `payload`.
     pub async fn passes(
         self: &Arc<Self>,
-        entry: &Arc<Entry>,
+        entry: &Arc<BatchEntry>,
         payload: Commitment,
         batch: &Canonical,
     ) -> Result<bool, Refusal> {
@@ -69,7 +69,7 @@ impl Checker {
     }
 
     /// The module whose `check` the batch has to pass, if any. Our own gateways have checked ours.
-    pub(super) async fn module_for(self: &Arc<Self>, entry: &Entry) -> Result<Option<Module>, Refusal> {
+    pub(super) async fn module_for(self: &Arc<Self>, entry: &BatchEntry) -> Result<Option<Module>, Refusal> {
         let declared = entry.send.declaration.as_ref().filter(|_| entry.sender != *self.node.org());
         let Some((runtime, hash)) = declared.map(|declared| (declared.runtime, declared.module)) else {
             return Ok(None);
@@ -91,7 +91,7 @@ impl Checker {
         Ok(module.has(Hook::Check).then_some(module))
     }
 
-    fn share(&self, entry: &Entry) -> Share {
+    fn share(&self, entry: &BatchEntry) -> Share {
         let system = self.node.global().system();
         Share::of(entry.ledger.topic, system.owner_of(entry.ledger.topic).unwrap_or(&entry.sender), self.node.org())
     }
@@ -103,7 +103,7 @@ impl Checker {
     }
 
     /// Remembers the verdict itself, so that a check that outlasts one fetch serves the next.
-    fn judge(&self, module: &Module, entry: &Entry, payload: Commitment, batch: &Canonical) -> bool {
+    fn judge(&self, module: &Module, entry: &BatchEntry, payload: Commitment, batch: &Canonical) -> bool {
         let key = (entry.ledger, entry.base_offset, payload);
         if let Some(passes) = self.verdicts.lock().get(&key) {
             return *passes;
@@ -117,7 +117,7 @@ impl Checker {
         passes
     }
 
-    fn report(&self, entry: &Entry, violation: Violation) {
+    fn report(&self, entry: &BatchEntry, violation: Violation) {
         // A contract's reason may quote the payload, which neither sealing nor erasure protects in a log.
         let reason = violation.redacted();
         let finding = Finding::failed(Check::FailedCheck, Subject::Partner(entry.sender.clone())).on(entry.ledger);
@@ -148,7 +148,7 @@ impl Checker {
             && replica.reader.failed_checks(offset).is_ok_and(|refusers| !refusers.contains_key(org))
         {
             let refuse = Refuse { to: org.clone(), offset, reason: RefuseReason::FailedCheck as u16 };
-            match replica.submit(Transaction::Refuse(refuse)) {
+            match replica.submit(LedgerEntry::Refuse(refuse)) {
                 Ok(executed) => {
                     if executed.await.is_ok_and(|executed| executed.outcome == Outcome::Recorded) {
                         metrics::counter!("waybill_contract_failed_checks_total").increment(1);

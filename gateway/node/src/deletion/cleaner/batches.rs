@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::DeliverError;
-use waybill_ledger::contract::{Grant, authorise_sender};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::{ReadPermit, authorise_sender};
 use waybill_protocol::batch::{Canonical, HEADER_BYTES, WholeRecord, WholeRecords};
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Height, NodeId, Offset};
@@ -38,7 +38,7 @@ impl KeyId {
 
 /// A batch as our consumers would get it.
 pub(super) struct Opened {
-    pub entry: Arc<Entry>,
+    pub entry: Arc<BatchEntry>,
     /// `None` if it is unavailable now, or we may not read it.
     pub batch: Option<Canonical>,
     /// Whether the payload that the ledger names is gone from all our nodes. `batch` is then an earlier one, if any.
@@ -61,12 +61,12 @@ impl Opened {
 }
 
 /// A record's offset, clamped to the batch because a dishonest sender could state any.
-pub(super) fn offset_of(batch: &Entry, record: &WholeRecord) -> Offset {
+pub(super) fn offset_of(batch: &BatchEntry, record: &WholeRecord) -> Offset {
     batch.base_offset.saturating_add(record.offset_delta.max(0).into()).min(batch.last_offset())
 }
 
 /// Whether the ledger says that a batch has records left.
-pub(super) fn has_records(entry: &Entry) -> bool {
+pub(super) fn has_records(entry: &BatchEntry) -> bool {
     entry.send.plain_bytes() as usize > HEADER_BYTES
 }
 
@@ -85,7 +85,7 @@ pub(super) struct Batches<'a, Wanted> {
 
 impl<'a> Log<'a> {
     /// The batches that have some of these offsets, are [live](waybill_ledger::partition::Reader::is_live), and are wanted.
-    pub(super) fn batches<Wanted: Fn(&Entry) -> bool>(
+    pub(super) fn batches<Wanted: Fn(&BatchEntry) -> bool>(
         self,
         offsets: Range<Offset>,
         wanted: Wanted,
@@ -95,23 +95,23 @@ impl<'a> Log<'a> {
 
     /// All batches in which our consumers may find records. That includes a partner's emptied batches, of which we may
     /// still have an earlier copy.
-    pub(super) fn all_batches(self, offsets: Range<Offset>) -> Batches<'a, impl Fn(&Entry) -> bool> {
+    pub(super) fn all_batches(self, offsets: Range<Offset>) -> Batches<'a, impl Fn(&BatchEntry) -> bool> {
         self.batches(offsets, move |entry| has_records(entry) || entry.sender != *self.node.org())
     }
 
     /// Whether reading a partner's batch needs no pull.
-    async fn has_copy(self, entry: &Arc<Entry>) -> bool {
+    async fn has_copy(self, entry: &Arc<BatchEntry>) -> bool {
         let holdings = self.connector.holdings(std::slice::from_ref(entry)).await;
         holdings.is_ok_and(|holdings| holdings[0].has_current || holdings[0].former.is_some())
     }
 
     /// None if our organisation may not have the batch.
-    pub(super) fn grant(self, entry: &Arc<Entry>) -> Option<Grant> {
+    pub(super) fn permit(self, entry: &Arc<BatchEntry>) -> Option<ReadPermit> {
         authorise_sender(self.replica.reader.config()?.as_ref(), self.node.org(), entry).ok()
     }
 }
 
-impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
+impl<Wanted: Fn(&BatchEntry) -> bool> Batches<'_, Wanted> {
     /// Waits long enough to learn which of our batches are [lost](Opened::is_lost). Failed searches are not cached, so every attempt
     /// with a timeout shorter than the search would fail.
     ///
@@ -159,21 +159,21 @@ impl<Wanted: Fn(&Entry) -> bool> Batches<'_, Wanted> {
         Ok(state)
     }
 
-    async fn open(&mut self, entries: Vec<Arc<Entry>>) -> Vec<Opened> {
-        let (mut places, mut grants) = (Vec::new(), Vec::new());
+    async fn open(&mut self, entries: Vec<Arc<BatchEntry>>) -> Vec<Opened> {
+        let (mut places, mut permits) = (Vec::new(), Vec::new());
         let pulls_ahead = holds::pulls_ahead(self.log.node, self.log.replica);
         for (place, entry) in entries.iter().enumerate() {
             if !self.away.contains(&entry.send.connector)
                 && (pulls_ahead && self.log.connector.tally().room(&entry.sender) > 0
                     || entry.sender == *self.log.node.org()
                     || self.log.has_copy(entry).await)
-                && let Some(grant) = self.log.grant(entry)
+                && let Some(permit) = self.log.permit(entry)
             {
                 places.push(place);
-                grants.push(grant);
+                permits.push(permit);
             }
         }
-        let payloads = self.log.connector.payloads(&grants, Instant::now() + self.timeout).await;
+        let payloads = self.log.connector.payloads(&permits, Instant::now() + self.timeout).await;
         let mut opened: Vec<_> =
             entries.into_iter().map(|entry| Opened { entry, batch: None, is_lost: false }).collect();
         for (place, payload) in places.into_iter().zip(payloads) {

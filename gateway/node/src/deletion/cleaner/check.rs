@@ -13,8 +13,8 @@
 use super::batches::{KEYS_MAX, KeyId, Opened, offset_of};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use waybill_ledger::contract::Erasures;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::Erasures;
 use waybill_protocol::batch::{Canonical, WholeRecords, taken_out};
 use waybill_types::{Height, Offset};
 
@@ -39,7 +39,7 @@ pub(super) struct Check {
     pub log_start: Offset,
     /// Tombstones ordered by this time have expired. `None` if the topic is not compacted now.
     expired_ms: Option<u64>,
-    batches: BTreeMap<Offset, (Arc<Entry>, Verdict)>,
+    batches: BTreeMap<Offset, (Arc<BatchEntry>, Verdict)>,
     /// The keys whose last removed record is not justified yet.
     open: HashMap<KeyId, Removed>,
     /// Keys that left `open` at an erased record, with their [`Removed::surviving`]. The count resumes at the key's next removal.
@@ -71,7 +71,7 @@ impl Check {
 
     /// Compares our copy of a batch, which is at `place` among its replaced payloads, with the new one.
     /// `pair` is `None` if either is not a valid batch.
-    pub fn compare(&mut self, entry: Arc<Entry>, place: usize, pair: Option<(Canonical, Canonical)>) {
+    pub fn compare(&mut self, entry: Arc<BatchEntry>, place: usize, pair: Option<(Canonical, Canonical)>) {
         let erased_through = entry.former().get(place + 1).copied().unwrap_or(entry.version()).erased_through;
         let noted = pair.and_then(|(former, current)| self.note_removed(&entry, erased_through, &former, &current));
         self.batches.insert(entry.base_offset, (entry, noted.map_or(Verdict::Refuse, |()| Verdict::Accept)));
@@ -79,7 +79,7 @@ impl Check {
 
     fn note_removed(
         &mut self,
-        entry: &Entry,
+        entry: &BatchEntry,
         erased_through: Height,
         former: &Canonical,
         current: &Canonical,
@@ -93,7 +93,7 @@ impl Check {
             |delta: i32| is_covered(delta) || entry.base_offset + Offset::from(delta.max(0)) < self.log_start;
         let has_erasures = self.erasures.newest_in(entry) > 0;
         let removed = taken_out(former, current).ok()??;
-        // The contract has allowed a rewrite without erasures only on a compacted topic.
+        // The state machine has allowed a rewrite without erasures only on a compacted topic.
         let is_compacted = self.expired_ms.is_some() || !has_erasures;
         let may_go =
             removed.iter().all(|record| is_erased(record.offset_delta) || is_compacted && record.key().is_some());
@@ -139,7 +139,7 @@ impl Check {
     }
 
     /// `others_wait` says that other rewrites have still to be looked at.
-    pub fn verdicts(mut self, others_wait: bool) -> impl Iterator<Item = (Arc<Entry>, Verdict)> {
+    pub fn verdicts(mut self, others_wait: bool) -> impl Iterator<Item = (Arc<BatchEntry>, Verdict)> {
         let mut drop_tombstones = Vec::new();
         // For each block with an erasure, the highest offset that it or a later one has erased.
         let mut erased: Vec<_> = self.erasures.iter().map(|erasure| (erasure.height, erasure.last)).collect();
@@ -180,10 +180,10 @@ impl Check {
 mod tests {
     use super::Verdict::{Accept, Postpone, Refuse};
     use super::*;
-    use waybill_ledger::contract::Erasure;
+    use waybill_ledger::state_machine::Erasure;
     use waybill_protocol::batch::build::Builder;
     use waybill_protocol::batch::{produced, without};
-    use waybill_types::transaction::Send;
+    use waybill_types::entry::SendEntry;
     use waybill_types::{Commitment, Digest, LedgerId, NodeId, OrgId};
 
     const ORDERED_MS: u64 = 1000;
@@ -194,7 +194,7 @@ mod tests {
             let (key, value) = ([letter.to_ascii_lowercase()], (!letter.is_ascii_uppercase()).then_some(&b"value"[..]));
             builder.record(0, (letter != b'_').then_some(&key[..]), value)
         });
-        let send = Send {
+        let send = SendEntry {
             connector: NodeId(1),
             commitment: Commitment(Digest::ZERO),
             size_bytes: 100,
@@ -206,7 +206,7 @@ mod tests {
             declaration: None,
             piece: None,
         };
-        let entry = Entry {
+        let entry = BatchEntry {
             ledger: LedgerId::SYSTEM,
             base_offset,
             height: 1,

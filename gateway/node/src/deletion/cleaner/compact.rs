@@ -7,8 +7,8 @@ use super::batches::{KEYS_MAX, KeyId, Opened, has_records};
 use super::schedule::{Done, Pass};
 use super::{CleanError, Log};
 use std::collections::HashMap;
-use waybill_ledger::contract::Erasures;
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::Erasures;
 use waybill_tasks::spawn_blocking;
 use waybill_types::Offset;
 
@@ -44,7 +44,7 @@ impl Log<'_> {
     /// Runs one pass: indexes the keys of the dirty range, removes superseded records, then removes unneeded
     /// tombstones.
     pub(super) async fn compact(self, pass: Pass) -> Result<Done, CleanError> {
-        let is_ours = |entry: &Entry| self.connector.holds(entry) && has_records(entry);
+        let is_ours = |entry: &BatchEntry| self.connector.holds(entry) && has_records(entry);
         let done = Done { end: pass.end, redo_from: None };
         if self.batches(0..pass.end, is_ours).next().await?.is_none() {
             return Ok(done);

@@ -40,9 +40,9 @@ use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, KeepError};
 use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::contract::Erasures;
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_ledger::receipt::SourceError;
+use waybill_ledger::state_machine::Erasures;
 use waybill_types::{Height, LedgerId, NodeId, Offset, Outcome, Rules, codec_struct};
 
 /// How often to check for erasures.
@@ -202,7 +202,7 @@ impl Log<'_> {
         Ok(())
     }
 
-    /// The erasures that concern batches of the log. The contract drops those before the log start, even if their batch stays.
+    /// The erasures that concern batches of the log. The state machine drops those before the log start, even if their batch stays.
     fn erasures(self) -> Result<Erasures, CleanError> {
         let (reader, ledger) = (&self.replica.reader, self.replica.ledger);
         let in_force = reader.erasures();
@@ -212,7 +212,7 @@ impl Log<'_> {
         Ok(in_force.with(dropped.into_iter().flatten().filter(|erasure| erasure.sender.is_some())))
     }
 
-    /// How the topic is compacted, once the partition's contract allows it.
+    /// How the topic is compacted, once the partition's state machine allows it.
     fn compaction(self) -> Option<Compaction> {
         self.replica.reader.config().filter(|config| config.compacted)?;
         compaction(&self.node.global().system().topic(self.replica.ledger.topic)?.policy.settings)

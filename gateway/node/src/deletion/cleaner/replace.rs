@@ -17,9 +17,9 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use waybill_connector::store::Disposal;
 use waybill_connector::{DeliverError, Holding, Lack, Removal};
-use waybill_ledger::contract::Grant;
 use waybill_ledger::findings::{self, Finding, Subject};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::ReadPermit;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{NodeId, Offset, codec_struct};
 
@@ -61,7 +61,7 @@ struct Replacing<'a> {
 }
 
 /// A rewritten batch, and what this node has of it.
-type Held = (Arc<Entry>, Holding);
+type Held = (Arc<BatchEntry>, Holding);
 
 impl Log<'_> {
     /// Replaces our copies of the batches that were rewritten since the last call, and of those that had to wait. True if none is
@@ -140,7 +140,10 @@ impl Log<'_> {
 
     /// Those of the rewritten batches whose earlier payloads have been replaced here. A store that has one was put back to an earlier
     /// state. `None` while a rewrite has yet to be looked at.
-    pub(crate) fn replaced(self, mut batches: Vec<Arc<Entry>>) -> Result<Option<Vec<Arc<Entry>>>, CleanError> {
+    pub(crate) fn replaced(
+        self,
+        mut batches: Vec<Arc<BatchEntry>>,
+    ) -> Result<Option<Vec<Arc<BatchEntry>>>, CleanError> {
         let cursor: Cursor = self.connector.progress().replaced.read(self.replica.ledger)?.unwrap_or_default();
         batches.retain(|it| !cursor.waiting.contains_key(&it.base_offset) && !cursor.refused.contains(&it.base_offset));
         Ok((cursor.next_leaf >= self.replica.reader.rewritten_below()).then_some(batches))
@@ -173,13 +176,13 @@ impl Replacing<'_> {
         let is_lazy = holds::pulls_lazily(log.node, log.replica.ledger);
         for (entry, holding) in held {
             let is_full = entry.sender != *log.node.org() && log.connector.tally().room(&entry.sender) == 0;
-            match log.grant(&entry).filter(|_| pulls_ahead && !is_full || entry.sender == *log.node.org()) {
-                Some(grant) if entry.sender == *log.node.org() => {
-                    missing.extend((!holding.is_whole()).then_some(grant));
+            match log.permit(&entry).filter(|_| pulls_ahead && !is_full || entry.sender == *log.node.org()) {
+                Some(permit) if entry.sender == *log.node.org() => {
+                    missing.extend((!holding.is_whole()).then_some(permit));
                     own.push(entry);
                 }
                 Some(_) if self.away.contains(&entry.send.connector) => self.postponed.push(entry.base_offset),
-                Some(grant) => partners.push((grant, holding.former.unwrap_or(0))),
+                Some(permit) => partners.push((permit, holding.former.unwrap_or(0))),
                 // We get no replacement, or do not pull one, but erased records must still be removed.
                 None if is_lazy || pulls_ahead && is_full || log.replica.reader.erasures().newest_in(&entry) > 0 => {
                     unreadable.push(entry)
@@ -190,18 +193,18 @@ impl Replacing<'_> {
         self.remove_former(unreadable).await?;
         let outdated =
             missing.iter().zip(log.connector.obtain(&missing).await).filter(|(_, got)| *got == Err(Lack::Outdated));
-        log.outdated.add(log.replica.ledger, outdated.map(|(grant, _)| grant.entry().base_offset));
+        log.outdated.add(log.replica.ledger, outdated.map(|(permit, _)| permit.entry().base_offset));
         self.accept(own).await?;
         self.compare(partners).await
     }
 
     /// Pulls the new payloads of partners' batches, and passes them to the check with our copies. Each comes with our copy's place.
-    async fn compare(&mut self, batches: Vec<(Grant, usize)>) -> Result<(), CleanError> {
+    async fn compare(&mut self, batches: Vec<(ReadPermit, usize)>) -> Result<(), CleanError> {
         let Log { connector, replica, .. } = self.log;
-        let (grants, places): (Vec<_>, Vec<_>) = batches.into_iter().unzip();
-        let (mut pairs, replacements) = (Vec::new(), connector.replacements(&grants, Instant::now() + TIMEOUT).await);
-        for ((grant, place), replacement) in grants.iter().zip(places).zip(replacements) {
-            let entry = grant.entry();
+        let (permits, places): (Vec<_>, Vec<_>) = batches.into_iter().unzip();
+        let (mut pairs, replacements) = (Vec::new(), connector.replacements(&permits, Instant::now() + TIMEOUT).await);
+        for ((permit, place), replacement) in permits.iter().zip(places).zip(replacements) {
+            let entry = permit.entry();
             match replacement {
                 Ok(Some(pair)) if pair.current.commitment() == entry.send.commitment => {
                     pairs.push((entry.clone(), place, pair))
@@ -263,7 +266,7 @@ impl Replacing<'_> {
     }
 
     /// Removes our earlier copies of these batches, each once its new payload is durable here.
-    async fn accept(&mut self, entries: Vec<Arc<Entry>>) -> Result<(), CleanError> {
+    async fn accept(&mut self, entries: Vec<Arc<BatchEntry>>) -> Result<(), CleanError> {
         let mut stored = Vec::new();
         let mut is_stored = true;
         let holdings = self.log.connector.holdings(&entries).await?;
@@ -281,7 +284,7 @@ impl Replacing<'_> {
     }
 
     /// Removes the replaced payloads of these batches, but not those that the organisation has to keep.
-    async fn remove_former(&self, batches: Vec<Arc<Entry>>) -> Result<(), CleanError> {
+    async fn remove_former(&self, batches: Vec<Arc<BatchEntry>>) -> Result<(), CleanError> {
         let erasures = self.log.replica.reader.erasures();
         let batches = batches.iter().filter(|entry| !self.keeps_erased || erasures.newest_in(entry) == 0);
         let former: Vec<_> = batches.flat_map(|entry| Removal::former_of(entry)).collect();

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use waybill_connector::Removal;
-use waybill_ledger::contract::{BATCHES_PER_REWRITE_MAX, Erasures};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::{BATCHES_PER_REWRITE_MAX, Erasures};
 use waybill_protocol::batch::{Canonical, RecordsError, WholeRecord, empty, taken_out, without};
 use waybill_tasks::spawn_blocking;
-use waybill_types::transaction::Rewrite;
-use waybill_types::{Offset, Outcome, Transaction};
+use waybill_types::entry::Rewrite;
+use waybill_types::{LedgerEntry, Offset, Outcome};
 
 impl Log<'_> {
     /// Rewrites our batches that still have erased records. False while any is left, also if another of our nodes should do it: that
@@ -21,7 +21,7 @@ impl Log<'_> {
         let (erasures, is_complete) = (self.erasures()?, AtomicBool::new(true));
         let stands_in = self.node.looks_after(self.replica.ledger);
         for erasure in erasures.by(Some(self.node.org())) {
-            let is_due = |entry: &Entry| {
+            let is_due = |entry: &BatchEntry| {
                 let awaits = entry.sender == *self.node.org() && erasures.await_rewrite(entry);
                 is_complete.fetch_and(!awaits, Ordering::Relaxed);
                 let holder = entry.send.connector;
@@ -35,14 +35,15 @@ impl Log<'_> {
         Ok(is_complete.into_inner())
     }
 
-    /// Puts our earlier payloads of these batches on the ledger in place of the lost ones, as far as the contract allows a rewrite.
+    /// Puts our earlier payloads of these batches on the ledger in place of the lost ones, as far as the state machine allows a rewrite.
     pub(super) async fn rewrite_outdated(self, batches: BTreeSet<Offset>) -> Result<(), CleanError> {
         let (Some(first), Some(last), reader) = (batches.first(), batches.last(), &self.replica.reader) else {
             return Ok(());
         };
         let (is_compacted, erasures) = (reader.config().is_some_and(|config| config.compacted), self.erasures()?);
-        let is_due =
-            |entry: &Entry| batches.contains(&entry.base_offset) && (is_compacted || erasures.newest_in(entry) > 0);
+        let is_due = |entry: &BatchEntry| {
+            batches.contains(&entry.base_offset) && (is_compacted || erasures.newest_in(entry) > 0)
+        };
         self.rewrite(self.batches(*first..last + 1, is_due).awaiting_searches(), (), |(), _, _, _| false).await
     }
 
@@ -50,7 +51,7 @@ impl Log<'_> {
     /// `goes`. That function gets `state`, a record's key and offset, and whether it has a value. Returns the state.
     pub(super) async fn rewrite<S: Send + 'static>(
         self,
-        mut batches: Batches<'_, impl Fn(&Entry) -> bool>,
+        mut batches: Batches<'_, impl Fn(&BatchEntry) -> bool>,
         mut state: S,
         goes: impl Fn(&mut S, KeyId, Offset, bool) -> bool + Copy + Send + 'static,
     ) -> Result<S, CleanError> {
@@ -107,7 +108,7 @@ impl Log<'_> {
             if batches.is_empty() { Outcome::Recorded } else { self.order(Rewrite { batches, ..pending }).await? };
         let (mut rewritten, mut unused) = (0, Vec::new());
         for batch in pending.batches {
-            let counts = |entry: &Entry| {
+            let counts = |entry: &BatchEntry| {
                 self.replica.reader.is_live(entry)
                     && Removal::all_of(entry).any(|payload| payload.commitment == batch.after)
             };
@@ -123,13 +124,13 @@ impl Log<'_> {
 
     /// The caller resubmits after an error. It is harmless if the rewrite is ordered twice.
     async fn order(self, rewrite: Rewrite) -> Result<Outcome, CleanError> {
-        order(self.replica, Transaction::Rewrite(rewrite)).await.ok_or(CleanError::NoQuorum)
+        order(self.replica, LedgerEntry::Rewrite(rewrite)).await.ok_or(CleanError::NoQuorum)
     }
 }
 
 /// The batch's next payload, or `None` if it needs no rewrite.
 fn thinned(
-    entry: &Entry,
+    entry: &BatchEntry,
     batch: Canonical,
     erasures: &Erasures,
     is_lost: bool,

@@ -6,7 +6,7 @@
 
 use crate::policy::settings::Compaction;
 use waybill_ledger::partition::{ReadError, Reader};
-use waybill_types::transaction::Retention;
+use waybill_types::entry::Retention;
 use waybill_types::{Offset, codec_struct};
 
 /// About how many passes are remembered within `delete.retention.ms`. A tombstone may stay longer by that fraction.

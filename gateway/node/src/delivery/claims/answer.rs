@@ -3,7 +3,7 @@
 use crate::ledgers::unreadable;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_types::claims::Answer;
-use waybill_types::{OrgId, Outcome, Transaction};
+use waybill_types::{LedgerEntry, OrgId, Outcome};
 
 /// Puts `org`'s answer on the ledger. The error is a message for the operator.
 pub async fn answer(replica: &ReplicaHandle, org: &OrgId, answer: Answer) -> Result<(), String> {
@@ -25,7 +25,7 @@ pub async fn answer(replica: &ReplicaHandle, org: &OrgId, answer: Answer) -> Res
             return Err(format!("{org} has not sent offset {offset}: only its sender can answer"));
         }
     }
-    match super::order(replica, Transaction::Answer(answer)).await {
+    match super::order(replica, LedgerEntry::Answer(answer)).await {
         Ok(Outcome::Recorded) => Ok(()),
         Ok(refused) => Err(format!("the partition's ledger refused it: {refused:?}")),
         Err(error) => Err(format!("{error}: try again")),

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::{DeliverError, Verified};
-use waybill_ledger::partition::Entry;
+use waybill_ledger::partition::BatchEntry;
 use waybill_types::conditions::Sealing;
-use waybill_types::{LedgerId, Offset, Transaction};
+use waybill_types::{LedgerEntry, LedgerId, Offset};
 
 /// How many waiting positions are timed. Further ones wait for room.
 const POSITIONS_MAX: usize = 4096;
@@ -32,7 +32,7 @@ impl Unserved {
         &self,
         ledgers: &Ledgers,
         partition: &Partition,
-        entries: &[Arc<Entry>],
+        entries: &[Arc<BatchEntry>],
         payloads: &[Result<Verified, DeliverError>],
     ) {
         let (node, replica, now_ms) = (&ledgers.consensus, &partition.replica, ledgers.now_ms());
@@ -55,7 +55,7 @@ impl Unserved {
             && let Some(demand) = next_demand(replica.reader.demands().of(&ledgers.org), wanted, now_ms, deadline_ms)
         {
             // If it is lost, a later fetch submits it again.
-            drop(replica.submit(Transaction::Demand(demand)));
+            drop(replica.submit(LedgerEntry::Demand(demand)));
         }
     }
 

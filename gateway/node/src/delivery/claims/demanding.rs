@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::{DeliverError, Permissions, Refusal};
-use waybill_ledger::contract::{DEMANDS_PER_READER_MAX, Grant, may_read};
-use waybill_ledger::partition::{Entry, ReadError};
+use waybill_ledger::partition::{BatchEntry, ReadError};
+use waybill_ledger::state_machine::{DEMANDS_PER_READER_MAX, ReadPermit, may_read};
 use waybill_types::access::PartnerOperation;
 use waybill_types::claims::{Demand, NotServed};
-use waybill_types::{Offset, Outcome, Rejection, Transaction};
+use waybill_types::{LedgerEntry, Offset, Outcome, Rejection};
 
 const ENTRIES_AT_ONCE: usize = 1024;
 /// Younger batches are left to the prefetch.
@@ -59,7 +59,7 @@ impl Watch {
         let demands = reader.demands();
         let has_claimed = self.claim(overdue(demands.of(org), &missing, now_ms)).await?;
         if let Some(demand) = next_demand(demands.of(org), *first..offsets.end, now_ms, deadline_ms) {
-            order(&self.replica, Transaction::Demand(demand)).await?;
+            order(&self.replica, LedgerEntry::Demand(demand)).await?;
         }
         Ok(if has_claimed { Next::AtOnce } else { Next::Soon })
     }
@@ -91,7 +91,7 @@ impl Watch {
 
     /// The first batches that are owed to us and neither received nor claimed, and the offset at which the search
     /// ended.
-    fn owed(&self, offsets: Range<Offset>, now_ms: u64) -> Result<(Vec<Grant>, Offset), ReadError> {
+    fn owed(&self, offsets: Range<Offset>, now_ms: u64) -> Result<(Vec<ReadPermit>, Offset), ReadError> {
         let (reader, org, system) = (&self.replica.reader, self.node.org(), self.node.global().system());
         let mut entries = reader.entries(offsets.start, ENTRIES_AT_ONCE)?;
         entries.retain(|entry| entry.base_offset < offsets.end && entry.time_ms + AGE_MIN_MS <= now_ms);
@@ -106,7 +106,7 @@ impl Watch {
                     continue;
                 }
                 match permissions.authorise(org, entry.ledger, entry.base_offset) {
-                    Ok(grant) => owed.push(grant),
+                    Ok(permit) => owed.push(permit),
                     // A marker, or deleted, erased or rejected.
                     Err(Refusal::NoBatch | Refusal::Gone) => {}
                     // We may not have it now. Our consumers stop here, too.
@@ -119,34 +119,37 @@ impl Watch {
     }
 
     /// The last offset of our receipt or claim that covers a batch. Looking each batch up would cost far more.
-    fn settled_through(&self, entry: &Entry) -> Result<Option<Offset>, ReadError> {
+    fn settled_through(&self, entry: &BatchEntry) -> Result<Option<Offset>, ReadError> {
         let (reader, org, offset) = (&self.replica.reader, self.node.org(), entry.last_offset());
         let mut index = if is_served_once_received(entry) { reader.receives(offset)?.remove(org) } else { None };
         if index.is_none() {
             index = reader.claims(offset)?.remove(org);
         }
         let Some(index) = index else { return Ok(None) };
-        Ok(Some(match reader.leaf(index)?.map(|leaf| leaf.transaction) {
-            Some(Transaction::Receive(receive)) => receive.last,
-            Some(Transaction::NotServed(claim)) => claim.last,
+        Ok(Some(match reader.leaf(index)?.map(|leaf| leaf.entry) {
+            Some(LedgerEntry::Receive(receive)) => receive.last,
+            Some(LedgerEntry::NotServed(claim)) => claim.last,
             _ => offset,
         }))
     }
 
     /// The batches that are unavailable, each with the reason.
-    async fn pull(&self, owed: &[Grant]) -> Vec<(Arc<Entry>, DeliverError)> {
+    async fn pull(&self, owed: &[ReadPermit]) -> Vec<(Arc<BatchEntry>, DeliverError)> {
         if owed.is_empty() {
             return Vec::new();
         }
         let _turn = READING.acquire().await;
         let payloads = self.connector.payloads(owed, Instant::now() + TIMEOUT).await;
-        owed.iter().zip(payloads).filter_map(|(grant, payload)| Some((grant.entry().clone(), payload.err()?))).collect()
+        owed.iter()
+            .zip(payloads)
+            .filter_map(|(permit, payload)| Some((permit.entry().clone(), payload.err()?)))
+            .collect()
     }
 
     /// Submits claims, and returns whether any was recorded. One that is too early by the ledger's clock is repeated
     /// later.
     pub(super) async fn claim(&self, claims: Vec<NotServed>) -> Result<bool, WatchError> {
-        let outcomes = join_all(claims.iter().map(|claim| order(&self.replica, Transaction::NotServed(*claim)))).await;
+        let outcomes = join_all(claims.iter().map(|claim| order(&self.replica, LedgerEntry::NotServed(*claim)))).await;
         let mut recorded = false;
         for (NotServed { first, last, .. }, outcome) in claims.into_iter().zip(outcomes) {
             let (outcome, ledger, reader) = (outcome?, self.replica.ledger, &self.replica.reader);

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::evidence::BATCHES_PER_RECEIVE_MAX;
-use waybill_ledger::contract::authorise_sender;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_ledger::partition::{Entry, ReadError};
+use waybill_ledger::partition::{BatchEntry, ReadError};
+use waybill_ledger::state_machine::authorise_sender;
 use waybill_types::claims::{Dispute, NotServed};
-use waybill_types::transaction::Receive;
-use waybill_types::{Height, Leaf, Offset, OrgId, Outcome, Transaction};
+use waybill_types::entry::Receive;
+use waybill_types::{Height, Leaf, LedgerEntry, Offset, OrgId, Outcome};
 
 /// Blocks that are read between two progress notes.
 const BLOCKS_AT_ONCE: Height = 64;
@@ -34,16 +34,15 @@ impl Watch {
         for height in (checked + 1..=last).filter(|height| terms.rules_at(*height, config.rules).evidence_is_checked())
         {
             let leaves = reader.leaves(height)?.unwrap_or_default();
-            for Leaf { origin, transaction, .. } in leaves.into_iter().filter(|leaf| leaf.outcome == Outcome::Recorded)
-            {
+            for Leaf { origin, entry, .. } in leaves.into_iter().filter(|leaf| leaf.outcome == Outcome::Recorded) {
                 let Some((header, _)) = origin else { continue };
-                // Find the organisation whose node signed the transaction. Only partners' transactions are checked.
+                // Find the organisation whose node signed the ledger entry. Only partners' ledger entries are checked.
                 let Some(partner) = submitters.org_of(header.origin).filter(|org| *org != self.node.org()) else {
                     continue;
                 };
-                match transaction {
-                    Transaction::Receive(receive) => self.check(partner, receive).await?,
-                    Transaction::NotServed(NotServed { first, last, .. })
+                match entry {
+                    LedgerEntry::Receive(receive) => self.check(partner, receive).await?,
+                    LedgerEntry::NotServed(NotServed { first, last, .. })
                         if self.ours_among(first, last)?.is_some() =>
                     {
                         counter!("waybill_claims_against_total", "reader" => partner.to_string()).increment(1);
@@ -65,7 +64,7 @@ impl Watch {
             Some(true) => "true",
             None => "unknown",
             Some(false) => {
-                order(&self.replica, Transaction::Dispute(Dispute { receiver: receiver.clone(), first, last, salts }))
+                order(&self.replica, LedgerEntry::Dispute(Dispute { receiver: receiver.clone(), first, last, salts }))
                     .await?;
                 tracing::warn!(ledger = %self.replica.ledger, first, last, %receiver, "a partner has signed a false receipt");
                 let finding = Finding::failed(Check::FalseReceipt, Subject::Partner(receiver.clone()));
@@ -78,7 +77,7 @@ impl Watch {
     }
 
     /// Whether a receipt is true. `None` if that can no longer be determined.
-    async fn is_true(&self, receiver: &OrgId, receive: &Receive, entries: &[Arc<Entry>]) -> Option<bool> {
+    async fn is_true(&self, receiver: &OrgId, receive: &Receive, entries: &[Arc<BatchEntry>]) -> Option<bool> {
         let (reader, org) = (&self.replica.reader, self.node.org());
         // Checked after reading the entries, since they may have been deleted meanwhile.
         if receive.first < reader.log_start_offset() || reader.erasures().touch(receive.first, receive.last) {
@@ -95,14 +94,14 @@ impl Watch {
             return None;
         }
         let config = reader.config()?;
-        let grants =
+        let permits =
             entries.iter().map(|entry| authorise_sender(&config, org, entry).ok()).collect::<Option<Vec<_>>>()?;
         let _turn = READING.acquire().await;
-        self.connector.check_receive(receiver, &grants, &receive.salts, Instant::now() + TIMEOUT).await
+        self.connector.check_receive(receiver, &permits, &receive.salts, Instant::now() + TIMEOUT).await
     }
 
     /// The entries in a range, up to as many as a receipt can cover, if this node holds the first of our batches among them.
-    fn ours_among(&self, first: Offset, last: Offset) -> Result<Option<Vec<Arc<Entry>>>, ReadError> {
+    fn ours_among(&self, first: Offset, last: Offset) -> Result<Option<Vec<Arc<BatchEntry>>>, ReadError> {
         let (mut entries, mut next) = (Vec::new(), first);
         while next <= last && entries.len() < BATCHES_PER_RECEIVE_MAX {
             let found = self.replica.reader.entries(next, ENTRIES_PER_LOOKUP.min(last - next + 1) as usize)?;

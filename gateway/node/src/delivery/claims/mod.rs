@@ -20,7 +20,7 @@ use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::ReadError;
 use waybill_tasks::Tasks;
-use waybill_types::{LedgerId, Outcome, Rules, Transaction};
+use waybill_types::{LedgerEntry, LedgerId, Outcome, Rules};
 
 /// The minimum interval between checks of a partition. An idle one with nothing missing is not checked at all.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -113,7 +113,7 @@ fn is_senders_fault(error: &DeliverError) -> bool {
     matches!(error, DeliverError::Pull(_) | DeliverError::Late { .. })
 }
 
-async fn order(replica: &ReplicaHandle, transaction: Transaction) -> Result<Outcome, WatchError> {
-    let executed = replica.submit(transaction).map_err(|_| WatchError::NotOrdered)?;
+async fn order(replica: &ReplicaHandle, entry: LedgerEntry) -> Result<Outcome, WatchError> {
+    let executed = replica.submit(entry).map_err(|_| WatchError::NotOrdered)?;
     Ok(timeout(ORDER_TIMEOUT, executed).await.ok().and_then(Result::ok).ok_or(WatchError::NotOrdered)?.outcome)
 }

@@ -4,9 +4,9 @@
 use crate::ledgers::Ledgers;
 use waybill_connector::DeliverError;
 use waybill_connector::pull::PullError;
-use waybill_ledger::contract::SystemState;
 use waybill_ledger::organisation::{Answer, Command, Configure, Configured};
-use waybill_ledger::partition::{Entry, Reader};
+use waybill_ledger::partition::{BatchEntry, Reader};
+use waybill_ledger::state_machine::SystemState;
 use waybill_protocol::error::Refusal;
 use waybill_types::conditions::Sealing;
 use waybill_types::{OrgId, TopicId};
@@ -33,7 +33,7 @@ pub async fn choose(ledgers: &Ledgers, topic: TopicId, skip: bool) -> Result<(),
 }
 
 /// Whether consumers skip a batch that has just failed with this error.
-pub fn passes(ledgers: &Ledgers, reader: &Reader, entry: &Entry, error: &DeliverError) -> bool {
+pub fn passes(ledgers: &Ledgers, reader: &Reader, entry: &BatchEntry, error: &DeliverError) -> bool {
     let (org, offset, system) = (&ledgers.org, entry.last_offset(), ledgers.system());
     let is_unserved =
         || !is_served_once_received(entry) || reader.receives(offset).is_ok_and(|orgs| !orgs.contains_key(org));
@@ -64,6 +64,6 @@ pub(super) fn has_left(system: &SystemState, org: &OrgId) -> bool {
 }
 
 /// False if the sender can still withhold the batch's key after the `Receive`.
-pub(super) fn is_served_once_received(entry: &Entry) -> bool {
+pub(super) fn is_served_once_received(entry: &BatchEntry) -> bool {
     entry.send.sealing() != Some(Sealing::KeyOnReceipt)
 }

@@ -90,7 +90,7 @@ impl History {
                 network.grant(owner, if by_pattern { "*" } else { topic }, operation);
             }
             Step::PartnerRevokes(owner) => {
-                let removed = Vec::from_iter(network.system.as_ref().unwrap().partner_rules(&org(owner)));
+                let removed = Vec::from_iter(network.system.as_ref().unwrap().grants_of(&org(owner)));
                 network.change(owner, SystemChange::AlterAccess(AlterAccess { removed, added: Vec::new() }));
             }
             Step::PartnerDeletes(owner, topic) => {

@@ -8,11 +8,11 @@ use PartnerOperation::{Read, Write};
 use bytes::Bytes;
 use waybill_ledger::organisation::{AwaitName, BindName, Command, NameChange};
 use waybill_types::acceptance::{Respond, Response};
-use waybill_types::access::{AlterAccess, PartnerOperation, PartnerRule, TopicPattern};
+use waybill_types::access::{AlterAccess, Grant, PartnerOperation, TopicPattern};
+use waybill_types::entry::{Config, SystemChange};
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::network::{Founding, NodeEntry, OrgEntry, OrganisationNodes, Role};
-use waybill_types::transaction::{Config, SystemChange};
-use waybill_types::{ClusterId, Digest, Leaf, LedgerId, NodeId, Outcome, PublicKey, Rules, Transaction};
+use waybill_types::{ClusterId, Digest, Leaf, LedgerEntry, LedgerId, NodeId, Outcome, PublicKey, Rules};
 
 const ORGANISATIONS: [&str; 5] = ["acme", "globex", "initech", "hooli", "umbrella"];
 
@@ -29,14 +29,8 @@ fn part(name: &str) -> OrganisationNodes {
     }
 }
 
-fn rule(topics: &str, partner: &str, operation: PartnerOperation) -> PartnerRule {
-    PartnerRule {
-        topics: TopicPattern::from(topics),
-        partner: Some(org(partner)),
-        operation,
-        allow: true,
-        until_ms: None,
-    }
+fn rule(topics: &str, partner: &str, operation: PartnerOperation) -> Grant {
+    Grant { topics: TopicPattern::from(topics), partner: Some(org(partner)), operation, allow: true, until_ms: None }
 }
 
 struct Network {
@@ -84,9 +78,9 @@ impl Network {
             count: 1,
             root: Digest::ZERO,
         };
-        let transaction = Transaction::System(change);
+        let entry = LedgerEntry::System(change);
         let origin = Some((header, 0));
-        let leaf = Leaf { height: self.height, time_ms: self.height, origin, transaction, outcome: Outcome::Recorded };
+        let leaf = Leaf { height: self.height, time_ms: self.height, origin, entry, outcome: Outcome::Recorded };
         SystemState::replay(&mut self.system, &[leaf]);
     }
 

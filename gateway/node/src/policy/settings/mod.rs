@@ -13,16 +13,16 @@ pub use table::{TOPIC_SETTINGS, TopicSetting, topic_setting};
 pub use value::{Kind, items};
 
 use std::time::Duration;
-use waybill_ledger::contract::system::setting_bytes_max;
-use waybill_ledger::contract::{
+use waybill_ledger::state_machine::system::setting_bytes_max;
+use waybill_ledger::state_machine::{
     CONTENT, DEFAULT_ORDERING, ORDERING, Ordering, SCHEMAS, TIMESTAMP_AFTER_MAX_MS, has_files,
 };
 use waybill_protocol::batch::{Codec, Compression, RecordRules};
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
 use waybill_types::Rules;
 use waybill_types::access::PartnerOperation;
+use waybill_types::entry::Retention;
 use waybill_types::holds::HoldScope;
-use waybill_types::transaction::Retention;
 
 /// How a message ends that refuses something for the sake of nodes that run release 0.2.
 pub const NEEDS_THIRD_RULES: &str = "needs rules 0.3: see `waybill network rules`";
@@ -296,7 +296,7 @@ pub fn record_rules(given: &[(String, String)], log_append_time: bool, now_ms: i
 #[cfg(test)]
 mod tests {
     use super::*;
-    use waybill_ledger::contract::{BATCH_BYTES_LIMIT_DEFAULT, Settings};
+    use waybill_ledger::state_machine::{BATCH_BYTES_LIMIT_DEFAULT, Settings};
 
     fn check<const N: usize>(settings: [(&str, Option<&str>); N]) -> Result<(), String> {
         super::check(settings, Rules::NEWEST).map(drop)

@@ -2,7 +2,7 @@
 
 use super::value::{Kind, Value};
 use super::{HOLD_ON_ALERT, KEY_SUBJECTS, PULL, VALUE_SUBJECTS};
-use waybill_ledger::contract::parse_binding;
+use waybill_ledger::state_machine::parse_binding;
 use waybill_types::conditions::Runtime;
 
 /// One row of the table.
@@ -204,14 +204,14 @@ pub const TOPIC_SETTINGS: [TopicSetting; 47] = [
         Some("unclean.leader.election.enable"),
         "Without effect: what a quorum has not ordered is never served.",
     ),
-    setting(waybill_ledger::contract::CONTENT, None, Kind::String, "records", Allowed::OneOf(&["records", "files"]), "Whether the topic contains producers' records, or files. It is decided when the topic is created.").obeyed(),
+    setting(waybill_ledger::state_machine::CONTENT, None, Kind::String, "records", Allowed::OneOf(&["records", "files"]), "Whether the topic contains producers' records, or files. It is decided when the topic is created.").obeyed(),
     setting("waybill.contract", None, Kind::String, "", Allowed::Contract, "The contract that every batch must pass, as name@sha256. `waybill contract install` prints it.").obeyed(),
     setting("waybill.contract.runtime", None, Kind::String, Runtime::Wasmi2.name(), Allowed::OneOf(&[Runtime::Wasmi2.name()]), "The release of the interpreter that runs the contract on every replica.").obeyed(),
     setting("waybill.delivery.deadline.ms", None, Kind::Long, "-1", Allowed::AtLeast(-1), "How long a sender has to serve a batch that a reader has demanded; -1 for no deadline.").obeyed(),
     setting(HOLD_ON_ALERT, None, Kind::String, "none", Allowed::OneOf(&["none", "pulls", "writes", "both"]), "What an alert about a partner's unusual behaviour pauses, until an operator releases or revokes the partner.").obeyed(),
-    setting(waybill_ledger::contract::ORDERING, None, Kind::String, "network", Allowed::OneOf(&["network", "owner", "auto"]), "Who orders the batches: several organisations, the owner's own nodes, or the owner until the topic is shared. A network with too few organisations leaves it to the owner.").obeyed(),
+    setting(waybill_ledger::state_machine::ORDERING, None, Kind::String, "network", Allowed::OneOf(&["network", "owner", "auto"]), "Who orders the batches: several organisations, the owner's own nodes, or the owner until the topic is shared. A network with too few organisations leaves it to the owner.").obeyed(),
     setting(PULL, None, Kind::String, "eager", Allowed::OneOf(&["eager", "lazy"]), "Whether partners pull every batch ahead, or only what their consumers ask for.").obeyed(),
-    setting(waybill_ledger::contract::SCHEMAS, None, Kind::String, "", Allowed::Any, "The organisation whose schema registry serves the topic. The schemas that its records name are shared with the topic's readers.").obeyed(),
+    setting(waybill_ledger::state_machine::SCHEMAS, None, Kind::String, "", Allowed::Any, "The organisation whose schema registry serves the topic. The schemas that its records name are shared with the topic's readers.").obeyed(),
     free_list(KEY_SUBJECTS, "The subjects whose schemas record keys may name: by default the topic's name and -key. With none, record keys are not checked.").obeyed(),
     free_list(VALUE_SUBJECTS, "The subjects whose schemas values may name: by default the topic's name and -value. With none, values are not checked.").obeyed(),
     setting("waybill.sealing", None, Kind::String, "none", Allowed::OneOf(&["none", "key-on-pull", "key-on-receipt"]), "Whether new batches are encrypted for their receivers, and when these get a batch's key.").obeyed(),

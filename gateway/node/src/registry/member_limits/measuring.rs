@@ -7,11 +7,11 @@ use crate::registry::{self, reaches_system};
 use std::error::Error;
 use std::path::Path;
 use tokio::time::Instant;
-use waybill_ledger::contract::Usage;
 use waybill_ledger::files::DiskSpace;
+use waybill_ledger::state_machine::Usage;
 use waybill_tasks::blocking;
+use waybill_types::entry::SystemChange;
 use waybill_types::limits::{Measure, MeasureMember};
-use waybill_types::transaction::SystemChange;
 
 /// By default one member may fill this fraction of the disk. A fixed size would stop a busy member of a large network, or not protect a
 /// small one.

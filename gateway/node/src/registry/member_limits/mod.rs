@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::contract::{SystemState, Topic, Usage};
 use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::state_machine::{SystemState, Topic, Usage};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_protocol::text::grouped;
 use waybill_types::OrgId;
+use waybill_types::entry::SystemChange;
 use waybill_types::limits::Measure;
-use waybill_types::transaction::SystemChange;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Often enough to count as a repeat of the same alert.

@@ -1,0 +1,187 @@
+//! Carries batches to another node of our organisation: from a gateway to its connector, or from a connector to those that keep
+//! copies. Batches that queue during one request share the next.
+
+use super::Puller;
+use super::allowance::ByteBudget;
+use crate::model::{KeepError, StoreError, gather};
+use crate::wire::{Parcel, Route};
+use parking_lot::Mutex;
+use std::iter::from_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
+use waybill_types::NodeId;
+
+/// Concurrent requests.
+const REQUESTS_AT_ONCE: usize = 4;
+/// A request of this size does not wait for more batches.
+const WORTHWHILE_BYTES: usize = 512 << 10;
+/// How long a smaller one waits for those under way. Each costs a sync at the other node.
+const OVERLAP_AFTER: Duration = Duration::from_millis(3);
+/// How long [spare](Urgency::Spare) copies collect. A producer waits so much longer if one is needed after all.
+const SPARE_AFTER: Duration = Duration::from_millis(25);
+/// Target size of a request. Its last batch may exceed it.
+const REQUEST_BYTES: usize = 4 << 20;
+/// Bytes that are queued or under way. Further senders block.
+const QUEUE_BYTES: usize = 64 << 20;
+/// What a batch counts at least, so that tiny ones cannot make the queue endless.
+const PARCEL_BYTES_MIN: usize = 4096;
+/// The minimum time for which a request is tried.
+const LAST_TRY: Duration = Duration::from_secs(1);
+
+/// Whether a producer is expected to wait for a batch's arrival.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Urgency {
+    Awaited,
+    /// Enough other nodes get it at once.
+    Spare,
+}
+
+/// The queue to one node. Its task ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Replicator {
+    queue: mpsc::UnboundedSender<Waiting>,
+    room: ByteBudget,
+    latency: Arc<Mutex<Duration>>,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    parcel: Parcel,
+    urgency: Urgency,
+    since: Instant,
+    /// Closes when the batches that arrived with this one are queued too.
+    company: oneshot::Receiver<()>,
+    kept: oneshot::Sender<Result<(), KeepError>>,
+    _room: Option<OwnedSemaphorePermit>,
+}
+
+impl Replicator {
+    /// `route` is asked before each request.
+    pub fn start(puller: Arc<Puller>, node: NodeId, route: impl Fn() -> Route + Send + 'static) -> Self {
+        let ((queue, waiting), latency) = (mpsc::unbounded_channel(), Arc::default());
+        puller.context.tasks.clone().job("handover-queue", drive(puller, node, route, waiting, Arc::clone(&latency)));
+        Replicator { queue, room: ByteBudget::new(QUEUE_BYTES), latency }
+    }
+
+    /// How long requests take, as a moving average. One that fails counts as slow.
+    pub fn latency(&self) -> Duration {
+        *self.latency.lock()
+    }
+
+    /// Resolves when the batch is durable there, and retries for a while if the node is unavailable. Once the batch is queued it goes
+    /// on if this is dropped.
+    pub async fn carry(&self, parcel: Parcel, urgency: Urgency) -> Result<(), KeepError> {
+        let _room = self.room.take(parcel.payload.size_bytes().max(PARCEL_BYTES_MIN) as u64).await;
+        let ((kept, answer), (gathering, company)) = (oneshot::channel(), oneshot::channel());
+        let stopped = || StoreError::Unavailable("the node is shutting down".into());
+        self.queue
+            .send(Waiting { parcel, urgency, since: Instant::now(), company, kept, _room })
+            .map_err(|_| stopped())?;
+        if urgency == Urgency::Awaited {
+            tokio::task::yield_now().await;
+        }
+        drop(gathering);
+        answer.await.map_err(|_| stopped())?
+    }
+}
+
+async fn drive(
+    puller: Arc<Puller>,
+    node: NodeId,
+    route: impl Fn() -> Route,
+    mut queue: mpsc::UnboundedReceiver<Waiting>,
+    latency: Arc<Mutex<Duration>>,
+) {
+    let turns = Arc::new(Semaphore::new(REQUESTS_AT_ONCE));
+    while let Ok(turn) = turns.clone().acquire_owned().await
+        && let Some(mut first) = queue.recv().await
+    {
+        let _ = (&mut first.company).await;
+        // Batches that queued while the node was down fail soon, but get at least one attempt.
+        let deadline = (first.since + puller.options.handover_deadline).max(Instant::now() + LAST_TRY);
+        let is_alone = async { drop(turns.acquire_many(REQUESTS_AT_ONCE as u32 - 1).await) };
+        let queued = collect(first, &mut queue, is_alone).await.into_iter().chain(from_fn(|| queue.try_recv().ok()));
+        let request = gather(queued, |waits| waits.parcel.payload.size_bytes(), REQUEST_BYTES);
+        let (sender, route, latency, began) = (puller.clone(), route(), latency.clone(), Instant::now());
+        puller.context.tasks.job("handover", async move {
+            let parcels: Vec<_> = request.iter().map(|waits| &waits.parcel).collect();
+            let outcomes = sender
+                .hand_over(node, route, &parcels, deadline)
+                .await
+                .unwrap_or_else(|error| vec![Err(StoreError::Unavailable(error.to_string()).into()); parcels.len()]);
+            let took = began.elapsed() + if outcomes.iter().all(Result::is_ok) { Duration::ZERO } else { LAST_TRY };
+            let mut latency = latency.lock();
+            *latency = (7 * *latency + took) / 8;
+            for (waits, outcome) in request.into_iter().zip(outcomes) {
+                // The waiter may have given up.
+                let _ = waits.kept.send(outcome);
+            }
+            drop(turn);
+        });
+    }
+}
+
+/// Takes batches until their request is due. `is_alone` resolves when no other is under way.
+async fn collect(first: Waiting, queue: &mut mpsc::UnboundedReceiver<Waiting>, is_alone: impl Future) -> Vec<Waiting> {
+    let (since, mut is_alone, mut next) = (first.since, pin!(is_alone), Some(first));
+    let (mut request, mut bytes, mut is_awaited) = (Vec::new(), 0, false);
+    while let Some(waits) = next {
+        bytes += waits.parcel.payload.size_bytes();
+        is_awaited |= waits.urgency == Urgency::Awaited;
+        request.push(waits);
+        if bytes >= WORTHWHILE_BYTES {
+            break;
+        }
+        next = tokio::select! {
+            biased;
+            _ = &mut is_alone, if is_awaited => None,
+            next = queue.recv() => next,
+            () = sleep_until(since + if is_awaited { OVERLAP_AFTER } else { SPARE_AFTER }) => None,
+        };
+    }
+    request
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Urgency::{Awaited, Spare};
+    use super::*;
+    use crate::model::{Acks, Label, Origin, Payload};
+    use waybill_types::{LedgerId, Salt};
+
+    fn waiting((urgency, bytes): (Urgency, usize)) -> Waiting {
+        let payload = Payload::hash_here(vec![vec![0; bytes].into()], Salt([0; 32])).into_own();
+        let label = Label { ledger: LedgerId::SYSTEM, origin: Origin::Proposed { node: NodeId(1), after: 0, from: 0 } };
+        let parcel = Parcel { payload, key: None, label, acks: Acks::One };
+        Waiting {
+            parcel,
+            urgency,
+            since: Instant::now(),
+            company: oneshot::channel().1,
+            kept: oneshot::channel().0,
+            _room: None,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_only_while_it_is_small_and_either_spare_or_behind_another() {
+        let (at_once, soon, never) = (Duration::ZERO, Duration::from_millis(1), Duration::from_secs(60));
+        let cases: [(&[_], _, _); 6] = [
+            (&[(Awaited, 9)], at_once, at_once),
+            (&[(Awaited, 9), (Awaited, 9)], soon, soon),
+            (&[(Awaited, 9), (Spare, 9)], never, OVERLAP_AFTER),
+            (&[(Spare, 9), (Spare, 9)], at_once, SPARE_AFTER),
+            (&[(Spare, 9), (Awaited, 9)], at_once, at_once),
+            (&[(Spare, 9), (Spare, WORTHWHILE_BYTES)], never, at_once),
+        ];
+        for (batches, alone_after, expected) in cases {
+            let ((sender, mut queue), began) = (mpsc::unbounded_channel(), Instant::now());
+            batches[1..].iter().for_each(|batch| sender.send(waiting(*batch)).unwrap());
+            let request = collect(waiting(batches[0]), &mut queue, sleep_until(began + alone_after)).await;
+            assert_eq!((request.len(), began.elapsed()), (batches.len(), expected), "{batches:?}");
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! What a restored node must catch up on before it serves partners.
+//!
+//! Its payloads are older than the ledgers, which may have erased some since. So on each partition it orders an entry that
+//! changes nothing. Once it has executed that, it has executed every erasure, hold and change of readers before it. The system
+//! ledger needs no such step: a restore ends only when the node's copy has the change that admits it. A ledger that was taken over
+//! without some organisation may lack what only that one knows, so there only the operator can end the wait.
+//!
+//! It then ends the Kafka transactions that the lost node has left open.
+
+use crate::ledgers::order;
+use futures_util::stream::{self, StreamExt};
+use parking_lot::RwLock;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::epochs::taken_over;
+use waybill_ledger::files::{self, Readers};
+use waybill_ledger::partition::{ReadError, Reader};
+use waybill_ledger::state_machine::may_write;
+use waybill_tasks::{Backoff, spawn_blocking};
+use waybill_types::txn::{Ending, Marker, TxnId};
+use waybill_types::{Codec, LedgerEntry, LedgerId, NodeId, Offset, OrgId, Takeover, codec_struct};
+
+const FILE: &str = "restored";
+const PARTITIONS_AT_ONCE: usize = 64;
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+const ENTRIES_AT_ONCE: i64 = 1024;
+/// How far a node's clock may be ahead of a ledger's time.
+const CLOCK_AHEAD_MS_MAX: u64 = 120_000;
+
+/// How far a restore has come. It is stored in the data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreState {
+    /// The node whose backup it is from.
+    pub predecessor: NodeId,
+    /// The moment that the backup shows, in milliseconds since 1970.
+    pub backup_ms: u64,
+    /// Whether `waybill restore` has finished. The node does not start before that.
+    pub is_finished: bool,
+    /// Whether the operator has confirmed that partners are served anyway.
+    pub is_confirmed: bool,
+    /// The partitions on which it has not caught up.
+    pub behind: BTreeSet<LedgerId>,
+    /// Lower producer ids are those of lost nodes.
+    pub first_producer_id: i64,
+    /// See [`Inheritance::committed`](waybill_ledger::organisation::Inheritance::committed).
+    pub committed: BTreeSet<(i64, u64)>,
+}
+codec_struct!(RestoreState { predecessor, backup_ms, is_finished, is_confirmed, behind, first_producer_id, committed });
+
+impl RestoreState {
+    /// Reads that of the node with this data directory. `None` if it was not restored.
+    pub fn load(dir: &Path) -> io::Result<Option<Self>> {
+        let bytes = match std::fs::read(dir.join(FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read?,
+        };
+        let intact = bytes.split_last_chunk().filter(|(content, sum)| crc32c::crc32c(content).to_be_bytes() == **sum);
+        let state = intact.and_then(|(content, _)| Self::from_bytes(&content.to_vec().into()).ok());
+        let damaged = format!("the file `{FILE}` is damaged: remove it to serve partners without waiting to catch up");
+        state.map(Some).ok_or_else(|| io::Error::other(damaged))
+    }
+
+    /// Stores it durably.
+    pub fn save(&self, dir: &Path) -> io::Result<()> {
+        let content = self.to_bytes();
+        files::replace(&dir.join(FILE), &[&content[..], &crc32c::crc32c(&content).to_be_bytes()].concat(), Readers::All)
+    }
+}
+
+/// A node's [`RestoreState`] while it runs. Clones share it. The default is that of a node that was not restored.
+#[derive(Clone, Default)]
+pub struct RestoreCatchUp(Option<Arc<Shared>>);
+
+struct Shared {
+    dir: PathBuf,
+    state: RwLock<RestoreState>,
+    /// Held while the state is changed and saved.
+    saving: parking_lot::Mutex<()>,
+}
+
+impl RestoreCatchUp {
+    /// That of the node with this data directory. Fails if it is being restored.
+    pub fn load(dir: &Path) -> io::Result<Self> {
+        match RestoreState::load(dir)? {
+            Some(state) if !state.is_finished => {
+                Err(io::Error::other("its restore is not finished: run the same `waybill restore` again"))
+            }
+            state => Ok(state.map(|state| Self::new(dir, state)).unwrap_or_default()),
+        }
+    }
+
+    /// Begins with this state, which is saved in `dir` with each change.
+    pub fn new(dir: &Path, state: RestoreState) -> Self {
+        RestoreCatchUp(Some(Arc::new(Shared { dir: dir.to_owned(), state: state.into(), saving: Default::default() })))
+    }
+
+    /// The node whose backup this one was restored from.
+    pub fn predecessor(&self) -> Option<NodeId> {
+        Some(self.0.as_ref()?.state.read().predecessor)
+    }
+
+    /// Whether partners must not be served from this partition yet.
+    pub fn withholds(&self, ledger: LedgerId) -> bool {
+        self.0.as_ref().map(|it| it.state.read()).is_some_and(|it| !it.is_confirmed && it.behind.contains(&ledger))
+    }
+
+    /// The partitions that this node follows, and [withholds](Self::withholds), in words.
+    pub fn withheld(&self, node: &Node) -> Vec<String> {
+        let withheld = self.behind(node).into_iter().filter(|replica| self.withholds(replica.ledger));
+        withheld.map(|replica| super::describe(&node.global().system(), replica.ledger)).collect()
+    }
+
+    /// Serves partners from now on, whatever has been erased or revoked.
+    pub async fn confirm(&self) -> io::Result<()> {
+        self.change(|state| state.is_confirmed = true).await
+    }
+
+    /// Lets the node start.
+    pub async fn finish(&self) -> io::Result<()> {
+        self.change(|state| state.is_finished = true).await
+    }
+
+    /// Returns when nothing is left to catch up on or to end.
+    pub async fn follow(self, node: Node) {
+        let (Some(shared), mut pauses) = (&self.0, Backoff::new(PAUSE_MIN, PAUSE_MAX)) else { return };
+        while !self.round(&node).await || !shared.state.read().behind.is_empty() {
+            sleep(pauses.pause()).await;
+        }
+    }
+
+    /// One attempt at everything. True if only partitions are left that this node does not follow.
+    pub async fn round(&self, node: &Node) -> bool {
+        let (Some(shared), roster, system) = (&self.0, node.roster(), node.global().system()) else { return true };
+        let RestoreState { backup_ms, is_confirmed, .. } = *shared.state.read();
+        let is_whole = |replica: &ReplicaHandle| {
+            let takeovers = takeovers_since(&replica.reader, backup_ms);
+            is_confirmed || takeovers.is_ok_and(|takeovers| takeovers.iter().all(|it| it.without.is_empty()))
+        };
+        let (knows_revocations, mut barriers) =
+            (node.replica(LedgerId::SYSTEM).is_some_and(|it| is_whole(&it)), Vec::new());
+        for replica in self.behind(node).into_iter().filter(|replica| knows_revocations && is_whole(replica)) {
+            // Nothing is ordered on an orphan until it is taken over.
+            if roster.has_lost(&replica.reader.membership()) {
+                continue;
+            }
+            let barrier = LedgerEntry::Expired(TxnId::none_of(node.org().clone()));
+            barriers.push(async move { order(&replica, barrier).await.map(|_| replica.ledger) });
+        }
+        let passed: Vec<_> = stream::iter(barriers).buffer_unordered(PARTITIONS_AT_ONCE).collect().await;
+        let mut over: BTreeSet<_> = passed.into_iter().flatten().collect();
+        over.extend(shared.state.read().behind.iter().filter(|ledger| system.is_deleted(ledger.topic)));
+        if !over.is_empty()
+            && let Err(error) = self.change(move |state| state.behind.retain(|ledger| !over.contains(ledger))).await
+        {
+            tracing::warn!(%error, dir = %shared.dir.display(), "cannot record that this node has caught up");
+        }
+        let state = shared.state.read().clone();
+        let is_current = !node.has_unstarted() && self.behind(node).is_empty();
+        end_txns(node, &state, is_current || state.is_confirmed).await && is_current
+    }
+
+    fn behind(&self, node: &Node) -> Vec<ReplicaHandle> {
+        let behind = self.0.as_ref().map(|it| it.state.read().behind.clone()).unwrap_or_default();
+        behind.into_iter().filter_map(|ledger| node.replica(ledger)).filter(is_followed).collect()
+    }
+
+    async fn change(&self, change: impl FnOnce(&mut RestoreState) + Send + 'static) -> io::Result<()> {
+        let Some(shared) = self.0.clone() else { return Ok(()) };
+        let saving = spawn_blocking("backup", move || {
+            let (_one_at_a_time, mut state) = (shared.saving.lock(), shared.state.read().clone());
+            change(&mut state);
+            state.save(&shared.dir).map(|()| *shared.state.write() = state)
+        });
+        saving.await.map_err(io::Error::other)?
+    }
+}
+
+/// A ledger's takeovers after this time.
+pub fn takeovers_since(reader: &Reader, time_ms: u64) -> Result<Vec<Takeover>, ReadError> {
+    let mut takeovers = Vec::new();
+    for term in reader.terms().later().iter().filter(|term| term.membership.size() == 1) {
+        let leaf = reader.leaf_of_epoch(term.membership.epoch)?.map(|index| reader.leaf(index)).transpose()?.flatten();
+        takeovers.extend(leaf.iter().filter(|leaf| leaf.time_ms >= time_ms).filter_map(taken_over).cloned());
+    }
+    Ok(takeovers)
+}
+
+fn is_followed(replica: &ReplicaHandle) -> bool {
+    replica.progress().borrow().takes_part()
+}
+
+/// Ends the open transactions of lost nodes. One is committed if the backup or any partition shows that it was, so none is aborted
+/// before all partitions have been heard, or `may_abort` for another reason. True if none is left.
+async fn end_txns(node: &Node, state: &RestoreState, may_abort: bool) -> bool {
+    let (mut replicas, mut is_done) = (node.replicas(), true);
+    replicas.retain(is_followed);
+    for replica in &replicas {
+        let pending = replica.reader.pending_txns();
+        let lost =
+            pending.open().filter(|(txn, _)| txn.org == *node.org() && txn.producer_id < state.first_producer_id);
+        for (txn, first) in lost.map(|(txn, first)| (txn.clone(), first)).collect::<Vec<_>>() {
+            let marker = match state.behind.contains(&replica.ledger) {
+                true => Ok(None),
+                false => marker(&replicas, &replica.reader, (&txn, first), state),
+            };
+            let marker = marker.unwrap_or_else(|error| {
+                tracing::warn!(ledger = %replica.ledger, %error, "cannot find out how a lost node's transaction ended");
+                None
+            });
+            match marker.filter(|marker| may_abort || marker.ending == Ending::Commit) {
+                Some(marker) if order(replica, LedgerEntry::Marker(marker)).await.is_some() => {
+                    tracing::info!(ledger = %replica.ledger, ?marker, "ended a transaction that a lost node had left open");
+                }
+                _ => is_done = false,
+            }
+        }
+    }
+    is_done
+}
+
+/// The marker for a transaction that is open on `reader` from this offset on.
+fn marker(
+    replicas: &[ReplicaHandle],
+    reader: &Reader,
+    (txn, first): (&TxnId, Offset),
+    state: &RestoreState,
+) -> Result<Option<Marker>, ReadError> {
+    let mut is_committed = state.committed.contains(&(txn.producer_id, txn.number));
+    for other in replicas.iter().filter(|other| may_have_sent(&other.reader, &txn.org)) {
+        is_committed = is_committed || shows_commit(&other.reader, txn)?;
+    }
+    let producer_epoch = reader.entry_at(first)?.and_then(|entry| entry.send.producer).map_or(0, |it| it.epoch);
+    let ending = if is_committed { Ending::Commit } else { Ending::Abort };
+    Ok(Some(Marker { producer_id: txn.producer_id, producer_epoch, number: txn.number, ending }))
+}
+
+/// Whether an organisation may write to a partition.
+pub fn may_have_sent(reader: &Reader, org: &OrgId) -> bool {
+    reader.ledger() != LedgerId::SYSTEM && reader.config().is_some_and(|config| may_write(&config, org))
+}
+
+/// Searches a partition backwards, as far as the time at which the transaction began, which is its number.
+fn shows_commit(reader: &Reader, txn: &TxnId) -> Result<bool, ReadError> {
+    let (start, mut end) = (reader.log_start_offset(), reader.log_end_offset());
+    while end > start {
+        let from = start.max(end - ENTRIES_AT_ONCE);
+        let entries = reader.entries(from, ENTRIES_AT_ONCE as usize)?;
+        if let Some(entry) = entries.iter().find(|it| it.txn.is_some() && it.send.txn(&it.sender).as_ref() == Some(txn))
+        {
+            return Ok(entry.is_committed());
+        }
+        match entries.first() {
+            Some(first) if first.time_ms + CLOCK_AHEAD_MS_MAX >= txn.number => end = from.min(first.base_offset),
+            _ => break,
+        }
+    }
+    Ok(false)
+}

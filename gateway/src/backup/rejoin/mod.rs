@@ -1,0 +1,11 @@
+//! How a successor, which no node knows yet, gets into the network.
+//!
+//! | module | holds |
+//! |---|---|
+//! | [`protocol`] | the exchange in which two nodes prove their keys and tell each other of the network's changes |
+//! | [`client`] | the successor's side |
+//! | [`server`] | a running node's side |
+
+pub(super) mod client;
+pub(super) mod protocol;
+pub(super) mod server;

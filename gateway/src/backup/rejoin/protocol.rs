@@ -1,0 +1,142 @@
+//! How the network's changes reach a node that links cannot tell, because it does not know the other side yet.
+//!
+//! ```text
+//! caller: its proof  ->  answerer: its proof, and what it knows  ->  caller: what it knows  ->  answerer: what came of that
+//! ```
+//! A successor calls the core's nodes. A node that misses the system ledger's replicas calls their addresses, where a successor may
+//! be by now: one without an address cannot be called.
+//!
+//! Changes prove themselves, so they may come from anybody. They go only to whoever has signed this TLS session with the key of a
+//! root or a node of the network.
+
+use crate::joining::wire::{self, receive, send};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio_rustls::server::TlsStream;
+use waybill_ledger::address::split_address;
+use waybill_ledger::roster::Roster;
+use waybill_protocol::text::plain;
+use waybill_tasks::{BoxFuture, Tasks};
+use waybill_transport::{Port, Route, dial};
+use waybill_types::{Membership, NetworkChange, NodeId, OrgId, PublicKey, Signature, codec_struct};
+
+const ALPN: &[u8] = b"waybill-successor/1";
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+const PROOF_BYTES: u32 = 96;
+const VIEW_BYTES_MAX: u32 = 64 << 20;
+/// How many lists of changes an answerer receives at a time.
+const HEARD_AT_ONCE: usize = 4;
+
+/// What one side knows.
+#[derive(Clone, Debug)]
+pub struct NetworkView {
+    pub changes: Vec<NetworkChange>,
+    /// The replicas of the system ledger.
+    pub system: Membership,
+    /// The nodes of the other side's organisation that respond.
+    pub responding: Vec<NodeId>,
+}
+codec_struct!(NetworkView { changes, system, responding });
+
+struct Proof {
+    key: PublicKey,
+    signature: Signature,
+}
+codec_struct!(Proof { key, signature });
+
+/// One side of an exchange.
+pub trait Side: Send + Sync + 'static {
+    /// Whether it listens to those whom it does not know. They may have joined since.
+    const HEARS_STRANGERS: bool;
+
+    /// Its key, and its signature.
+    fn sign(&self, preimage: &[u8]) -> (PublicKey, Signature);
+
+    /// `None` if it does not know this key.
+    fn tell(&self, to: PublicKey) -> BoxFuture<'_, Option<NetworkView>>;
+
+    /// The error says why it has not acted on the changes.
+    fn hear(&self, from: PublicKey, view: NetworkView) -> BoxFuture<'_, Result<(), String>>;
+}
+
+/// Whose key this is: a root's, or a node's.
+pub(super) fn holder(roster: &Roster, key: PublicKey) -> Option<(&OrgId, Option<NodeId>)> {
+    let node = || roster.members().iter().find(|member| member.key == key).map(|it| (&it.org, Some(it.node)));
+    roster.parts().find(|part| part.org.root_key == key).map(|part| (&part.org.id, None)).or_else(node)
+}
+
+/// Answers calls until `tasks` stop.
+pub fn serve<S: Side>(side: Arc<S>, port: &Port, tasks: &Tasks) {
+    let turns = Arc::new(Semaphore::new(HEARD_AT_ONCE));
+    let exchange = move |stream| {
+        let (side, turns) = (side.clone(), turns.clone());
+        async move { answer(&*side, stream, &turns).await }
+    };
+    match wire::server_config() {
+        Ok(tls) => port.serve_strangers(ALPN, tasks, EXCHANGE_TIMEOUT, tls, exchange),
+        Err(error) => tracing::error!(%error, "this node does not accept successors"),
+    }
+}
+
+async fn answer<S: Side>(side: &S, mut stream: TlsStream<TcpStream>, turns: &Semaphore) -> io::Result<()> {
+    let [callers, ours] = preimages(stream.get_ref().1)?;
+    let caller = receive::<Proof>(&mut stream, PROOF_BYTES).await?.key_of(&callers)?;
+    let (view, (key, signature)) = (side.tell(caller).await, side.sign(&ours));
+    let listens = view.is_some() || S::HEARS_STRANGERS;
+    send(&mut stream, &(Proof { key, signature }, view)).await?;
+    if listens {
+        let _turn = turns.acquire().await;
+        let heard = side.hear(caller, receive(&mut stream, VIEW_BYTES_MAX).await?).await;
+        send(&mut stream, &heard.err()).await?;
+    }
+    Ok(())
+}
+
+/// The error says why there was no exchange, or why the other side has not acted on it.
+pub(super) async fn call(side: &impl Side, address: &str, route: Route) -> Result<(), String> {
+    let socket = dial(address, route, DIAL_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let exchange = async {
+        let mut stream = wire::connect(ALPN, split_address(address).map_err(io::Error::other)?.0, socket).await?;
+        let [ours, answerers] = preimages(stream.get_ref().1)?;
+        let (key, signature) = side.sign(&ours);
+        send(&mut stream, &Proof { key, signature }).await?;
+        let (proof, view): (Proof, Option<NetworkView>) = receive(&mut stream, VIEW_BYTES_MAX).await?;
+        let (answerer, knows_us) = (proof.key_of(&answerers)?, view.is_some());
+        if let Some(view) = view {
+            side.hear(answerer, view).await.map_err(io::Error::other)?;
+        }
+        let view = side.tell(answerer).await.ok_or_else(|| io::Error::other("it is not a node of this network"))?;
+        let answered = async {
+            send(&mut stream, &view).await?;
+            receive::<Option<String>>(&mut stream, VIEW_BYTES_MAX).await
+        };
+        match answered.await {
+            Err(_) if !knows_us => Err(io::Error::other("it does not know this root: has it been replaced?")),
+            answered => answered,
+        }
+    };
+    match tokio::time::timeout(EXCHANGE_TIMEOUT, exchange).await {
+        Ok(Ok(refusal)) => refusal.map_or(Ok(()), |reason| Err(plain(&reason))),
+        Ok(Err(error)) => Err(format!("{address}: {error}")),
+        Err(_) => Err(format!("{address} has not answered in time")),
+    }
+}
+
+impl Proof {
+    fn key_of(self, preimage: &[u8]) -> io::Result<PublicKey> {
+        let forged = || io::Error::other("something between the two nodes intercepts their TLS connections");
+        self.key.verifies(preimage, &self.signature).then_some(self.key).ok_or_else(forged)
+    }
+}
+
+/// What the caller and the answerer sign. It is the same at both ends only if nobody is between them (RFC 8446, section 7.5).
+fn preimages<Data>(session: &rustls::ConnectionCommon<Data>) -> io::Result<[Vec<u8>; 2]> {
+    let secret = session.export_keying_material([0; 32], b"EXPORTER-waybill-successor-v1", None);
+    let secret = secret.map_err(io::Error::other)?;
+    Ok([b"waybill-successor-caller-v1\0".as_slice(), b"waybill-successor-answerer-v1\0"]
+        .map(|tag| [tag, &secret].concat()))
+}

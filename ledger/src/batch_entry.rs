@@ -1,0 +1,148 @@
+//! [`BatchEntry`]: one batch or marker on a partition's ledger.
+
+use std::sync::Arc;
+use waybill_types::entry::SendEntry;
+use waybill_types::files::{Chunk, DropReason, PieceKind};
+use waybill_types::txn::Ending;
+use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId};
+
+/// An appended batch or transaction marker: its metadata and its position.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BatchEntry {
+    /// The partition.
+    pub ledger: LedgerId,
+    /// The offset of the batch's first record.
+    pub base_offset: Offset,
+    /// The block.
+    pub height: Height,
+    /// The index of its leaf in the ledger's Merkle tree.
+    pub leaf_index: u64,
+    /// The block's executed time, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// Whether the topic used `LogAppendTime` when the batch was appended. If so, its records' timestamps are
+    /// `time_ms`.
+    pub log_append_time: bool,
+    /// The organisation that sent it.
+    pub sender: OrgId,
+    /// That organisation's node, whose connector has the payload.
+    pub origin: NodeId,
+    /// What was sent, with the commitment, size and connector of the current payload. For a marker: a control batch without a payload.
+    pub send: SendEntry,
+    /// Every payload that the batch has had, the current one last; none unless its sender has rewritten it.
+    pub versions: Option<Arc<[Version]>>,
+    /// The transaction that it is part of.
+    pub txn: Option<InTxn>,
+    /// Why the batch was withheld from consumers when the entry was read, if it was.
+    pub withheld: Option<Withheld>,
+    /// Why its file had been dropped when the entry was read, if it had.
+    pub dropped: Option<DropReason>,
+}
+
+/// One payload of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Version {
+    /// The salted commitment to it.
+    pub commitment: Commitment,
+    /// Its size in bytes.
+    pub size_bytes: u32,
+    /// It contains no record that was erased at or below this height. 0 for the original payload.
+    pub erased_through: Height,
+}
+
+/// Why an appended batch is withheld from all consumers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Withheld {
+    /// It waits for a decision, or its file does.
+    Quarantined,
+    /// It was quarantined and then rejected, or has gone with its file.
+    Rejected,
+}
+
+/// An entry's transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InTxn {
+    /// The offset of the transaction's first entry on this partition.
+    pub first_offset: Offset,
+    /// None if it was open when the entry was read.
+    pub ending: Option<Ending>,
+}
+
+impl BatchEntry {
+    /// Whether it ends a transaction, or is the gap of a [takeover](waybill_types::takeover). A marker has no payload.
+    pub fn is_marker(&self) -> bool {
+        self.send.attributes & SendEntry::CONTROL != 0
+    }
+
+    /// The file that it is a piece of.
+    pub fn file(&self) -> Option<Offset> {
+        self.send.file(self.base_offset)
+    }
+
+    /// Where it belongs in its file, if it is a chunk.
+    pub fn chunk(&self) -> Option<Chunk> {
+        if let PieceKind::Chunk(chunk) = self.send.piece.as_ref()?.kind { Some(chunk) } else { None }
+    }
+
+    /// Whether its sender reads it from an original. Only the node that sent it can, and nothing copies or restores it.
+    pub fn is_in_place(&self) -> bool {
+        self.chunk().is_some_and(|chunk| chunk.in_place)
+    }
+
+    /// Whether it completes a file.
+    pub fn is_manifest(&self) -> bool {
+        self.send.is_manifest()
+    }
+
+    /// Whether Kafka's consumers pass over it: of a file they get the manifest, until it is dropped.
+    pub fn is_hidden(&self) -> bool {
+        self.send.piece.is_some() && (!self.is_manifest() || self.dropped.is_some())
+    }
+
+    /// Whether its payload goes because its file was dropped. A manifest stays for receipts, unless it is erased.
+    pub fn is_discarded(&self) -> bool {
+        self.dropped.is_some_and(|reason| reason == DropReason::Erased || !self.is_manifest())
+    }
+
+    /// Whether it is outside of any transaction, or in a committed one.
+    pub fn is_committed(&self) -> bool {
+        self.txn.is_none_or(|txn| txn.ending == Some(Ending::Commit))
+    }
+
+    /// Whether it is in an aborted transaction.
+    pub fn is_aborted(&self) -> bool {
+        self.txn.is_some_and(|txn| txn.ending == Some(Ending::Abort))
+    }
+
+    /// The current payload.
+    pub fn version(&self) -> Version {
+        let sent = Version { commitment: self.send.commitment, size_bytes: self.send.size_bytes, erased_through: 0 };
+        self.versions.as_deref().and_then(<[_]>::last).copied().unwrap_or(sent)
+    }
+
+    /// The payloads that were replaced, oldest first. A receiver serves such a copy until it has verified the current
+    /// one.
+    pub fn former(&self) -> &[Version] {
+        self.versions.as_deref().and_then(<[_]>::split_last).map_or(&[], |(_, former)| former)
+    }
+
+    /// The size of the largest of its payloads: reading the batch may take that much.
+    pub fn size_bytes_max(&self) -> u32 {
+        self.former().iter().map(|version| version.size_bytes).fold(self.send.size_bytes, u32::max)
+    }
+
+    /// The offset of the batch's last record.
+    pub fn last_offset(&self) -> Offset {
+        self.base_offset.saturating_add(i64::from(self.send.record_count)).saturating_sub(1)
+    }
+
+    /// Whether none of its records has a timestamp. For such a batch librdkafka writes a maximum timestamp of 0, not -1,
+    /// and gateways up to 0.2 recorded that.
+    pub fn lacks_timestamps(&self) -> bool {
+        self.max_timestamp_ms() < 0 || self.max_timestamp_ms() == 0 && self.send.base_timestamp_ms < 0
+    }
+
+    /// The largest timestamp of its records as consumers see them, in milliseconds since 1970.
+    pub fn max_timestamp_ms(&self) -> i64 {
+        if self.log_append_time { i64::try_from(self.time_ms).unwrap_or(i64::MAX) } else { self.send.max_timestamp_ms }
+    }
+}

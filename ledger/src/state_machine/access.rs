@@ -1,0 +1,494 @@
+//! The system ledger's access state: owners' rules for partners, changed topic settings, holds on partners, offers and
+//! access requests.
+//!
+//! A topic's policy is derived from this state and from the topic's creation: see [`Access::apply`]. While this state
+//! is empty it is left out of the state root, so the root is the same as under rules 0.1.
+
+use super::partner_holds::PartnerHolds;
+use super::rights::ORGANISATIONS_MAX;
+use super::topic::Topic;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use waybill_types::access::{
+    AccessRequest, AlterAccess, AskAccess, DeclineAccess, Grant, OfferTopics, PartnerOperation, TopicPattern,
+};
+use waybill_types::codec::{Codec, DecodeError, Reader};
+use waybill_types::digest::Hasher;
+use waybill_types::entry::Policy;
+use waybill_types::{Digest, Height, OrgId, Rejection, TopicId, codec_struct};
+
+/// How many rules one organisation can have.
+pub const GRANTS_MAX: usize = 10_000;
+/// How many of those rules can be patterns. Each pattern is matched against all of the organisation's topics.
+pub const PARTNER_PATTERNS_MAX: usize = 250;
+/// The maximum total size of the changed settings of one organisation's topics.
+pub const CHANGED_SETTINGS_BYTES_MAX: usize = 4 << 20;
+/// How many offers one organisation can make, and how many requests it can have open.
+pub const OFFERS_MAX: usize = 1_000;
+/// The longest description, purpose or reason, in bytes.
+pub const EXPLANATION_BYTES_MAX: usize = 4096;
+
+/// A request that an owner has not approved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Request {
+    /// The purpose that the requester gave.
+    pub purpose: String,
+    /// When it was made: the system block's time, in milliseconds since 1970.
+    pub asked_ms: u64,
+    /// Why the owner has declined, if it has.
+    pub declined: Option<String>,
+}
+codec_struct!(Request { purpose, asked_ms, declined });
+
+/// A partner that a topic was created with, and whose access has since been withdrawn.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Withdrawn {
+    topic: TopicId,
+    partner: OrgId,
+    operation: PartnerOperation,
+}
+codec_struct!(Withdrawn { topic, partner, operation });
+
+/// All access rules, changed settings, offers and requests.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Access {
+    /// Each owner's rules, with the height of the system block that added them.
+    rules: BTreeMap<OrgId, BTreeMap<Grant, Height>>,
+    withdrawn: BTreeSet<Withdrawn>,
+    /// The full settings of each topic whose settings have changed since its creation.
+    settings: BTreeMap<TopicId, Vec<(String, String)>>,
+    /// Derived: the size of `settings`, by owner.
+    settings_bytes: BTreeMap<OrgId, usize>,
+    offers: BTreeMap<(OrgId, TopicPattern), String>,
+    /// Keyed by the requesting organisation.
+    requests: BTreeMap<(OrgId, AccessRequest), Request>,
+    partner_holds: PartnerHolds,
+    /// The cached digest of the fields above. Cleared by any change.
+    digest: Option<Digest>,
+}
+
+impl Access {
+    /// An owner's rules, each with the height of the system block that added it.
+    pub fn rules(&self, owner: &OrgId) -> impl Iterator<Item = (&Grant, Height)> {
+        self.rules.get(owner).into_iter().flatten().map(|(rule, height)| (rule, *height))
+    }
+
+    pub fn offers(&self) -> impl Iterator<Item = (&OrgId, &TopicPattern, &str)> {
+        self.offers.iter().map(|((owner, topics), description)| (owner, topics, description.as_str()))
+    }
+
+    pub fn requests(&self) -> impl Iterator<Item = (&OrgId, &AccessRequest, &Request)> {
+        self.requests.iter().map(|((partner, request), made)| (partner, request, made))
+    }
+
+    pub fn partner_holds(&self) -> &PartnerHolds {
+        &self.partner_holds
+    }
+
+    pub fn partner_holds_mut(&mut self) -> &mut PartnerHolds {
+        self.digest = None;
+        &mut self.partner_holds
+    }
+
+    pub fn has_rules(&self, owner: &OrgId) -> bool {
+        self.rules.contains_key(owner)
+    }
+
+    /// An owner's rules that match a topic: those that name it, found by lookup, and matching patterns.
+    pub fn rules_about<'a>(&'a self, owner: &OrgId, name: &'a str) -> impl Iterator<Item = (&'a Grant, Height)> {
+        let rules = self.rules.get(owner);
+        let first = Grant {
+            topics: TopicPattern::Literal(name.to_owned()),
+            partner: None,
+            operation: PartnerOperation::Read,
+            allow: false,
+            until_ms: None,
+        };
+        let own = rules.into_iter().flat_map(move |rules| rules.range(first.clone()..));
+        let own = own.take_while(move |(rule, _)| matches!(&rule.topics, TopicPattern::Literal(own) if own == name));
+        own.chain(self.patterns(owner).filter(|(rule, _)| rule.topics.matches(name)))
+            .map(|(rule, height)| (rule, *height))
+    }
+
+    /// An owner's rules that can match several topics.
+    fn patterns(&self, owner: &OrgId) -> impl Iterator<Item = (&Grant, &Height)> {
+        let rules = self.rules.get(owner);
+        let from =
+            |topics| Grant { topics, partner: None, operation: PartnerOperation::Read, allow: false, until_ms: None };
+        let all = from(TopicPattern::Literal(TopicPattern::ALL.to_owned()));
+        let prefixed = from(TopicPattern::Prefixed(String::new()));
+        let all =
+            rules.into_iter().flat_map(move |rules| rules.range(all.clone()..)).take_while(|(rule, _)| is_all(rule));
+        all.chain(rules.into_iter().flat_map(move |rules| rules.range(prefixed.clone()..)))
+    }
+
+    /// The partners that a topic was created with, and whose initial access has not been withdrawn.
+    pub fn first_partners<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = (&'a OrgId, PartnerOperation)> {
+        let Policy { readers, writers, .. } = &*topic.created_with;
+        let readers = readers.iter().map(|org| (org, PartnerOperation::Read));
+        let writers = writers.iter().map(|org| (org, PartnerOperation::Write));
+        readers.chain(writers).filter(move |(partner, operation)| {
+            let operation = *operation;
+            self.withdrawn.is_empty()
+                || !self.withdrawn.contains(&Withdrawn { topic: topic.id, partner: (*partner).clone(), operation })
+        })
+    }
+
+    /// Computes the topic's current policy for these organisations and stores it in `topic`.
+    pub fn apply<'a>(&self, topic: &mut Topic, organisations: impl Iterator<Item = &'a OrgId>) {
+        let settings = self.settings.get(&topic.id);
+        let mut allowed: BTreeMap<(OrgId, PartnerOperation), Option<u64>> =
+            self.first_partners(topic).map(|(org, operation)| ((org.clone(), operation), None)).collect();
+        // Combine the rules per partner, with `None` for rules about everyone. Denied access ends up without an entry.
+        let mut by_partner: BTreeMap<(Option<&OrgId>, PartnerOperation), Decision> = BTreeMap::new();
+        for (rule, _) in self.rules_about(&topic.owner, &topic.name) {
+            let decision = by_partner.entry((rule.partner.as_ref(), rule.operation)).or_default();
+            decision.add(rule);
+        }
+        if !by_partner.is_empty() {
+            for org in organisations.filter(|org| **org != topic.owner) {
+                for operation in [PartnerOperation::Read, PartnerOperation::Write] {
+                    let of_all = by_partner.get(&(None, operation)).copied().unwrap_or_default();
+                    let own = by_partner.get(&(Some(org), operation)).copied().unwrap_or_default();
+                    let decision = own.or(of_all);
+                    let key = (org.clone(), operation);
+                    match decision {
+                        Decision { denied: true, .. } => drop(allowed.remove(&key)),
+                        Decision { until_ms: Some(until_ms), .. } => {
+                            let first = allowed.get(&key).copied();
+                            allowed.insert(key, first.map_or(until_ms, |first| latest(first, until_ms)));
+                        }
+                        Decision { until_ms: None, .. } => {}
+                    }
+                }
+            }
+        }
+        let of = |operation: PartnerOperation, first: &[OrgId]| -> Vec<OrgId> {
+            let is_allowed = |org: &&OrgId| allowed.contains_key(&((*org).clone(), operation));
+            let later = allowed.keys().filter(|(org, of)| *of == operation && !first.contains(org));
+            first.iter().filter(is_allowed).chain(later.map(|(org, _)| org)).take(ORGANISATIONS_MAX).cloned().collect()
+        };
+        let first = &topic.created_with;
+        let policy = Policy {
+            readers: of(PartnerOperation::Read, &first.readers),
+            writers: of(PartnerOperation::Write, &first.writers),
+            settings: settings.unwrap_or(&first.settings).clone(),
+        };
+        topic.policy = if policy == **first { first.clone() } else { Arc::new(policy) };
+        topic.partner_holds = Arc::new(self.partner_holds.of(topic).cloned().unwrap_or_default());
+        topic.ends = Arc::new(allowed.into_iter().filter_map(|(access, end)| Some((access, end?))).collect());
+    }
+
+    /// The height of the system block since which an organisation has had access to a topic, if it has access.
+    pub fn since(&self, topic: &Topic, org: &OrgId) -> Option<Height> {
+        let first = self.first_partners(topic).any(|(partner, _)| partner == org).then_some(topic.created_height);
+        let by_rule = self.rules_about(&topic.owner, &topic.name);
+        let by_rule =
+            by_rule.filter(|(rule, _)| rule.allow && rule.partner.as_ref().is_none_or(|partner| partner == org));
+        first.into_iter().chain(by_rule.map(|(_, height)| height.max(topic.created_height))).min()
+    }
+
+    /// Checks that an owner may make this change. `is_known` says whether an organisation is in the network.
+    pub fn check_rules(
+        &self,
+        owner: &OrgId,
+        change: &AlterAccess,
+        is_known: impl Fn(&OrgId) -> bool,
+    ) -> Result<(), Rejection> {
+        let is_valid = |rule: &Grant| {
+            is_pattern(&rule.topics)
+                && rule.partner.as_ref().is_none_or(|partner| partner != owner && is_known(partner))
+        };
+        let count = self.rules.get(owner).map_or(0, BTreeMap::len) + change.added.len();
+        let is_pattern = |rule: &&Grant| is_all(rule) || matches!(rule.topics, TopicPattern::Prefixed(_));
+        let patterns = self.patterns(owner).count() + change.added.iter().filter(is_pattern).count();
+        let valid = change.added.iter().all(is_valid)
+            && patterns <= PARTNER_PATTERNS_MAX
+            && count <= GRANTS_MAX
+            && change.removed.len() <= GRANTS_MAX
+            && change.added.len() + change.removed.len() > 0;
+        if valid { Ok(()) } else { Err(Rejection::Invalid) }
+    }
+
+    /// Changes an owner's rules, and returns what changes as a result. `topics` are the owner's topics.
+    pub fn alter<'a>(
+        &mut self,
+        owner: &OrgId,
+        change: &AlterAccess,
+        height: Height,
+        topics: impl Fn(&str) -> Option<&'a Arc<Topic>>,
+    ) -> BTreeSet<TopicPattern> {
+        let rules = self.rules.entry(owner.clone()).or_default();
+        let mut changed = BTreeSet::new();
+        for rule in &change.removed {
+            if rules.remove(rule).is_some() {
+                changed.insert(rule.topics.clone());
+            }
+            // A partner that the topic was created with is listed as a rule of this form.
+            if let Grant { topics: TopicPattern::Literal(name), partner: Some(partner), operation, allow: true, .. } =
+                rule
+                && let Some(topic) = topics(name)
+            {
+                let first = match operation {
+                    PartnerOperation::Read => &topic.created_with.readers,
+                    PartnerOperation::Write => &topic.created_with.writers,
+                };
+                if first.contains(partner) {
+                    let (partner, operation) = (partner.clone(), *operation);
+                    if self.withdrawn.insert(Withdrawn { topic: topic.id, partner, operation }) {
+                        changed.insert(rule.topics.clone());
+                    }
+                }
+            }
+        }
+        for rule in change.added.iter().collect::<BTreeSet<_>>() {
+            if !rules.contains_key(rule) {
+                rules.insert(rule.clone(), height);
+                changed.insert(rule.topics.clone());
+            }
+            if rule.allow && !self.requests.is_empty() {
+                self.requests.retain(|(partner, request), _| !approves(rule, owner, partner, request));
+            }
+        }
+        if rules.is_empty() {
+            self.rules.remove(owner);
+        }
+        self.digest = None;
+        changed
+    }
+
+    /// Whether replacing the topic's settings with these keeps the owner within its limit.
+    pub fn has_room(&self, owner: &OrgId, topic: TopicId, settings: &[(String, String)]) -> bool {
+        let now = self.settings_bytes.get(owner).copied().unwrap_or(0);
+        let before = self.settings.get(&topic).map_or(0, |settings| settings_bytes(settings));
+        now - before + settings_bytes(settings) <= CHANGED_SETTINGS_BYTES_MAX
+    }
+
+    /// Replaces all of a topic's settings.
+    pub fn set(&mut self, owner: &OrgId, topic: TopicId, settings: Vec<(String, String)>) {
+        let after = settings_bytes(&settings);
+        let before = self.settings.insert(topic, settings).map_or(0, |settings| settings_bytes(&settings));
+        let bytes = self.settings_bytes.entry(owner.clone()).or_default();
+        *bytes = *bytes - before + after;
+        self.digest = None;
+    }
+
+    /// Recomputes `settings_bytes` after decoding. `owner` looks up a topic's owner.
+    pub fn count_settings(&mut self, owner: impl Fn(TopicId) -> Option<OrgId>) {
+        for (topic, settings) in &self.settings {
+            if let Some(owner) = owner(*topic) {
+                *self.settings_bytes.entry(owner).or_default() += settings_bytes(settings);
+            }
+        }
+    }
+
+    /// Forgets a deleted topic. Rules stay, as in Kafka, because they refer to names.
+    pub fn forget(&mut self, owner: &OrgId, topic: TopicId) {
+        let gone = self.settings.remove(&topic);
+        let changed = self.partner_holds.forget(owner, topic) || gone.is_some();
+        if let Some(bytes) = self.settings_bytes.get_mut(owner) {
+            *bytes -= gone.map_or(0, |settings| settings_bytes(&settings));
+        }
+        let before = self.withdrawn.len();
+        self.withdrawn.retain(|withdrawn| withdrawn.topic != topic);
+        if changed || self.withdrawn.len() != before {
+            self.digest = None;
+        }
+    }
+
+    pub fn check_offer(&self, owner: &OrgId, offer: &OfferTopics) -> Result<(), Rejection> {
+        let count = self.offers.keys().filter(|(offering, _)| offering == owner).count();
+        let key = (owner.clone(), offer.topics.clone());
+        match &offer.description {
+            None if self.offers.contains_key(&key) => Ok(()),
+            Some(description)
+                if is_pattern(&offer.topics) && description.len() <= EXPLANATION_BYTES_MAX && count < OFFERS_MAX =>
+            {
+                Ok(())
+            }
+            _ => Err(Rejection::Invalid),
+        }
+    }
+
+    pub fn offer(&mut self, owner: &OrgId, offer: &OfferTopics) {
+        let key = (owner.clone(), offer.topics.clone());
+        match &offer.description {
+            Some(description) => self.offers.insert(key, description.clone()),
+            None => self.offers.remove(&key),
+        };
+        self.digest = None;
+    }
+
+    pub fn check_ask(&self, partner: &OrgId, ask: &AskAccess) -> Result<(), Rejection> {
+        let count = self.requests.keys().filter(|(asking, _)| asking == partner).count();
+        let key = (partner.clone(), ask.request.clone());
+        // Only topics that the owner has offered can be requested.
+        let mut offers = self.offers.keys().filter(|(owner, _)| *owner == ask.request.owner);
+        let is_offered = offers.any(|(_, topics)| topics.covers(&ask.request.topics));
+        match &ask.purpose {
+            None if self.requests.contains_key(&key) => Ok(()),
+            Some(purpose)
+                if is_offered
+                    && ask.request.owner != *partner
+                    && is_pattern(&ask.request.topics)
+                    && purpose.len() <= EXPLANATION_BYTES_MAX
+                    && count < OFFERS_MAX =>
+            {
+                Ok(())
+            }
+            _ => Err(Rejection::Invalid),
+        }
+    }
+
+    pub fn ask(&mut self, partner: &OrgId, ask: &AskAccess, asked_ms: u64) {
+        let key = (partner.clone(), ask.request.clone());
+        match &ask.purpose {
+            Some(purpose) => self.requests.insert(key, Request { purpose: purpose.clone(), asked_ms, declined: None }),
+            None => self.requests.remove(&key),
+        };
+        self.digest = None;
+    }
+
+    pub fn check_decline(&self, owner: &OrgId, decline: &DeclineAccess) -> Result<(), Rejection> {
+        let known = self.requests.contains_key(&declined(owner, decline));
+        if known && decline.reason.len() <= EXPLANATION_BYTES_MAX { Ok(()) } else { Err(Rejection::Invalid) }
+    }
+
+    pub fn decline(&mut self, owner: &OrgId, decline: &DeclineAccess) {
+        if let Some(request) = self.requests.get_mut(&declined(owner, decline)) {
+            request.declined = Some(decline.reason.clone());
+            self.digest = None;
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rules.is_empty()
+            && self.withdrawn.is_empty()
+            && self.settings.is_empty()
+            && self.offers.is_empty()
+            && self.requests.is_empty()
+            && self.partner_holds.is_empty()
+    }
+
+    /// The digest of the state, or `None` while it is empty.
+    pub fn root(&mut self) -> Option<Digest> {
+        if self.is_empty() {
+            return None;
+        }
+        let digest = self.digest.unwrap_or_else(|| Hasher::digest(b"waybill-access-v1", &self.to_bytes()));
+        Some(*self.digest.insert(digest))
+    }
+}
+
+impl PartialEq for Access {
+    fn eq(&self, other: &Self) -> bool {
+        self.rules == other.rules
+            && self.withdrawn == other.withdrawn
+            && self.settings == other.settings
+            && self.offers == other.offers
+            && self.requests == other.requests
+            && self.partner_holds == other.partner_holds
+    }
+}
+
+/// The combined effect of several rules.
+#[derive(Clone, Copy, Debug, Default)]
+struct Decision {
+    denied: bool,
+    /// `None` if nothing is allowed, `Some(None)` if access is allowed without expiry.
+    until_ms: Option<Option<u64>>,
+}
+
+impl Decision {
+    fn add(&mut self, rule: &Grant) {
+        *self = self.or(Decision { denied: !rule.allow, until_ms: rule.allow.then_some(rule.until_ms) });
+    }
+
+    fn or(self, other: Decision) -> Decision {
+        let until_ms = match (self.until_ms, other.until_ms) {
+            (Some(one), Some(other)) => Some(latest(one, other)),
+            (one, other) => one.or(other),
+        };
+        Decision { denied: self.denied || other.denied, until_ms }
+    }
+}
+
+/// The later of two expiry times, where `None` means never.
+fn latest(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+    one.zip(other).map(|(one, other)| one.max(other))
+}
+
+fn is_all(rule: &Grant) -> bool {
+    matches!(&rule.topics, TopicPattern::Literal(name) if name == TopicPattern::ALL)
+}
+
+/// Whether this allow rule grants the request.
+fn approves(rule: &Grant, owner: &OrgId, partner: &OrgId, request: &AccessRequest) -> bool {
+    rule.topics.covers(&request.topics)
+        && request.owner == *owner
+        && rule.operation == request.operation
+        && rule.partner.as_ref().is_none_or(|allowed| allowed == partner)
+}
+
+fn declined(owner: &OrgId, decline: &DeclineAccess) -> (OrgId, AccessRequest) {
+    let DeclineAccess { partner, topics, operation, .. } = decline;
+    (partner.clone(), AccessRequest { owner: owner.clone(), topics: topics.clone(), operation: *operation })
+}
+
+fn settings_bytes(settings: &[(String, String)]) -> usize {
+    settings.iter().map(|(name, value)| name.len() + value.len() + SETTING_OVERHEAD_BYTES).sum()
+}
+
+/// The memory that two strings take in addition to their text.
+const SETTING_OVERHEAD_BYTES: usize = 64;
+
+fn is_pattern(topics: &TopicPattern) -> bool {
+    let is_name = |text: &str| super::check_topic_name(text).is_ok();
+    match topics {
+        TopicPattern::Literal(name) => name == TopicPattern::ALL || is_name(name),
+        // Any prefix of a valid name is accepted, including `.` and `..`.
+        TopicPattern::Prefixed(prefix) => {
+            prefix.len() < super::topics::NAME_LENGTH_MAX && is_name(&format!("{prefix}x"))
+        }
+    }
+}
+
+/// Set in the number of owners with rules where holds on partners follow the rest.
+const PARTNER_HOLDS_FOLLOW: u32 = 0x8000_0000;
+
+impl Codec for Access {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let mark = if self.partner_holds.is_empty() { 0 } else { PARTNER_HOLDS_FOLLOW };
+        (self.rules.len() as u32 | mark).encode(out);
+        for (owner, rules) in &self.rules {
+            owner.encode(out);
+            rules.encode(out);
+        }
+        self.withdrawn.encode(out);
+        self.settings.encode(out);
+        self.offers.encode(out);
+        self.requests.encode(out);
+        if mark != 0 {
+            self.partner_holds.encode(out);
+        }
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let mut access = Access::default();
+        let owners = u32::decode(input)?;
+        for _ in 0..owners & !PARTNER_HOLDS_FOLLOW {
+            let (owner, rules) = (OrgId::decode(input)?, BTreeMap::decode(input)?);
+            if rules.is_empty() || access.rules.last_key_value().is_some_and(|(last, _)| *last >= owner) {
+                return Err(DecodeError::Invalid("owners are not in ascending order"));
+            }
+            access.rules.insert(owner, rules);
+        }
+        access.withdrawn = Codec::decode(input)?;
+        access.settings = Codec::decode(input)?;
+        access.offers = Codec::decode(input)?;
+        access.requests = Codec::decode(input)?;
+        if owners & PARTNER_HOLDS_FOLLOW != 0 {
+            access.partner_holds = PartnerHolds::decode(input)?;
+        }
+        Ok(access)
+    }
+}

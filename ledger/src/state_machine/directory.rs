@@ -1,0 +1,118 @@
+//! The *directory*: the system ledger's state as one organisation sees it, together with its [`Home`].
+//!
+//! It is a [`SystemState`], so its users need not know where a topic is registered. It differs from the ledger's in two ways: it has the
+//! private topics, and a partner has only the access that it has both now and after the queued changes. So a restriction is in force as
+//! soon as it is queued, and a grant once the system ledger has it.
+
+use super::home::{Home, Queued};
+use super::{Call, SystemState, Topic};
+use std::sync::Arc;
+use waybill_types::entry::SystemChange;
+use waybill_types::{NodeId, OrgId, Rejection, TopicId};
+
+/// What a directory is made of.
+#[derive(Debug)]
+pub(super) struct Local {
+    home: Arc<Home>,
+    ledger: Arc<SystemState>,
+    /// The ledger's state after the queued changes.
+    later: Arc<SystemState>,
+}
+
+impl SystemState {
+    /// The directory of the organisation with this home. `self` is the system ledger's state.
+    pub fn with_home(self: &Arc<Self>, home: &Arc<Home>) -> Arc<SystemState> {
+        let Some(owner) = home.owner() else { return self.clone() };
+        let (mut directory, mut later) = ((**self).clone(), self.clone());
+        for Queued { numbered, node, time_ms, .. } in self.unforwarded(home) {
+            let call = Call { origin: *node, height: self.last_numbered(owner).1, time_ms: *time_ms, next_offset: 0 };
+            if later.check_change(owner, &call, &numbered.change).is_ok() {
+                Arc::make_mut(&mut later).change_by(owner.clone(), &call, &numbered.change);
+            }
+        }
+        if !Arc::ptr_eq(self, &later) {
+            // The rules are listed as they will be, so that a queued one can be found and removed.
+            directory.access = later.access.clone();
+            directory.responses = later.responses.clone();
+            for (now, later) in self.topics().zip(later.topics()).filter(|(now, later)| !Arc::ptr_eq(now, later)) {
+                Arc::make_mut(&mut directory.topics).replace(Arc::new(now.restricted_by(later)));
+            }
+        }
+        for (id, living) in
+            home.topics.by_id.iter().filter(|(id, _)| self.topic(**id).is_none() && !self.is_deleted(**id))
+        {
+            Arc::make_mut(&mut directory.topics).insert(living.clone());
+            let moved = home.moves.of(*id);
+            if !moved.is_empty() {
+                Arc::make_mut(&mut directory.moves).want(*id, &moved);
+            }
+        }
+        if !home.modules.is_empty() {
+            Arc::make_mut(&mut directory.modules).extend(&home.modules);
+        }
+        directory.local = Some(Arc::new(Local { home: home.clone(), ledger: self.clone(), later }));
+        Arc::new(directory)
+    }
+
+    /// The organisation's home, if this is a directory.
+    pub fn home(&self) -> Option<&Home> {
+        self.local.as_ref().map(|local| &*local.home)
+    }
+
+    /// The state as every other organisation sees it.
+    pub fn on_ledger(&self) -> &SystemState {
+        self.local.as_ref().map_or(self, |local| &local.ledger)
+    }
+
+    /// Whether only our organisation knows of a topic. Nothing of it may reach another.
+    pub fn is_at_home(&self, topic: TopicId) -> bool {
+        match self.topic(topic) {
+            Some(topic) => topic.is_at_home(),
+            None => self.is_deleted(topic) && !self.on_ledger().is_deleted(topic),
+        }
+    }
+
+    /// Our changes of access that the system ledger has neither taken nor refused, oldest first.
+    pub fn queued(&self) -> impl Iterator<Item = &Queued> {
+        self.home().into_iter().flat_map(|home| self.unforwarded(home))
+    }
+
+    /// Our restrictions that another writer may not know of, oldest first. They are in force at our own nodes.
+    pub fn pending_restrictions(&self) -> impl Iterator<Item = &Queued> {
+        let unknown = self.home().into_iter().flat_map(|home| {
+            home.queue().iter().filter(|queued| queued.numbered.number > home.informed() && queued.refused.is_none())
+        });
+        // What we decline is no concern of our topics' writers.
+        let of_our_topics = unknown.filter(|queued| !matches!(*queued.numbered.change, SystemChange::Respond(_)));
+        of_our_topics.filter(|queued| queued.numbered.change.only_restricts())
+    }
+
+    fn unforwarded<'a>(&self, home: &'a Home) -> impl Iterator<Item = &'a Queued> + use<'a> {
+        let forwarded = home.owner().map_or(0, |owner| self.last_numbered(owner).0);
+        home.queue().iter().filter(move |queued| queued.numbered.number > forwarded && queued.refused.is_none())
+    }
+
+    /// Checks a change that our organisation is about to make at home, or to queue behind the others.
+    pub fn check_at_home(&self, org: &OrgId, now_ms: u64, change: &SystemChange) -> Result<(), Rejection> {
+        let later = self.local.as_ref().filter(|_| change.is_numbered()).map(|local| &*local.later);
+        let call = Call { origin: NodeId(0), height: 0, time_ms: now_ms, next_offset: 0 };
+        later.unwrap_or(self).check_change(org, &call, change)
+    }
+
+    /// A topic that the system ledger lacks, with the partners that its owner's rules would give it there.
+    pub fn as_ruled(&self, mut topic: Topic) -> Topic {
+        self.apply_policy(&mut topic);
+        topic
+    }
+
+    /// Whether a topic concerns other organisations: it has partners, a rule gives it some, or it is offered. A schema topic does once
+    /// the topic that it describes is published.
+    pub fn concerns_others(&self, topic: &Topic) -> bool {
+        if self.is_schema_topic(topic) {
+            return self.described_topic(topic).is_some_and(|described| !described.is_at_home());
+        }
+        topic.grantees().next().is_some()
+            || self.offers().any(|(owner, topics, _)| *owner == topic.owner && topics.matches(&topic.name))
+            || self.access.has_rules(&topic.owner) && self.as_ruled(topic.clone()).grantees().next().is_some()
+    }
+}

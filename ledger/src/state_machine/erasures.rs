@@ -1,0 +1,204 @@
+//! Which offsets of a partition are erased: whole batches by the topic's owner, single records by their sender.
+//!
+//! The state machine does not know who sent a batch. So each sender's erasures are kept separately, and affect only that
+//! sender's batches.
+
+use crate::batch_entry::BatchEntry;
+use std::sync::Arc;
+use waybill_types::codec::{Codec, DecodeError, Reader};
+use waybill_types::{Height, Offset, OrgId, Rejection, codec_struct};
+
+/// How many batch erasures a partition can have at a time, and how many record erasures per sender. Erasures before the
+/// log start are dropped.
+pub const ERASURES_MAX: usize = 10_000;
+
+/// Offsets that were erased together.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Erasure {
+    /// The sender that erased its own records, or `None` if the owner erased whole batches.
+    pub sender: Option<OrgId>,
+    /// The first offset.
+    pub first: Offset,
+    /// The last offset.
+    pub last: Offset,
+    /// The block that records the erasure and its reason.
+    pub height: Height,
+}
+codec_struct!(Erasure { sender, first, last, height });
+
+/// The erasures of one partition. Cheap to clone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Erasures {
+    /// By sender, then ascending and disjoint.
+    all: Arc<Vec<Erasure>>,
+    /// Derived from `all`.
+    newest: Height,
+}
+
+impl Erasures {
+    fn new(all: Vec<Erasure>) -> Self {
+        Erasures { newest: all.iter().map(|erasure| erasure.height).max().unwrap_or(0), all: Arc::new(all) }
+    }
+
+    /// Whether nothing is erased.
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// The erasures of batches in the order of their offsets, then each sender's.
+    pub fn iter(&self) -> impl Iterator<Item = &Erasure> {
+        self.all.iter()
+    }
+
+    /// The block of the newest erasure; 0 if there is none.
+    pub fn newest(&self) -> Height {
+        self.newest
+    }
+
+    /// One sender's erasures of records or, without a sender, the erasures of batches.
+    pub fn by(&self, sender: Option<&OrgId>) -> &[Erasure] {
+        let start = self.all.partition_point(|erasure| erasure.sender.as_ref() < sender);
+        let end = self.all.partition_point(|erasure| erasure.sender.as_ref() <= sender);
+        &self.all[start..end]
+    }
+
+    /// The erasures from [`Erasures::by`] that overlap `first..=last`.
+    pub fn overlapping(&self, sender: Option<&OrgId>, first: Offset, last: Offset) -> &[Erasure] {
+        let all = self.by(sender);
+        let from_first = &all[all.partition_point(|erasure| erasure.last < first)..];
+        &from_first[..from_first.partition_point(|erasure| erasure.first <= last)]
+    }
+
+    /// Whether the batch with the offsets `first..=last` is erased as a whole.
+    pub fn touch(&self, first: Offset, last: Offset) -> bool {
+        !self.overlapping(None, first, last).is_empty()
+    }
+
+    /// The newest block that erased records of this batch, or 0. A payload [written
+    /// earlier](crate::versions::Version::erased_through) may still contain them.
+    pub fn newest_in(&self, batch: &BatchEntry) -> Height {
+        let erasures = self.overlapping(Some(&batch.sender), batch.base_offset, batch.last_offset());
+        erasures.iter().map(|erasure| erasure.height).max().unwrap_or(0)
+    }
+
+    /// Whether the sender has erased records of this batch and has not rewritten it yet.
+    pub fn await_rewrite(&self, batch: &BatchEntry) -> bool {
+        self.newest_in(batch) > batch.version().erased_through
+    }
+
+    /// Whether the sender has erased this record of a batch.
+    pub fn covers_record(&self, batch: &BatchEntry, offset_delta: i32) -> bool {
+        let offset = batch.base_offset.saturating_add(offset_delta.into());
+        !self.overlapping(Some(&batch.sender), offset, offset).is_empty()
+    }
+
+    /// Whether the sender has erased all of a batch's records from an offset on.
+    pub fn cover_all(&self, batch: &BatchEntry, from: Offset) -> bool {
+        let (first, last) = (batch.base_offset.max(from), batch.last_offset());
+        let erasures = self.overlapping(Some(&batch.sender), first, last).iter();
+        erasures.map(|erasure| erasure.last.min(last) - erasure.first.max(first) + 1).sum::<Offset>()
+            == last - first + 1
+    }
+
+    /// These and others, which the state machine has dropped.
+    pub fn with(mut self, dropped: impl IntoIterator<Item = Erasure>) -> Self {
+        // One that is refused is here already.
+        dropped.into_iter().for_each(|erasure| _ = self.add(erasure));
+        self
+    }
+
+    /// Whether exactly these offsets were erased together.
+    pub(super) fn has(&self, first: Offset, last: Offset) -> bool {
+        self.iter().any(|erasure| (erasure.first, erasure.last) == (first, last))
+    }
+
+    pub(super) fn add(&mut self, erasure: Erasure) -> Result<(), Rejection> {
+        let sender = erasure.sender.as_ref();
+        if !self.overlapping(sender, erasure.first, erasure.last).is_empty() {
+            return Err(Rejection::AlreadyRecorded);
+        }
+        if self.by(sender).len() >= ERASURES_MAX {
+            return Err(Rejection::Invalid);
+        }
+        let place = self.all.partition_point(|other| precedes(other, &erasure));
+        self.newest = self.newest.max(erasure.height);
+        Arc::make_mut(&mut self.all).insert(place, erasure);
+        Ok(())
+    }
+
+    /// Drops the erasures before the new log start `offset`.
+    pub(super) fn cut(&mut self, offset: Offset) {
+        if self.iter().any(|erasure| erasure.last < offset) {
+            *self = Self::new(self.iter().filter(|erasure| erasure.last >= offset).cloned().collect());
+        }
+    }
+}
+
+fn precedes(before: &Erasure, after: &Erasure) -> bool {
+    (&before.sender, before.last) < (&after.sender, after.first)
+}
+
+impl Codec for Erasures {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.all.encode(out);
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let erasures: Vec<Erasure> = Codec::decode(input)?;
+        if !erasures.iter().all(|erasure| erasure.first <= erasure.last) || !erasures.is_sorted_by(precedes) {
+            return Err(DecodeError::Invalid("erasures are not in ascending order"));
+        }
+        Ok(Self::new(erasures))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn erasure(first: Offset, last: Offset) -> Erasure {
+        Erasure { sender: None, first, last, height: 1 }
+    }
+
+    #[test]
+    fn what_is_erased_is_found_by_any_of_its_offsets() {
+        let mut erasures = Erasures::default();
+        for (first, last) in [(20, 29), (5, 5), (10, 12)] {
+            erasures.add(erasure(first, last)).unwrap();
+        }
+        let erased: Vec<Offset> = (0..40).filter(|offset| erasures.touch(*offset, *offset)).collect();
+        assert_eq!(erased, [5].into_iter().chain(10..=12).chain(20..=29).collect::<Vec<_>>());
+        assert!(erasures.touch(0, 5) && erasures.touch(12, 19) && erasures.touch(0, 100));
+        assert!(!erasures.touch(6, 9) && !erasures.touch(13, 19));
+        assert!(erasures.has(10, 12) && !erasures.has(10, 11) && !erasures.has(11, 12));
+        assert_eq!(erasures.add(erasure(12, 13)), Err(Rejection::AlreadyRecorded));
+        assert_eq!(Erasures::from_bytes(&erasures.to_bytes()), Ok(erasures.clone()));
+        erasures.cut(12);
+        assert_eq!(erasures.iter().map(|erasure| erasure.first).collect::<Vec<_>>(), [10, 20]);
+    }
+
+    #[test]
+    fn a_senders_erasures_hinder_nobody_else() {
+        let senders = ["globex", "acme"].map(|name| OrgId::new(name).ok());
+        let mut erasures = Erasures::default();
+        for (sender, height) in senders.iter().cloned().zip(2..) {
+            erasures.add(Erasure { sender, height, ..erasure(4, 6) }).unwrap();
+        }
+        assert!(!erasures.touch(0, 100));
+        assert_eq!(erasures.add(erasure(0, 9)), Ok(()));
+        let heights = |sender: &Option<OrgId>| {
+            erasures.overlapping(sender.as_ref(), 6, 7).iter().map(|it| it.height).collect::<Vec<_>>()
+        };
+        assert_eq!([&senders[0], &senders[1], &None].map(heights), [[2], [3], [1]]);
+        assert_eq!(Erasures::from_bytes(&erasures.to_bytes()), Ok(erasures.clone()));
+        assert_eq!(erasures.newest(), 3);
+    }
+
+    #[test]
+    fn there_are_not_more_than_a_node_can_bear() {
+        let mut erasures = Erasures::default();
+        (0..ERASURES_MAX as Offset).for_each(|offset| erasures.add(erasure(offset * 2, offset * 2)).unwrap());
+        assert_eq!(erasures.add(erasure(-1, -1)), Err(Rejection::Invalid));
+        erasures.cut(2);
+        assert_eq!(erasures.add(erasure(1, 1)), Ok(()));
+    }
+}

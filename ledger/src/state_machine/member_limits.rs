@@ -1,0 +1,274 @@
+//! Bounds what one member can make the core and the system ledger hold.
+//!
+//! | a member's change | is refused |
+//! |---|---|
+//! | adds something: a topic, partitions, a grant, an offer, a request, a contract | beyond a limit |
+//! | looks after what it has: settings, moves, nodes, answers | beyond twice a limit of bytes |
+//! | takes something away | never |
+//!
+//! Each organisation of the core states its own figures, and the highest that most of them reach counts. So one of four can neither stop
+//! a member nor commit the others' disks.
+
+use super::{Call, SystemState};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use waybill_types::acceptance::{Respond, Response};
+use waybill_types::entry::SystemChange;
+use waybill_types::limits::{LimitMember, Measure, MeasureMember};
+use waybill_types::{Codec, Leaf, LedgerEntry, OrgId, Rejection, codec_struct};
+
+/// About 160 MB of memory at a node that orders them all.
+const PARTITIONS_DEFAULT: u64 = 2_000;
+/// About 50,000 grants.
+const SYSTEM_BYTES_DEFAULT: u64 = 32 << 20;
+/// What an entry takes besides itself: its envelope, and usually a block and a certificate.
+const ENTRY_BYTES: u64 = 512;
+/// The same for one that adds entries to other organisations' partitions: a change of nodes, or an acceptance after a decline.
+const SPREADING_ENTRY_BYTES: u64 = 16 << 10;
+
+/// How much of one measure a member uses, or would use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Usage {
+    /// The member.
+    pub member: OrgId,
+    /// What is measured.
+    pub measure: Measure,
+    /// How much it uses.
+    pub used: u64,
+    /// How much it may. [`Usage::UNSTATED`] while its ledgers are too small for the core to mention.
+    pub limit: u64,
+}
+
+impl Usage {
+    /// The limit until the core has stated one.
+    pub const UNSTATED: u64 = u64::MAX;
+
+    /// Whether four fifths are used, so that operators should know.
+    pub fn is_near(&self) -> bool {
+        self.used > 0 && self.used >= self.limit - self.limit / 5
+    }
+
+    /// Whether the member may add nothing more.
+    pub fn is_over(&self) -> bool {
+        self.used > self.limit
+    }
+
+    /// Whether it has also used up the reserve for looking after what it has.
+    pub fn is_far_over(&self) -> bool {
+        self.used > self.limit.saturating_mul(2)
+    }
+}
+
+/// What the system ledger keeps of a member, from the first entry by it or about it under rules 0.4.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Account {
+    /// The partitions that it had until then.
+    first_partitions: u64,
+    system_bytes: u64,
+    /// By the organisation of the core that has set them.
+    limits: BTreeMap<(OrgId, Measure), u64>,
+    /// By the organisation of the core that has measured.
+    measured: BTreeMap<OrgId, MeasureMember>,
+}
+codec_struct!(Account { first_partitions, system_bytes, limits, measured });
+
+/// The rows of the table above.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Adds { partitions: usize },
+    LooksAfter,
+    TakesAway,
+}
+
+impl SystemState {
+    /// What a member uses of its limit. `None` for the core, and before rules 0.4.
+    pub fn usage(&self, member: &OrgId, measure: Measure) -> Option<Usage> {
+        if !self.is_limited(member) {
+            return None;
+        }
+        let used = match measure {
+            Measure::Partitions => self.shared_partitions(member),
+            Measure::SystemBytes => self.accounts.get(member).map_or(0, |account| account.system_bytes),
+            Measure::LedgerBytes => self.agreed(|core| self.measured_by(core, member).map_or(0, |it| it.held_bytes)),
+        };
+        let limit = self.agreed(|core| self.allowed_by(core, member, measure));
+        Some(Usage { member: member.clone(), measure, used, limit })
+    }
+
+    /// What one organisation of the core allows a member.
+    pub fn allowed_by(&self, core: &OrgId, member: &OrgId, measure: Measure) -> u64 {
+        let account = self.accounts.get(member);
+        let set = account.and_then(|account| account.limits.get(&(core.clone(), measure)));
+        set.copied().unwrap_or_else(|| match measure {
+            Measure::Partitions => {
+                let first = account.map_or_else(|| self.shared_partitions(member), |it| it.first_partitions);
+                PARTITIONS_DEFAULT.max(first.saturating_mul(4))
+            }
+            Measure::SystemBytes => SYSTEM_BYTES_DEFAULT,
+            Measure::LedgerBytes => self.measured_by(core, member).map_or(Usage::UNSTATED, |it| it.room_bytes),
+        })
+    }
+
+    /// What one organisation of the core has last said of a member's ledgers.
+    pub fn measured_by(&self, core: &OrgId, member: &OrgId) -> Option<&MeasureMember> {
+        self.accounts.get(member)?.measured.get(core)
+    }
+
+    /// The limit that keeps the system ledger from taking a change that this organisation submits, if any.
+    pub fn exceeded_by(&self, submitter: &OrgId, change: &SystemChange) -> Option<Usage> {
+        let member = self.payer(submitter, change)?;
+        let after = |measure, more: u64| {
+            self.usage(member, measure).map(|usage| Usage { used: usage.used.saturating_add(more), ..usage })
+        };
+        let system = after(Measure::SystemBytes, self.cost_bytes(member, change));
+        // Writers fill a member's ledgers too, and must not keep it from replacing a key.
+        let ledgers = after(Measure::LedgerBytes, 0).filter(|_| !matches!(change, SystemChange::ChangeNetwork(_)));
+        let mut bytes = system.into_iter().chain(ledgers);
+        match self.purpose(member, change) {
+            Purpose::Adds { partitions } => bytes
+                .chain(after(Measure::Partitions, partitions as u64).filter(|_| partitions > 0))
+                .find(Usage::is_over),
+            Purpose::LooksAfter => bytes.find(Usage::is_far_over),
+            Purpose::TakesAway => None,
+        }
+    }
+
+    /// Counts an entry before it is executed, since it stays on the ledger whatever its outcome. Fails if it exceeds a limit.
+    pub(super) fn charge(&mut self, call: &Call, entry: &LedgerEntry) -> Result<(), Rejection> {
+        let (Some(submitter), LedgerEntry::System(change)) = (self.org_of(call.origin), entry) else {
+            return Ok(());
+        };
+        let Some(member) = self.payer(submitter, change).cloned() else { return Ok(()) };
+        let exceeded = self.exceeded_by(submitter, change);
+        let cost_bytes = self.cost_bytes(&member, change);
+        let account = self.account(&member);
+        account.system_bytes = account.system_bytes.saturating_add(cost_bytes);
+        exceeded.map_or(Ok(()), |_| Err(Rejection::OverLimit))
+    }
+
+    /// Counts a leaf as its replicas did.
+    pub(super) fn replay_charge(&mut self, leaf: &Leaf) {
+        let Some((header, _)) = &leaf.origin else { return };
+        let call = Call { origin: header.origin, height: leaf.height, time_ms: leaf.time_ms, next_offset: 0 };
+        if self.rules_of(&call).bound_organisations() {
+            // The leaf has the outcome.
+            let _ = self.charge(&call, &leaf.entry);
+        }
+    }
+
+    /// Checks that `core` may state a figure about `member`.
+    pub(super) fn check_statement(&self, core: &OrgId, member: &OrgId) -> Result<(), Rejection> {
+        if !self.roster().is_core(core) {
+            return Err(Rejection::NotAuthorised);
+        }
+        if self.is_limited(member) { Ok(()) } else { Err(Rejection::Invalid) }
+    }
+
+    pub(super) fn note_limit(&mut self, core: OrgId, LimitMember { member, measure, limit }: &LimitMember) {
+        let limits = &mut self.account(member).limits;
+        match limit {
+            Some(limit) => limits.insert((core, *measure), *limit),
+            None => limits.remove(&(core, *measure)),
+        };
+    }
+
+    pub(super) fn note_measured(&mut self, core: OrgId, measured: &MeasureMember) {
+        self.account(&measured.member).measured.insert(core, measured.clone());
+    }
+
+    fn account(&mut self, member: &OrgId) -> &mut Account {
+        self.root = None;
+        let new = Account { first_partitions: self.shared_partitions(member), ..Account::default() };
+        Arc::make_mut(&mut self.accounts).entry(member.clone()).or_insert(new)
+    }
+
+    fn is_limited(&self, org: &OrgId) -> bool {
+        self.rules().bound_organisations() && self.roster().is_member(org)
+    }
+
+    fn shared_partitions(&self, org: &OrgId) -> u64 {
+        self.on_ledger().topics.totals.get(org).map_or(0, |totals| totals.partitions as u64)
+    }
+
+    /// The highest figure that more than half of the core reaches.
+    fn agreed(&self, figure: impl Fn(&OrgId) -> u64) -> u64 {
+        let mut figures: Vec<u64> = self.roster().core().map(figure).collect();
+        figures.sort_unstable_by(|left, right| right.cmp(left));
+        figures.get(figures.len() / 2).copied().unwrap_or(0)
+    }
+
+    /// The member that a change counts against. Any node may submit a change of the network, so there its signatures decide.
+    fn payer<'a>(&self, submitter: &'a OrgId, change: &'a SystemChange) -> Option<&'a OrgId> {
+        let SystemChange::ChangeNetwork(change) = change else {
+            return Some(submitter).filter(|it| self.is_limited(it));
+        };
+        let subject = &change.part.org.id;
+        let is_its_own = self.is_limited(subject)
+            && !change.consents.iter().any(|(signer, _)| self.roster().is_core(signer))
+            && self.roster().check_under(self.rules(), change).is_ok();
+        is_its_own.then_some(subject)
+    }
+
+    fn purpose(&self, member: &OrgId, change: &SystemChange) -> Purpose {
+        let adds_if = |adds| if adds { Purpose::Adds { partitions: 0 } } else { Purpose::TakesAway };
+        match change.unnumbered() {
+            _ if change.only_restricts() && !self.is_restricted_already(member, change) => Purpose::TakesAway,
+            // A new sealing key retires the one before, and takes a restart of its node.
+            SystemChange::DeleteTopic(_) | SystemChange::PublishSealingKey(_) => Purpose::TakesAway,
+            SystemChange::Consent(consent) if !consent.given => Purpose::TakesAway,
+            SystemChange::ChangeNetwork(change) if change.part.nodes.len() < self.roster().nodes_of(member).len() => {
+                Purpose::TakesAway
+            }
+            // Another of its nodes was first, which this one must be told.
+            SystemChange::PublishTopic(publish) if self.on_ledger().topic(publish.topic.id).is_some() => {
+                Purpose::LooksAfter
+            }
+            SystemChange::CreateTopic(create) => Purpose::Adds { partitions: create.partitions.len() },
+            SystemChange::PublishTopic(publish) => Purpose::Adds { partitions: publish.topic.partitions.len() },
+            SystemChange::AddPartitions(add) => {
+                let now = self.on_ledger().topic(add.topic.id).map_or(0, |topic| topic.partitions.len());
+                Purpose::Adds { partitions: add.topic.partitions.len().saturating_sub(now) }
+            }
+            SystemChange::AlterAccess(change) if change.removed.is_empty() => Purpose::Adds { partitions: 0 },
+            SystemChange::InstallContract(_) => Purpose::Adds { partitions: 0 },
+            SystemChange::OfferTopics(offer) => adds_if(offer.description.is_some()),
+            SystemChange::AskAccess(ask) => adds_if(ask.purpose.is_some()),
+            _ => Purpose::LooksAfter,
+        }
+    }
+
+    /// Whether it only forbids or declines what already is. That could be repeated without end.
+    fn is_restricted_already(&self, member: &OrgId, change: &SystemChange) -> bool {
+        match change.unnumbered() {
+            SystemChange::AlterAccess(change) if change.removed.is_empty() => {
+                let rules: BTreeSet<_> = self.access.rules(member).map(|(rule, _)| rule).collect();
+                change.added.iter().all(|rule| rules.contains(rule))
+            }
+            SystemChange::Respond(respond) => respond.topic.is_some() && self.has_declined(member, respond),
+            _ => false,
+        }
+    }
+
+    fn has_declined(&self, member: &OrgId, Respond { owner, topic, .. }: &Respond) -> bool {
+        let declined = Some(Response::Declined);
+        match topic {
+            Some(topic) => self.response_to_topic(member, owner, topic) == declined,
+            None => {
+                self.response(member, owner) == declined
+                    || self.topic_responses(member, owner).any(|(_, it)| !it.accepts())
+            }
+        }
+    }
+
+    /// Without its number, which a gateway does not know when it checks.
+    fn cost_bytes(&self, member: &OrgId, change: &SystemChange) -> u64 {
+        let besides = match change.unnumbered() {
+            SystemChange::ChangeNetwork(_) => SPREADING_ENTRY_BYTES,
+            SystemChange::Respond(respond) if respond.response.accepts() && self.has_declined(member, respond) => {
+                SPREADING_ENTRY_BYTES
+            }
+            _ => ENTRY_BYTES,
+        };
+        change.unnumbered().to_bytes().len() as u64 + besides
+    }
+}

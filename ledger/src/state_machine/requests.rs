@@ -1,0 +1,28 @@
+//! Verifies the receiver's request in a `Retrieve`, so that a sender cannot report a pull that nobody asked for.
+
+use super::{Call, StateMachine};
+use waybill_types::entry::Retrieve;
+
+impl StateMachine {
+    /// Whether a node of the receiver has asked the origin's connector for these offsets of this ledger.
+    pub(super) fn was_requested(&self, call: &Call, retrieve: &Retrieve) -> bool {
+        let config = self.config();
+        let Some(signed) = retrieve.signed_request(self.cluster.network, config.ledger, call.origin) else {
+            return false;
+        };
+        let request = &signed.request;
+        if retrieve.first < request.first || request.last < retrieve.last {
+            return false;
+        }
+        // The offsets before the last were ordered no later.
+        let ordered_ms = self.exchange().and_then(|exchange| exchange.ordered_by_ms(retrieve.last));
+        if self.rules().deliver_at_once() && !request.covers_time(ordered_ms.unwrap_or(call.time_ms)) {
+            return false;
+        }
+        let members = self.submitters.keys_of(request.signer);
+        let mut keys = members.filter(|member| member.org == retrieve.receiver).map(|member| &member.key);
+        let Some(newest) = keys.next() else { return false };
+        // The key may have been rotated since the pull. Trying only one older key bounds the cost of a forgery.
+        signed.verifies(newest) || keys.next().is_some_and(|key| signed.verifies(key))
+    }
+}
