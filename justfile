@@ -37,7 +37,7 @@ full:
 client name:
     cargo test --workspace --test stories -- --ignored matrix::{{replace_regex(name, "[-.]", "_")}}::
 
-# The tests of one crate whose names contain a word: `just one waybill-ledger journal`.
+# The tests of one crate whose names contain a word: `just one waybill-storage journal`.
 one crate *words:
     cargo test -p {{crate}} {{words}}
 

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use waybill_connector::store::disk::{DiskOptions, DiskStore};
 use waybill_connector::store::{Record, Store};
-use waybill_ledger::journal::{self, Journal, StreamId};
-use waybill_ledger::table::Resources;
+use waybill_storage::journal::{self, Journal, StreamId};
+use waybill_storage::table::Resources;
 use waybill_types::{Commitment, Digest, Salt};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;

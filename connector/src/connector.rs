@@ -38,7 +38,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::identity::Peer;
+use waybill_identity::Peer;
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_tasks::{BoxFuture, Tasks};

@@ -15,8 +15,8 @@ use metrics::counter;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use waybill_identity::complaint;
 use waybill_ledger::findings::{Check, Finding, Findings, Subject};
-use waybill_ledger::identity::complaint;
 use waybill_types::NodeId;
 
 pub(crate) mod allowance;

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use waybill_ledger::identity::{Directory, Identity, Peer};
+use waybill_identity::{Directory, Identity, Peer};
 use waybill_types::codec::{Codec, DecodeError};
 use waybill_types::{LedgerId, NetworkId, NodeId, Offset, hex};
 

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{sleep, timeout};
-use waybill_ledger::identity::{Directory, Identity, Peer, Refusal};
+use waybill_identity::{Directory, Identity, Peer, Refusal};
 use waybill_tasks::{Job, Tasks};
 use waybill_types::NetworkId;
 

@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 use std::time::{Duration, Instant};
-use waybill_ledger::archive::Archive;
 use waybill_ledger::partition::{Partition, Reader};
 use waybill_ledger::state_machine::SystemState;
+use waybill_storage::archive::Archive;
 use waybill_types::entry::{Config, CreateTopic, Producer, SendEntry, SystemChange};
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::merkle::{self, Frontier};

@@ -7,7 +7,6 @@
 //! | [`head`] | a snapshot of a partition's certified state |
 //! | [`cut`] | a ledger's cut |
 //! | [`deletions`] | questions about erasures, and their proofs |
-//! | [`joining`] | codes, the talk between guest and inviter, proposals |
 //! | [`text`] | receipts and genesis files |
 
 mod cut;
@@ -15,17 +14,16 @@ mod deletions;
 mod execute;
 mod global;
 mod head;
-mod joining;
 mod text;
 
-use crate::archive::Archive;
 use crate::receipt::fixture::{self, Chain};
 use std::cell::RefCell;
 use std::sync::LazyLock;
+use waybill_storage::archive::Archive;
 use waybill_types::fuzzing::Target;
 
 /// All of them.
-pub const TARGETS: [Target; 9] = [
+pub const TARGETS: [Target; 8] = [
     execute::EXECUTE,
     global::COMMANDS,
     global::SNAPSHOT,
@@ -33,7 +31,6 @@ pub const TARGETS: [Target; 9] = [
     text::GENESIS,
     head::HEAD,
     cut::CUT,
-    joining::JOINING,
     deletions::DELETIONS,
 ];
 

@@ -3,15 +3,15 @@
 
 mod agreement;
 
-pub use crate::address::split_address;
 pub use agreement::{Agreement, is_same_change, load_part, parse_changes, render_changes, save_part};
+pub use waybill_types::address::split_address;
 
-use crate::files::{self, Readers};
 use crate::placement::is_certifiable;
 use crate::roster::Roster;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use waybill_storage::files::{self, Readers};
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::digest::Hasher;
 use waybill_types::entry::{Config, Founders};
@@ -382,7 +382,8 @@ fn key(text: &str) -> Result<PublicKey, String> {
 }
 
 fn read(path: &Path) -> Result<String, GenesisError> {
-    crate::text_file::read(path).map_err(|source| GenesisError::File { path: path.display().to_string(), source })
+    waybill_storage::text_file::read(path)
+        .map_err(|source| GenesisError::File { path: path.display().to_string(), source })
 }
 
 fn write(path: &Path, json: &impl Serialize) -> Result<(), GenesisError> {

@@ -1,4 +1,4 @@
-//! The keys in the [archive](crate::archive): what each one means, and when it is written and deleted.
+//! The keys in the [archive](waybill_storage::archive): what each one means, and when it is written and deleted.
 //!
 //! A node has one archive for all its ledgers. A key consists of a kind byte, the ledger id and big-endian numbers, so
 //! the keys of one kind and ledger form one ascending range. The whole archive may be deleted while the node is

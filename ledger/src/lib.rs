@@ -2,7 +2,7 @@
 //! that verify offline.
 //!
 //! Ledgers are passive: callers apply blocks and commands to them, and they never contact other nodes. Nothing here is
-//! async. The only threads write the journal and the archive, and a panic in one of them aborts the process.
+//! async, or starts a thread.
 //!
 //! # Terms
 //! | term | meaning |
@@ -29,22 +29,11 @@
 //! # Layout
 //! | module | holds |
 //! |---|---|
-//! | [`journal`] | append-only CRC'd segments with group commit |
 //! | [`genesis`] | the network's initial members, and the digest that identifies it |
 //! | [`roster`] | the network's current members, and who must sign a change |
-//! | [`proposal`] | changes of the network that wait for signatures |
-//! | [`invitation`] | codes, words, and the talk between guest and inviter |
 //! | [`keyring`] | every key that an organisation's root has certified |
-//! | [`address`] | `host:port` |
-//! | [`calendar`] | ledger time as ISO 8601 |
-//! | [`files`] | atomic replacement of small files |
-//! | [`key_file`] | files with private keys, plain or encrypted |
-//! | [`derived`] | handling of damaged databases that can be rebuilt |
-//! | [`identity`] | a node's keys; identifying a peer by its certificate |
-//! | [`signatures`] | the signatures that this process knows to be valid |
+//! | [`signatures`] | signing, and the signatures that this process knows to be valid |
 //! | [`placement`] | which nodes order a ledger |
-//! | `vital` | threads whose panic aborts the process |
-//! | [`archive`] | the rows of all ledgers of a node |
 //! | [`keys`] | every key in the archive |
 //! | [`batch_entry`] | one batch or marker on a ledger |
 //! | [`manifest`] | the record that commits a file |
@@ -52,8 +41,6 @@
 //! | [`partition`] | applies one ledger's bodies in order; reads its entries, leaves and blocks |
 //! | [`state_machine`] | the deterministic rules: `exchange` for topics, `system` for the network itself |
 //! | [`epochs`] | which replicas order a ledger, from which height |
-//! | [`table`] | an on-disk sorted table, for data that grows with history |
-//! | [`text_file`] | text files that people edit or send, however an editor saved them |
 //! | [`tiles`] | the Merkle tree of a ledger, stored in tiles, and inclusion proofs from it |
 //! | [`versions`] | the payloads of a batch that its sender has rewritten |
 //! | [`global`] | the union of all ledgers: certified blocks, verified before they are applied |
@@ -66,21 +53,17 @@
 //! | [`audit`] | reports on who sent and received each batch, from the global ledger |
 //!
 //! # Deliberately absent
-//! Consensus (`waybill-consensus`), payload bytes (`waybill-connector`), Kafka's protocol (`waybill`).
+//! The journal and the archive (`waybill-storage`), private keys and invitations (`waybill-identity`), consensus
+//! (`waybill-consensus`), payload bytes (`waybill-connector`), Kafka's protocol (`waybill-protocol`).
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 extern crate alloc;
 
-pub mod address;
-pub mod archive;
 pub mod audit;
 pub mod batch_entry;
-pub mod calendar;
-pub mod derived;
 pub mod epochs;
 pub mod evidence;
-pub mod files;
 pub mod findings;
 pub mod fork;
 #[cfg(feature = "fuzzing")]
@@ -88,25 +71,17 @@ pub mod fork;
 pub mod fuzzing;
 pub mod genesis;
 pub mod global;
-pub mod identity;
-pub mod invitation;
-pub mod journal;
-pub mod key_file;
 pub mod keyring;
 pub mod keys;
 pub mod manifest;
 pub mod organisation;
 pub mod partition;
 pub mod placement;
-pub mod proposal;
 pub mod receipt;
 pub mod roster;
 pub mod scrutiny;
 pub mod signatures;
 pub mod state_machine;
-pub mod table;
-pub mod text_file;
 pub mod tiles;
 pub mod versions;
-mod vital;
 pub mod witness;

@@ -17,10 +17,10 @@
 
 mod roles;
 
-use crate::address::check_addresses;
 use roles::Roles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use waybill_types::address::check_addresses;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::network::{Founding, Role};
 use waybill_types::{

@@ -4,6 +4,7 @@
 //! Raft. Whether it is valid depends only on key, message and signature, so the whole process shares what it has found.
 
 use parking_lot::Mutex;
+use ring::signature::{Ed25519KeyPair, KeyPair};
 use waybill_types::digest::Hasher;
 use waybill_types::{Digest, PublicKey, Signature};
 
@@ -26,10 +27,17 @@ pub fn verify(key: &PublicKey, message: &[u8], signature: &Signature) -> bool {
     is_valid
 }
 
-/// Remembers a signature that this process has just made.
-pub(crate) fn note_own(key: &PublicKey, message: &[u8], signature: &Signature) {
-    let (place, name) = name(key, message, signature);
+/// Signs a message, and remembers that the signature is valid. Signing happens here so that no caller can have a signature
+/// remembered that was neither made nor verified.
+pub fn sign(pair: &Ed25519KeyPair, message: &[u8]) -> Signature {
+    let mut key = PublicKey([0; 32]);
+    key.0.copy_from_slice(pair.public_key().as_ref());
+    let mut signature = Signature([0; 64]);
+    signature.0.copy_from_slice(pair.sign(message).as_ref());
+
+    let (place, name) = name(&key, message, &signature);
     VALID.lock()[place] = name;
+    signature
 }
 
 fn name(key: &PublicKey, message: &[u8], signature: &Signature) -> (usize, Digest) {
@@ -42,10 +50,13 @@ fn name(key: &PublicKey, message: &[u8], signature: &Signature) -> (usize, Diges
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ring::signature::{Ed25519KeyPair, KeyPair};
+
+    fn pair(seed: u8) -> Ed25519KeyPair {
+        Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap()
+    }
 
     fn signed(seed: u8, message: &[u8]) -> (PublicKey, Signature) {
-        let pair = Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap();
+        let pair = pair(seed);
         let key = PublicKey(pair.public_key().as_ref().try_into().unwrap());
         (key, Signature(pair.sign(message).as_ref().try_into().unwrap()))
     }
@@ -53,7 +64,7 @@ mod tests {
     #[test]
     fn a_remembered_signature_is_valid_only_with_its_key_and_message() {
         let ((key, signature), (other_key, other_signature)) = (signed(1, b"sent"), signed(2, b"sent"));
-        note_own(&other_key, b"sent", &other_signature);
+        assert_eq!(sign(&pair(2), b"sent"), other_signature);
         for _ in 0..2 {
             assert!(verify(&key, b"sent", &signature));
             assert!(!verify(&key, b"received", &signature));

@@ -4,14 +4,14 @@
 //! A claim is valid if it comes from the batch's sender, matches the batch's offsets, and names the payload that was
 //! current until then.
 
-use crate::archive::{Archive, ReadError};
 use crate::batch_entry::BatchEntry;
 use crate::keys;
-use crate::table::TableError;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use waybill_storage::archive::{Archive, ReadError};
+use waybill_storage::table::TableError;
 use waybill_types::entry::{Rewrite, Rewritten, SendEntry};
 use waybill_types::{Codec, Commitment, Height, LedgerId, NodeId, Offset, OrgId, codec_struct};
 

@@ -170,7 +170,7 @@ mod tests {
     use std::net::SocketAddr;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio_rustls::{TlsConnector, client};
-    use waybill_ledger::identity::tls_provider;
+    use waybill_identity::tls_provider;
 
     const PATIENCE: Duration = Duration::from_secs(60);
 

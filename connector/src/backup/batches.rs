@@ -7,7 +7,7 @@ use crate::sealing::{Secret, Slot};
 use crate::store::{Presence, Record, Store};
 use bytes::Bytes;
 use std::sync::Arc;
-use waybill_ledger::identity::Identity;
+use waybill_identity::Identity;
 use waybill_ledger::partition::BatchEntry;
 use waybill_types::{Commitment, LedgerId, Offset, OrgId, Salt, codec_struct};
 

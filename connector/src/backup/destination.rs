@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Arc;
-use waybill_ledger::files::{self, Readers};
+use waybill_storage::files::{self, Readers};
 use waybill_tasks::spawn_blocking;
 
 /// Where a backup is. Names have `/` between directories. Errors are messages for the operator.

@@ -7,8 +7,8 @@ use crate::store::disk::{DiskOptions, OpenError};
 use crate::store::{Progress, Store};
 use std::path::Path;
 use std::sync::Arc;
-use waybill_ledger::identity::Identity;
-use waybill_ledger::table::Resources;
+use waybill_identity::Identity;
+use waybill_storage::table::Resources;
 use waybill_tasks::{BoxFuture, Tasks, spawn_blocking};
 use waybill_types::{NetworkId, NodeId};
 

@@ -2,8 +2,8 @@
 
 use std::fmt;
 use std::sync::Arc;
+use waybill_identity::{Directory, Identity};
 use waybill_ledger::findings::Findings;
-use waybill_ledger::identity::{Directory, Identity};
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_types::sealing::SealingKey;
 use waybill_types::{Commitment, Height, LedgerEntry, LedgerId, NetworkId, NodeId, Offset, OrgId};

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
-use waybill_ledger::identity::Directory;
+use waybill_identity::Directory;
 use waybill_tasks::Tasks;
 use waybill_types::NodeId;
 

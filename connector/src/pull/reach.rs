@@ -13,10 +13,10 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, TlsStream};
-use waybill_ledger::address::to_dial;
 use waybill_tasks::BoxFuture;
 use waybill_transport::{Arrival, Asks, Port, Route};
 use waybill_types::NodeId;
+use waybill_types::address::to_dial;
 
 /// Asks a node to dial back. Resolves when it has agreed to, or with the reason why it will not.
 pub type AskToDialBack = Box<dyn Fn(NodeId) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;

@@ -12,7 +12,7 @@ use quick_cache::UnitWeighter;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
-use waybill_ledger::identity::Identity;
+use waybill_identity::Identity;
 use waybill_types::digest::Hasher;
 use waybill_types::entry::SystemChange;
 use waybill_types::{Codec, Commitment, LedgerEntry, LedgerId, NodeId, OrgId};

@@ -11,7 +11,7 @@ use ring::hmac;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::{fs, io};
-use waybill_ledger::key_file;
+use waybill_identity::key_file;
 use waybill_types::{Codec, Digest, Salt};
 
 const FILE: &str = "sealing.key";

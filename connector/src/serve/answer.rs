@@ -24,8 +24,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
+use waybill_identity::Peer;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_ledger::identity::Peer;
 use waybill_ledger::state_machine::RefuseReason;
 use waybill_types::{Height, LedgerId, Offset};
 

@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsStream};
-use waybill_ledger::identity::{Admitted, Peer};
+use waybill_identity::{Admitted, Peer};
 use waybill_transport::{Arrival, Arrivals, Asks, Port, linger};
 
 /// Where a connector accepts connections.

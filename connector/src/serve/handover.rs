@@ -17,7 +17,7 @@ use hyper::body::{Body, Incoming};
 use hyper::header::HeaderName;
 use std::time::Duration;
 use tokio::time::timeout;
-use waybill_ledger::identity::Peer;
+use waybill_identity::Peer;
 use waybill_types::entry::SendEntry;
 use waybill_types::{Codec, Commitment, Digest, LedgerId, Outcome, Salt};
 

@@ -17,7 +17,7 @@ use hyper::Response;
 use hyper::body::Incoming;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::identity::Peer;
+use waybill_identity::Peer;
 use waybill_ledger::state_machine::RefuseReason;
 use waybill_types::conditions::Sealing;
 use waybill_types::{Codec, Commitment, LedgerId, Offset};

@@ -6,7 +6,7 @@ use super::postgres::{DatabaseAddress, PostgresStore};
 use super::{Store, closed};
 use std::path::Path;
 use std::sync::Arc;
-use waybill_ledger::table::Resources;
+use waybill_storage::table::Resources;
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::{NetworkId, NodeId};
 

@@ -3,7 +3,7 @@
 use super::{StoreError, unavailable};
 use bytes::Bytes;
 use std::path::Path;
-use waybill_ledger::derived;
+use waybill_storage::derived;
 use waybill_tasks::spawn_blocking;
 use waybill_types::LedgerId;
 use waybill_types::codec::Codec;

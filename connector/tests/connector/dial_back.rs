@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_connector::{AskToDialBack, Entrances};
-use waybill_ledger::identity::Peer;
+use waybill_identity::Peer;
 use waybill_transport::{Port, Route};
 
 /// Starts a connector that shares its node's port, or has none.

@@ -13,7 +13,7 @@ use tokio::runtime::Builder;
 use waybill_consensus::node::{METADATA_LOG_BYTES, Node, NodeParts};
 use waybill_consensus::peers;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::identity::Directory;
+use waybill_identity::Directory;
 use waybill_types::entry::{CreateTopic, SystemChange};
 use waybill_types::{LedgerEntry, LedgerId, Outcome, TopicId};
 

@@ -7,9 +7,9 @@ use super::starter::CHECKPOINT_INTERVAL;
 use bytes::Bytes;
 use std::error::Error;
 use std::path::Path;
-use waybill_ledger::archive::Archive;
 use waybill_ledger::global::{Anchor, GlobalLedger};
 use waybill_ledger::partition::{Cut, Partition, Reader};
+use waybill_storage::archive::Archive;
 use waybill_types::{ClusterId, Codec, Height, LedgerId, Membership, NetworkId, codec_enum};
 
 type Failure = Box<dyn Error + Send + Sync>;

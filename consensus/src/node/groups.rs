@@ -10,8 +10,8 @@ use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use waybill_ledger::journal::{Journal, StreamId};
 use waybill_ledger::organisation::Organisation;
+use waybill_storage::journal::{Journal, StreamId};
 use waybill_tasks::Tasks;
 use waybill_types::NodeId;
 

@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
-use waybill_ledger::journal::Journal;
 use waybill_pbft::failure_detector::{FailureDetector, PING_INTERVAL_MS};
+use waybill_storage::journal::Journal;
 use waybill_tasks::{Tasks, next_tick, tick};
 use waybill_types::{ClusterId, Digest, NodeId};
 

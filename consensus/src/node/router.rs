@@ -7,7 +7,7 @@ use super::services::Services;
 use crate::peers::{BoxFuture, Handler, QueuePermit, Service};
 use bytes::Bytes;
 use std::sync::Arc;
-use waybill_ledger::identity::Peer;
+use waybill_identity::Peer;
 use waybill_types::{ClusterId, NodeId};
 
 pub(super) struct Router {

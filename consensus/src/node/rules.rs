@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use waybill_ledger::files::{self, Readers};
 use waybill_ledger::state_machine::SystemState;
+use waybill_storage::files::{self, Readers};
 use waybill_types::membership::quorum;
 use waybill_types::{Codec, LedgerId, Member, NodeId, OrgId, Rules};
 
@@ -243,7 +243,7 @@ impl Upgrades {
         };
         let waiting: Vec<String> = status.outdated().map(name).collect();
         if !waiting.is_empty() && waiting != *told {
-            let members_awaited_until = status.members_awaited_until_ms.map(waybill_ledger::calendar::utc);
+            let members_awaited_until = status.members_awaited_until_ms.map(waybill_types::calendar::utc);
             tracing::info!(in_force = %status.in_force, members_awaited_until, "rules {} need these nodes to be upgraded: {}", status.newest, waiting.join(", "));
         }
         *told = waiting;

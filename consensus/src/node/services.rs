@@ -5,7 +5,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::Arc;
-use waybill_ledger::identity::Peer;
+use waybill_identity::Peer;
 use waybill_tasks::{BoxFuture, spawn_blocking};
 use waybill_types::OrgId;
 

@@ -27,13 +27,13 @@ use crate::replica::{self, Turns};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use waybill_identity::{Directory, Identity};
 use waybill_ledger::findings::Findings;
 use waybill_ledger::genesis::Genesis;
-use waybill_ledger::identity::{Directory, Identity};
-use waybill_ledger::journal;
 use waybill_ledger::organisation::Organisation;
 use waybill_ledger::roster::Roster;
 use waybill_pbft as pbft;
+use waybill_storage::journal;
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
 use waybill_types::{OrgId, Rules};
@@ -59,7 +59,7 @@ pub struct NodeParts {
     /// How many bytes of the global ledger's Raft log accumulate before a snapshot replaces them. A quarter of this is
     /// kept after the snapshot.
     pub metadata_log_bytes: u64,
-    /// See [`preallocate`](waybill_ledger::journal::Options::preallocate).
+    /// See [`preallocate`](waybill_storage::journal::Options::preallocate).
     pub preallocate: bool,
 }
 
@@ -71,7 +71,7 @@ pub const METADATA_LOG_BYTES: u64 = 256 << 20;
 pub enum NodeError {
     /// The journal does not open.
     #[error("{0}")]
-    Journal(#[from] waybill_ledger::journal::OpenError),
+    Journal(#[from] waybill_storage::journal::OpenError),
     /// The node's votes from before the journal's oldest segment are no longer known.
     #[error(
         "the journal in {} begins with segment {first}. This node's earlier votes are recorded in {}, which is gone \
@@ -108,10 +108,10 @@ pub enum NodeError {
     },
     /// The key is bound to a different journal.
     #[error(transparent)]
-    Binding(#[from] waybill_ledger::identity::BindingError),
+    Binding(#[from] waybill_identity::BindingError),
     /// Keys or certificates cannot be used.
     #[error(transparent)]
-    Identity(#[from] waybill_ledger::identity::IdentityError),
+    Identity(#[from] waybill_identity::IdentityError),
     /// A replica does not start.
     #[error(transparent)]
     Replica(#[from] replica::StartError),

@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use waybill_identity::Identity;
 use waybill_ledger::findings::Findings;
-use waybill_ledger::identity::Identity;
-use waybill_ledger::journal::StreamId;
 use waybill_pbft as pbft;
+use waybill_storage::journal::StreamId;
 use waybill_tasks::{Tasks, contain_now};
 use waybill_types::{Body, ClusterId, Codec, Height, LedgerId, Membership, NodeId, Rules};
 

@@ -4,14 +4,14 @@ use super::NodeError;
 use super::recovery::{self, Recovery, applied_by_stream};
 use std::path::Path;
 use std::sync::Arc;
-use waybill_ledger::archive::Archive;
-use waybill_ledger::derived;
+use waybill_identity::Identity;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::global::{GlobalLedger, StoreError};
-use waybill_ledger::identity::Identity;
-use waybill_ledger::journal::Journal;
 use waybill_ledger::partition::applied_heights;
-use waybill_ledger::table::TableError;
+use waybill_storage::archive::Archive;
+use waybill_storage::derived;
+use waybill_storage::journal::Journal;
+use waybill_storage::table::TableError;
 use waybill_tasks::spawn_blocking;
 
 /// What all ledgers of a node share on disk.

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::{TlsConnector, TlsStream};
-use waybill_ledger::identity::{Admitted, HandshakeError, LinkTarget};
+use waybill_identity::{Admitted, HandshakeError, LinkTarget};
 use waybill_tasks::Backoff;
 use waybill_transport::{DialError, Route, linger};
 use waybill_types::{NodeId, OrgId};

@@ -7,10 +7,10 @@ use super::outbound::Outbound;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Mutex, watch};
-use waybill_ledger::address::to_dial;
-use waybill_ledger::identity::LinkTarget;
+use waybill_identity::LinkTarget;
 use waybill_transport::Port;
 use waybill_types::NodeId;
+use waybill_types::address::to_dial;
 
 /// Opens and closes the outgoing links.
 pub(super) struct Follower {

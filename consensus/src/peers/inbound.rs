@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{Instant, timeout};
-use waybill_ledger::identity::{Admitted, Directory, HandshakeError, Identity, Peer, Refusal};
+use waybill_identity::{Admitted, Directory, HandshakeError, Identity, Peer, Refusal};
 use waybill_transport::{Arrival, Arrivals};
 use waybill_types::NodeId;
 

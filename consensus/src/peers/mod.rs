@@ -58,7 +58,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
-use waybill_ledger::identity::{Directory, Identity, IdentityError, Peer};
+use waybill_identity::{Directory, Identity, IdentityError, Peer};
 use waybill_tasks::Tasks;
 use waybill_transport::{Asks, Port};
 use waybill_types::{ClusterId, NodeId};

@@ -12,7 +12,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_rustls::server::TlsStream;
-use waybill_ledger::identity::Admitted;
+use waybill_identity::Admitted;
 use waybill_types::NodeId;
 
 /// The approximate size limit of one write.

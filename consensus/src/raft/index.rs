@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use waybill_ledger::journal::Position;
+use waybill_storage::journal::Position;
 
 use super::record::Base;
 use super::types::{Entry, LogId};

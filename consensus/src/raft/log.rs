@@ -14,7 +14,7 @@ use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{AnyError, LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use waybill_ledger::journal::{AppendError, Journal, Position, ReadError, StreamId};
+use waybill_storage::journal::{AppendError, Journal, Position, ReadError, StreamId};
 use waybill_types::codec::DecodeError;
 
 use super::index::{Found, Index};

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use waybill_ledger::archive::Archive;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::Organisation;
+use waybill_storage::archive::Archive;
 
 use super::machine::Machine;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use waybill_ledger::journal::{Journal, Position, StreamId, Visited};
+use waybill_storage::journal::{Journal, Position, StreamId, Visited};
 use waybill_types::codec::{Codec, DecodeError, Reader};
 
 use super::index::{Gap, Index};

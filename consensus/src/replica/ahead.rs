@@ -9,9 +9,9 @@
 
 use super::Halt;
 use bytes::Bytes;
-use waybill_ledger::journal::Position;
 use waybill_ledger::partition::{Advanced, Head};
 use waybill_pbft::Input;
+use waybill_storage::journal::Position;
 use waybill_types::{Block, Certificate, Digest, Epoch, Header, Height};
 
 /// The state in which the replica votes while the ledger catches up.

@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use waybill_ledger::global::{Anchor, Command, GlobalLedger};
-use waybill_ledger::journal::{Journal, Position};
 use waybill_ledger::partition::{Cut, Head, Reader, Tip, VerifiedCut, VerifyError};
 use waybill_ledger::scrutiny::Scrutiny;
+use waybill_storage::journal::{Journal, Position};
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Block, Certificate, Codec, Height, LedgerId, Membership, NodeId, codec_struct};
 
@@ -382,8 +382,8 @@ async fn store(journal: &Arc<Journal>, ledger: LedgerId, records: Vec<Vec<Bytes>
 mod tests {
     use super::*;
     use ring::signature::{Ed25519KeyPair, KeyPair};
-    use waybill_ledger::archive::Archive;
     use waybill_ledger::partition::Partition;
+    use waybill_storage::archive::Archive;
     use waybill_types::entry::Config;
     use waybill_types::{
         Body, Checkpoint, ClusterId, Digest, Envelope, Header, LedgerEntry, Member, NetworkId, OrgId, PublicKey,

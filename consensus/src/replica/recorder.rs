@@ -9,8 +9,8 @@ use super::wake::{CoreNumber, Wake, Waker};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use waybill_ledger::journal::{AppendError, Journal, Position, StreamId};
 use waybill_pbft::{PersistId, record};
+use waybill_storage::journal::{AppendError, Journal, Position, StreamId};
 use waybill_types::{Block, Certificate, Digest, Height, LedgerId};
 
 /// Writes records, and knows where the bodies in them are.

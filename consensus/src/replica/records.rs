@@ -10,8 +10,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use waybill_ledger::journal::{Journal, Position, StreamId};
 use waybill_pbft::record;
+use waybill_storage::journal::{Journal, Position, StreamId};
 use waybill_types::codec::{DecodeError, Reader};
 use waybill_types::digest::Hasher;
 use waybill_types::{Body, Certificate, Codec, Digest, Height, LedgerId};

@@ -30,14 +30,14 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
-use waybill_ledger::archive::Archive;
+use waybill_identity::Identity;
 use waybill_ledger::findings::Findings;
-use waybill_ledger::identity::Identity;
-use waybill_ledger::journal::Journal;
 use waybill_ledger::partition::{self, OpenError, Partition, Reader};
 use waybill_ledger::scrutiny::Scrutiny;
 use waybill_pbft::failure_detector::FailureDetector;
 use waybill_pbft::{self as pbft, ConfigError, Output, Restored};
+use waybill_storage::archive::Archive;
+use waybill_storage::journal::Journal;
 use waybill_tasks::{Tasks, contain_now};
 use waybill_types::{Body, Codec, LedgerId, NodeId, PublicKey};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
-use waybill_ledger::identity::Identity;
+use waybill_identity::Identity;
 use waybill_ledger::partition::Applied;
 use waybill_types::entry::SystemChange;
 use waybill_types::{Envelope, LedgerEntry, NetworkChange, PublicKey, Rules, Takeover};

@@ -1,7 +1,7 @@
 //! What a PBFT core needs to take part in an epoch: its configuration, and the key to sign with.
 
 use std::sync::Arc;
-use waybill_ledger::identity::Identity;
+use waybill_identity::Identity;
 use waybill_ledger::partition::Partition;
 use waybill_pbft::{self as pbft, ReplicaIndex};
 use waybill_types::{Height, Member, Membership, PublicKey, Signature};

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use waybill_ledger::identity::Identity;
+use waybill_identity::Identity;
 use waybill_ledger::partition::Partition;
 use waybill_pbft::failure_detector::FailureDetector;
 use waybill_pbft::{self as pbft, Input, Output, PersistId, Replica, ReplicaIndex, Restored, StartError, To, View};

@@ -3,9 +3,9 @@
 use super::fetching::FetchedSnapshot;
 use crate::replica::catch_up::Fetched;
 use tokio::sync::mpsc;
-use waybill_ledger::journal::Position;
 use waybill_ledger::partition::Flushed;
 use waybill_pbft::PersistId;
+use waybill_storage::journal::Position;
 use waybill_types::{Digest, Height};
 
 /// Numbers the successive PBFT cores of one task. The journal may still report on an earlier core's records.

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use waybill_consensus::peers::{BoxFuture, Handler, Limits, Peers, QueuePermit, Received, Service, Traffic};
-use waybill_ledger::identity::{Directory, Identity, Peer};
+use waybill_identity::{Directory, Identity, Peer};
 use waybill_tasks::Tasks;
 use waybill_types::{ClusterId, Digest, NodeId};
 

@@ -5,8 +5,8 @@ use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, 
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use std::sync::Arc;
+use waybill_identity::{Identity, node_name};
 use waybill_ledger::genesis::Genesis;
-use waybill_ledger::identity::{Identity, node_name};
 use waybill_types::network::{NodeEntry, OrgEntry};
 use waybill_types::{NodeId, OrgId, PublicKey, Rules};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
-use waybill_ledger::identity::{Directory, Identity};
+use waybill_identity::{Directory, Identity};
 use waybill_types::{ClusterId, NodeId};
 
 /// What comes on a link when the peer begins to read it.

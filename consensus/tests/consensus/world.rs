@@ -10,10 +10,10 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use waybill_consensus::node::{METADATA_LOG_BYTES, Node, NodeError, NodeParts};
 use waybill_consensus::peers::Limits;
+use waybill_identity::{Directory, Identity};
 use waybill_ledger::genesis::Genesis;
-use waybill_ledger::identity::{Directory, Identity};
-use waybill_ledger::journal::OpenError;
 use waybill_pbft::Timing;
+use waybill_storage::journal::OpenError;
 use waybill_types::entry::{CreateTopic, SendEntry, SystemChange};
 use waybill_types::{LedgerEntry, LedgerId, Membership, NodeId, OrgId, Outcome, TopicId};
 

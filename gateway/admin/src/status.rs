@@ -3,12 +3,12 @@
 use crate::partners::{Unanswered, unanswered};
 use serde::{Deserialize, Serialize};
 use waybill_broker::broker::Broker;
-use waybill_ledger::calendar::utc;
 use waybill_node::health::{self, Kind, Peer};
 use waybill_node::joining::{Issued, Pending, Usage};
 use waybill_node::registry::forwarding;
 use waybill_protocol::text::plain;
 use waybill_types::access::PartnerOperation;
+use waybill_types::calendar::utc;
 use waybill_types::network::Role;
 
 /// How long a used or expired invitation is still shown.

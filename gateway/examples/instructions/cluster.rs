@@ -1,10 +1,10 @@
 //! Four PBFT cores with their ledgers, in one thread.
 
 use std::collections::VecDeque;
-use waybill_ledger::archive::Archive;
 use waybill_ledger::partition::{Partition, Reader};
 use waybill_ledger::state_machine::Topic;
 use waybill_pbft::{Config, Input, Output, Replica, Restored, Signatures, To};
+use waybill_storage::archive::Archive;
 use waybill_types::entry::{CreateTopic, Founders, SendEntry};
 use waybill_types::*;
 

@@ -8,7 +8,7 @@ use ring::rand::SystemRandom;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
-use waybill_ledger::table::{Change, Resources, Table};
+use waybill_storage::table::{Change, Resources, Table};
 use waybill_tasks::blocking;
 use waybill_types::{Codec, Offset, codec_enum};
 

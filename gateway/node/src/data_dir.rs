@@ -6,9 +6,9 @@
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use waybill_ledger::files::{self, Readers};
 use waybill_ledger::genesis::Genesis;
-use waybill_ledger::journal::Journal;
+use waybill_storage::files::{self, Readers};
+use waybill_storage::journal::Journal;
 
 const NETWORK_FILE: &str = "network";
 
@@ -79,7 +79,7 @@ fn with_checksum(network: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use waybill_ledger::journal::Options;
+    use waybill_storage::journal::Options;
 
     #[test]
     fn a_directory_is_in_use_while_its_journal_is_open() {

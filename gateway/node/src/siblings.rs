@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use waybill_consensus::node::Node;
-use waybill_ledger::files::{self, Readers};
+use waybill_storage::files::{self, Readers};
 use waybill_types::NodeId;
 
 /// In the data directory of a node that has seen all of its organisation's nodes upgraded.

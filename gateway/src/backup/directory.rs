@@ -14,11 +14,12 @@ use std::path::{Path, PathBuf};
 use tokio::net::TcpListener;
 use waybill_broker::settings::Settings;
 use waybill_consensus::node::Seeding;
-use waybill_ledger::files::{self, Readers};
+use waybill_identity::key_file;
 use waybill_ledger::genesis::{Agreement, Genesis};
-use waybill_ledger::{key_file, text_file};
 use waybill_node::backup::{RestoreState, S3_KEY_FILE};
 use waybill_node::data_dir;
+use waybill_storage::files::{self, Readers};
+use waybill_storage::text_file;
 use waybill_types::{LedgerId, Membership, NodeEntry};
 
 /// Where the files go that the configuration names.

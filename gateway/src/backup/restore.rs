@@ -25,15 +25,15 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use waybill_connector::Stores;
 use waybill_consensus::node::{Node, NodeParts, Obstacle};
-use waybill_ledger::calendar::utc;
+use waybill_identity::Identity;
 use waybill_ledger::genesis::Agreement;
-use waybill_ledger::identity::Identity;
 use waybill_ledger::organisation::{Answer, Inheritance};
 use waybill_node::backup::{RestoreCatchUp, RestoreState, describe, may_have_sent, takeovers_since};
 use waybill_node::health::{Monitor, Startup};
 use waybill_node::ledgers::Ledgers;
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
+use waybill_types::calendar::utc;
 use waybill_types::{Codec, LedgerId, NodeEntry, NodeId, OrgId, Takeover};
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);

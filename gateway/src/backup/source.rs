@@ -6,8 +6,8 @@ use crate::credentials::Root;
 use waybill_connector::backup::RootOpener;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::keyring::Keyring;
-use waybill_ledger::text_file;
 use waybill_node::backup::{Index, Piece, Signed, State};
+use waybill_storage::text_file;
 use waybill_types::{Codec, NodeEntry};
 
 /// A backup that a node of this root's organisation has signed.

@@ -14,8 +14,8 @@ use waybill_admin::http::{Hex, InvitationOrder, Inviter, ProposalOrder, Proposed
 use waybill_gateway::config::ProcessConfig;
 use waybill_gateway::credentials::{CredentialsError, NodeKeys, Root};
 use waybill_gateway::setup::{Listening, node_address};
+use waybill_identity::proposal::{describe, words};
 use waybill_ledger::genesis::{Agreement, parse_changes};
-use waybill_ledger::proposal::{describe, words};
 use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_node::joining::Approval;
 use waybill_types::network::Role;

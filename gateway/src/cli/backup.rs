@@ -11,8 +11,8 @@ use waybill_admin::http::{BACKUP_PATH, Confirming};
 use waybill_gateway::backup::{BackupFiles, Restore, Updated};
 use waybill_gateway::logging;
 use waybill_gateway::setup::{Listening, NodeDir};
-use waybill_ledger::calendar::utc;
 use waybill_node::backup::Frame;
+use waybill_types::calendar::utc;
 use waybill_types::{Codec, NodeId};
 
 #[derive(Debug, clap::Args)]

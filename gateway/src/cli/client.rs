@@ -236,7 +236,7 @@ async fn ask_port(address: &str, method: Method, path: &str, body: Bytes) -> Res
         let sockets: Vec<_> = tokio::net::lookup_host(address).await.map_err(|error| error.to_string())?.collect();
         let url = format!("http://{NODE}:{}{path}", sockets.first().map_or(0, SocketAddr::port));
         // reqwest sets up TLS even for plain HTTP.
-        waybill_ledger::identity::install_tls_provider();
+        waybill_identity::install_tls_provider();
         // Orders may carry a password, and are obeyed because they come from this machine: they go to the node and nowhere else.
         let client = Client::builder().no_proxy().redirect(redirect::Policy::none()).resolve_to_addrs(NODE, &sockets);
         // Plain HTTP must work on a system that has no certificate authorities.

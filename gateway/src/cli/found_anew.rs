@@ -7,9 +7,9 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use waybill_admin::http::{Founding, Planned};
 use waybill_gateway::credentials::Root;
-use waybill_ledger::calendar::utc;
-use waybill_ledger::files::{self, Readers};
-use waybill_ledger::text_file;
+use waybill_storage::files::{self, Readers};
+use waybill_storage::text_file;
+use waybill_types::calendar::utc;
 use waybill_types::takeover::Consent;
 use waybill_types::{Codec, LedgerId, OrgId, Takeover, hex};
 

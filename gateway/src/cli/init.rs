@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use waybill_consensus::wall_ms;
 use waybill_gateway::joining::{Guest, Joined, Progress};
 use waybill_gateway::setup::{Listening, NodeDir, Ports};
-use waybill_ledger::address::split_address;
-use waybill_ledger::invitation::Code;
+use waybill_identity::invitation::Code;
+use waybill_types::address::split_address;
 use waybill_types::network::Role;
 
 #[derive(Debug, clap::Args)]

@@ -9,9 +9,9 @@ use waybill_admin::http::{Hex, InvitationOrder, Inviter};
 use waybill_admin::orders::Draft;
 use waybill_consensus::wall_ms;
 use waybill_gateway::credentials::NodeKeys;
-use waybill_ledger::calendar::{parse_utc, utc};
-use waybill_ledger::identity::Identity;
-use waybill_ledger::invitation::VALID_MS_MAX;
+use waybill_identity::Identity;
+use waybill_identity::invitation::VALID_MS_MAX;
+use waybill_types::calendar::{parse_utc, utc};
 use waybill_types::network::Role;
 
 /// A script may have started the node a moment ago.

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{env, fs, io};
 use waybill_gateway::config::{KEY_COMMAND, KeyFiles, with_settings};
-use waybill_ledger::files::{self, Readers};
-use waybill_ledger::key_file::{self, Conversion, KeyCommand, ROOT_VARIABLE, TIMEOUT_MS_DEFAULT, VARIABLE};
-use waybill_ledger::text_file;
+use waybill_identity::key_file::{self, Conversion, KeyCommand, ROOT_VARIABLE, TIMEOUT_MS_DEFAULT, VARIABLE};
+use waybill_storage::files::{self, Readers};
+use waybill_storage::text_file;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum KeysCommand {

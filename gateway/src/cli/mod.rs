@@ -46,8 +46,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use waybill_gateway::config::Example;
 use waybill_gateway::logging::LogFormat;
-use waybill_ledger::address::check_node_address;
 use waybill_types::Rules;
+use waybill_types::address::check_node_address;
 
 /// A Kafka-compatible broker for organisations that exchange data and do not trust each other.
 #[derive(Debug, Parser)]

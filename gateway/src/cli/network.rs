@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use waybill_consensus::wall_ms;
 use waybill_gateway::credentials::Root;
-use waybill_ledger::address::place_of;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError, load_part, parse_changes, render_changes};
 use waybill_types::NodeEntry;
+use waybill_types::address::place_of;
 use waybill_types::network::Role;
 use waybill_types::{NetworkChange, OrgId, OrganisationNodes, Rules};
 

@@ -11,8 +11,8 @@ use waybill_gateway::config::{ConnectorConfig, NodeConfig};
 use waybill_gateway::credentials::{NodeKeys, Request, Root};
 use waybill_gateway::logging;
 use waybill_gateway::node::{Node, NodeError};
-use waybill_ledger::files::{self, Readers};
-use waybill_ledger::key_file;
+use waybill_identity::key_file;
+use waybill_storage::files::{self, Readers};
 use waybill_tasks::Tasks;
 use waybill_types::{NodeEntry, NodeId, OrgId};
 

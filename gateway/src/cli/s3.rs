@@ -4,8 +4,8 @@ use super::output::{remark, say};
 use super::remote::{Remote, UserArguments, to_json};
 use super::{Reason, runtime};
 use waybill_admin::remote::keys::{Create, Created, List, Listed, Revoke};
-use waybill_ledger::calendar::utc;
 use waybill_protocol::text::plain;
+use waybill_types::calendar::utc;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct S3Arguments {

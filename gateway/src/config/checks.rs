@@ -10,9 +10,9 @@ use std::os::unix::fs::MetadataExt;
 use waybill_broker::audit::Destination;
 use waybill_connector::store::choice::Choice;
 use waybill_ledger::genesis::Genesis;
-use waybill_ledger::journal::Journal;
 use waybill_node::data_dir;
 use waybill_node::listener::Address;
+use waybill_storage::journal::Journal;
 
 /// The settings of the process that keeps payloads.
 const OF_CONNECTORS: [&str; 6] = [

@@ -4,7 +4,7 @@ use super::process::ProcessConfig;
 use super::values::{Mistakes, Values, number};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use waybill_ledger::key_file::{self, KeyCommand, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
+use waybill_identity::key_file::{self, KeyCommand, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
 
 /// The setting with the command that prints the secret of encrypted keys.
 pub const KEY_COMMAND: &str = "key.command";

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use toml_edit::Document;
-use waybill_ledger::text_file;
 use waybill_node::backup::OwnFile;
+use waybill_storage::text_file;
 
 /// The configuration in `file` under this name, and what it names apart from keys and data.
 pub(super) fn own_files(file: &Path, name: &str, genesis: &Path) -> Vec<OwnFile> {

@@ -6,7 +6,7 @@ use reqwest::Identity;
 use std::path::Path;
 use waybill_broker::observe::events::Webhook;
 use waybill_broker::schemas::{Credentials, Source, SourceSettings};
-use waybill_ledger::key_file;
+use waybill_identity::key_file;
 use waybill_node::listener::Address;
 use waybill_schemas::Settings;
 

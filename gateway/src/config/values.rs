@@ -11,8 +11,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use toml_edit::{Document, Item, TableLike, Value};
 use waybill_ledger::genesis::split_address;
-use waybill_ledger::text_file;
 use waybill_node::listener::Address;
+use waybill_storage::text_file;
 
 /// The tables that can be repeated. The key `topic` of the second `[[sink]]` is the setting `sink.2.topic`.
 pub(super) const REPEATED: [&str; 2] = ["source", "sink"];

@@ -31,7 +31,7 @@ pub(super) fn judge(variable: &str, settings: &BTreeSet<String>) -> Verdict {
     if settings.iter().any(|setting| is_variable_of(setting)) || cfg!(feature = "misbehave") && name == "MISBEHAVE" {
         return Verdict::Fine;
     }
-    if variable == waybill_ledger::key_file::ROOT_VARIABLE {
+    if variable == waybill_identity::key_file::ROOT_VARIABLE {
         return Verdict::Fine;
     }
     // A node and its connector may share an environment. A number at the end is not a typing error.

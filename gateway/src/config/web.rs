@@ -7,7 +7,7 @@ use std::path::Path;
 use waybill_admin::web::ProviderClient;
 use waybill_broker::security::LoginSettings;
 use waybill_broker::security::oidc::http;
-use waybill_ledger::key_file;
+use waybill_identity::key_file;
 use waybill_node::listener::Address;
 
 const CLIENT_ID: &str = "web.oidc.client.id";

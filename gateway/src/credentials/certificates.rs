@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use waybill_broker::security::tls::Keystore;
 use waybill_consensus::node::Node;
+use waybill_identity::{Directory, Identity, expiry_unix_s};
 use waybill_ledger::genesis::Agreement;
-use waybill_ledger::identity::{Directory, Identity, expiry_unix_s};
 
 const DAY_S: u64 = 24 * 60 * 60;
 /// From this many days before expiry, a warning is logged daily.

@@ -23,10 +23,11 @@ use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
-use waybill_ledger::files::{self, Readers};
+use waybill_identity::key_file;
+use waybill_identity::node_name;
 use waybill_ledger::genesis::GenesisError;
-use waybill_ledger::identity::node_name;
-use waybill_ledger::{key_file, text_file};
+use waybill_storage::files::{self, Readers};
+use waybill_storage::text_file;
 use waybill_types::{NodeId, OrgId, PublicKey, Signature};
 
 /// Of all keys of certificates. A request for a certificate has the bare public key, which does not name its algorithm.
@@ -192,7 +193,7 @@ impl PublicKeyData for TlsKey {
     }
 }
 
-/// A node's keys in their directory, as [`Identity::load`](waybill_ledger::identity::Identity::load) finds them.
+/// A node's keys in their directory, as [`Identity::load`](waybill_identity::Identity::load) finds them.
 pub struct NodeKeys {
     dir: PathBuf,
     signing: SigningKey,

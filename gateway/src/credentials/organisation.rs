@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::{Path, PathBuf};
 use waybill_connector::backup::RootOpener;
-use waybill_ledger::files::{self, Readers};
+use waybill_identity::proposal::Admission;
 use waybill_ledger::genesis::{load_part, save_part};
-use waybill_ledger::proposal::Admission;
 use waybill_ledger::roster::Roster;
-use waybill_ledger::text_file;
 use waybill_node::joining::Approval;
+use waybill_storage::files::{self, Readers};
+use waybill_storage::text_file;
 use waybill_types::digest::Hasher;
 use waybill_types::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
 use waybill_types::{Codec, NodeId, OrgId, PublicKey, Signature, hex};
@@ -265,8 +265,8 @@ impl Root {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use waybill_identity::{Directory, Identity, Peer, expiry_unix_s};
     use waybill_ledger::genesis::Genesis;
-    use waybill_ledger::identity::{Directory, Identity, Peer, expiry_unix_s};
 
     fn request(dir: &Path, org: &str, id: u32) -> PathBuf {
         let who = (OrgId::new(org).unwrap(), NodeId(id));

@@ -15,7 +15,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose
 use std::fs;
 use std::path::{Path, PathBuf};
 use waybill_broker::security::tls::TlsFiles;
-use waybill_ledger::files::{self, Readers};
+use waybill_storage::files::{self, Readers};
 
 /// What listeners need, and what clients need.
 #[derive(Clone, Debug)]

@@ -39,7 +39,7 @@ use waybill_broker::server::{self, BoundListener, NoCertificate};
 use waybill_broker::settings::Settings;
 use waybill_consensus::wall_ms;
 use waybill_groups::group;
-use waybill_ledger::identity::Directory;
+use waybill_identity::Directory;
 use waybill_ledger::state_machine::Ordering;
 use waybill_node::names::PlainNames;
 use waybill_s3::{ANONYMOUS_KEY, S3Listener};

@@ -3,9 +3,9 @@
 use crate::credentials::{Authority, CredentialsError, NodeKeys, SigningKey};
 use std::io;
 use std::path::{Path, PathBuf};
-use waybill_ledger::address::CHOSEN_AT_START;
+use waybill_identity::{Identity, IdentityError};
 use waybill_ledger::genesis::{Genesis, GenesisError};
-use waybill_ledger::identity::{Identity, IdentityError};
+use waybill_types::address::CHOSEN_AT_START;
 use waybill_types::network::{NodeEntry, OrgEntry};
 use waybill_types::{NodeId, OrgId, Rules};
 
@@ -128,7 +128,7 @@ pub(super) fn file_error(path: &Path, source: io::Error) -> NetworkError {
 mod tests {
     use super::*;
     use std::fs;
-    use waybill_ledger::identity::{Directory, Peer};
+    use waybill_identity::{Directory, Peer};
 
     #[test]
     fn a_network_is_made_once_and_its_certificates_name_their_nodes() {

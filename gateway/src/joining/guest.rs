@@ -13,15 +13,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::client::TlsStream;
 use waybill_consensus::wall_ms;
-use waybill_ledger::address::{split_address, to_dial};
-use waybill_ledger::genesis::Agreement;
-use waybill_ledger::invitation::{
+use waybill_identity::invitation::{
     ALPN, Answer, Application, Code, Greeting, Hello, Invitation, Pin, Session, Welcome, Words,
 };
-use waybill_ledger::proposal;
+use waybill_identity::proposal;
+use waybill_ledger::genesis::Agreement;
 use waybill_node::health::CLOCK_OFFSET_MS_MAX;
 use waybill_protocol::text::plain;
 use waybill_transport::{DialError, Route, dial};
+use waybill_types::address::{split_address, to_dial};
 use waybill_types::network::Role;
 use waybill_types::{Digest, NetworkId, NodeEntry, OrganisationNodes};
 

@@ -12,15 +12,15 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::server::TlsStream;
 use waybill_broker::broker::Broker;
-use waybill_ledger::address::to_dial;
-use waybill_ledger::calendar::utc;
-use waybill_ledger::identity::Identity;
-use waybill_ledger::invitation::{ALPN, Answer, Application, Greeting, Hello, Invitation, Session, Welcome};
-use waybill_ledger::proposal::{Admission, Filed, Standing};
+use waybill_identity::Identity;
+use waybill_identity::invitation::{ALPN, Answer, Application, Greeting, Hello, Invitation, Session, Welcome};
+use waybill_identity::proposal::{Admission, Filed, Standing};
 use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_node::joining::{Issued, Usage};
 use waybill_tasks::{Tasks, blocking};
 use waybill_transport::{Route, dial};
+use waybill_types::address::to_dial;
+use waybill_types::calendar::utc;
 use waybill_types::{Digest, NetworkChange, NodeEntry, NodeId, PublicKey};
 
 /// For a whole talk.

@@ -1,4 +1,4 @@
-//! Both sides of an [invitation](waybill_ledger::invitation), and the genesis file that follows the network.
+//! Both sides of an [invitation](waybill_identity::invitation), and the genesis file that follows the network.
 //!
 //! | module | holds |
 //! |---|---|
@@ -18,8 +18,8 @@ use crate::config::ProcessConfig;
 use genesis::Current;
 use std::sync::Arc;
 use waybill_broker::broker::Broker;
+use waybill_identity::Identity;
 use waybill_ledger::genesis::Agreement;
-use waybill_ledger::identity::Identity;
 use waybill_tasks::Tasks;
 
 /// Lets a node answer guests, and keep its genesis file current if it is configured to.

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use waybill_ledger::identity::tls_provider;
+use waybill_identity::tls_provider;
 use waybill_types::Codec;
 
 /// The longest message of a guest.

@@ -18,10 +18,10 @@ use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
 use ring::rand::{SystemRandom, generate};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use waybill_ledger::files::{self, Readers};
+use waybill_identity::key_file;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
-use waybill_ledger::key_file;
 use waybill_ledger::roster::Roster;
+use waybill_storage::files::{self, Readers};
 use waybill_types::{NodeId, OrgId, OrganisationNodes};
 
 /// Numbers are drawn at random, so that nodes which join through different inviters need not agree. Lower ones are left to those

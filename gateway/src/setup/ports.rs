@@ -3,7 +3,7 @@
 use super::{NodeDir, SetupError};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
-use waybill_ledger::address::{check_node_address, split_address, to_dial};
+use waybill_types::address::{check_node_address, split_address, to_dial};
 
 const KAFKA: u16 = 9092;
 const HTTP: u16 = 9096;

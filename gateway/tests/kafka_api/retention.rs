@@ -12,7 +12,7 @@ use waybill_admin::telemetry;
 use waybill_connector::store::Store;
 use waybill_connector::store::disk::{DiskOptions, DiskStore};
 use waybill_gateway::dev::{Dev, Options};
-use waybill_ledger::table::Resources;
+use waybill_storage::table::Resources;
 
 const BATCHES: usize = 20;
 /// So many of them one topic is to keep.

@@ -1,11 +1,11 @@
 //! The status of an erasure: who has destroyed their copies, who keeps them and why, and who has not responded.
 
-use crate::calendar::utc;
 use crate::global::{GlobalLedger, SentBatch, StoreError};
 use crate::receipt::{LedgerSource, Level, SourceError};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use waybill_types::calendar::utc;
 use waybill_types::{LedgerEntry, LedgerId, Offset, OrgId};
 
 /// How many batches of an erasure are examined to find its senders.

@@ -1,11 +1,11 @@
 //! Lists the replicas that the global ledger proves to have signed conflicting votes.
 
 use super::AuditError;
-use crate::calendar::utc;
 use crate::global::{GlobalLedger, RecordedEquivocation};
 use crate::state_machine::SystemState;
 use serde::Serialize;
 use std::io::{self, Write};
+use waybill_types::calendar::utc;
 use waybill_types::hex;
 use waybill_types::{Digest, Height, LedgerId, NodeId, Signature};
 

@@ -17,7 +17,6 @@ pub use partner_holds::HoldStory;
 pub use permissions::{Permission, PermissionQuery, permissions, write_permissions_table};
 pub use render::{write_json, write_table};
 
-use crate::calendar::utc;
 use crate::epochs::wanted_rules;
 use crate::global::{Covered, GlobalLedger, SentBatch, StoreError, Walk};
 use crate::receipt::{Level, reconcile, refusal};
@@ -26,6 +25,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use waybill_types::calendar::utc;
 use waybill_types::files::DropReason;
 use waybill_types::{LedgerId, Offset, Rules};
 

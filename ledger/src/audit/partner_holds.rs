@@ -1,11 +1,11 @@
 //! The history of holds on partners, as rows among the [permissions](super::permissions).
 
 use super::Permission;
-use crate::calendar::utc;
 use crate::state_machine::{SystemState, Topic};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
+use waybill_types::calendar::utc;
 use waybill_types::entry::SystemChange;
 use waybill_types::holds::HoldScope;
 use waybill_types::{Leaf, LedgerEntry, OrgId, Outcome, TopicId};

@@ -2,13 +2,13 @@
 
 use super::AuditError;
 use super::partner_holds::{HoldHistory, HoldStory};
-use crate::calendar::utc;
 use crate::global::{GlobalLedger, KnownTopic};
 use crate::state_machine::{SystemEvent, SystemState, Topic, Unaccepted};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use waybill_types::access::PartnerOperation;
+use waybill_types::calendar::utc;
 use waybill_types::entry::SystemChange;
 use waybill_types::{Leaf, LedgerEntry, OrgId, TopicId};
 

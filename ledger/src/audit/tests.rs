@@ -1,12 +1,12 @@
 //! Audits of the standard story, asked of a global ledger that holds blocks only.
 
 use super::*;
-use crate::archive::Archive;
 use crate::genesis::Genesis;
 use crate::global::{Anchor, Answer, Command};
 use crate::receipt::fixture::{
     self, Chain, ORDERS_0, START_MS, equivocation, four, member, receive, retrieve, send, story,
 };
+use waybill_storage::archive::Archive;
 use waybill_types::{Codec, LedgerEntry, Membership, OrgId, Outcome, Rejection, Rules};
 
 fn global_of(genesis: &Genesis) -> GlobalLedger {

@@ -1,7 +1,6 @@
 //! Fuzzing what an organisation can put on a ledger. Every replica executes it, so a panic here would stop them all.
 
 use super::{DATABASE_MEMORY_BYTES, STORY, with_archive};
-use crate::archive::Archive;
 use crate::global::{Anchor, Answer, Command, GlobalLedger};
 use crate::partition::{Applied, Partition, Reader, Tip, verify_range};
 use crate::receipt::fixture::{self, Chain, ORDERS_0};
@@ -9,6 +8,7 @@ use crate::state_machine::SystemState;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
+use waybill_storage::archive::Archive;
 use waybill_types::fuzzing::{Choices, Target, canonical, sample_entries};
 use waybill_types::txn::Ending;
 use waybill_types::vote::preimage;

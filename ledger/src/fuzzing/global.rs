@@ -2,11 +2,11 @@
 //! all of them.
 
 use super::{DATABASE_MEMORY_BYTES, STORY, with_archive};
-use crate::archive::Archive;
 use crate::global::{Anchor, Answer, Command, GlobalLedger, Headers, Reason, Rejected, Succession};
 use crate::receipt::fixture::{self, Chain};
 use bytes::Bytes;
 use std::sync::{Arc, LazyLock};
+use waybill_storage::archive::Archive;
 use waybill_types::fuzzing::{Choices, Target, canonical};
 use waybill_types::{Codec, LedgerId, Outcome};
 

@@ -451,8 +451,8 @@ impl GlobalLedger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::archive::Archive;
     use proptest::prelude::*;
+    use waybill_storage::archive::Archive;
     use waybill_types::{Commitment, Digest, TopicId};
 
     const LEDGER: LedgerId = LedgerId::new(TopicId([1; 16]), 0);

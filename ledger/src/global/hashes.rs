@@ -76,8 +76,8 @@ impl Tiles for StoredTiles<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::archive::Archive;
     use crate::tiles::inclusion_path;
+    use waybill_storage::archive::Archive;
     use waybill_types::merkle;
 
     #[test]

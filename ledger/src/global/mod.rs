@@ -57,7 +57,6 @@ pub(crate) use spans::Span;
 pub use view::LedgerView;
 pub use walk::Walk;
 
-use crate::archive::Archive;
 use crate::epochs::wanted_rules;
 use crate::findings::Findings;
 use crate::genesis::Genesis;
@@ -65,7 +64,6 @@ use crate::keyring::Keyring;
 use crate::partition::{BlockRow, ReadError, Tip};
 use crate::scrutiny::Scrutiny;
 use crate::state_machine::SystemState;
-use crate::table::TableError;
 use bytes::Bytes;
 use keys::Key;
 use memory::Memory;
@@ -75,6 +73,8 @@ use stage::Stage;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use waybill_storage::archive::Archive;
+use waybill_storage::table::TableError;
 use waybill_types::entry::SystemChange;
 use waybill_types::{
     Block, Certificate, Codec, DecodeError, Header, Height, Leaf, LedgerEntry, LedgerId, NetworkChange, NetworkId,

@@ -2,10 +2,10 @@
 
 use super::StoreError;
 use super::keys::Key;
-use crate::archive::Archive;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use waybill_storage::archive::Archive;
 use waybill_types::Codec;
 use waybill_types::hex;
 

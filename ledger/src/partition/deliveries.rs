@@ -10,11 +10,11 @@
 //! level and organisation.
 
 use super::overlay::Delivery;
-use crate::archive::Archive;
 use crate::keys::{self, Delivered, DeliveryKind, Half, Key, Track};
-use crate::table::TableError;
 use lsm_tree::Slice;
 use std::collections::BTreeMap;
+use waybill_storage::archive::Archive;
+use waybill_storage::table::TableError;
 use waybill_types::{LedgerId, Offset, OrgId};
 
 /// A node of the tree. It spans the offsets whose high bits equal `index`.

@@ -1,7 +1,7 @@
 //! The errors of a partition, one enum per operation.
 
 use crate::state_machine::BeginError;
-use crate::table::TableError;
+use waybill_storage::table::TableError;
 use waybill_types::checkpoint::CertificateError;
 use waybill_types::{DecodeError, Height, Rules};
 

@@ -6,14 +6,14 @@ use super::files::Dropped;
 use super::overlay::Delivery;
 use super::rows::{AppliedRow, BlockRow, ENTRIES_PER_ROW, TimedEntry, entries_row, tile_row};
 use super::txns::Aborted;
-use crate::archive::Archive;
 use crate::keys::{self, Key};
 use crate::state_machine::Notice;
-use crate::table::{Change, TableError};
 use crate::tiles::TileId;
 use crate::versions::Recorded;
 use bytes::Bytes;
 use std::sync::Arc;
+use waybill_storage::archive::Archive;
+use waybill_storage::table::{Change, TableError};
 use waybill_types::{Certificate, Codec, Digest, Height, LedgerId};
 
 /// One ledger's data that is not in the archive yet, up to its stable height. Only one flush exists at a time. Dropping

@@ -3,7 +3,7 @@
 //! | who | holds | does |
 //! |---|---|---|
 //! | the partition's task | the only [`Partition`] | [`apply`](Partition::apply), [`certified`](Partition::certified), [`take_flush`](Partition::take_flush) |
-//! | a blocking thread | a [`Flush`] | [`write`](Flush::write)s it to the [archive](crate::archive) |
+//! | a blocking thread | a [`Flush`] | [`write`](Flush::write)s it to the [archive](waybill_storage::archive) |
 //! | gateway, connector, anchor, receipts | [`Reader`], cloned | read |
 //!
 //! # The life of a block
@@ -49,7 +49,6 @@ mod tests;
 mod txns;
 mod verify;
 
-pub use crate::archive::ReadError;
 pub use crate::batch_entry::{BatchEntry, InTxn, Withheld};
 pub use crate::evidence::SignedLeaf;
 pub use chain::{Tip, decode_body};
@@ -65,12 +64,11 @@ pub use reader::Reader;
 pub(crate) use shortened::remove_before;
 pub(crate) use verify::verify_range_by;
 pub use verify::{ChainEnd, Verified, VerifiedBlock, verify_headers, verify_range};
+pub use waybill_storage::archive::ReadError;
 
-use crate::archive::Archive;
 use crate::epochs::{Term, Terms};
 use crate::keys::{self, Key};
 use crate::state_machine::{BlockEnd, Cluster, Snapshot, StateMachine, SystemState};
-use crate::table::TableError;
 use crate::tiles::{self, MemoryTiles};
 use crate::versions::Claims;
 use bytes::Bytes;
@@ -86,6 +84,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use txns::Aborted;
+use waybill_storage::archive::Archive;
+use waybill_storage::table::TableError;
 use waybill_types::entry::Config;
 use waybill_types::{
     Block, Body, Certificate, Checkpoint, ClusterId, Codec, Digest, Header, Height, LedgerId, Membership, NetworkId,

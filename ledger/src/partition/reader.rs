@@ -6,8 +6,6 @@ use super::overlay::Overlay;
 use super::rewritten::Saved;
 use super::rows::{BlockRow, TimedEntry, row_entries, tile_hashes};
 use super::runs::{RecentRuns, Run};
-use crate::archive::Archive;
-use crate::archive::ReadError;
 use crate::epochs::{Term, Terms};
 use crate::evidence::SignedLeaf;
 use crate::keys::{self, DeliveryKind, Key};
@@ -19,6 +17,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use waybill_storage::archive::Archive;
+use waybill_storage::archive::ReadError;
 use waybill_types::entry::{Config, Retention};
 use waybill_types::merkle::Frontier;
 use waybill_types::{

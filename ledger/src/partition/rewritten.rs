@@ -2,13 +2,13 @@
 
 use super::reader::Reader;
 use super::{BatchEntry, Key};
-use crate::archive::ReadError;
 use crate::versions::Claims;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use waybill_storage::archive::ReadError;
 use waybill_types::{Codec, Offset, OrgId};
 
 /// How many batches a scan of the log reads at a time.

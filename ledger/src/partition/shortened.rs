@@ -4,13 +4,13 @@ use super::cut::{Boundary, Cut, VerifiedCut};
 use super::overlay::Overlay;
 use super::rows::{AppliedRow, applied_tip};
 use super::{Flush, Partition, ReadError, Reader, SnapshotError, deliveries, txns};
-use crate::archive::Archive;
 use crate::epochs::Terms;
 use crate::keys::Key;
-use crate::table::TableError;
 use crate::tiles::{MemoryTiles, TILE_WIDTH, blank_tiles};
 use bytes::Bytes;
 use std::sync::Arc;
+use waybill_storage::archive::Archive;
+use waybill_storage::table::TableError;
 use waybill_types::{Codec, Height, LedgerId};
 
 impl Reader {

@@ -4,13 +4,13 @@
 //! read: open transactions are in the state machine's state, aborted ones have a row each, and all others are committed.
 
 use super::{BatchEntry, InTxn, ReadError, Reader};
-use crate::archive::Archive;
 use crate::keys::{Key, trailing_number};
 use crate::state_machine::{LastBatch, PendingTxns, Snapshot};
-use crate::table::TableError;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use waybill_storage::archive::Archive;
+use waybill_storage::table::TableError;
 use waybill_types::entry::{Producer, SendEntry};
 use waybill_types::takeover::GAP;
 use waybill_types::txn::{Ending, Marker};

@@ -2,12 +2,12 @@
 
 use super::fixture::{Chain, ORDERS, ORDERS_0, START_MS, anchored, create_orders, receive, retrieve, rooted, send};
 use super::{ContentIo, ExportError, Extent, Opening, Record, Selection, SourceError, export_content};
-use crate::archive::Archive;
 use crate::global::GlobalLedger;
 use crate::manifest::Manifest;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use waybill_storage::archive::Archive;
 use waybill_types::digest::Hasher;
 use waybill_types::entry::{Erase, Rewrite, Rewritten, SendEntry, SystemChange};
 use waybill_types::files::{Chunk, DropFiles, DropReason, FilesChecked, Guard, Piece, PieceKind};

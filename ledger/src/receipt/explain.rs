@@ -1,8 +1,8 @@
 //! Renders a [`Story`] as sentences, for readers who know nothing about ledgers.
 
 use super::{Event, Level, Story, refusal};
-use crate::calendar::utc;
 use waybill_types::LedgerEntry;
+use waybill_types::calendar::utc;
 use waybill_types::conditions::Ruling;
 use waybill_types::entry::SendEntry;
 

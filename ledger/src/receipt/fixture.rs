@@ -1,7 +1,8 @@
 //! A network in memory for tests: keys, chains that the real state machines execute, certificates by chosen replicas.
+//!
+//! What is public here also serves the tests of `waybill-identity`.
 
 use super::{Deliveries, LedgerSource, Level, Selection, SourceError, SystemSource, export_bundle};
-use crate::archive::Archive;
 use crate::epochs::Term;
 use crate::genesis::Genesis;
 use crate::global::{Anchor, Answer, Command, GlobalLedger};
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use waybill_storage::archive::Archive;
 use waybill_types::entry::{
     Advance, Commit, CreateTopic, Destroy, Erase, Producer, Receive, Refuse, Retrieve, SendEntry, SystemChange,
 };
@@ -27,16 +29,16 @@ use waybill_types::{
 };
 
 /// 2023-11-14T22:13:20Z.
-pub(crate) const START_MS: u64 = 1_700_000_000_000;
+pub const START_MS: u64 = 1_700_000_000_000;
 pub(crate) const ORDERS: TopicId = TopicId([0xab; 16]);
 pub(crate) const ORDERS_0: LedgerId = LedgerId::new(ORDERS, 0);
 
-pub(crate) fn org(name: &str) -> OrgId {
+pub fn org(name: &str) -> OrgId {
     OrgId::new(name).unwrap()
 }
 
 /// Node n signs with the seed that consists of n's.
-pub(crate) fn sign(node: NodeId, preimage: &[u8]) -> Signature {
+pub fn sign(node: NodeId, preimage: &[u8]) -> Signature {
     let key = Ed25519KeyPair::from_seed_unchecked(&[node.0 as u8; 32]).unwrap();
     Signature(key.sign(preimage).as_ref().try_into().unwrap())
 }
@@ -54,7 +56,7 @@ fn sign_with(node: NodeId, key: Option<PublicKey>, preimage: &[u8]) -> Signature
 }
 
 /// A node of an organisation, as a member of an epoch.
-pub(crate) fn member(node: u32, name: &str) -> Member {
+pub fn member(node: u32, name: &str) -> Member {
     let key = Ed25519KeyPair::from_seed_unchecked(&[node as u8; 32]).unwrap();
     let key = PublicKey(key.public_key().as_ref().try_into().unwrap());
     Member { node: NodeId(node), org: org(name), key }
@@ -103,13 +105,12 @@ pub(crate) fn four_upgraded() -> Genesis {
 }
 
 /// The root key that goes by this name. Its seed is the name, padded with zeros.
-pub(crate) fn root(name: &str) -> PublicKey {
+pub fn root(name: &str) -> PublicKey {
     PublicKey(root_pair(name).public_key().as_ref().try_into().unwrap())
 }
 
 /// Signs with the root key that goes by this name.
-#[cfg(test)]
-pub(crate) fn sign_as_root(name: &str, preimage: &[u8]) -> Signature {
+pub fn sign_as_root(name: &str, preimage: &[u8]) -> Signature {
     Signature(root_pair(name).sign(preimage).as_ref().try_into().unwrap())
 }
 
@@ -120,7 +121,7 @@ fn root_pair(name: &str) -> Ed25519KeyPair {
 }
 
 /// The four under rules 0.3, with roots that can sign. Nodes 11 and 12 are acme's too.
-pub(crate) fn rooted() -> Genesis {
+pub fn rooted() -> Genesis {
     let mut genesis = four();
     genesis.organisations.iter_mut().for_each(|org| org.root_key = root(org.id.as_str()));
     for Member { node, key, .. } in [member(11, "acme"), member(12, "acme")] {

@@ -40,7 +40,6 @@ mod text;
 mod times;
 mod verify;
 
-pub use crate::calendar::{parse_utc, utc};
 pub use crate::evidence::{Deliveries, LedgerSource, Level, Proof, SourceError, SystemSource};
 pub use bundle::{
     ContentIo, Exported, Extent, ProvedFork, Selection, Stories, export_bundle, export_content, export_fork, stories,
@@ -55,6 +54,7 @@ pub use story::{Event, Handover, Story};
 pub use summary::Summary;
 pub use text::{ParseError, remedy_if_converted};
 pub use verify::{VerifyError, verify};
+pub use waybill_types::calendar::{parse_utc, utc};
 
 #[cfg(feature = "fuzzing")]
 pub(crate) use bundle::with_checksums;
@@ -117,6 +117,7 @@ pub struct Evidence {
 pub(crate) mod content_fixture;
 #[cfg(any(test, feature = "fuzzing"))]
 #[cfg_attr(not(test), allow(dead_code, clippy::unwrap_used))]
-pub(crate) mod fixture;
+#[doc(hidden)]
+pub mod fixture;
 #[cfg(test)]
 mod tests;

@@ -1,12 +1,12 @@
 //! [`Story`]: what a verified receipt proves, and its rendering as text.
 
 use super::{Content, Level, Orderers};
-use crate::calendar::utc;
 use crate::state_machine::RefuseReason;
 use crate::witness::Countersignature;
 use core::fmt;
 use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
+use waybill_types::calendar::utc;
 use waybill_types::conditions::Ruling;
 use waybill_types::entry::SendEntry;
 use waybill_types::request::Request;

@@ -1,9 +1,9 @@
 //! A one-screen summary of a whole receipt.
 
 use super::{Content, Level, Story};
-use crate::calendar::utc;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use waybill_types::calendar::utc;
 use waybill_types::{Offset, OrgId};
 
 /// Counts of the stories in one receipt. A single story is shown in full.

@@ -4,12 +4,12 @@
 //! earlier ones, and the file is written anew when most of it is outdated.
 
 use super::Countersigned;
-use crate::files::{self, Readers};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
+use waybill_storage::files::{self, Readers};
 use waybill_types::codec::Reader;
 use waybill_types::{Codec, LedgerId};
 

@@ -59,7 +59,7 @@ impl Countersignature {
 
 impl fmt::Display for Countersignature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (node {}) at {}", self.org, self.node, crate::calendar::utc(self.time_ms()))
+        write!(f, "{} (node {}) at {}", self.org, self.node, waybill_types::calendar::utc(self.time_ms()))
     }
 }
 

@@ -15,6 +15,8 @@
 //! |---|---|
 //! | [`codec`] | the canonical encoding |
 //! | [`hex`] | byte strings in hexadecimal |
+//! | [`calendar`] | ledger time as RFC 3339 text |
+//! | [`address`] | the syntax of nodes' addresses |
 //! | [`ids`] | organisations, nodes, topics, ledgers, clusters |
 //! | [`digest`] | SHA-256 with domain tags, the payload [`Commitment`] |
 //! | [`keys`] | public keys and signatures |
@@ -51,7 +53,9 @@ extern crate alloc;
 
 pub mod acceptance;
 pub mod access;
+pub mod address;
 pub mod block;
+pub mod calendar;
 pub mod checkpoint;
 pub mod claims;
 pub mod codec;

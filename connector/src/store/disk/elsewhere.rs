@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
-use waybill_ledger::journal::Listed;
+use waybill_storage::journal::Listed;
 
 /// What the disk store needs from the other medium. All methods block.
 pub(in crate::store) trait Elsewhere: Debug + Send + Sync {

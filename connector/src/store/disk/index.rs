@@ -16,9 +16,9 @@ use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
-use waybill_ledger::journal::{Position, StreamId};
 use waybill_ledger::keys::trailing_number;
-use waybill_ledger::table::{Change, Table, TableError};
+use waybill_storage::journal::{Position, StreamId};
+use waybill_storage::table::{Change, Table, TableError};
 use waybill_types::Commitment;
 
 /// The first half of a commitment. Finding a collision takes 2^64 tries, and would only make one of the attacker's own
@@ -552,7 +552,7 @@ fn condemned_key(number: u64) -> Vec<u8> {
 mod tests {
     use super::*;
     use std::path::Path;
-    use waybill_ledger::table::Resources;
+    use waybill_storage::table::Resources;
 
     fn place(segment: u64, offset: u32) -> Place {
         Place { position: Position { segment, offset }, length: 100 }

@@ -40,8 +40,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
-use waybill_ledger::journal::{self, AppendError, Journal, Position, ReadError};
-use waybill_ledger::table::{Resources, TableError};
+use waybill_storage::journal::{self, AppendError, Journal, Position, ReadError};
+use waybill_storage::table::{Resources, TableError};
 use waybill_tasks::{Job, spawn_blocking};
 use waybill_types::{Commitment, Digest, Salt};
 
@@ -59,7 +59,7 @@ const RECLAIMING_ENDS_WITHIN: Duration = Duration::from_secs(5);
 pub struct DiskOptions {
     /// The length of a segment file.
     pub segment_bytes: u64,
-    /// See [`preallocate`](waybill_ledger::journal::Options::preallocate).
+    /// See [`preallocate`](waybill_storage::journal::Options::preallocate).
     pub preallocate: bool,
     /// Payload bytes queued for the disk. Above this limit, writers wait.
     pub queue_bytes_limit: usize,

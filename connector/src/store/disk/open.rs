@@ -9,9 +9,9 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use waybill_ledger::derived;
-use waybill_ledger::journal::{self, Journal, Position, ReadError, Scan, StreamId, SyncMode, Visited};
-use waybill_ledger::table::{Resources, Table, TableError};
+use waybill_storage::derived;
+use waybill_storage::journal::{self, Journal, Position, ReadError, Scan, StreamId, SyncMode, Visited};
+use waybill_storage::table::{Resources, Table, TableError};
 
 /// What the journal and the index are opened with.
 struct Opening<'a> {

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use waybill_ledger::journal::{AppendError, Journal, Listed, Plug, Position, ReadError, StreamId};
+use waybill_storage::journal::{AppendError, Journal, Listed, Plug, Position, ReadError, StreamId};
 use waybill_types::Commitment;
 
 /// The stream id of removal records. Finding a commitment with this prefix is infeasible.

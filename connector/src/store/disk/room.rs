@@ -6,7 +6,7 @@ use crate::store::StoreError;
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use waybill_ledger::files::DiskSpace;
+use waybill_storage::files::DiskSpace;
 
 /// How often free space is checked. Payloads written within this interval cannot use up the reserve.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

@@ -7,7 +7,7 @@ use super::{LABELS, Medium, split};
 use crate::store::Kept;
 use bytes::Bytes;
 use std::collections::HashMap;
-use waybill_ledger::journal::{RECORD_HEADER_BYTES, StreamId};
+use waybill_storage::journal::{RECORD_HEADER_BYTES, StreamId};
 use waybill_types::Commitment;
 
 /// Fewer payloads are looked up one by one.

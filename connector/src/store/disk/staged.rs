@@ -5,7 +5,7 @@
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use waybill_ledger::table::{Change, Table};
+use waybill_storage::table::{Change, Table};
 
 /// So many rows are worth a background task, and take about a millisecond.
 const ROWS_DUE: usize = 384;
@@ -67,7 +67,7 @@ impl Staged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use waybill_ledger::table::Resources;
+    use waybill_storage::table::Resources;
 
     #[test]
     fn rows_take_effect_in_the_order_in_which_they_were_added_or_written() {

@@ -122,7 +122,7 @@ impl BucketAddress {
 
     /// Builds the client, and returns it with the prefix. The error is a message for the operator.
     pub fn connect(&self) -> Result<(Arc<dyn ObjectStore>, Path), String> {
-        waybill_ledger::identity::install_tls_provider();
+        waybill_identity::install_tls_provider();
         let url = self.url.as_str();
         // Keep retries short: callers have their own timeouts and retries.
         let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };

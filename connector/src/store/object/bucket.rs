@@ -24,7 +24,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
-use waybill_ledger::journal::{Image, Listed, payload_in};
+use waybill_storage::journal::{Image, Listed, payload_in};
 
 /// Timeout for one write, including retries. A 32 MiB segment needs 2.3 Mbit/s to meet it.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(120);

@@ -13,7 +13,7 @@
 use crate::store::disk::LABELS;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::ops::Range;
-use waybill_ledger::journal::{Image, Listed, Position, RECORD_HEADER_BYTES, StreamId};
+use waybill_storage::journal::{Image, Listed, Position, RECORD_HEADER_BYTES, StreamId};
 
 const MAGIC: &[u8; 8] = b"WAYBSEG1";
 const RECORD_BYTES: usize = 24;

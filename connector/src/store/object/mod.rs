@@ -58,8 +58,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
-use waybill_ledger::journal::payload_in;
-use waybill_ledger::table::Resources;
+use waybill_storage::journal::payload_in;
+use waybill_storage::table::Resources;
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::{Commitment, NetworkId, NodeId, Salt};
 

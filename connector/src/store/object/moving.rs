@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
-use waybill_ledger::journal::{Image, ReadError};
+use waybill_storage::journal::{Image, ReadError};
 use waybill_tasks::Backoff;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(200);

@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
-use waybill_ledger::journal::JournalId;
+use waybill_storage::journal::JournalId;
 use waybill_tasks::Tasks;
 use waybill_types::{Commitment, Digest};
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use tokio_postgres_rustls::MakeRustlsConnect;
-use waybill_ledger::text_file;
+use waybill_storage::text_file;
 use waybill_types::NetworkId;
 
 /// A database, the user who logs in, and the TLS settings that verify the server.
@@ -132,7 +132,7 @@ fn tls(roots: Option<&Path>) -> Result<MakeRustlsConnect, String> {
             }
         }
     }
-    let provider = waybill_ledger::identity::tls_provider();
+    let provider = waybill_identity::tls_provider();
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.map_err(|error| error.to_string())?.with_root_certificates(trusted).with_no_client_auth();
     Ok(MakeRustlsConnect::new(config))

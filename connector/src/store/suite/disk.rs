@@ -3,7 +3,7 @@
 use super::*;
 use crate::store::disk::{DiskOptions, DiskStore};
 use std::path::PathBuf;
-use waybill_ledger::table::Resources;
+use waybill_storage::table::Resources;
 
 /// Small segments and early index flushes, so that what is rare in production happens quickly.
 pub(super) fn small() -> DiskOptions {

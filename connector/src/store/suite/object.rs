@@ -6,7 +6,7 @@ use super::*;
 use crate::store::disk::{DiskStore, OpenError};
 use crate::store::object::{BucketAddress, ObjectOptions, ObjectStore};
 use std::path::PathBuf;
-use waybill_ledger::table::Resources;
+use waybill_storage::table::Resources;
 use waybill_test_servers::s3::{BUCKET, Fault, S3};
 
 fn options(s3: &S3) -> ObjectOptions {

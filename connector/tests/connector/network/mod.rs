@@ -20,8 +20,8 @@ use waybill_connector::{
     Acks, BatchCopy, Connector, Fate, Keeping, NetworkContext, NodeLedgers, Options, Ordered, Permissions, Refusal,
     Removal, Stored, Stores, Submitted,
 };
+use waybill_identity::{Directory, Identity, node_name};
 use waybill_ledger::genesis::Genesis;
-use waybill_ledger::identity::{Directory, Identity, node_name};
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::{ReadPermit, authorise};
 use waybill_tasks::Tasks;

@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use waybill_ledger::files::{self, Readers};
+use waybill_identity::Peer;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::fork::{Fork, HEADERS_MAX};
-use waybill_ledger::identity::Peer;
 use waybill_ledger::scrutiny::Suspect;
+use waybill_storage::files::{self, Readers};
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Certificate, Checkpoint, Codec, Epoch, Height, LedgerId, NodeId};
 

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
+use waybill_identity::{Identity, Peer};
 use waybill_ledger::fork::{Fork, History};
-use waybill_ledger::identity::{Identity, Peer};
 use waybill_ledger::witness::{COUNTERSIGNATURES_MAX, Countersignature, Countersigned, Memory};
 use waybill_types::{Certificate, Checkpoint, Codec, Digest, Height, LedgerId, Member, Membership};
 

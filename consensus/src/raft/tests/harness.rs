@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
-use waybill_ledger::journal::{self, Journal, OpenError, StreamId};
+use waybill_storage::journal::{self, Journal, OpenError, StreamId};
 
 use super::super::message::{Request, Response};
 use super::super::network::{Transport, Unreachable};

@@ -110,7 +110,7 @@ async fn a_log_moves_out_of_old_segments_so_that_they_can_go() {
     // Somebody else fills the journal.
     for _ in 0..10 {
         let (done, written) = oneshot::channel();
-        let other = waybill_ledger::journal::StreamId([9; 16]);
+        let other = waybill_storage::journal::StreamId([9; 16]);
         journal.append(other, vec![Bytes::from(vec![1; 3000])], move |at| done.send(at).unwrap()).unwrap();
         written.await.unwrap();
     }

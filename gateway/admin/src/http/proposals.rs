@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_ledger::proposal::{Admission, Filed};
+use waybill_identity::proposal::{Admission, Filed};
 use waybill_node::joining::{Approval, Pending};
 use waybill_protocol::error::Failure;
 use waybill_types::{Digest, NetworkChange, Signature};

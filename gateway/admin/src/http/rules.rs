@@ -70,7 +70,7 @@ fn told(status: &RulesStatus) -> RulesReport {
     RulesReport {
         in_force: status.in_force.to_string(),
         newest_known: status.newest.to_string(),
-        members_awaited_until: status.members_awaited_until_ms.map(waybill_ledger::calendar::utc),
+        members_awaited_until: status.members_awaited_until_ms.map(waybill_types::calendar::utc),
         nodes: status.nodes.iter().map(node).collect(),
     }
 }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_ledger::address::{CHOSEN_AT_START, to_dial};
-use waybill_ledger::calendar::utc;
-use waybill_ledger::invitation::{Code, Invitation, Pin};
+use waybill_identity::invitation::{Code, Invitation, Pin};
 use waybill_ledger::roster::{CORE_MAX, Roster};
 use waybill_node::joining::{Issued, Usage};
 use waybill_protocol::error::Failure;
+use waybill_types::address::{CHOSEN_AT_START, to_dial};
+use waybill_types::calendar::utc;
 use waybill_types::network::Role;
 use waybill_types::{Digest, NetworkId, NodeEntry, OrgId, Signature};
 

@@ -66,6 +66,8 @@ mod tests {
             "gateway/schemas",
             "consensus",
             "ledger",
+            "ledger/identity",
+            "ledger/storage",
             "connector",
             "tasks",
         ] {

@@ -11,11 +11,11 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
 use std::path::Path;
 use std::sync::Arc;
-use waybill_ledger::files::DiskSpace;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::state_machine::Topic;
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;
+use waybill_storage::files::DiskSpace;
 
 /// The first version with a top-level error code.
 const ERROR_SINCE: i16 = 3;

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use waybill_ledger::calendar::utc;
+use waybill_types::calendar::utc;
 
 const CURRENT: &str = "audit.log";
 /// An earlier file has the time of its end between these, so names sort by age.

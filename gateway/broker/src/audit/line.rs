@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use std::fmt::Write;
 use std::net::IpAddr;
 use std::sync::Arc;
-use waybill_ledger::calendar::utc;
 use waybill_protocol::text::is_disruptive;
+use waybill_types::calendar::utc;
 
 /// Longer texts are cut. The longest name of a topic has 249 characters.
 const TEXT_CHARS_MAX: usize = 1024;

@@ -55,7 +55,7 @@ fn a_line_has_the_documented_form() {
     log.begin(change).end_with(None);
     let text = fs::read_to_string(log.path()).unwrap();
     let (time, rest) = text.lines().nth(1).unwrap().strip_prefix(r#"{"time":""#).unwrap().split_once('"').unwrap();
-    assert!(waybill_ledger::calendar::parse_utc(time).is_some(), "{time}");
+    assert!(waybill_types::calendar::parse_utc(time).is_some(), "{time}");
     let expected = concat!(
         r#","organisation":"acme","node":1,"event":"change","user":"User:alice","address":"10.0.0.7","via":"kafka","#,
         r#""request":"CreateTopics","client":"admin","resource":"topic","action":"create","name":"orders","#,

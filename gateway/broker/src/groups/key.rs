@@ -6,8 +6,8 @@ use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::io::{self, Error, ErrorKind};
 use std::path::{Path, PathBuf};
-use waybill_ledger::files::{self, Readers};
 use waybill_ledger::organisation::SECRET_BYTES;
+use waybill_storage::files::{self, Readers};
 
 /// A node's key file.
 #[derive(Debug)]

@@ -87,7 +87,7 @@ impl Source {
     /// Makes no connection yet.
     pub fn new(settings: SourceSettings) -> Result<Self, String> {
         let SourceSettings { urls, credentials, authorities, identity, partner_subjects } = settings;
-        waybill_ledger::identity::install_tls_provider();
+        waybill_identity::install_tls_provider();
         let mut client = Client::builder().redirect(redirect::Policy::none()).no_proxy().user_agent("waybill");
         // Plain HTTP must work on a system that has no authorities.
         if !authorities.is_empty() || urls.iter().all(|url| url.scheme() == "http") {

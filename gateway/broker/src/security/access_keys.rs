@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 use waybill_connector::backup::{RootLock, RootOpener};
-use waybill_ledger::key_file;
+use waybill_identity::key_file;
 use waybill_ledger::organisation::access_keys::{
     ANONYMOUS, AccessKey, KEYS_MAX, KEYS_PER_USER_MAX, KeyChange, KeyList, KeyOutcome, Recipient, Secrets,
 };

@@ -4,7 +4,7 @@
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::Path;
-use waybill_ledger::text_file;
+use waybill_storage::text_file;
 
 const FROM_PKCS12: &str = "`openssl pkcs12 -in FILE -nodes -out keystore.pem`";
 
@@ -36,7 +36,7 @@ pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
 }
 
 fn pem(path: &Path) -> Result<String, String> {
-    let bytes = waybill_ledger::key_file::read(path).map_err(|error| error.to_string())?;
+    let bytes = waybill_identity::key_file::read(path).map_err(|error| error.to_string())?;
     match bytes[..] {
         // A sequence that begins with version 3.
         [0x30, 0x80, 2, 1, 3, ..] | [0x30, 0x82, _, _, 2, 1, 3, ..] => {

@@ -1,5 +1,5 @@
 //! TLS for clients: 1.3 and, for older Java and Node clients, 1.2. TLS between nodes is in
-//! [`waybill_ledger::identity`].
+//! [`waybill_identity`].
 
 use super::keystore;
 use rustls::ServerConfig;
@@ -9,7 +9,7 @@ use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use waybill_ledger::identity::{OwnCertificate, expiry_unix_s, tls_provider};
+use waybill_identity::{OwnCertificate, expiry_unix_s, tls_provider};
 
 /// The files of a listener's certificate and key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

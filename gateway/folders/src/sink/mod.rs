@@ -29,7 +29,7 @@ use waybill_broker::files::{Backlog, FileError};
 use waybill_ledger::evidence::Level;
 use waybill_ledger::findings::Check;
 use waybill_ledger::partition::BatchEntry;
-use waybill_ledger::table::Change;
+use waybill_storage::table::Change;
 use waybill_tasks::{Backoff, tick};
 use waybill_types::digest::Hasher;
 use waybill_types::{Offset, OrgId, codec_struct, hex};

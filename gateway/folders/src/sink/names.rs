@@ -9,7 +9,7 @@ use crate::session::Failure;
 use crate::state::{Key, Row};
 use std::io::{self, ErrorKind};
 use waybill_broker::files::File;
-use waybill_ledger::table::Change;
+use waybill_storage::table::Change;
 use waybill_types::{Offset, OrgId, codec_struct};
 
 /// The last file that a sink has begun to put under a name.

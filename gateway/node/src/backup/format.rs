@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use waybill_ledger::identity::Identity;
+use waybill_identity::Identity;
 use waybill_types::digest::Hasher;
 use waybill_types::{
     ClusterId, Codec, Digest, Height, LedgerId, Member, Membership, NetworkChange, NetworkId, NodeId, Offset, OrgId,

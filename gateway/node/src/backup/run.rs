@@ -18,7 +18,7 @@ use waybill_connector::Connector;
 use waybill_connector::backup::RootLock;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::identity::Identity;
+use waybill_identity::Identity;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Codec, Digest, LedgerId};
 
@@ -223,7 +223,7 @@ impl Run {
             for OwnFile { name, path } in own.into_iter().chain(s3_key.filter(|key| key.path.exists())) {
                 // Opened, so that the root alone can restore. The piece is encrypted to it.
                 let content =
-                    waybill_ledger::key_file::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+                    waybill_identity::key_file::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
                 files.insert(name, content.into());
             }
             Ok(State { organisation, changes: global.network_changes()?, files })

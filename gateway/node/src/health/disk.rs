@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use waybill_ledger::files::DiskSpace;
+use waybill_storage::files::DiskSpace;
 
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// Warn when less than this fraction of the disk is free.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use waybill_ledger::files::{self, Readers};
+use waybill_storage::files::{self, Readers};
 use waybill_types::Codec;
 
 pub(super) struct ListFile(pub PathBuf);

@@ -3,8 +3,8 @@
 use super::file::ListFile;
 use parking_lot::Mutex;
 use std::path::Path;
-use waybill_ledger::invitation::{Invitation, Pin, VALID_MS_MAX};
-use waybill_ledger::proposal::LIFETIME_MS;
+use waybill_identity::invitation::{Invitation, Pin, VALID_MS_MAX};
+use waybill_identity::proposal::LIFETIME_MS;
 use waybill_types::{Digest, NodeId, OrgId, PublicKey, codec_enum, codec_struct};
 
 /// Including those that are used or withdrawn. They are remembered for as long as a proposal lasts after they expire.

@@ -9,9 +9,9 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::watch;
 use waybill_consensus::peers::Service;
+use waybill_identity::Identity;
+use waybill_identity::proposal::{Admission, Docket, Filed, Proposal, Standing, describe};
 use waybill_ledger::genesis::is_same_change;
-use waybill_ledger::identity::Identity;
-use waybill_ledger::proposal::{Admission, Docket, Filed, Proposal, Standing, describe};
 use waybill_ledger::roster::{ChangeError, MissingSignatures, Roster};
 use waybill_types::{Codec, Digest, NetworkChange, OrgId, Signature};
 

@@ -14,8 +14,8 @@ use tokio::time::{sleep, timeout};
 use waybill_connector::Lack;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::files::{self, Readers};
-use waybill_ledger::journal::Journal;
+use waybill_storage::files::{self, Readers};
+use waybill_storage::journal::Journal;
 use waybill_types::access::PartnerOperation;
 use waybill_types::{LedgerId, Membership, Offset};
 

@@ -16,11 +16,11 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
-use waybill_ledger::address::split_address;
 use waybill_ledger::roster::Roster;
 use waybill_protocol::text::plain;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::{Port, Route, dial};
+use waybill_types::address::split_address;
 use waybill_types::{Membership, NetworkChange, NodeId, OrgId, PublicKey, Signature, codec_struct};
 
 const ALPN: &[u8] = b"waybill-successor/1";

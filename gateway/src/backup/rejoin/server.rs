@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use waybill_ledger::identity::Identity;
+use waybill_identity::Identity;
 use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;

@@ -5,8 +5,8 @@ use super::project;
 use crate::cli::Reason;
 use std::fmt::Debug;
 use std::path::PathBuf;
-use waybill_ledger::text_file;
 use waybill_sandbox::{Batch, Call, Decision, Delivery, Hook, Module, Permission, Run, State, Verdict};
+use waybill_storage::text_file;
 
 #[derive(Debug, clap::Args)]
 pub struct TestArguments {

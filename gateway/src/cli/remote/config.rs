@@ -11,9 +11,9 @@ use tokio_rustls::TlsConnector;
 use waybill_broker::security::oidc::http::{self, Http};
 use waybill_broker::security::{Mechanism, keystore};
 use waybill_gateway::dev::Endpoints;
-use waybill_ledger::text_file;
 use waybill_node::listener::{Address, SecurityProtocol};
 use waybill_protocol::properties;
+use waybill_storage::text_file;
 
 /// The first organisation of `waybill dev`, and a new node.
 const DEFAULT_SERVER: &str = "127.0.0.1:9092";

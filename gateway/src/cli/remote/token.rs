@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use waybill_broker::security::oidc::http::{Http, Url};
-use waybill_ledger::text_file;
+use waybill_storage::text_file;
 
 /// A token is used again for half of its lifetime, and at most this long.
 const REUSE_MAX_S: u64 = 60 * 60;

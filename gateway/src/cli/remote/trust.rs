@@ -13,8 +13,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use tokio_rustls::TlsConnector;
-use waybill_ledger::identity::{expiry_unix_s, tls_provider};
-use waybill_ledger::text_file;
+use waybill_identity::{expiry_unix_s, tls_provider};
+use waybill_storage::text_file;
 
 type Certificates = Vec<CertificateDer<'static>>;
 

@@ -142,7 +142,7 @@ impl Page {
         static TURN: Mutex<()> = Mutex::new(());
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(&secured.ca).expect("a certificate")).expect("an authority");
-        let tls = ClientConfig::builder_with_provider(waybill_ledger::identity::tls_provider());
+        let tls = ClientConfig::builder_with_provider(waybill_identity::tls_provider());
         let tls = tls.with_safe_default_protocol_versions().expect("versions").with_root_certificates(roots);
         Page { address: secured.web.expect("a web page"), tls: tls.with_no_client_auth().into(), _turn: TURN.lock() }
     }

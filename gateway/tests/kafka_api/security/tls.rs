@@ -15,7 +15,7 @@ use std::sync::Arc;
 fn config(ca: &Path, versions: &[&'static SupportedProtocolVersion]) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca).expect("a certificate")).expect("an authority");
-    let builder = ClientConfig::builder_with_provider(waybill_ledger::identity::tls_provider());
+    let builder = ClientConfig::builder_with_provider(waybill_identity::tls_provider());
     let builder = builder.with_protocol_versions(versions).expect("versions");
     Arc::new(builder.with_root_certificates(roots).with_no_client_auth())
 }

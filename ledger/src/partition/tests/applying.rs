@@ -2,10 +2,10 @@
 
 use super::super::{ApplyError, CertifiedError, Partition};
 use super::fixture::*;
-use crate::archive::Archive;
 use crate::state_machine::BeginError;
 use bytes::Bytes;
 use proptest::prelude::*;
+use waybill_storage::archive::Archive;
 use waybill_types::entry::Config;
 use waybill_types::*;
 

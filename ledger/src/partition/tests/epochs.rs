@@ -3,9 +3,9 @@
 use super::super::{CertifiedError, OpenError, Partition, Tip, VerifyError, verify_range};
 use super::fixture::*;
 use super::recovery::copy;
-use crate::archive::Archive;
 use proptest::prelude::*;
 use ring::signature::KeyPair;
+use waybill_storage::archive::Archive;
 use waybill_types::checkpoint::CertificateError;
 use waybill_types::*;
 

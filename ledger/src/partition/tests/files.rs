@@ -2,8 +2,8 @@
 
 use super::super::{Partition, Reader};
 use super::fixture::*;
-use crate::archive::Archive;
 use crate::state_machine::UPLOADS_PER_ORGANISATION_MAX;
+use waybill_storage::archive::Archive;
 use waybill_types::Outcome::{Appended, Recorded, Rejected};
 use waybill_types::Rejection::*;
 use waybill_types::entry::{Advance, Config, SendEntry};

@@ -1,12 +1,12 @@
 //! A small network, and bodies as PBFT would decide them.
 
 use super::super::{Applied, Partition, Reader};
-use crate::archive::Archive;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use waybill_storage::archive::Archive;
 use waybill_types::digest::Hasher;
 use waybill_types::entry::{Commit, Config, Producer, Receive, Retrieve, SendEntry};
 use waybill_types::request::Request;

@@ -2,7 +2,7 @@
 
 use super::super::SnapshotError;
 use super::fixture::*;
-use crate::archive::Archive;
+use waybill_storage::archive::Archive;
 use waybill_types::entry::Producer;
 use waybill_types::*;
 

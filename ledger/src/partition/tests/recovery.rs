@@ -2,9 +2,9 @@
 
 use super::super::{OpenError, Partition, Reader, applied_heights, forget};
 use super::fixture::*;
-use crate::archive::Archive;
 use crate::keys::{self, Key};
 use proptest::prelude::*;
+use waybill_storage::archive::Archive;
 use waybill_types::entry::Producer;
 use waybill_types::*;
 

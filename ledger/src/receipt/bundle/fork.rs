@@ -5,13 +5,13 @@ use super::export::{carried_for, head, steps};
 use super::frames::{FrameReader, FrameWriter, decode, read_up_to};
 use super::verify::{Verifier, follow};
 use super::{Certified, Head};
-use crate::calendar::utc;
 use crate::fork::Fork;
 use crate::genesis::Genesis;
 use crate::global::GlobalLedger;
 use crate::receipt::{ExportError, Orderers, ParseError, VerifyError};
 use std::fmt;
 use std::io::Read;
+use waybill_types::calendar::utc;
 use waybill_types::{Checkpoint, Codec, DecodeError, NetworkChange, codec_struct};
 
 const TITLE: &[u8] = b"waybill-fork@v1\n";

@@ -1,13 +1,13 @@
 //! Bundles from the global ledger, and the levels and times that they show.
 
 use super::*;
-use crate::archive::Archive;
 use crate::audit;
 use crate::global::{CutLimits, GlobalLedger};
 use crate::receipt::bundle::{FrameReader, FrameWriter, Section, TITLE};
 use crate::receipt::fixture::{ORDERS, ORDERS_0, anchored, bundle, commit, four_upgraded, marker, send_in_txn};
 use crate::state_machine::{RefuseReason, TXN_OPEN_MAX_MS};
 use bytes::Bytes;
+use waybill_storage::archive::Archive;
 use waybill_types::LedgerEntry;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
 use waybill_types::conditions::{Decide, Declaration, InstallContract, Ruling, Runtime};

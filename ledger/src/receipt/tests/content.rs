@@ -3,12 +3,12 @@
 use super::bundles::told;
 use super::vectors::{Draft, check};
 use super::*;
-use crate::archive::Archive;
 use crate::audit;
 use crate::receipt::bundle::{CONTENT_TITLE, FrameReader, FrameWriter, Section};
 use crate::receipt::content_fixture::{Stocked, manifest};
 use crate::receipt::fixture::rooted;
 use bytes::Bytes;
+use waybill_storage::archive::Archive;
 use waybill_types::files::{DropFiles, DropReason, Guard, Piece, PieceKind};
 use waybill_types::{LedgerEntry, Salt, hex};
 

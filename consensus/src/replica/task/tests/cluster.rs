@@ -16,13 +16,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
-use waybill_ledger::archive::Archive;
-use waybill_ledger::identity::Identity;
-use waybill_ledger::journal::{Journal, Options};
+use waybill_identity::Identity;
 use waybill_pbft::Timing;
 use waybill_pbft::failure_detector::FailureDetector;
 use waybill_pbft::message::{Message, Status};
 use waybill_pbft::{self as pbft, ReplicaIndex};
+use waybill_storage::archive::Archive;
+use waybill_storage::journal::{Journal, Options};
 use waybill_types::entry::{Config, SendEntry};
 use waybill_types::{
     Body, ClusterId, Codec, Commitment, Digest, Height, LedgerEntry, LedgerId, Member, Membership, NetworkId, NodeId,

@@ -10,10 +10,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::oneshot;
-use waybill_ledger::archive::Archive;
-use waybill_ledger::journal::{Journal, Options, Probe, Step, Tail};
 use waybill_pbft::Timing;
 use waybill_pbft::failure_detector::FailureDetector;
+use waybill_storage::archive::Archive;
+use waybill_storage::journal::{Journal, Options, Probe, Step, Tail};
 use waybill_types::{Commitment, Digest, Height, LedgerId, Outcome, TopicId};
 
 const PARTITIONS: u32 = 50;

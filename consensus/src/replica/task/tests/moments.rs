@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
-use waybill_ledger::journal::{Probe, Step, Tail};
+use waybill_storage::journal::{Probe, Step, Tail};
 
 /// What a crash does to what was written and not synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_broker::files::{Delivery, File, FileError, Listing};
-use waybill_ledger::calendar::utc;
 use waybill_ledger::partition::Withheld;
 use waybill_types::OrgId;
+use waybill_types::calendar::utc;
 use waybill_types::files::DropReason;
 
 const BYTES: &str = "application/octet-stream";

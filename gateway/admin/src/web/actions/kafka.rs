@@ -10,11 +10,11 @@ use std::fmt::Debug;
 use waybill_broker::access::CLUSTER;
 use waybill_broker::api::direct::{AdminChange, Position, apply};
 use waybill_broker::broker::Broker;
-use waybill_ledger::calendar::parse_utc;
 use waybill_ledger::organisation::{Acl, AclOperation, PatternKind, ResourceKind};
 use waybill_node::policy::NewTopic;
 use waybill_node::policy::settings::known_setting;
 use waybill_types::Offset;
+use waybill_types::calendar::parse_utc;
 
 pub(super) async fn perform(broker: &Broker, viewer: &Viewer, form: &Fields, path: &str) -> Result<Done, String> {
     let (change, mut sentence) = parse(form, path)?;

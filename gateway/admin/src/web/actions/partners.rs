@@ -7,7 +7,7 @@ use crate::web::viewer::Viewer;
 use crate::wire::Hex;
 use std::sync::Arc;
 use waybill_broker::broker::Broker;
-use waybill_ledger::invitation::VALID_MS_MAX;
+use waybill_identity::invitation::VALID_MS_MAX;
 use waybill_ledger::state_machine::EXPLANATION_BYTES_MAX;
 use waybill_types::OrgId;
 use waybill_types::network::Role;

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
 use waybill_detector::Detector;
-use waybill_ledger::files::{self, Readers};
+use waybill_storage::files::{self, Readers};
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::codec_struct;
 

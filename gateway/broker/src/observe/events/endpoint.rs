@@ -11,7 +11,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
-use waybill_ledger::text_file;
+use waybill_storage::text_file;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 const SECRET_PREFIX: &str = "whsec_";
@@ -23,7 +23,8 @@ pub struct Secrets(Vec<hmac::Key>);
 impl Secrets {
     /// Reads a file that has a secret on each line. Errors never quote it.
     pub fn load(file: &Path) -> Result<Self, String> {
-        let text = waybill_ledger::key_file::read_text(file).map_err(|error| format!("{}: {error}", file.display()))?;
+        let text =
+            waybill_identity::key_file::read_text(file).map_err(|error| format!("{}: {error}", file.display()))?;
         Self::parse(&text).ok_or_else(|| {
             format!(
                 "{} must have a secret on each line: {SECRET_PREFIX} and 24 to 64 random bytes in Base64",
@@ -97,7 +98,7 @@ impl Webhook {
 
     /// A webhook for all events. Without `authorities` it trusts the system's CAs.
     pub fn new(name: &str, url: Url, secrets: Secrets, authorities: Vec<Certificate>) -> Result<Self, String> {
-        waybill_ledger::identity::install_tls_provider();
+        waybill_identity::install_tls_provider();
         let mut client =
             Client::builder().redirect(redirect::Policy::none()).no_proxy().timeout(TIMEOUT).user_agent("waybill");
         // Plain HTTP must work on a system that has no authorities.

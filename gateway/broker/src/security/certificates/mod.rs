@@ -20,7 +20,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use waybill_ledger::identity::expiry_unix_s;
+use waybill_identity::expiry_unix_s;
 use waybill_node::listener::SecurityProtocol;
 
 /// How long it may go unnoticed that an issuer's certificate has expired.

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
-use waybill_ledger::identity::tls_provider;
+use waybill_identity::tls_provider;
 use waybill_node::listener::SecurityProtocol;
 use waybill_protocol::login::principal_rules::PrincipalRules;
 use x509_cert::crl::CertificateList;

@@ -75,7 +75,7 @@ impl Http {
 
     /// Requests are rare, so each has a client of its own. Making one may read the system's authorities.
     async fn client(self, url: &Url) -> Result<Client, String> {
-        waybill_ledger::identity::install_tls_provider();
+        waybill_identity::install_tls_provider();
         let mut client = Client::builder().redirect(redirect::Policy::none()).timeout(TIMEOUT).user_agent("waybill");
         if is_local(url) {
             client = client.no_proxy();

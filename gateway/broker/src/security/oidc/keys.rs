@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
-use waybill_ledger::files::{self, Readers};
-use waybill_ledger::text_file;
+use waybill_storage::files::{self, Readers};
+use waybill_storage::text_file;
 use waybill_tasks::{Backoff, blocking};
 use waybill_types::digest::Hasher;
 

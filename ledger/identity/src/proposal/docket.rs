@@ -1,11 +1,11 @@
 //! The proposals that one node knows.
 
 use super::{LIFETIME_MS, Proposal, Standing, declined, words};
-use crate::genesis::is_same_change;
 use crate::invitation::Words;
-use crate::roster::{ChangeError, Roster};
 use rustls::pki_types::CertificateDer;
 use std::collections::BTreeMap;
+use waybill_ledger::genesis::is_same_change;
+use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_types::{Codec, Digest, NetworkChange, NetworkId, OrgId, Signature};
 
 /// How many proposals an organisation of the core may have at a time. Declined ones count until they lapse.

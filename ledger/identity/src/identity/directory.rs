@@ -3,7 +3,6 @@
 use super::handshake::{self, Handshake};
 use super::refusal::Refusal;
 use super::{Identity, IdentityError, Peer, node_name, place};
-use crate::genesis::Genesis;
 use parking_lot::{Mutex, RwLock};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
@@ -11,6 +10,7 @@ use rustls::{ClientConfig, ServerConfig};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use waybill_ledger::genesis::Genesis;
 use waybill_types::network::OrganisationNodes;
 use waybill_types::{NodeEntry, NodeId, OrgId, PublicKey, Signature};
 use webpki::{EndEntityCert, KeyUsage};

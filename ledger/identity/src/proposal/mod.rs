@@ -10,11 +10,11 @@ mod tests;
 
 pub use docket::{Docket, Filed, MergeError};
 
-use crate::address::place_of;
 use crate::invitation::Words;
-use crate::roster::{MissingSignatures, Roster};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use waybill_ledger::roster::{MissingSignatures, Roster};
+use waybill_types::address::place_of;
 use waybill_types::digest::Hasher;
 use waybill_types::network::Role;
 use waybill_types::{Codec, Digest, NetworkChange, NetworkId, NodeEntry, NodeId, OrgId, Signature, codec_struct};

@@ -6,7 +6,8 @@
 //! | `internal:host:port` | the nodes of the same organisation |
 //! | empty | nobody |
 
-use waybill_types::NodeEntry;
+use crate::NodeEntry;
+use alloc::{format, string::String};
 
 const ADDRESS_BYTES_MAX: usize = 300;
 
@@ -67,7 +68,7 @@ pub fn split_address(text: &str) -> Result<(&str, u16), String> {
     };
     let split = text.rsplit_once(':').and_then(|(host, port)| {
         let version_6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        let valid = version_6.map_or_else(|| named(host), |host| host.parse::<std::net::Ipv6Addr>().is_ok());
+        let valid = version_6.map_or_else(|| named(host), |host| host.parse::<core::net::Ipv6Addr>().is_ok());
         Some((version_6.unwrap_or(host), port.parse().ok().filter(|_| valid)?))
     });
     split.ok_or_else(|| format!("{text:?} is not an address: use host:port"))
@@ -76,7 +77,7 @@ pub fn split_address(text: &str) -> Result<(&str, u16), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use waybill_types::{NodeId, OrgId, PublicKey};
+    use crate::{NodeId, OrgId, PublicKey};
 
     #[test]
     fn an_address_is_a_host_and_a_port_and_nothing_that_a_terminal_obeys() {

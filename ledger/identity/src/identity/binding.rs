@@ -9,11 +9,11 @@
 //! replicas show the node votes of its own that it does not remember.
 
 use super::{Identity, Key};
-use crate::files::{self, Readers};
-use crate::journal::JournalId;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use waybill_storage::files::{self, Readers};
+use waybill_storage::journal::JournalId;
 use waybill_types::PublicKey;
 use waybill_types::hex;
 
@@ -123,8 +123,8 @@ fn write(note: &Path, key: &PublicKey, journal: JournalId) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::identity::tests::keys_in;
-    use crate::journal::{Journal, Options};
     use tempfile::TempDir;
+    use waybill_storage::journal::{Journal, Options};
 
     /// What a node does at its start.
     fn start(identity: &Identity, journal: &Path) -> Result<JournalId, BindingError> {

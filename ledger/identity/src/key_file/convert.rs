@@ -2,12 +2,12 @@
 
 use super::command::{KeyCommand, Secret};
 use super::{envelope, open, read_limited, stored};
-use crate::files::{self, Readers};
 use rustix::fs::OFlags;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
+use waybill_storage::files::{self, Readers};
 
 /// A file that has been opened, and can be put into its new form. Prepare all of them before [`apply`](Self::apply) changes any.
 pub struct Conversion {

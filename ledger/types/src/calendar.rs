@@ -1,5 +1,6 @@
 //! Formats ledger time in UTC with milliseconds, and parses the times that people write.
 
+use alloc::{format, string::String};
 use time::{Date, Month, UtcDateTime};
 
 const MS_PER_DAY: u64 = 86_400_000;

@@ -17,13 +17,13 @@ mod envelope;
 pub use command::{KeyCommand, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
 pub use convert::Conversion;
 
-use crate::files::{self, Readers};
-use crate::text_file;
 use parking_lot::Mutex;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
+use waybill_storage::files::{self, Readers};
+use waybill_storage::text_file;
 
 /// Has the command, and overrides `key.command`.
 pub const VARIABLE: &str = "WAYBILL_KEY_COMMAND";

@@ -1,15 +1,18 @@
-//! Fuzzing codes, the talk between guest and inviter, and proposals. The first byte says which.
+//! The fuzz target of this crate: codes, the talk between guest and inviter, and proposals. The first byte says which.
+//!
+//! Only built with the feature `fuzzing`, and not part of the API.
 
 use crate::invitation::{Application, Code, Greeting, Hello, samples};
 use crate::proposal::{Docket, Proposal, describe};
-use crate::receipt::fixture::{START_MS, org, rooted, sign};
-use crate::roster::Roster;
 use std::sync::LazyLock;
+use waybill_ledger::receipt::fixture::{START_MS, org, rooted, sign};
+use waybill_ledger::roster::Roster;
 use waybill_types::fuzzing::{Target, canonical};
 use waybill_types::network::Role;
 use waybill_types::{Codec, Digest, NetworkId, NodeId};
 
-pub(super) const JOINING: Target = Target { name: "ledger_joining", run, seeds, memory_bytes: (256 << 10, 64) };
+/// All of them.
+pub const TARGETS: [Target; 1] = [Target { name: "ledger_joining", run, seeds, memory_bytes: (256 << 10, 64) }];
 
 const CODE: &str = "waybill1040g2081040g2081040g2081041040g2081040g2081040g208162rvdcmq6ay31dnr6rs9t74r3jd7we2hk2";
 

@@ -1,7 +1,7 @@
 //! Four organisations in the core, whose nodes are 1 to 4, and newcomers that acme sponsors.
 
 use super::*;
-use crate::receipt::fixture::{START_MS, member, org, root, rooted, sign, sign_as_root};
+use waybill_ledger::receipt::fixture::{START_MS, member, org, root, rooted, sign, sign_as_root};
 use waybill_types::{Member, OrgEntry, OrganisationNodes};
 
 const NETWORK: NetworkId = NetworkId(Digest([7; 32]));

@@ -5,11 +5,11 @@
 //! ```
 //! The alphabet is Crockford's. Case, white space and punctuation do not count, and `o`, `i` and `l` are read as digits.
 
-use crate::address::check_node_address;
 use ring::rand::{SecureRandom, SystemRandom};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::fmt;
 use std::str::FromStr;
+use waybill_types::address::check_node_address;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, NetworkId, PublicKey, Signature};
 

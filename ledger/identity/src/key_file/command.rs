@@ -154,7 +154,7 @@ impl Secret {
     /// The strict form keeps an error message, or the `null` of a missing field, from becoming the secret.
     pub fn printed(output: &[u8]) -> Result<Self, String> {
         // It may print a file that an editor has saved.
-        let text = crate::text_file::decode(output).unwrap_or_default();
+        let text = waybill_storage::text_file::decode(output).unwrap_or_default();
         let (line, is_digit) =
             (text.as_bytes().trim_ascii(), |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=-_".contains(byte));
         if SECRET_CHARACTERS.contains(&line.len()) && line.iter().all(is_digit) {

@@ -1,4 +1,4 @@
-//! What the journal does on this machine's disk: `cargo run --release -p waybill-ledger --example journal_bench [DIRECTORY]`.
+//! What the journal does on this machine's disk: `cargo run --release -p waybill-storage --example journal_bench [DIRECTORY]`.
 //! Give a directory on the disk in question; the system's temporary one is often in memory.
 
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use waybill_ledger::journal::{AppendError, Journal, Options, Position, StreamId, SyncMode};
+use waybill_storage::journal::{AppendError, Journal, Options, Position, StreamId, SyncMode};
 
 const STREAM: StreamId = StreamId(*b"the journalbench");
 

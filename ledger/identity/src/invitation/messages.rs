@@ -202,7 +202,7 @@ pub(crate) fn samples(code: &Code, change: &NetworkChange) -> (Hello, Vec<Greeti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::receipt::fixture::{member, org, sign};
+    use waybill_ledger::receipt::fixture::{member, org, sign};
     use waybill_types::NodeId;
     use waybill_types::network::Role;
 

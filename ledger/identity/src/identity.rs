@@ -22,13 +22,13 @@ pub use directory::{Admitted, Directory, LinkTarget, Watcher};
 pub use handshake::{Handshake, install_tls_provider, tls_provider};
 pub use refusal::{Complaint, HandshakeError, Refusal, complaint};
 
-use crate::journal::JournalId;
 use parking_lot::RwLock;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use waybill_storage::journal::JournalId;
 use waybill_types::hex;
 use waybill_types::{NodeId, OrgId, PublicKey, Signature};
 
@@ -96,11 +96,7 @@ impl Key {
     }
 
     fn sign(&self, preimage: &[u8]) -> Signature {
-        let mut bytes = [0; 64];
-        bytes.copy_from_slice(self.pair.sign(preimage).as_ref());
-        let signature = Signature(bytes);
-        crate::signatures::note_own(&self.public, preimage, &signature);
-        signature
+        waybill_ledger::signatures::sign(&self.pair, preimage)
     }
 }
 

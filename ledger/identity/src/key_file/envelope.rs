@@ -9,12 +9,12 @@
 //! secret from a damaged file.
 
 use super::command::Secret;
-use crate::text_file;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SystemRandom, generate};
+use waybill_storage::text_file;
 
 const BEGIN: &str = "-----BEGIN WAYBILL ENCRYPTED KEY-----";
 const END: &str = "-----END WAYBILL ENCRYPTED KEY-----";

@@ -1,0 +1,37 @@
+//! How a node keeps bytes on its own disk: the write-ahead log, sorted tables, and small files.
+//!
+//! This crate knows records, keys and values, but not what they mean. Nothing here is async. The only threads write the
+//! journal and the archive.
+//!
+//! # Invariants
+//! - **Only the journal is a write-ahead log.** A table loses its newest rows in a crash, so whoever writes one must be
+//!   able to write them again.
+//! - **A failed sync of the journal aborts the process**, since nobody knows what has reached the disk. So does a panic
+//!   in one of the two threads.
+//! - **A torn tail of the journal is truncated.** Damage before a record that was synced is an error.
+//! - **Small files are replaced whole.** A crash leaves the old content or the new.
+//!
+//! # Layout
+//! | module | holds |
+//! |---|---|
+//! | [`journal`] | append-only CRC'd segments with group commit |
+//! | [`table`] | an on-disk sorted table, for data that grows with history |
+//! | [`archive`] | the table with the rows of all ledgers of a node, and the thread that flushes it |
+//! | [`derived`] | handling of damaged databases that can be rebuilt |
+//! | [`files`] | atomic replacement of small files |
+//! | [`text_file`] | text files that people edit or send, however an editor saved them |
+//! | `vital` | threads whose panic aborts the process |
+//!
+//! # Deliberately absent
+//! The archive's keys and rows (`waybill-ledger`), the journal's records (`waybill-consensus`), payloads
+//! (`waybill-connector`).
+#![deny(clippy::unwrap_used, clippy::panic)]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
+
+pub mod archive;
+pub mod derived;
+pub mod files;
+pub mod journal;
+pub mod table;
+pub mod text_file;
+mod vital;
