@@ -8,7 +8,7 @@
 //! | term | meaning |
 //! |---|---|
 //! | local ledger | the chain of one partition, or the system ledger; each is ordered by its own PBFT cluster |
-//! | system ledger | the local ledger that defines organisations, nodes, topics and access rules |
+//! | system ledger | the local ledger that defines organisations, nodes, topics and grants |
 //! | global ledger | every node's copy of the certified blocks of all local ledgers, replicated with Raft |
 //! | organisation ledger | one organisation's private state, replicated with Raft among its own nodes |
 //! | leaf | one entry and its outcome, in a ledger's Merkle tree |

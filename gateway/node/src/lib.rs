@@ -22,7 +22,7 @@
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
 //! | [`budgets`] | how much each partner can make our nodes hold |
 //! | [`delivery`] | permission checks, evidence and claims |
-//! | [`contracts`] | topics' own contracts, and the batches that they hold |
+//! | [`contracts`] | topics' own contracts, and the batches that they quarantine |
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
 //! | [`reconcile`] | making the stores hold what the ledgers say, and nothing else |
 //! | [`backup`] | taking backups, and what a restored node must catch up on |

@@ -367,7 +367,7 @@ struct DevArguments {
     num_partitions: i32,
     /// Who orders topics that are created without waybill.ordering: network, owner or auto.
     #[arg(long, default_value = "network", value_name = "ORDERING")]
-    default_ordering: waybill_ledger::contract::Ordering,
+    default_ordering: waybill_ledger::state_machine::Ordering,
     /// Do not create a topic when a client asks for its metadata, as with Kafka's auto.create.topics.enable=false.
     #[arg(long)]
     no_auto_create_topics: bool,

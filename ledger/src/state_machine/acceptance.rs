@@ -128,8 +128,8 @@ impl SystemState {
         let (owners, response): (BTreeSet<&OrgId>, _) = match change {
             SystemChange::CreateTopic(new) => (new.readers.iter().chain(&new.writers).collect(), Response::Granted),
             SystemChange::AlterAccess(change) => {
-                let grants = change.added.iter().filter(|rule| rule.allow);
-                (grants.filter_map(|rule| rule.partner.as_ref()).collect(), Response::Granted)
+                let grants = change.added.iter().filter(|grant| grant.allow);
+                (grants.filter_map(|grant| grant.partner.as_ref()).collect(), Response::Granted)
             }
             SystemChange::AskAccess(ask) if ask.purpose.is_some() => ([&ask.request.owner].into(), Response::Asked),
             _ => return,
@@ -184,8 +184,8 @@ impl SystemState {
             }
         }
         for owner in before.roster().organisations() {
-            let grants = before.access.rules(owner).filter(|(rule, _)| rule.allow);
-            for partner in grants.filter_map(|(rule, _)| rule.partner.as_ref()) {
+            let grants = before.access.grants(owner).filter(|(grant, _)| grant.allow);
+            for partner in grants.filter_map(|(grant, _)| grant.partner.as_ref()) {
                 imply(partner, owner, shared);
                 imply(owner, partner, Response::Granted);
             }

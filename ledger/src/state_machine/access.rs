@@ -1,4 +1,4 @@
-//! The system ledger's access state: owners' rules for partners, changed topic settings, holds on partners, offers and
+//! The system ledger's access state: owners' grants for partners, changed topic settings, holds on partners, offers and
 //! access requests.
 //!
 //! A topic's policy is derived from this state and from the topic's creation: see [`Access::apply`]. While this state
@@ -17,9 +17,9 @@ use waybill_types::digest::Hasher;
 use waybill_types::entry::Policy;
 use waybill_types::{Digest, Height, OrgId, Rejection, TopicId, codec_struct};
 
-/// How many rules one organisation can have.
+/// How many grants one organisation can have.
 pub const GRANTS_MAX: usize = 10_000;
-/// How many of those rules can be patterns. Each pattern is matched against all of the organisation's topics.
+/// How many of those grants can be patterns. Each pattern is matched against all of the organisation's topics.
 pub const PARTNER_PATTERNS_MAX: usize = 250;
 /// The maximum total size of the changed settings of one organisation's topics.
 pub const CHANGED_SETTINGS_BYTES_MAX: usize = 4 << 20;
@@ -49,11 +49,11 @@ struct Withdrawn {
 }
 codec_struct!(Withdrawn { topic, partner, operation });
 
-/// All access rules, changed settings, offers and requests.
+/// All grants, changed settings, offers and requests.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Access {
-    /// Each owner's rules, with the height of the system block that added them.
-    rules: BTreeMap<OrgId, BTreeMap<Grant, Height>>,
+    /// Each owner's grants, with the height of the system block that added them.
+    grants: BTreeMap<OrgId, BTreeMap<Grant, Height>>,
     withdrawn: BTreeSet<Withdrawn>,
     /// The full settings of each topic whose settings have changed since its creation.
     settings: BTreeMap<TopicId, Vec<(String, String)>>,
@@ -68,9 +68,9 @@ pub(super) struct Access {
 }
 
 impl Access {
-    /// An owner's rules, each with the height of the system block that added it.
-    pub fn rules(&self, owner: &OrgId) -> impl Iterator<Item = (&Grant, Height)> {
-        self.rules.get(owner).into_iter().flatten().map(|(rule, height)| (rule, *height))
+    /// An owner's grants, each with the height of the system block that added it.
+    pub fn grants(&self, owner: &OrgId) -> impl Iterator<Item = (&Grant, Height)> {
+        self.grants.get(owner).into_iter().flatten().map(|(grant, height)| (grant, *height))
     }
 
     pub fn offers(&self) -> impl Iterator<Item = (&OrgId, &TopicPattern, &str)> {
@@ -90,13 +90,13 @@ impl Access {
         &mut self.partner_holds
     }
 
-    pub fn has_rules(&self, owner: &OrgId) -> bool {
-        self.rules.contains_key(owner)
+    pub fn has_grants(&self, owner: &OrgId) -> bool {
+        self.grants.contains_key(owner)
     }
 
-    /// An owner's rules that match a topic: those that name it, found by lookup, and matching patterns.
-    pub fn rules_about<'a>(&'a self, owner: &OrgId, name: &'a str) -> impl Iterator<Item = (&'a Grant, Height)> {
-        let rules = self.rules.get(owner);
+    /// An owner's grants that match a topic: those that name it, found by lookup, and matching patterns.
+    pub fn grants_about<'a>(&'a self, owner: &OrgId, name: &'a str) -> impl Iterator<Item = (&'a Grant, Height)> {
+        let grants = self.grants.get(owner);
         let first = Grant {
             topics: TopicPattern::Literal(name.to_owned()),
             partner: None,
@@ -104,22 +104,24 @@ impl Access {
             allow: false,
             until_ms: None,
         };
-        let own = rules.into_iter().flat_map(move |rules| rules.range(first.clone()..));
-        let own = own.take_while(move |(rule, _)| matches!(&rule.topics, TopicPattern::Literal(own) if own == name));
-        own.chain(self.patterns(owner).filter(|(rule, _)| rule.topics.matches(name)))
-            .map(|(rule, height)| (rule, *height))
+        let own = grants.into_iter().flat_map(move |grants| grants.range(first.clone()..));
+        let own = own.take_while(move |(grant, _)| matches!(&grant.topics, TopicPattern::Literal(own) if own == name));
+        own.chain(self.patterns(owner).filter(|(grant, _)| grant.topics.matches(name)))
+            .map(|(grant, height)| (grant, *height))
     }
 
-    /// An owner's rules that can match several topics.
+    /// An owner's grants that can match several topics.
     fn patterns(&self, owner: &OrgId) -> impl Iterator<Item = (&Grant, &Height)> {
-        let rules = self.rules.get(owner);
+        let grants = self.grants.get(owner);
         let from =
             |topics| Grant { topics, partner: None, operation: PartnerOperation::Read, allow: false, until_ms: None };
         let all = from(TopicPattern::Literal(TopicPattern::ALL.to_owned()));
         let prefixed = from(TopicPattern::Prefixed(String::new()));
-        let all =
-            rules.into_iter().flat_map(move |rules| rules.range(all.clone()..)).take_while(|(rule, _)| is_all(rule));
-        all.chain(rules.into_iter().flat_map(move |rules| rules.range(prefixed.clone()..)))
+        let all = grants
+            .into_iter()
+            .flat_map(move |grants| grants.range(all.clone()..))
+            .take_while(|(grant, _)| is_all(grant));
+        all.chain(grants.into_iter().flat_map(move |grants| grants.range(prefixed.clone()..)))
     }
 
     /// The partners that a topic was created with, and whose initial access has not been withdrawn.
@@ -139,11 +141,11 @@ impl Access {
         let settings = self.settings.get(&topic.id);
         let mut allowed: BTreeMap<(OrgId, PartnerOperation), Option<u64>> =
             self.first_partners(topic).map(|(org, operation)| ((org.clone(), operation), None)).collect();
-        // Combine the rules per partner, with `None` for rules about everyone. Denied access ends up without an entry.
+        // Combine the grants per partner, with `None` for grants about everyone. Denied access ends up without an entry.
         let mut by_partner: BTreeMap<(Option<&OrgId>, PartnerOperation), Decision> = BTreeMap::new();
-        for (rule, _) in self.rules_about(&topic.owner, &topic.name) {
-            let decision = by_partner.entry((rule.partner.as_ref(), rule.operation)).or_default();
-            decision.add(rule);
+        for (grant, _) in self.grants_about(&topic.owner, &topic.name) {
+            let decision = by_partner.entry((grant.partner.as_ref(), grant.operation)).or_default();
+            decision.add(grant);
         }
         if !by_partner.is_empty() {
             for org in organisations.filter(|org| **org != topic.owner) {
@@ -182,25 +184,25 @@ impl Access {
     /// The height of the system block since which an organisation has had access to a topic, if it has access.
     pub fn since(&self, topic: &Topic, org: &OrgId) -> Option<Height> {
         let first = self.first_partners(topic).any(|(partner, _)| partner == org).then_some(topic.created_height);
-        let by_rule = self.rules_about(&topic.owner, &topic.name);
-        let by_rule =
-            by_rule.filter(|(rule, _)| rule.allow && rule.partner.as_ref().is_none_or(|partner| partner == org));
-        first.into_iter().chain(by_rule.map(|(_, height)| height.max(topic.created_height))).min()
+        let by_grant = self.grants_about(&topic.owner, &topic.name);
+        let by_grant =
+            by_grant.filter(|(grant, _)| grant.allow && grant.partner.as_ref().is_none_or(|partner| partner == org));
+        first.into_iter().chain(by_grant.map(|(_, height)| height.max(topic.created_height))).min()
     }
 
     /// Checks that an owner may make this change. `is_known` says whether an organisation is in the network.
-    pub fn check_rules(
+    pub fn check_grants(
         &self,
         owner: &OrgId,
         change: &AlterAccess,
         is_known: impl Fn(&OrgId) -> bool,
     ) -> Result<(), Rejection> {
-        let is_valid = |rule: &Grant| {
-            is_pattern(&rule.topics)
-                && rule.partner.as_ref().is_none_or(|partner| partner != owner && is_known(partner))
+        let is_valid = |grant: &Grant| {
+            is_pattern(&grant.topics)
+                && grant.partner.as_ref().is_none_or(|partner| partner != owner && is_known(partner))
         };
-        let count = self.rules.get(owner).map_or(0, BTreeMap::len) + change.added.len();
-        let is_pattern = |rule: &&Grant| is_all(rule) || matches!(rule.topics, TopicPattern::Prefixed(_));
+        let count = self.grants.get(owner).map_or(0, BTreeMap::len) + change.added.len();
+        let is_pattern = |grant: &&Grant| is_all(grant) || matches!(grant.topics, TopicPattern::Prefixed(_));
         let patterns = self.patterns(owner).count() + change.added.iter().filter(is_pattern).count();
         let valid = change.added.iter().all(is_valid)
             && patterns <= PARTNER_PATTERNS_MAX
@@ -210,7 +212,7 @@ impl Access {
         if valid { Ok(()) } else { Err(Rejection::Invalid) }
     }
 
-    /// Changes an owner's rules, and returns what changes as a result. `topics` are the owner's topics.
+    /// Changes an owner's grants, and returns what changes as a result. `topics` are the owner's topics.
     pub fn alter<'a>(
         &mut self,
         owner: &OrgId,
@@ -218,15 +220,15 @@ impl Access {
         height: Height,
         topics: impl Fn(&str) -> Option<&'a Arc<Topic>>,
     ) -> BTreeSet<TopicPattern> {
-        let rules = self.rules.entry(owner.clone()).or_default();
+        let grants = self.grants.entry(owner.clone()).or_default();
         let mut changed = BTreeSet::new();
-        for rule in &change.removed {
-            if rules.remove(rule).is_some() {
-                changed.insert(rule.topics.clone());
+        for grant in &change.removed {
+            if grants.remove(grant).is_some() {
+                changed.insert(grant.topics.clone());
             }
-            // A partner that the topic was created with is listed as a rule of this form.
+            // A partner that the topic was created with is listed as a grant of this form.
             if let Grant { topics: TopicPattern::Literal(name), partner: Some(partner), operation, allow: true, .. } =
-                rule
+                grant
                 && let Some(topic) = topics(name)
             {
                 let first = match operation {
@@ -236,22 +238,22 @@ impl Access {
                 if first.contains(partner) {
                     let (partner, operation) = (partner.clone(), *operation);
                     if self.withdrawn.insert(Withdrawn { topic: topic.id, partner, operation }) {
-                        changed.insert(rule.topics.clone());
+                        changed.insert(grant.topics.clone());
                     }
                 }
             }
         }
-        for rule in change.added.iter().collect::<BTreeSet<_>>() {
-            if !rules.contains_key(rule) {
-                rules.insert(rule.clone(), height);
-                changed.insert(rule.topics.clone());
+        for grant in change.added.iter().collect::<BTreeSet<_>>() {
+            if !grants.contains_key(grant) {
+                grants.insert(grant.clone(), height);
+                changed.insert(grant.topics.clone());
             }
-            if rule.allow && !self.requests.is_empty() {
-                self.requests.retain(|(partner, request), _| !approves(rule, owner, partner, request));
+            if grant.allow && !self.requests.is_empty() {
+                self.requests.retain(|(partner, request), _| !approves(grant, owner, partner, request));
             }
         }
-        if rules.is_empty() {
-            self.rules.remove(owner);
+        if grants.is_empty() {
+            self.grants.remove(owner);
         }
         self.digest = None;
         changed
@@ -282,7 +284,7 @@ impl Access {
         }
     }
 
-    /// Forgets a deleted topic. Rules stay, as in Kafka, because they refer to names.
+    /// Forgets a deleted topic. Grants stay, as in Kafka, because they refer to names.
     pub fn forget(&mut self, owner: &OrgId, topic: TopicId) {
         let gone = self.settings.remove(&topic);
         let changed = self.partner_holds.forget(owner, topic) || gone.is_some();
@@ -362,7 +364,7 @@ impl Access {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.rules.is_empty()
+        self.grants.is_empty()
             && self.withdrawn.is_empty()
             && self.settings.is_empty()
             && self.offers.is_empty()
@@ -382,7 +384,7 @@ impl Access {
 
 impl PartialEq for Access {
     fn eq(&self, other: &Self) -> bool {
-        self.rules == other.rules
+        self.grants == other.grants
             && self.withdrawn == other.withdrawn
             && self.settings == other.settings
             && self.offers == other.offers
@@ -391,7 +393,7 @@ impl PartialEq for Access {
     }
 }
 
-/// The combined effect of several rules.
+/// The combined effect of several grants.
 #[derive(Clone, Copy, Debug, Default)]
 struct Decision {
     denied: bool,
@@ -400,8 +402,8 @@ struct Decision {
 }
 
 impl Decision {
-    fn add(&mut self, rule: &Grant) {
-        *self = self.or(Decision { denied: !rule.allow, until_ms: rule.allow.then_some(rule.until_ms) });
+    fn add(&mut self, grant: &Grant) {
+        *self = self.or(Decision { denied: !grant.allow, until_ms: grant.allow.then_some(grant.until_ms) });
     }
 
     fn or(self, other: Decision) -> Decision {
@@ -418,16 +420,16 @@ fn latest(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.zip(other).map(|(one, other)| one.max(other))
 }
 
-fn is_all(rule: &Grant) -> bool {
-    matches!(&rule.topics, TopicPattern::Literal(name) if name == TopicPattern::ALL)
+fn is_all(grant: &Grant) -> bool {
+    matches!(&grant.topics, TopicPattern::Literal(name) if name == TopicPattern::ALL)
 }
 
-/// Whether this allow rule grants the request.
-fn approves(rule: &Grant, owner: &OrgId, partner: &OrgId, request: &AccessRequest) -> bool {
-    rule.topics.covers(&request.topics)
+/// Whether this grant allows the request.
+fn approves(grant: &Grant, owner: &OrgId, partner: &OrgId, request: &AccessRequest) -> bool {
+    grant.topics.covers(&request.topics)
         && request.owner == *owner
-        && rule.operation == request.operation
-        && rule.partner.as_ref().is_none_or(|allowed| allowed == partner)
+        && grant.operation == request.operation
+        && grant.partner.as_ref().is_none_or(|allowed| allowed == partner)
 }
 
 fn declined(owner: &OrgId, decline: &DeclineAccess) -> (OrgId, AccessRequest) {
@@ -453,16 +455,16 @@ fn is_pattern(topics: &TopicPattern) -> bool {
     }
 }
 
-/// Set in the number of owners with rules where holds on partners follow the rest.
+/// Set in the number of owners with grants where holds on partners follow the rest.
 const PARTNER_HOLDS_FOLLOW: u32 = 0x8000_0000;
 
 impl Codec for Access {
     fn encode(&self, out: &mut Vec<u8>) {
         let mark = if self.partner_holds.is_empty() { 0 } else { PARTNER_HOLDS_FOLLOW };
-        (self.rules.len() as u32 | mark).encode(out);
-        for (owner, rules) in &self.rules {
+        (self.grants.len() as u32 | mark).encode(out);
+        for (owner, grants) in &self.grants {
             owner.encode(out);
-            rules.encode(out);
+            grants.encode(out);
         }
         self.withdrawn.encode(out);
         self.settings.encode(out);
@@ -476,11 +478,11 @@ impl Codec for Access {
         let mut access = Access::default();
         let owners = u32::decode(input)?;
         for _ in 0..owners & !PARTNER_HOLDS_FOLLOW {
-            let (owner, rules) = (OrgId::decode(input)?, BTreeMap::decode(input)?);
-            if rules.is_empty() || access.rules.last_key_value().is_some_and(|(last, _)| *last >= owner) {
+            let (owner, grants) = (OrgId::decode(input)?, BTreeMap::decode(input)?);
+            if grants.is_empty() || access.grants.last_key_value().is_some_and(|(last, _)| *last >= owner) {
                 return Err(DecodeError::Invalid("owners are not in ascending order"));
             }
-            access.rules.insert(owner, rules);
+            access.grants.insert(owner, grants);
         }
         access.withdrawn = Codec::decode(input)?;
         access.settings = Codec::decode(input)?;

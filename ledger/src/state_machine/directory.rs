@@ -100,7 +100,7 @@ impl SystemState {
     }
 
     /// A topic that the system ledger lacks, with the partners that its owner's rules would give it there.
-    pub fn as_ruled(&self, mut topic: Topic) -> Topic {
+    pub fn as_granted(&self, mut topic: Topic) -> Topic {
         self.apply_policy(&mut topic);
         topic
     }
@@ -113,6 +113,6 @@ impl SystemState {
         }
         topic.grantees().next().is_some()
             || self.offers().any(|(owner, topics, _)| *owner == topic.owner && topics.matches(&topic.name))
-            || self.access.has_rules(&topic.owner) && self.as_ruled(topic.clone()).grantees().next().is_some()
+            || self.access.has_grants(&topic.owner) && self.as_granted(topic.clone()).grantees().next().is_some()
     }
 }

@@ -241,8 +241,8 @@ impl SystemState {
     fn is_restricted_already(&self, member: &OrgId, change: &SystemChange) -> bool {
         match change.unnumbered() {
             SystemChange::AlterAccess(change) if change.removed.is_empty() => {
-                let rules: BTreeSet<_> = self.access.rules(member).map(|(rule, _)| rule).collect();
-                change.added.iter().all(|rule| rules.contains(rule))
+                let grants: BTreeSet<_> = self.access.grants(member).map(|(grant, _)| grant).collect();
+                change.added.iter().all(|grant| grants.contains(grant))
             }
             SystemChange::Respond(respond) => respond.topic.is_some() && self.has_declined(member, respond),
             _ => false,

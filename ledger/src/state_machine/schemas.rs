@@ -1,4 +1,4 @@
-//! A *schema topic* carries the schemas of another topic's records. It is an ordinary topic of the same owner, except that no rule
+//! A *schema topic* carries the schemas of another topic's records. It is an ordinary topic of the same owner, except that no grant
 //! applies to it: its partners are derived from those of the topic that it describes, in the same block.
 //!
 //! So a grant, a revocation, an expiry or a hold never reaches one of the two without the other.

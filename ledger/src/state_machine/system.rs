@@ -75,7 +75,7 @@ pub enum SystemEvent {
     PartitionsMoved(Arc<Topic>),
     /// An organisation joined, changed or left. The replicas of every ledger vote for the resulting changes.
     NetworkChanged,
-    /// Access rules, topic settings, holds on partners, offers or access requests changed.
+    /// Grants, topic settings, holds on partners, offers or access requests changed.
     AccessChanged,
     /// An organisation has installed a contract.
     ContractInstalled,
@@ -296,21 +296,22 @@ impl SystemState {
         self.access.since(topic, org)
     }
 
-    /// The rules that apply to an owner's topic of this name, whether or not that exists.
-    pub fn rules_about<'a>(&'a self, owner: &OrgId, name: &'a str) -> impl Iterator<Item = &'a Grant> {
-        self.access.rules_about(owner, name).map(|(rule, _)| rule)
+    /// The grants that apply to an owner's topic of this name, whether or not that exists.
+    pub fn grants_about<'a>(&'a self, owner: &OrgId, name: &'a str) -> impl Iterator<Item = &'a Grant> {
+        self.access.grants_about(owner, name).map(|(grant, _)| grant)
     }
 
     /// Whether an owner has granted an operation to this very organisation, and not only to `Org:*`.
     pub fn is_granted_by_name(&self, topic: &Topic, org: &OrgId, operation: PartnerOperation) -> bool {
-        let names_it = |rule: &Grant| rule.allow && rule.operation == operation && rule.partner.as_ref() == Some(org);
+        let names_it =
+            |grant: &Grant| grant.allow && grant.operation == operation && grant.partner.as_ref() == Some(org);
         self.access.first_partners(topic).any(|first| first == (org, operation))
-            || self.rules_about(&topic.owner, &topic.name).any(names_it)
+            || self.grants_about(&topic.owner, &topic.name).any(names_it)
     }
 
-    /// An owner's access rules, including implicit ones for the partners that each topic was created with.
+    /// An owner's grants, including implicit ones for the partners that each topic was created with.
     pub fn grants_of(&self, owner: &OrgId) -> BTreeSet<Grant> {
-        let rules = self.access.rules(owner).map(|(rule, _)| rule.clone());
+        let grants = self.access.grants(owner).map(|(grant, _)| grant.clone());
         let first = self.topics().filter(|topic| topic.owner == *owner).flat_map(|topic| {
             self.access.first_partners(topic).map(|(partner, operation)| Grant {
                 topics: TopicPattern::Literal(topic.name.clone()),
@@ -320,7 +321,7 @@ impl SystemState {
                 until_ms: None,
             })
         });
-        rules.chain(first).collect()
+        grants.chain(first).collect()
     }
 
     /// All offers, with their owners and descriptions.
@@ -389,7 +390,7 @@ impl SystemState {
             // Under older rules, replicas accept none of the following.
             _ if !self.rules.policies_can_change() => Err(Rejection::Invalid),
             SystemChange::AlterAccess(change) => {
-                self.access.check_rules(org, change, |partner| self.roster.part(partner).is_some())
+                self.access.check_grants(org, change, |partner| self.roster.part(partner).is_some())
             }
             SystemChange::PublishSealingKey(key) => {
                 if self.sealing_key(call.origin) == Some(*key) {
@@ -546,7 +547,7 @@ impl SystemState {
         let valid = self.is_valid_topic(org, create)
             && self.has_contract_of(org, &create.settings)
             && self
-                .unasked(&self.as_ruled(Topic::new(org.clone(), create, 0, 0)), create.partitions.iter().flatten())
+                .unasked(&self.as_granted(Topic::new(org.clone(), create, 0, 0)), create.partitions.iter().flatten())
                 .is_none()
             && create.partitions.iter().all(|placement| self.check_placement(org, placement));
         if valid { Ok(()) } else { Err(Rejection::Invalid) }
@@ -738,8 +739,8 @@ impl SystemState {
                 }
                 self.roster_root = None;
                 Arc::make_mut(&mut self.sealing_keys).retain(|node, _| self.roster.member(*node).is_some());
-                // An access rule may name an organisation that joins or leaves, and one that joins the core is accepted.
-                self.renew_policies(|access, topic| access.has_rules(&topic.owner) || topic.owner == owner);
+                // A grant may name an organisation that joins or leaves, and one that joins the core is accepted.
+                self.renew_policies(|access, topic| access.has_grants(&topic.owner) || topic.owner == owner);
                 Some(SystemEvent::NetworkChanged)
             }
             SystemChange::AlterAccess(change) => {

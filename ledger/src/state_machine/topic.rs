@@ -30,7 +30,7 @@ pub struct Topic {
     /// The policy that it was created with. This never changes: it is in the partitions' first blocks, from which their
     /// cluster ids derive.
     pub created_with: Arc<Policy>,
-    /// The policy in force. Derived from the owner's rules and changes, and from its partners' responses.
+    /// The policy in force. Derived from the owner's grants and changes, and from its partners' responses.
     pub policy: Arc<Policy>,
     /// The grants that the policy lacks because their receivers have not accepted them, or have declined.
     pub unaccepted: Arc<BTreeSet<(OrgId, PartnerOperation)>>,

@@ -1,6 +1,6 @@
 //! Entries that grant partners access to an organisation's topics, and that change topic settings.
 //!
-//! Kafka's tools show and edit the rules as ACLs with the principal `Org:NAME`. The rules are stored on the system
+//! Kafka's tools show and edit the grants as ACLs with the principal `Org:NAME`. The grants are stored on the system
 //! ledger, so anyone can later determine which ones applied at a given time.
 
 use crate::ids::{OrgId, TopicId};
@@ -70,10 +70,10 @@ pub enum PartnerOperation {
 }
 codec_enum!(PartnerOperation as u8);
 
-/// One access rule of a topic owner. Deny rules take precedence over allow rules.
+/// What an owner allows or denies a partner. A denial takes precedence.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Grant {
-    /// The owner's topics that the rule applies to, including those created later.
+    /// The owner's topics that the grant applies to, including those created later.
     pub topics: TopicPattern,
     /// The partner, or `None` for every organisation.
     pub partner: Option<OrgId>,
@@ -81,17 +81,17 @@ pub struct Grant {
     pub operation: PartnerOperation,
     /// Whether it is allowed or denied.
     pub allow: bool,
-    /// When the rule expires, if ever, in milliseconds since 1970.
+    /// When the grant expires, if ever, in milliseconds since 1970.
     pub until_ms: Option<u64>,
 }
 codec_struct!(Grant { topics, partner, operation, allow, until_ms });
 
-/// An atomic change of an owner's access rules.
+/// An atomic change of an owner's grants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterAccess {
-    /// Rules to remove, if present. To remove a reader that a topic was created with, name the equivalent allow rule.
+    /// Grants to remove, if present. To remove a reader that a topic was created with, name the equivalent grant.
     pub removed: Vec<Grant>,
-    /// Rules to add.
+    /// Grants to add.
     pub added: Vec<Grant>,
 }
 codec_struct!(AlterAccess { removed, added });
@@ -155,7 +155,7 @@ pub struct AskAccess {
 }
 codec_struct!(AskAccess { request, purpose });
 
-/// The owner declines a request. To approve one, it adds a rule that allows the requested access.
+/// The owner declines a request. To approve one, it adds a grant that allows the requested access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeclineAccess {
     /// The organisation that made the request.
@@ -194,15 +194,15 @@ mod tests {
 
     #[test]
     fn golden_changes() {
-        let rule = Grant {
+        let grant = Grant {
             topics: TopicPattern::Prefixed("lab".to_string()),
             partner: OrgId::new("acme").ok(),
             operation: PartnerOperation::Write,
             allow: true,
             until_ms: Some(5),
         };
-        let all = Grant { partner: None, until_ms: None, allow: false, ..rule.clone() };
-        let change = SystemChange::AlterAccess(AlterAccess { removed: vec![all], added: vec![rule] });
+        let all = Grant { partner: None, until_ms: None, allow: false, ..grant.clone() };
+        let change = SystemChange::AlterAccess(AlterAccess { removed: vec![all], added: vec![grant] });
         let golden = b"\x07\x06\0\0\0\x01\x02\0\0\0\x03lab\0\x02\0\0\0\0\0\x01\x02\0\0\0\x03lab\x01\0\0\0\x04acme\x02\x01\x01\0\0\0\0\0\0\0\x05";
         assert_eq!(LedgerEntry::System(change).to_bytes().as_ref(), golden);
         let settings = AlterSettings {

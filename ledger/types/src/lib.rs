@@ -23,7 +23,7 @@
 //! | [`membership`] | the replicas of an epoch, and the quorum size |
 //! | [`takeover`] | the step to a successor of lost replicas, which their organisation's root signs |
 //! | [`network`] | the organisations and nodes of a network, and changes to them |
-//! | [`access`] | access rules between organisations |
+//! | [`access`] | grants between organisations |
 //! | [`acceptance`] | accepting and declining what others grant |
 //! | [`conditions`] | contracts, sealing and deadlines of a topic |
 //! | [`holds`] | holds on partners |

@@ -1,4 +1,4 @@
-//! Who signed each of our rules for partners, and when. The system ledger's state has only the rules, so this reads its blocks:
+//! Who signed each of our grants for partners, and when. The system ledger's state has only the grants, so this reads its blocks:
 //! all of them at first, then only new ones.
 
 use std::collections::HashMap;
@@ -18,11 +18,11 @@ pub(super) struct Decision {
     pub at_creation: bool,
 }
 
-/// One entry for each rule and topic of the organisation that exists now.
+/// One entry for each grant and topic of the organisation that exists now.
 #[derive(Default)]
 pub(super) struct Decisions {
     read_to: Height,
-    rules: HashMap<Grant, Decision>,
+    grants: HashMap<Grant, Decision>,
     topics: HashMap<TopicId, Decision>,
 }
 
@@ -38,12 +38,12 @@ impl Decisions {
         Ok(())
     }
 
-    pub fn of(&self, system: &SystemState, org: &OrgId, rule: &Grant) -> Option<Decision> {
-        let at_creation = || match &rule.topics {
+    pub fn of(&self, system: &SystemState, org: &OrgId, grant: &Grant) -> Option<Decision> {
+        let at_creation = || match &grant.topics {
             TopicPattern::Literal(name) => self.topics.get(&system.topic_of(org, name)?.id),
             TopicPattern::Prefixed(_) => None,
         };
-        self.rules.get(rule).or_else(at_creation).copied()
+        self.grants.get(grant).or_else(at_creation).copied()
     }
 
     fn note(&mut self, system: &SystemState, org: &OrgId, leaf: Leaf) {
@@ -64,11 +64,11 @@ impl Decisions {
                 self.topics.remove(id);
             }
             SystemChange::AlterAccess(change) => {
-                for rule in &change.removed {
-                    self.rules.remove(rule);
+                for grant in &change.removed {
+                    self.grants.remove(grant);
                 }
-                for rule in &change.added {
-                    self.rules.entry(rule.clone()).or_insert(decision);
+                for grant in &change.added {
+                    self.grants.entry(grant.clone()).or_insert(decision);
                 }
             }
             _ => {}

@@ -65,7 +65,7 @@ impl Topics {
         let (name, writers, beginnings) = (new.name.clone(), Vec::new(), Vec::new());
         let mut create = CreateTopic { name, id, partitions: Vec::new(), readers, writers, settings, beginnings };
         let topic = Topic::new(self.ledgers.org.clone(), &create, 0, 0);
-        let topic = if begins_private { topic } else { system.as_ruled(topic) };
+        let topic = if begins_private { topic } else { system.as_granted(topic) };
         create.partitions = match &new.assigned {
             Some(assigned) => {
                 assigned.iter().try_for_each(|nodes| check_ordering(&system, &topic, nodes))?;
@@ -88,8 +88,8 @@ impl Topics {
             return Ok(outcome);
         }
         let operation = PartnerOperation::Read;
-        let rule = |org| Grant { topics: topics.clone(), partner: Some(org), operation, allow: true, until_ms: None };
-        let grants = AlterAccess { removed: Vec::new(), added: readers.into_iter().map(rule).collect() };
+        let grant = |org| Grant { topics: topics.clone(), partner: Some(org), operation, allow: true, until_ms: None };
+        let grants = AlterAccess { removed: Vec::new(), added: readers.into_iter().map(grant).collect() };
         if let Outcome::Rejected(rejection) =
             registry::order_at_home(&self.ledgers, SystemChange::AlterAccess(grants)).await?
         {
@@ -112,10 +112,10 @@ impl Topics {
         });
         let can_pull = in_network.filter(move |org| {
             let (topics, partner) = (TopicPattern::Literal(topic.to_owned()), Some((*org).clone()));
-            let rule = Grant { topics, partner, operation: PartnerOperation::Read, allow: true, until_ms: None };
+            let grant = Grant { topics, partner, operation: PartnerOperation::Read, allow: true, until_ms: None };
             let refused =
                 |reason: &_| tracing::warn!("a new topic is not shared with one of default.readers: {reason}");
-            reachability::check(&self.ledgers, &[], &[rule]).inspect_err(refused).is_ok()
+            reachability::check(&self.ledgers, &[], &[grant]).inspect_err(refused).is_ok()
         });
         can_pull.cloned()
     }

@@ -1,5 +1,5 @@
 //! Holds on partners: a topic's owner pauses a partner's pulls, its writes or both, and later releases or revokes it. Batches that a
-//! contract holds are in [`contracts::holds`](crate::contracts::holds).
+//! contract quarantines are in [`contracts::quarantine`](crate::contracts::quarantine).
 //!
 //! ```text
 //! operator or alert -> system ledger -> every sender's connector refuses the partner's pulls

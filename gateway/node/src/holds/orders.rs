@@ -110,19 +110,19 @@ pub async fn revoke(
     Ok(format!("{partner}'s {} in {} are revoked{}{how}", scope.in_words(), topic.name, if_queued(ledgers)))
 }
 
-/// Removes the rules that name this very topic and partner. Wider ones are others' access, too: they stay, and are overridden.
-fn revocation(rules: &BTreeSet<Grant>, topic: &str, partner: &OrgId, scope: HoldScope) -> AlterAccess {
+/// Removes the grants that name this very topic and partner. Wider ones are others' access, too: they stay, and are overridden.
+fn revocation(grants: &BTreeSet<Grant>, topic: &str, partner: &OrgId, scope: HoldScope) -> AlterAccess {
     let (literal, mut change) =
         (TopicPattern::Literal(topic.to_owned()), AlterAccess { removed: Vec::new(), added: Vec::new() });
     for &operation in scope.operations() {
-        let allowing = rules.iter().filter(|rule| {
-            rule.allow
-                && rule.operation == operation
-                && rule.topics.matches(topic)
-                && rule.partner.as_ref().is_none_or(|named| named == partner)
+        let allowing = grants.iter().filter(|grant| {
+            grant.allow
+                && grant.operation == operation
+                && grant.topics.matches(topic)
+                && grant.partner.as_ref().is_none_or(|named| named == partner)
         });
         let (exact, wider): (Vec<_>, Vec<_>) =
-            allowing.partition(|rule| rule.topics == literal && rule.partner.is_some());
+            allowing.partition(|grant| grant.topics == literal && grant.partner.is_some());
         change.removed.extend(exact.into_iter().cloned());
         if !wider.is_empty() {
             let (topics, partner) = (literal.clone(), Some(partner.clone()));
@@ -196,18 +196,18 @@ mod tests {
     use super::*;
     use PartnerOperation::{Read, Write};
 
-    fn rule(topics: &str, partner: &str, operation: PartnerOperation) -> Grant {
+    fn grant(topics: &str, partner: &str, operation: PartnerOperation) -> Grant {
         Grant { topics: topics.into(), partner: OrgId::new(partner).ok(), operation, allow: true, until_ms: None }
     }
 
     #[test]
     fn a_revocation_takes_only_what_was_held_and_nothing_from_others() {
         let globex = OrgId::new("globex").unwrap();
-        let revoked = |rules: &[Grant], scope| revocation(&rules.iter().cloned().collect(), "lab", &globex, scope);
-        let (reads, writes) = (rule("lab", "globex", Read), rule("lab", "globex", Write));
-        let rules = [reads.clone(), writes.clone(), rule("lab", "initech", Read), rule("orders", "globex", Read)];
-        assert_eq!(revoked(&rules, HoldScope::Pulls), AlterAccess { removed: vec![reads.clone()], added: vec![] });
-        for wider in [rule("la*", "globex", Read), rule("*", "globex", Read), rule("lab", "*", Read)] {
+        let revoked = |grants: &[Grant], scope| revocation(&grants.iter().cloned().collect(), "lab", &globex, scope);
+        let (reads, writes) = (grant("lab", "globex", Read), grant("lab", "globex", Write));
+        let grants = [reads.clone(), writes.clone(), grant("lab", "initech", Read), grant("orders", "globex", Read)];
+        assert_eq!(revoked(&grants, HoldScope::Pulls), AlterAccess { removed: vec![reads.clone()], added: vec![] });
+        for wider in [grant("la*", "globex", Read), grant("*", "globex", Read), grant("lab", "*", Read)] {
             let added = vec![Grant { allow: false, ..reads.clone() }];
             assert_eq!(
                 revoked(&[wider, writes.clone()], HoldScope::Both),

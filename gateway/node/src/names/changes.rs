@@ -113,8 +113,8 @@ impl Names<'_> {
             };
             Some(self.binding(&name, Some(was), bound, by))
         });
-        let rules = self.system.grants_of(self.org);
-        let granted = rules.iter().filter_map(granted_name).map(str::to_owned);
+        let grants = self.system.grants_of(self.org);
+        let granted = grants.iter().filter_map(granted_name).map(str::to_owned);
         let ours: BTreeSet<String> = granted.chain(deleted).filter(|name| described_by(name).is_none()).collect();
         let missing = ours.iter().filter(|name| self.system.topic_of(self.org, name).is_none());
         let reservations = missing.filter_map(|name| reserve_unless_bound(self.organisation, name));
@@ -142,12 +142,12 @@ impl Names<'_> {
     }
 }
 
-/// Reserves the names that these rules of ours grant. Needs rules 0.4.
+/// Reserves the topic names in these grants of ours. Needs rules 0.4.
 pub(crate) fn reserve_granted<'a>(
     organisation: &Organisation,
-    rules: impl Iterator<Item = &'a Grant>,
+    grants: impl Iterator<Item = &'a Grant>,
 ) -> Vec<NameChange> {
-    let names: BTreeSet<&str> = rules.filter_map(granted_name).collect();
+    let names: BTreeSet<&str> = grants.filter_map(granted_name).collect();
     names.into_iter().filter_map(|name| reserve_unless_bound(organisation, name)).collect()
 }
 

@@ -105,7 +105,8 @@ impl Names<'_> {
     fn is_reserved(&self, name: &str, target: Option<&NameTarget>) -> bool {
         // Earlier rules do not record the names that we have granted.
         target.is_some_and(|target| target.is_reserved_by(self.org))
-            || !self.is_upgraded() && self.system.rules_about(self.org, name).any(|rule| granted_name(rule).is_some())
+            || !self.is_upgraded()
+                && self.system.grants_about(self.org, name).any(|grant| granted_name(grant).is_some())
     }
 
     pub(super) fn partners_topic(&self, owner: &OrgId, name: &str) -> Option<&Arc<Topic>> {
@@ -130,25 +131,25 @@ impl Names<'_> {
             .min_by_key(|topic| (self.system.shared_since(topic, self.org), topic.id))
     }
 
-    /// The topic of this name that a partner's rule grants to us by name, for one operation or any. It need not exist yet.
+    /// The topic of this name that a partner grants to us by name, for one operation or any. It need not exist yet.
     pub(super) fn exact_grant(
         &self,
         name: &str,
         full: Option<&PartnerTopic>,
         operation: Option<PartnerOperation>,
     ) -> Option<PartnerTopic> {
-        let is_exact = |rule: &Grant| {
-            granted_name(rule).is_some()
-                && rule.partner.as_ref() == Some(self.org)
-                && operation.is_none_or(|operation| operation == rule.operation)
-                && rule.until_ms.is_none_or(|until_ms| self.now_ms < until_ms)
+        let is_exact = |grant: &Grant| {
+            granted_name(grant).is_some()
+                && grant.partner.as_ref() == Some(self.org)
+                && operation.is_none_or(|operation| operation == grant.operation)
+                && grant.until_ms.is_none_or(|until_ms| self.now_ms < until_ms)
         };
         if let Some(full) = full {
-            return self.system.rules_about(&full.owner, &full.name).any(is_exact).then(|| full.clone());
+            return self.system.grants_about(&full.owner, &full.name).any(is_exact).then(|| full.clone());
         }
         let owners = self.system.roster().organisations().filter(|owner| {
             self.plain.shows(owner)
-                && self.system.rules_about(owner, name).any(is_exact)
+                && self.system.grants_about(owner, name).any(is_exact)
                 && self.system.response_to_topic(self.org, owner, name).is_some_and(Response::accepts)
         });
         let listed = self.first_shared(name).map(|topic| &topic.owner);
@@ -157,10 +158,10 @@ impl Names<'_> {
     }
 }
 
-/// The one topic that a rule grants. `None` for a pattern or a denial.
-pub(super) fn granted_name(rule: &Grant) -> Option<&str> {
-    match &rule.topics {
-        TopicPattern::Literal(name) if rule.allow && name != TopicPattern::ALL => Some(name),
+/// The one topic that a grant names. `None` for a pattern or a denial.
+pub(super) fn granted_name(grant: &Grant) -> Option<&str> {
+    match &grant.topics {
+        TopicPattern::Literal(name) if grant.allow && name != TopicPattern::ALL => Some(name),
         _ => None,
     }
 }

@@ -24,7 +24,7 @@ pub struct NoPath {
     pub other: OrgId,
     /// The topics.
     pub topics: TopicPattern,
-    /// Whether the rule is for every organisation.
+    /// Whether the grant is for every organisation.
     pub is_by_wildcard: bool,
 }
 
@@ -33,25 +33,25 @@ pub fn is_hidden(roster: &Roster, org: &OrgId) -> bool {
     !roster.nodes_of(org).iter().all(NodeEntry::is_reachable)
 }
 
-/// Checks a change of our organisation's rules for partners. One that only restricts always passes.
+/// Checks a change of our organisation's grants for partners. One that only restricts always passes.
 pub fn check(ledgers: &Ledgers, removed: &[Grant], added: &[Grant]) -> Result<(), NoPath> {
     let (system, now_ms) = (ledgers.system(), ledgers.now_ms());
     let roster = system.roster();
     let hidden: BTreeSet<&OrgId> = roster.organisations().filter(|org| is_hidden(roster, org)).collect();
-    let opened = added.iter().filter(|rule| rule.allow).chain(removed.iter().filter(|rule| !rule.allow));
-    let opened: Vec<_> = opened.filter(|rule| rule.partner.as_ref().is_none_or(|org| hidden.contains(org))).collect();
+    let opened = added.iter().filter(|grant| grant.allow).chain(removed.iter().filter(|grant| !grant.allow));
+    let opened: Vec<_> = opened.filter(|grant| grant.partner.as_ref().is_none_or(|org| hidden.contains(org))).collect();
     if hidden.len() < 2 || opened.is_empty() {
         return Ok(());
     }
     let before = system.grants_of(&ledgers.org);
-    let after = before.iter().filter(|rule| !removed.contains(rule)).chain(added);
+    let after = before.iter().filter(|grant| !removed.contains(grant)).chain(added);
     let (allowing, denying) =
-        after.filter(|rule| rule.until_ms.is_none_or(|until| now_ms < until)).partition(|rule| rule.allow);
+        after.filter(|grant| grant.until_ms.is_none_or(|until| now_ms < until)).partition(|grant| grant.allow);
     let access = Access { owner: &ledgers.org, hidden, allowing, denying };
-    opened.into_iter().find_map(|rule| access.no_path(rule)).map_or(Ok(()), Err)
+    opened.into_iter().find_map(|grant| access.no_path(grant)).map_or(Ok(()), Err)
 }
 
-/// An owner's rules after a change.
+/// An owner's grants after a change.
 struct Access<'a> {
     owner: &'a OrgId,
     hidden: BTreeSet<&'a OrgId>,
@@ -60,7 +60,7 @@ struct Access<'a> {
 }
 
 impl Access<'_> {
-    /// Looks only at the partners, topics and operation of the rule that has changed.
+    /// Looks only at the partners, topics and operation of the grant that has changed.
     fn no_path(&self, changed: &Grant) -> Option<NoPath> {
         let counterpart = match changed.operation {
             PartnerOperation::Read => PartnerOperation::Write,
@@ -83,21 +83,23 @@ impl Access<'_> {
         operation: PartnerOperation,
         within: &'b TopicPattern,
     ) -> impl Iterator<Item = (&'b OrgId, &'b TopicPattern)> {
-        let rules = self.allowing.iter().filter(move |rule| rule.operation == operation);
-        let overlapping = rules.filter_map(move |rule| Some((*rule, narrower(&rule.topics, within)?)));
-        overlapping.flat_map(move |(rule, topics)| {
-            let partners = self.hidden.iter().filter(move |org| **org != self.owner && concerns(rule, org));
+        let grants = self.allowing.iter().filter(move |grant| grant.operation == operation);
+        let overlapping = grants.filter_map(move |grant| Some((*grant, narrower(&grant.topics, within)?)));
+        overlapping.flat_map(move |(grant, topics)| {
+            let partners = self.hidden.iter().filter(move |org| **org != self.owner && concerns(grant, org));
             partners.filter(move |org| !self.is_denied(org, operation, topics)).map(move |org| (*org, topics))
         })
     }
 
     fn is_denied(&self, org: &OrgId, operation: PartnerOperation, topics: &TopicPattern) -> bool {
-        self.denying.iter().any(|rule| rule.operation == operation && concerns(rule, org) && rule.topics.covers(topics))
+        self.denying
+            .iter()
+            .any(|grant| grant.operation == operation && concerns(grant, org) && grant.topics.covers(topics))
     }
 }
 
-fn concerns(rule: &Grant, org: &OrgId) -> bool {
-    rule.partner.as_ref().is_none_or(|partner| partner == org)
+fn concerns(grant: &Grant, org: &OrgId) -> bool {
+    grant.partner.as_ref().is_none_or(|partner| partner == org)
 }
 
 /// The topics that both patterns match. Two patterns are disjoint, or one covers the other.
@@ -110,19 +112,19 @@ mod tests {
     use super::*;
 
     /// `allow globex read orders`, with `*` for every organisation.
-    fn rule(text: &str) -> Grant {
+    fn grant(text: &str) -> Grant {
         let [allow, partner, operation, topics] = text.split(' ').collect::<Vec<_>>()[..] else { panic!("{text}") };
         let operation = if operation == "read" { PartnerOperation::Read } else { PartnerOperation::Write };
         let (partner, allow) = (OrgId::new(partner).ok(), allow == "allow");
         Grant { topics: topics.into(), partner, operation, allow, until_ms: None }
     }
 
-    /// Who could not exchange what after `changed`, under these rules. Globex and initech are hidden, and acme is not.
-    fn refusal(owner: &str, rules: &[&str], changed: &str) -> Option<String> {
+    /// Who could not exchange what after `changed`, under these grants. Globex and initech are hidden, and acme is not.
+    fn refusal(owner: &str, grants: &[&str], changed: &str) -> Option<String> {
         let [owner, globex, initech] = [owner, "globex", "initech"].map(|name| OrgId::new(name).unwrap());
-        let (mut rules, changed): (Vec<_>, _) = (rules.iter().copied().map(rule).collect(), rule(changed));
-        rules.extend(changed.allow.then(|| changed.clone()));
-        let (allowing, denying) = rules.iter().partition(|rule| rule.allow);
+        let (mut grants, changed): (Vec<_>, _) = (grants.iter().copied().map(grant).collect(), grant(changed));
+        grants.extend(changed.allow.then(|| changed.clone()));
+        let (allowing, denying) = grants.iter().partition(|grant| grant.allow);
         let access = Access { owner: &owner, hidden: BTreeSet::from([&globex, &initech]), allowing, denying };
         access.no_path(&changed).map(|it| format!("{} {} {}", it.partner, it.other, it.topics))
     }
@@ -139,8 +141,8 @@ mod tests {
             // A denial is removed.
             (&["allow * read orders"], "deny initech read *", Some("initech globex orders")),
         ];
-        for (rules, changed, expected) in cases {
-            assert_eq!(refusal("globex", rules, changed).as_deref(), expected, "{rules:?} {changed}");
+        for (grants, changed, expected) in cases {
+            assert_eq!(refusal("globex", grants, changed).as_deref(), expected, "{grants:?} {changed}");
         }
     }
 
@@ -157,8 +159,8 @@ mod tests {
             (&["allow globex write lab-1", "deny initech read lab-1"], "allow initech read lab-*", None),
             (&["allow globex write lab-*", "deny globex write lab-1"], "allow initech read lab-1", None),
         ];
-        for (rules, changed, expected) in cases {
-            assert_eq!(refusal("acme", rules, changed).as_deref(), expected, "{rules:?} {changed}");
+        for (grants, changed, expected) in cases {
+            assert_eq!(refusal("acme", grants, changed).as_deref(), expected, "{grants:?} {changed}");
         }
     }
 }

@@ -163,21 +163,21 @@ pub fn pending(system: &SystemState) -> Vec<Pending> {
 
 fn describe(system: &SystemState, change: &SystemChange) -> String {
     let name = |id| system.topic(id).map_or("a deleted topic", |topic| &topic.name);
-    let rule = |rule: &Grant, is_added: bool| {
-        let partner = rule.partner.as_ref().map_or("every partner", OrgId::as_str);
-        let operation = if rule.operation == PartnerOperation::Read { "read" } else { "write" };
-        let may = match (rule.allow, is_added) {
+    let grant = |grant: &Grant, is_added: bool| {
+        let partner = grant.partner.as_ref().map_or("every partner", OrgId::as_str);
+        let operation = if grant.operation == PartnerOperation::Read { "read" } else { "write" };
+        let may = match (grant.allow, is_added) {
             (true, true) => "may",
             (true, false) => "may no longer",
             (false, true) => "must not",
             (false, false) => "is no longer forbidden to",
         };
-        format!("{partner} {may} {operation} {}", rule.topics)
+        format!("{partner} {may} {operation} {}", grant.topics)
     };
     match change {
         SystemChange::AlterAccess(change) => {
             let (removed, added) = (change.removed.iter(), change.added.iter());
-            Vec::from_iter(removed.map(|it| rule(it, false)).chain(added.map(|it| rule(it, true)))).join("; ")
+            Vec::from_iter(removed.map(|it| grant(it, false)).chain(added.map(|it| grant(it, true)))).join("; ")
         }
         SystemChange::HoldPartner(hold) => {
             format!("{}'s {} in {} are on hold", hold.partner, hold.scope.in_words(), name(hold.topic))

@@ -45,7 +45,7 @@ fn readers(state: &SystemState) -> Vec<&str> {
 }
 
 #[test]
-fn rules_decide_who_reads_and_what_a_topic_was_created_with_can_be_taken_back() {
+fn grants_decide_who_reads_and_what_a_topic_was_created_with_can_be_taken_back() {
     let mut state = begun();
     let first = state.first_body(LedgerId::new(create().id, 0));
     assert_eq!(readers(&state), ["org-3"]);
@@ -53,8 +53,8 @@ fn rules_decide_who_reads_and_what_a_topic_was_created_with_can_be_taken_back() 
     assert_eq!(alter(&mut state, 1, &[], &[allow(prefix.clone(), "org-0", Read)]), Outcome::Recorded);
     assert_eq!(readers(&state), ["org-3", "org-0"]);
     assert_eq!(topic(&state).policy.writers, [org("org-2")], "to write is another matter");
-    let rules = state.grants_of(&org("org-1"));
-    assert!(rules.contains(&allow(literal("lab-results"), "org-3", Read)) && rules.len() == 3, "{rules:?}");
+    let grants = state.grants_of(&org("org-1"));
+    assert!(grants.contains(&allow(literal("lab-results"), "org-3", Read)) && grants.len() == 3, "{grants:?}");
 
     assert_eq!(alter(&mut state, 1, &[allow(literal("lab-results"), "org-3", Read)], &[]), Outcome::Recorded);
     assert_eq!(readers(&state), ["org-0"]);
@@ -68,7 +68,7 @@ fn rules_decide_who_reads_and_what_a_topic_was_created_with_can_be_taken_back() 
 }
 
 #[test]
-fn a_name_used_again_is_shared_by_rules_alone() {
+fn a_name_used_again_is_shared_by_grants_alone() {
     let mut state = begun();
     alter(&mut state, 1, &[], &[allow(literal("lab-results"), "org-4", Read)]);
     apply(&mut state, 1, SystemChange::DeleteTopic(create().id));
@@ -214,14 +214,14 @@ fn nothing_of_this_is_there_by_older_rules_and_without_it_the_state_is_as_before
     assert_eq!(alter(&mut state, 1, &[], &[allow(literal("*"), "*", Read)]), Outcome::Rejected(Rejection::Invalid));
     let mut state = begun();
     let (root, bytes) = (state.root(), state.to_bytes());
-    let rule = allow(literal("x"), "org-0", Read);
-    assert_eq!(alter(&mut state, 1, &[], std::slice::from_ref(&rule)), Outcome::Recorded);
+    let grant = allow(literal("x"), "org-0", Read);
+    assert_eq!(alter(&mut state, 1, &[], std::slice::from_ref(&grant)), Outcome::Recorded);
     assert!(state.root() != root && state.to_bytes() != bytes);
-    assert_eq!(alter(&mut state, 1, &[rule], &[]), Outcome::Recorded);
+    assert_eq!(alter(&mut state, 1, &[grant], &[]), Outcome::Recorded);
     assert_eq!((state.root(), state.to_bytes()), (root, bytes));
-    for rule in
+    for grant in
         [allow(literal("a b"), "org-0", Read), allow(literal("x"), "org-1", Read), allow(literal("x"), "nobody", Read)]
     {
-        assert_eq!(alter(&mut state, 1, &[], &[rule]), Outcome::Rejected(Rejection::Invalid));
+        assert_eq!(alter(&mut state, 1, &[], &[grant]), Outcome::Rejected(Rejection::Invalid));
     }
 }

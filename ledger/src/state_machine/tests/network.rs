@@ -91,7 +91,7 @@ fn where_a_topic_is_for_its_parties_only_they_take_the_place_of_who_has_left() {
 }
 
 #[test]
-fn rules_for_a_partner_hold_while_it_is_in_the_network_for_live_and_restored_state_alike() {
+fn grants_for_a_partner_hold_while_it_is_in_the_network_for_live_and_restored_state_alike() {
     let mut state = state_machine().system().unwrap().clone();
     state.follow(Rules::NEWEST);
     let execute = |state: &mut SystemState, change: SystemChange| {
@@ -111,14 +111,14 @@ fn rules_for_a_partner_hold_while_it_is_in_the_network_for_live_and_restored_sta
         beginnings: state.beginnings(&org("owner"), None, &[]),
     };
     execute(&mut state, SystemChange::CreateTopic(create));
-    let rule = Grant {
+    let grant = Grant {
         topics: TopicPattern::Prefixed("ord".into()),
         partner: Some(org("d")),
         operation: PartnerOperation::Read,
         allow: true,
         until_ms: None,
     };
-    let allow = SystemChange::AlterAccess(AlterAccess { removed: Vec::new(), added: vec![rule] });
+    let allow = SystemChange::AlterAccess(AlterAccess { removed: Vec::new(), added: vec![grant] });
     assert_eq!(execute(&mut state, allow), Some(1));
     let leave = signed(state.roster(), state.roster().change_to(without_nodes("d")), &["a", "b", "c"]);
     execute(&mut state, SystemChange::ChangeNetwork(leave));

@@ -48,8 +48,8 @@ fn private(state: &SystemState) -> CreateTopic {
 
 fn reading(topic: &str, is_granted: bool) -> SystemChange {
     let (partner, operation) = (Some(org("org-1")), PartnerOperation::Read);
-    let rules = vec![Grant { topics: topic.into(), partner, operation, allow: true, until_ms: None }];
-    let (added, removed) = if is_granted { (rules, Vec::new()) } else { (Vec::new(), rules) };
+    let grants = vec![Grant { topics: topic.into(), partner, operation, allow: true, until_ms: None }];
+    let (added, removed) = if is_granted { (grants, Vec::new()) } else { (Vec::new(), grants) };
     SystemChange::AlterAccess(AlterAccess { removed, added })
 }
 

@@ -37,8 +37,8 @@ fn record(state: &mut SystemState, node: u32, change: SystemChange) {
 
 fn reading(topics: &str, partner: &str, allow: bool, until_ms: Option<u64>) -> SystemChange {
     let (partner, operation) = (Some(org(partner)), PartnerOperation::Read);
-    let rule = Grant { topics: topics.into(), partner, operation, allow, until_ms };
-    SystemChange::AlterAccess(AlterAccess { removed: Vec::new(), added: vec![rule] })
+    let grant = Grant { topics: topics.into(), partner, operation, allow, until_ms };
+    SystemChange::AlterAccess(AlterAccess { removed: Vec::new(), added: vec![grant] })
 }
 
 /// The readers and the writers of the schema topic.
@@ -48,7 +48,7 @@ fn partners(state: &SystemState) -> [String; 2] {
 }
 
 #[test]
-fn its_readers_are_those_of_the_described_topic_whatever_rules_match_its_own_name() {
+fn its_readers_are_those_of_the_described_topic_whatever_grants_match_its_own_name() {
     let mut state = network(Rules::NEWEST, 0, "org-0");
     assert_eq!(partners(&state), ["org-1", ""]);
     record(&mut state, 0, reading("__*", "org-2", true, None));

@@ -18,25 +18,25 @@ pub(super) fn list(visit: &Visit, filter: impl Fn(&Grant) -> bool) -> Markup {
     if let Err(error) = decisions.catch_up(ledgers.consensus.global(), &ledgers.org) {
         return html! { p.bad { "The system ledger cannot be read: " (text(error)) } };
     }
-    let rules = visit.system.grants_of(&ledgers.org).into_iter();
-    let rules: Vec<_> =
-        rules.filter(|rule| rule.until_ms.is_none_or(|until| visit.now_ms < until) && filter(rule)).collect();
-    let decision = |rule: &Grant| decisions.of(&visit.system, &ledgers.org, rule);
-    let list = List::new(visit, "rules", &rules)
-        .text("Partner", |rule| partner(rule).to_owned())
-        .text("Topics", |rule| rule.topics.to_string())
-        .number("Until", |rule| rule.until_ms.unwrap_or(u64::MAX))
-        .number("Decided", |rule| decision(rule).map_or(0, |decision| decision.time_ms))
-        .table(["Partner", "Permission", "Topics", "Until", "Decided", ""], "Nothing is shared.", |rule| {
+    let grants = visit.system.grants_of(&ledgers.org).into_iter();
+    let grants: Vec<_> =
+        grants.filter(|grant| grant.until_ms.is_none_or(|until| visit.now_ms < until) && filter(grant)).collect();
+    let decision = |grant: &Grant| decisions.of(&visit.system, &ledgers.org, grant);
+    let list = List::new(visit, "rules", &grants)
+        .text("Partner", |grant| partner(grant).to_owned())
+        .text("Topics", |grant| grant.topics.to_string())
+        .number("Until", |grant| grant.until_ms.unwrap_or(u64::MAX))
+        .number("Decided", |grant| decision(grant).map_or(0, |decision| decision.time_ms))
+        .table(["Partner", "Permission", "Topics", "Until", "Decided", ""], "Nothing is shared.", |grant| {
             let cells = [
-                text(partner(rule)),
-                permission(rule.allow, verb(rule.operation)),
-                text(&rule.topics),
-                end(rule.until_ms),
-                decision(rule).map(decided).unwrap_or_default(),
-                revocation(visit, rule),
+                text(partner(grant)),
+                permission(grant.allow, verb(grant.operation)),
+                text(&grant.topics),
+                end(grant.until_ms),
+                decision(grant).map(decided).unwrap_or_default(),
+                revocation(visit, grant),
             ];
-            (format!("{rule:?}"), cells)
+            (format!("{grant:?}"), cells)
         });
     section("Grants to partners", list)
 }
@@ -71,8 +71,8 @@ pub(super) fn end(until_ms: Option<u64>) -> Markup {
     until_ms.map_or_else(|| html! { span.quiet { "no end" } }, date)
 }
 
-fn partner(rule: &Grant) -> &str {
-    rule.partner.as_ref().map_or("every partner", |org| org.as_str())
+fn partner(grant: &Grant) -> &str {
+    grant.partner.as_ref().map_or("every partner", |org| org.as_str())
 }
 
 fn decided(Decision { node, time_ms, height, at_creation }: Decision) -> Markup {
@@ -84,23 +84,23 @@ fn decided(Decision { node, time_ms, height, at_creation }: Decision) -> Markup 
     }
 }
 
-fn revocation(visit: &Visit, rule: &Grant) -> Markup {
+fn revocation(visit: &Visit, grant: &Grant) -> Markup {
     if visit.viewer.may_decide_for_partners().is_err() {
         return html! {};
     }
     // A revocation is for one partner, and that of a prefix would also end the narrower grants in other rows.
-    if !rule.allow
-        || rule.partner.is_none()
-        || matches!(rule.topics, TopicPattern::Prefixed(_))
-        || rule.topics.text() == "*"
+    if !grant.allow
+        || grant.partner.is_none()
+        || matches!(grant.topics, TopicPattern::Prefixed(_))
+        || grant.topics.text() == "*"
     {
-        return removal(visit, &Rule::Partner(rule.clone()).to_acl());
+        return removal(visit, &Rule::Partner(grant.clone()).to_acl());
     }
-    let topics = rule.topics.to_string();
+    let topics = grant.topics.to_string();
     confirmed(
         visit,
         "Revoke",
         UNSHARE,
-        &[("partner", partner(rule)), ("topics", &topics), ("access", verb(rule.operation))],
+        &[("partner", partner(grant)), ("topics", &topics), ("access", verb(grant.operation))],
     )
 }

@@ -160,7 +160,7 @@ impl History {
                 intent.bound.extend(network.use_name(name, wanted).map(|owner| (name, owner)))
             }
             (Action::Grant, _) => {
-                network.alter_names(reserve_granted(&network.acme, [rule(name, "globex", Read)].iter()));
+                network.alter_names(reserve_granted(&network.acme, [grant(name, "globex", Read)].iter()));
                 intent.ours.extend(Some(name).filter(|name| !intent.bound.contains_key(name)));
             }
             (Action::Reserve, _) => {

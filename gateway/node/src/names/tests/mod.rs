@@ -29,7 +29,7 @@ fn part(name: &str) -> OrganisationNodes {
     }
 }
 
-fn rule(topics: &str, partner: &str, operation: PartnerOperation) -> Grant {
+fn grant(topics: &str, partner: &str, operation: PartnerOperation) -> Grant {
     Grant { topics: TopicPattern::from(topics), partner: Some(org(partner)), operation, allow: true, until_ms: None }
 }
 
@@ -107,7 +107,7 @@ impl Network {
     }
 
     fn grant(&mut self, owner: &str, topics: &str, operation: PartnerOperation) {
-        let added = vec![rule(topics, "acme", operation)];
+        let added = vec![grant(topics, "acme", operation)];
         self.change(owner, SystemChange::AlterAccess(AlterAccess { removed: Vec::new(), added }));
     }
 
@@ -218,8 +218,8 @@ fn a_bound_name_keeps_its_meaning_whatever_partners_do() {
     assert_eq!(network.meaning("orders"), None, "it waits for the one that it means");
     network.create("globex", "orders", 3, &["acme"]);
     assert_eq!(network.meaning("orders"), Some(3), "deleted and created again");
-    let rule = rule("orders", "acme", Read);
-    network.change("globex", SystemChange::AlterAccess(AlterAccess { removed: vec![rule], added: Vec::new() }));
+    let grant = grant("orders", "acme", Read);
+    network.change("globex", SystemChange::AlterAccess(AlterAccess { removed: vec![grant], added: Vec::new() }));
     let found = network.with_names(|names| names.find("orders").map(drop));
     assert_eq!(found, Err(UnresolvedName::Withdrawn(org("globex"))));
     network.alter_names(vec![NameChange::Free("orders".into())]);
