@@ -5,7 +5,7 @@
 //! - A *payload* is the bytes of a record batch. The ledger holds only a salted hash of them, the *commitment*.
 //! - A *partner* is any other organisation of the network. A *witness* keeps ledgers but no payloads.
 //!
-//! A function named `follow` runs until it is cancelled, and may be called again after a panic unless it takes `Tasks`.
+//! A function named `follow` runs until it is cancelled, and may be called again after a panic.
 //!
 //! # Layout
 //! | module | holds |
@@ -24,6 +24,7 @@
 //! | [`delivery`] | permission checks, evidence and claims |
 //! | [`contracts`] | topics' own contracts, and the batches that they quarantine |
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
+//! | [`controller`] | which partitions the node has, and the workers that run for each |
 //! | [`reconcile`] | making the stores hold what the ledgers say, and nothing else |
 //! | [`backup`] | taking backups, and what a restored node must catch up on |
 //! | [`siblings`] | which of the organisation's other nodes take copies |
@@ -41,6 +42,7 @@ pub mod acceptance;
 pub mod backup;
 pub mod budgets;
 pub mod contracts;
+pub mod controller;
 pub mod coordination;
 pub mod data_dir;
 pub mod deletion;

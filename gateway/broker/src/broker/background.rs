@@ -11,12 +11,12 @@ use bytes::Bytes;
 use std::sync::Arc;
 use waybill_connector::Connector;
 use waybill_node::contracts::payloads::Checker;
+use waybill_node::controller::{self, PayloadWork};
 use waybill_node::deletion::{cleaner, cutting, retention};
-use waybill_node::delivery::claims;
 use waybill_node::health::disk;
 use waybill_node::policy::configuring;
 use waybill_node::reconcile::Reconciler;
-use waybill_node::{budgets, contracts, holds, introduction};
+use waybill_node::{budgets, holds, introduction};
 
 /// `connector` is the one in this process, if there is one. `secret` is this node's key for the names of groups.
 pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, checker: Arc<Checker>, secret: Bytes) {
@@ -25,9 +25,14 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     #[cfg(feature = "misbehave")]
     tasks.job("misbehave", waybill_node::misbehave::follow(node(), connector.clone()));
     Reconciler::start(broker.reconciler.as_ref(), &ledgers.consensus, tasks);
-    if let Some((connector, reconciler)) = connector.as_ref().zip(broker.reconciler.as_ref()) {
-        start_beside_connector(broker, connector, reconciler, checker);
+    let beside_connector = connector.clone().zip(broker.reconciler.clone());
+    let payload_work = beside_connector.map(|(connector, reconciler)| PayloadWork { connector, reconciler, checker });
+    if let Some(PayloadWork { connector, reconciler, .. }) = &payload_work {
+        let pause = settings.cleaner_backoff;
+        let state = (node(), connector.clone(), reconciler.outdated());
+        tasks.restarting("cleaner", state, move |(node, ours, outdated)| cleaner::follow(node, ours, pause, outdated));
     }
+    controller::start(&ledgers.consensus, payload_work, tasks);
     if let Some(kept) = settings.ledger_retention {
         let limit = settings.events.enabled.then_some(events::cut_limit_ms as cutting::CutLimit);
         tasks.restarting("cutting", node(), move |node| cutting::follow(node, connector.clone(), kept, limit));
@@ -49,7 +54,6 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.restarting("audit-log", broker.audit.clone(), |audit| audit.follow());
     tasks.restarting_job("provider-keys", broker.logins.clone(), |logins| logins.follow());
     tasks.restarting("proposals", broker.proposals.clone(), waybill_node::joining::follow);
-    tasks.restarting("contracts", node(), contracts::upkeep::follow);
     tasks.restarting("retention", node(), move |node| retention::follow(node, check_every));
     tasks.restarting("deleted-topics", node(), coordinator::forget_deleted_topics);
     tasks.restarting("publishers", broker.clone(), |it| async move { it.exchange.forget_deleted_topics().await });
@@ -77,20 +81,6 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     detector::start(broker.detection.clone(), tasks);
     alerts::start(broker.naming.clone(), tasks);
     tasks.graceful("commits", introduce_and_commit(broker.clone(), secret));
-}
-
-fn start_beside_connector(
-    broker: &Arc<Broker>,
-    connector: &Arc<Connector>,
-    reconciler: &Reconciler,
-    checker: Arc<Checker>,
-) {
-    let (tasks, node) = (&broker.tasks, &broker.ledgers.consensus);
-    // These two only start a task for each partition, and would start a second one if they began anew.
-    tasks.essential("deliveries", claims::follow(node.clone(), connector.clone(), tasks.clone()));
-    tasks.essential("checks", contracts::payloads::follow(node.clone(), connector.clone(), checker, tasks.clone()));
-    let (state, backoff) = ((node.clone(), connector.clone(), reconciler.outdated()), broker.settings.cleaner_backoff);
-    tasks.restarting("cleaner", state, move |(node, ours, outdated)| cleaner::follow(node, ours, backoff, outdated));
 }
 
 /// Commits need the organisation's secret, which the introduction settles.

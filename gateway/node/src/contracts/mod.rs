@@ -11,7 +11,7 @@
 pub mod denials;
 pub mod payloads;
 pub mod quarantine;
-pub mod upkeep;
+pub(crate) mod upkeep;
 
 use crate::ledgers::{Ledgers, Partition};
 use ring::hmac;

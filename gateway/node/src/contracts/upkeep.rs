@@ -5,8 +5,6 @@
 use crate::ledgers::order;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use futures_util::stream::{FuturesUnordered, StreamExt};
-use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
 use waybill_consensus::node::Node;
@@ -20,35 +18,14 @@ const STAND_BY: Duration = Duration::from_secs(3);
 /// The pause after an attempt that has not helped.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Looks after every partition that has or had a contract, until the node stops.
-pub async fn follow(node: Node) {
-    let (mut events, mut followed, mut tending) = (node.topic_events(), BTreeSet::new(), FuturesUnordered::new());
-    loop {
-        let replicas = tokio::select! {
-            changed = events.next() => changed.replicas(&node),
-            Some(ledger) = tending.next() => {
-                followed.remove(&ledger);
-                // Another replica may have taken the place of the one that has stopped.
-                node.replica(ledger).into_iter().collect()
-            }
-        };
-        for replica in replicas.into_iter().filter(|replica| needs_tending(replica) && followed.insert(replica.ledger))
-        {
-            let node = &node;
-            tending.push(async move {
-                tend(node, &replica).await;
-                replica.ledger
-            });
-        }
-    }
-}
-
-fn needs_tending(replica: &ReplicaHandle) -> bool {
+/// Whether the replica runs, and has a contract or batches in quarantine.
+pub(crate) fn needs_tending(replica: &ReplicaHandle) -> bool {
     let is_bound = replica.reader.config().is_some_and(|config| config.conditions.contract.is_some());
     (is_bound || replica.reader.quarantine().first().is_some()) && replica.progress().has_changed().is_ok()
 }
 
-async fn tend(node: &Node, replica: &ReplicaHandle) {
+/// Looks after one partition for as long as it [needs that](needs_tending).
+pub(crate) async fn tend(node: Node, replica: ReplicaHandle) {
     let (reader, mut progress) = (&replica.reader, replica.progress());
     // The time until there is work to do.
     let due = || match reader.awaits_contract() {
@@ -58,7 +35,7 @@ async fn tend(node: &Node, replica: &ReplicaHandle) {
             Some(Duration::from_millis(deadline_ms.saturating_sub(node.clock().now_ms())))
         }
     };
-    while needs_tending(replica) {
+    while needs_tending(&replica) {
         let wait = due().unwrap_or(Duration::MAX);
         if !wait.is_zero() {
             _ = tokio::time::timeout(wait, progress.changed()).await;
@@ -69,8 +46,8 @@ async fn tend(node: &Node, replica: &ReplicaHandle) {
             sleep(STAND_BY).await;
         }
         if node.looks_after(replica.ledger) && !progress.borrow().behind && config == reader.config() {
-            let entries = expiries(replica, now_ms).into_iter().chain(missing_module(node, replica));
-            join_all(entries.map(|entry| order(replica, entry))).await;
+            let entries = expiries(&replica, now_ms).into_iter().chain(missing_module(&node, &replica));
+            join_all(entries.map(|entry| order(&replica, entry))).await;
         }
         if due() == Some(Duration::ZERO) {
             sleep(RETRY_AFTER).await;

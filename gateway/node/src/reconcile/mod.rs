@@ -1,7 +1,7 @@
 //! Makes the stores agree with the ledgers, which say what a node must hold and what it must not.
 //!
-//! Each partition has one task, and each step below a durable cursor. Events only wake the task: a step compares its cursor with the
-//! ledger, so one that is missed delays work and never loses it.
+//! Each partition has one task, which the [controller](crate::controller) starts, and each step below a durable cursor. Events only wake
+//! the task: a step compares its cursor with the ledger, so one that is missed delays work and never loses it.
 //!
 //! | module | makes the stores |
 //! |---|---|
@@ -48,13 +48,14 @@ use crate::retry::Retry;
 use lane::Lane;
 use parking_lot::Mutex;
 use source::Source;
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use waybill_connector::store::{Disposal, Removed, StoreError};
 use waybill_connector::{Connector, Lack, Removal};
 use waybill_consensus::node::Node;
@@ -64,8 +65,10 @@ use waybill_ledger::partition::ReadError;
 use waybill_ledger::receipt::SourceError;
 use waybill_ledger::state_machine::Erasure;
 use waybill_tasks::Tasks;
-use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId};
+use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId};
 
+/// The name of the tasks that reconcile partitions, and of those that wake them.
+pub(crate) const TASK: &str = "reconciling";
 /// The shortest time between two looks at what a partition must lose.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The longest pause after a failure.
@@ -185,14 +188,14 @@ impl Reconciler {
         })
     }
 
-    /// Starts the reconciler's tasks, and answers for a node without one. Either may have proposed batches.
+    /// Starts the tasks that concern all partitions, and answers for a node without one. Either may have proposed batches.
     pub fn start(reconciler: Option<&Arc<Self>>, node: &Node, tasks: &Tasks) {
         orphans::answer_siblings(node, reconciler, tasks);
         former::answer_others(node);
         let Some(this) = reconciler else { return };
         erasures::answer_siblings(this);
         only_copies::answer_others(this);
-        tasks.restarting("reconciling", this.clone(), Self::follow);
+        tasks.restarting(TASK, this.clone(), Self::follow);
         tasks.restarting("former-ledgers", this.clone(), former::follow);
         tasks.restarting("scrub", this.clone(), scrub::follow);
         tasks.restarting("counting", this.clone(), counting::follow);
@@ -206,26 +209,18 @@ impl Reconciler {
         self.outdated.clone()
     }
 
-    /// Keeps one task for each ledger until nothing is left of it, and passes on the events that these do not watch themselves.
+    /// Passes on the events that the partitions' tasks do not watch themselves.
     async fn follow(self: Arc<Self>) {
-        let (node, global) = (&self.node, self.node.global());
-        let (mut events, mut siblings, mut system) = (node.topic_events(), node.siblings(), node.system_changed());
-        let (mut online, mut revision, mut heights) = (Vec::new(), None, HashMap::<LedgerId, Height>::new());
-        let mut looks = tokio::time::interval_at(waybill_tasks::next_tick(LOOK_EVERY), LOOK_EVERY);
-        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-        let mut known = None;
+        let node = &self.node;
+        let (mut siblings, mut system) = (node.siblings(), node.system_changed());
+        let mut looks = looks();
+        let mut online = Vec::new();
         let mut partners = node.organisation().partners();
         system.mark_changed();
         loop {
             tokio::select! {
-                changed = events.next() => changed.replicas(node).iter().for_each(|replica| self.wake(replica.ledger)),
                 Ok(()) = siblings.changed() => self.hurry.send_replace(()),
                 Ok(()) = system.changed() => {
-                    let before = known.replace(global.system());
-                    for ledger in global.deleted_ledgers(before.as_deref()) {
-                        heights.remove(&ledger);
-                        self.wake(ledger);
-                    }
                     self.wake_dropped();
                     self.hurry.send_replace(());
                 }
@@ -237,10 +232,6 @@ impl Reconciler {
                     let before = std::mem::replace(&mut online, node.contacts().iter().map(|it| it.node).collect::<Vec<NodeId>>());
                     if online.iter().any(|peer| !before.contains(peer)) {
                         self.hurry.send_replace(());
-                    }
-                    if revision.replace(global.revision()) != revision {
-                        let changed = global.ledgers().into_iter().filter(|(ledger, at)| heights.insert(*ledger, *at) != Some(*at));
-                        changed.for_each(|(ledger, _)| self.wake(ledger));
                     }
                 }
             }
@@ -263,29 +254,22 @@ impl Reconciler {
         }
     }
 
-    fn wake(self: &Arc<Self>, ledger: LedgerId) {
+    /// Has a partition looked at again. If nobody works on it yet, the caller must run the worker that this returns.
+    #[must_use]
+    pub(crate) fn wake(self: &Arc<Self>, ledger: LedgerId) -> Option<PartitionWorker> {
         if ledger == LedgerId::SYSTEM {
-            return;
+            return None;
         }
-        let start = || {
-            let partition = Partition::new(ledger);
-            self.tasks.restarting_job(
-                "reconciling",
-                (self.clone(), partition.clone()),
-                |(all, partition)| async move {
-                    let work = all.work(&partition);
-                    tokio::select! {
-                        () = work.keep_filling() => {}
-                        () = work.keep_disposing() => {}
-                    }
-                    all.note_shortfall(partition.ledger, Shortfall::default());
-                    all.connector.forget(partition.ledger);
-                    all.partitions.lock().remove(&partition.ledger);
-                },
-            );
-            partition
-        };
-        self.partitions.lock().entry(ledger).or_insert_with(start).wake.send_replace(());
+        match self.partitions.lock().entry(ledger) {
+            Entry::Occupied(known) => {
+                known.get().wake.send_replace(());
+                None
+            }
+            Entry::Vacant(new) => {
+                let partition = new.insert(Partition::new(ledger)).clone();
+                Some(PartitionWorker { all: self.clone(), partition })
+            }
+        }
     }
 
     fn partition(&self, ledger: LedgerId) -> Option<Arc<Partition>> {
@@ -302,6 +286,35 @@ impl Reconciler {
     fn work<'a>(&'a self, partition: &'a Partition) -> Work<'a> {
         Work { all: self, node: &self.node, connector: &self.connector, partition, ledger: partition.ledger }
     }
+}
+
+/// The work on one partition. Its steps are behind durable cursors, so it can start again after a panic.
+#[derive(Clone)]
+pub(crate) struct PartitionWorker {
+    all: Arc<Reconciler>,
+    partition: Arc<Partition>,
+}
+
+impl PartitionWorker {
+    /// Returns when the topic is deleted, and nothing of the partition is left.
+    pub(crate) async fn run(self) {
+        let PartitionWorker { all, partition } = self;
+        let work = all.work(&partition);
+        tokio::select! {
+            () = work.keep_filling() => {}
+            () = work.keep_disposing() => {}
+        }
+        all.note_shortfall(partition.ledger, Shortfall::default());
+        all.connector.forget(partition.ledger);
+        all.partitions.lock().remove(&partition.ledger);
+    }
+}
+
+/// The times at which to look for changes that no event announces. They fall on the node's shared ticks.
+pub(crate) fn looks() -> Interval {
+    let mut looks = interval_at(waybill_tasks::next_tick(LOOK_EVERY), LOOK_EVERY);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    looks
 }
 
 /// The state of the steps that take payloads away.

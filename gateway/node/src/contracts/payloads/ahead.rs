@@ -5,9 +5,6 @@ use super::Checker;
 use crate::delivery::unsigned::first_unacknowledged;
 use crate::holds;
 use crate::payloads::{at_once, canonical};
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -16,7 +13,6 @@ use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::{authorise, conditions};
-use waybill_tasks::Tasks;
 use waybill_types::{Offset, Rules};
 
 const ENTRIES_AT_ONCE: usize = 256;
@@ -28,31 +24,18 @@ const MISSED_MAX: usize = 1024;
 /// Batches that may have been received, but not checked, when a node stopped.
 const RECHECKED_BATCHES: usize = 64;
 
-/// Follows the partitions of topics with a contract.
-pub async fn follow(node: Node, connector: Arc<Connector>, checker: Arc<Checker>, tasks: Tasks) {
-    let (mut events, mut followed, mut running) = (node.topic_events(), HashSet::new(), FuturesUnordered::new());
-    loop {
-        let changed = tokio::select! {
-            changed = events.next() => changed,
-            Some(cluster) = running.next() => {
-                followed.remove(&cluster);
-                continue;
-            }
-        };
-        let system = node.global().system();
-        for replica in changed.replicas(&node) {
-            let (topic, cluster) = (system.topic(replica.ledger.topic), replica.cluster);
-            let contract = topic.and_then(|topic| conditions(&topic.policy.settings, Rules::NEWEST).contract);
-            if contract.is_some() && followed.insert(cluster) {
-                let (node, connector, checker) = (node.clone(), connector.clone(), checker.clone());
-                let follower = Follower { node, connector, checker, replica, missed: Vec::new() };
-                running.push(tasks.restarting_job("checking", follower, Follower::run).map(move |_| cluster));
-            }
-        }
-    }
+/// Whether the system ledger binds a contract to this replica's topic.
+pub(crate) fn has_contract(node: &Node, replica: &ReplicaHandle) -> bool {
+    let system = node.global().system();
+    let topic = system.topic(replica.ledger.topic);
+    topic.is_some_and(|topic| conditions(&topic.policy.settings, Rules::NEWEST).contract.is_some())
 }
 
-#[derive(Clone)]
+/// Checks the batches of one partition until its replica stops or halts.
+pub(crate) async fn check_ahead(node: Node, connector: Arc<Connector>, checker: Arc<Checker>, replica: ReplicaHandle) {
+    Follower { node, connector, checker, replica, missed: Vec::new() }.run().await;
+}
+
 struct Follower {
     node: Node,
     connector: Arc<Connector>,

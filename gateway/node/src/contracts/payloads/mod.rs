@@ -5,7 +5,7 @@ mod receiving;
 mod sending;
 mod turns;
 
-pub use ahead::follow;
+pub(crate) use ahead::{check_ahead, has_contract};
 pub use receiving::Checker;
 pub use sending::{Declared, prepare};
 

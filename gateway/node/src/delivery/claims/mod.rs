@@ -9,7 +9,6 @@ pub mod skip;
 
 pub use asked::Unserved;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -19,8 +18,7 @@ use waybill_connector::{Connector, DeliverError};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::ReadError;
-use waybill_tasks::Tasks;
-use waybill_types::{LedgerEntry, LedgerId, Outcome, Rules};
+use waybill_types::{LedgerEntry, Outcome, Rules};
 
 /// The minimum interval between checks of a partition. An idle one with nothing missing is not checked at all.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -56,28 +54,8 @@ struct Watch {
     settled: asked::Settled,
 }
 
-/// Watches the deliveries on every partition of this node.
-pub async fn follow(node: Node, connector: Arc<Connector>, tasks: Tasks) {
-    let (mut events, mut followed, mut sweep_at) = (node.topic_events(), HashMap::new(), 0);
-    loop {
-        if followed.len() >= sweep_at {
-            followed.retain(|ledger, _| node.replica(*ledger).is_some());
-            sweep_at = 2 * followed.len() + 1;
-        }
-        for replica in events.next().await.replicas(&node) {
-            // A replica that was retired can start again.
-            let progress = replica.progress();
-            let is_new = followed.insert(replica.ledger, progress.clone()).is_none_or(|it| !it.same_channel(&progress));
-            if replica.ledger != LedgerId::SYSTEM && is_new {
-                let state = (node.clone(), connector.clone(), replica);
-                tasks.restarting_job("claims", state, |(node, ours, replica)| watch(node, ours, replica));
-            }
-        }
-    }
-}
-
-/// Watches one partition until its replica stops.
-async fn watch(node: Node, connector: Arc<Connector>, replica: ReplicaHandle) {
+/// Watches the deliveries on one partition until its replica stops or halts.
+pub(crate) async fn watch(node: Node, connector: Arc<Connector>, replica: ReplicaHandle) {
     let watch = Watch { node, connector, replica, settled: asked::Settled::default() };
     tokio::join!(watch.repeat(|| watch.check_receipts()), watch.repeat(|| watch.await_batches()));
 }

@@ -1,0 +1,113 @@
+//! Keeps one task for each worker that a replica wants.
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use std::collections::HashMap;
+use std::future::pending;
+use std::sync::Arc;
+use tracing::Instrument;
+use waybill_tasks::{BoxFuture, Job, Tasks, contain_now};
+use waybill_types::LedgerId;
+
+/// What the supervisor knows of a replica.
+pub(super) trait Replica: Clone + Send + 'static {
+    fn ledger(&self) -> LedgerId;
+
+    /// False for the successor of a replica that was retired, although it has the same ledger.
+    fn is_same(&self, other: &Self) -> bool;
+}
+
+/// One kind of work that is done for a replica.
+pub(super) struct Worker<R> {
+    /// Of its tasks, in the log, the metrics and `/readyz`.
+    name: &'static str,
+    is_wanted: Box<dyn Fn(&R) -> bool + Send>,
+    run: Arc<dyn Fn(R) -> BoxFuture<'static, ()> + Send + Sync>,
+}
+
+impl<R: Replica> Worker<R> {
+    /// `run` must end when its replica stops. It must not end while `is_wanted` holds, or it would start again without a pause.
+    pub fn new<S, F>(name: &'static str, state: S, is_wanted: fn(&S, &R) -> bool, run: fn(S, R) -> F) -> Self
+    where
+        S: Clone + Send + Sync + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let for_runs = state.clone();
+        Worker {
+            name,
+            is_wanted: Box::new(move |replica| is_wanted(&state, replica)),
+            run: Arc::new(move |replica| run(for_runs.clone(), replica).boxed()),
+        }
+    }
+}
+
+/// A partition, and the name of a worker.
+type Key = (LedgerId, &'static str);
+
+pub(super) struct Supervisor<R> {
+    workers: Vec<Worker<R>>,
+    tasks: Tasks,
+    /// The newest replica for which each worker runs. One for an earlier replica may still be ending.
+    running: HashMap<Key, R>,
+    /// One for each task. `None` if the node's stop has cancelled it.
+    endings: FuturesUnordered<BoxFuture<'static, Option<(Key, R)>>>,
+}
+
+impl<R: Replica> Supervisor<R> {
+    pub fn new(workers: Vec<Worker<R>>, tasks: Tasks) -> Self {
+        Supervisor { workers, tasks, running: HashMap::new(), endings: FuturesUnordered::new() }
+    }
+
+    /// Starts the workers that this replica wants and lacks. The system ledger is no partition, and gets none.
+    pub fn start_wanted(&mut self, replica: &R) {
+        let ledger = replica.ledger();
+        if ledger == LedgerId::SYSTEM {
+            return;
+        }
+        for worker in &self.workers {
+            let key = (ledger, worker.name);
+            if self.running.get(&key).is_some_and(|running| running.is_same(replica)) {
+                continue;
+            }
+            // The condition reads what other organisations have ordered, so a panic in it must not end the process.
+            if contain_now(worker.name, || (worker.is_wanted)(replica)) != Ok(true) {
+                continue;
+            }
+            let (run, for_runs) = (worker.run.clone(), replica.clone());
+            let job = spawn(&self.tasks, worker.name, ledger, move || run(for_runs.clone()));
+            let ended = (key, replica.clone());
+            self.endings.push(job.map(move |result| result.is_ok().then_some(ended)).boxed());
+            self.running.insert(key, replica.clone());
+        }
+    }
+
+    /// Waits until a worker has ended, and returns its partition. Cancel-safe.
+    pub async fn next_ended(&mut self) -> LedgerId {
+        while let Some(ending) = self.endings.next().await {
+            let Some((key, replica)) = ending else { continue };
+            if self.running.get(&key).is_some_and(|running| running.is_same(&replica)) {
+                self.running.remove(&key);
+            }
+            return key.0;
+        }
+        pending().await
+    }
+}
+
+/// Starts a worker in its partition's span. After a panic, `run` is called again.
+pub(super) fn spawn<F>(
+    tasks: &Tasks,
+    name: &'static str,
+    ledger: LedgerId,
+    run: impl Fn() -> F + Send + 'static,
+) -> Job<()>
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    // At this level, no filter drops the span and keeps a line inside it.
+    let span = tracing::error_span!("partition", topic = %ledger.topic, partition = ledger.partition);
+    tasks.restarting_job(name, span, move |span| run().instrument(span))
+}
+
+#[cfg(test)]
+mod tests;
