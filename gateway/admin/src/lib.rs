@@ -6,22 +6,22 @@
 //! | [`web`] | the web page, read-only on the HTTP port and with a sign-in on `web.listener` |
 //! | [`orders`] | the operator's orders that these two and `remote` take |
 //! | [`remote`] | what commands ask as a user, after a login on a Kafka listener |
-//! | [`endpoint`] | the connections of the listeners for S3 and for schemas |
 //! | [`status`] | who is connected, and what waits for whom |
 //! | [`partners`] | whom we accept, and what each takes of this node |
 //! | [`telemetry`] | the metrics of the process |
 //! | `content` | the receipt of a file, for `remote` and `web` |
+//! | `server` | what `http` and `web` share in setting up [`waybill_http`]'s server |
 //! | `reply`, `wire` | responses, and values in JSON, for `http` and `remote` |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 mod content;
-pub mod endpoint;
 pub mod http;
 pub mod orders;
 pub mod partners;
 pub mod remote;
 mod reply;
+mod server;
 pub mod status;
 pub mod telemetry;
 pub mod web;

@@ -6,9 +6,9 @@ use crate::operations::is_served;
 use futures_util::FutureExt;
 use std::sync::Arc;
 use tokio::net::TcpListener;
-use waybill_admin::endpoint;
 use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
+use waybill_http::Server;
 use waybill_tasks::Tasks;
 
 /// A bound `s3.listener`.
@@ -23,14 +23,17 @@ pub struct S3Listener {
 
 /// Serves S3's clients until `tasks` stop.
 pub fn serve(broker: Arc<Broker>, S3Listener { sockets, keystore, settings }: S3Listener, tasks: &Tasks) {
-    let listener = endpoint::Endpoint {
-        tasks: ("s3", "s3-connection"),
-        sockets,
-        keystore,
-        connections_max: settings.connections_max,
-        idle_max: settings.idle_max,
-        on_refused: || metrics::counter!("waybill_s3_connections_refused_total").increment(1),
-    };
+    let server = Server::for_applications(
+        ("s3", "s3-connection"),
+        keystore.map(|keystore| keystore.config.clone()),
+        settings.connections_max,
+        settings.idle_max,
+        || metrics::counter!("waybill_s3_connections_refused_total").increment(1),
+    );
     let front = Front::new(Endpoint::new(broker, settings, is_served));
-    listener.serve(Arc::new(move |address, request| front.clone().answer(address, request).boxed()), tasks);
+    server.start(
+        sockets,
+        Arc::new(move |client, request| front.clone().answer(client.address, request).boxed()),
+        tasks,
+    );
 }

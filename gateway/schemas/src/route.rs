@@ -3,7 +3,7 @@
 use crate::error::{Code, Error};
 use hyper::{Method, Uri};
 use percent_encoding::percent_decode_str;
-use waybill_admin::endpoint::FIELDS_MAX;
+use waybill_http::FIELDS_MAX;
 use waybill_protocol::batch::SchemaId;
 
 /// A request, without its body.

@@ -17,9 +17,9 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
-use waybill_admin::endpoint::{Endpoint, read_body};
 use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
+use waybill_http::read_body;
 use waybill_tasks::Tasks;
 
 /// Longer than clients keep a connection in their pools, so that none sends into one that is closing.
@@ -69,14 +69,13 @@ impl AsRef<[u8]> for UnreadAnswer {
 
 /// Serves the registry's clients until `tasks` stop.
 pub fn serve(broker: Arc<Broker>, SchemaListener { sockets, keystore, settings }: SchemaListener, tasks: &Tasks) {
-    let endpoint = Endpoint {
-        tasks: ("schemas", "schemas-connection"),
-        sockets,
-        keystore,
-        connections_max: settings.connections_max,
-        idle_max: IDLE_MAX,
-        on_refused: || metrics::counter!("waybill_schema_connections_refused_total").increment(1),
-    };
+    let http = waybill_http::Server::for_applications(
+        ("schemas", "schemas-connection"),
+        keystore.map(|keystore| keystore.config.clone()),
+        settings.connections_max,
+        IDLE_MAX,
+        || metrics::counter!("waybill_schema_connections_refused_total").increment(1),
+    );
     let server = Arc::new(Server {
         broker,
         settings,
@@ -84,7 +83,11 @@ pub fn serve(broker: Arc<Broker>, SchemaListener { sockets, keystore, settings }
         working_bytes: Semaphore::new(WORKING_BYTES_MAX),
         unread_bytes: Arc::new(Semaphore::new(UNREAD_BYTES_MAX)),
     });
-    endpoint.serve(Arc::new(move |address, request| respond(server.clone(), address, request).boxed()), tasks);
+    http.start(
+        sockets,
+        Arc::new(move |client, request| respond(server.clone(), client.address, request).boxed()),
+        tasks,
+    );
 }
 
 async fn respond(server: Arc<Server>, address: SocketAddr, request: Request<Incoming>) -> Response<Full<Bytes>> {

@@ -1,10 +1,8 @@
 //! A request to one of the routes, as its handler gets it.
 
 use super::Port;
-use crate::endpoint::read_body;
 use crate::orders::{self, Order, OrderError};
 use crate::reply::{Refused, Reply, text};
-use crate::web::Connection;
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
@@ -12,6 +10,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use waybill_broker::access::Session;
+use waybill_http::{Connection, read_body};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::lookup;
 use waybill_tasks::BoxFuture;

@@ -11,7 +11,6 @@ mod access;
 mod alerts;
 mod audit;
 mod backups;
-mod browsers;
 mod call;
 mod contracts;
 mod delivery;
@@ -34,7 +33,6 @@ mod takeovers;
 pub use crate::orders::{AccessChange, Deciding, Expecting, HoldOrder, InvitationOrder, Inviter};
 pub use crate::wire::Hex;
 pub use backups::{BACKUP_PATH, Confirming};
-pub use browsers::may_be_rebound;
 pub use contracts::{Installing, Unbinding};
 pub use delivery::DeliveryOrder;
 pub use erasures::Erasing;
@@ -45,7 +43,8 @@ pub use routes::{Needs, Route, routes};
 pub use takeovers::{Founding, Planned};
 
 use crate::reply::{Refused, Reply};
-use crate::web::{self, Connection, Server, Site};
+use crate::server;
+use crate::web::{self, Site};
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::ORIGIN;
@@ -63,6 +62,7 @@ use tokio::sync::Semaphore;
 use tower_service::Service;
 use waybill_broker::access::Session;
 use waybill_broker::broker::Broker;
+use waybill_http::{Admission, Closing, Connection, Protocol, Server, may_be_rebound};
 use waybill_tasks::{BoxFuture, Tasks};
 
 /// Operators and scrapers are few.
@@ -88,13 +88,24 @@ pub fn serve(broker: Arc<Broker>, metrics: PrometheusHandle, listener: TcpListen
     let server = Server {
         name: "http",
         connection_name: "http-connection",
-        router: router(broker, Some(metrics), hosts, tasks.clone()),
         tls: None,
-        connections_max: CONNECTIONS_MAX,
-        connections_per_host_max: CONNECTIONS_MAX,
-        connection_lifetime: None,
+        admission: Admission {
+            connections_max: CONNECTIONS_MAX,
+            connections_per_host_max: CONNECTIONS_MAX,
+            takes_client_descriptor: false,
+            on_refused: || {},
+        },
+        protocol: Protocol {
+            read_timeout: server::READ_TIMEOUT,
+            write_timeout: None,
+            buffer_bytes: None,
+            closing: Closing::Never,
+        },
+        tcp_user_timeout: None,
+        linger: None,
     };
-    server.start(listener, tasks);
+    let router = router(broker, Some(metrics), hosts, tasks.clone());
+    server.start(vec![listener], server::handler(router), tasks);
 }
 
 /// The same routes for users, each of whom gets what the gate allows.
@@ -189,7 +200,7 @@ async fn answer(
 /// Decides about a request to the HTTP port, which has no authentication, and may be exposed to metrics collectors.
 fn admit(port: &Port, route: Option<&Route>, connection: &Connection, head: &Parts) -> Result<(), Refused> {
     let is_post = head.method == Method::POST;
-    if browsers::may_be_rebound(&head.headers, &port.hosts) {
+    if may_be_rebound(&head.headers, &port.hosts) {
         return Err(Refused::forbidden("a browser must use the node's IP address, localhost, or a name in web.hosts"));
     }
     // Browsers send `Origin`, and no web page may act as an operator.

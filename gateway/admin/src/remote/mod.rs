@@ -11,7 +11,6 @@ pub mod files;
 pub mod keys;
 pub mod passwords;
 pub mod receipts;
-mod stall;
 
 use crate::http::UserRoutes;
 use crate::reply::{Refused, Reply};
@@ -20,20 +19,16 @@ use axum::http::request::Parts;
 use axum::http::{Method, Request};
 use axum::response::IntoResponse;
 use call::{Call, Connection};
-use futures_util::stream;
+use futures_util::{FutureExt, stream};
 use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stall::TimedWrites;
-use std::convert::Infallible;
-use std::pin::pin;
 use std::sync::Arc;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Door;
 use waybill_broker::broker::Broker;
 use waybill_broker::server::handover::{Handler, Handover};
+use waybill_http::{Closing, Protocol};
 use waybill_tasks::BoxFuture;
 
 /// A request in JSON that is answered in JSON.
@@ -85,26 +80,20 @@ fn operate(head: Parts, mut call: Call, operators: &UserRoutes) -> BoxFuture<'st
 async fn serve(broker: Arc<Broker>, operators: UserRoutes, Handover { socket, context, share, stop }: Handover) {
     let (idle_max, address) = (broker.settings.connection_idle_max, context.address);
     let connection = Arc::new(Connection { share, upload: Default::default() });
-    let service = service_fn(move |request: Request<Incoming>| {
+    let answer = move |request: Request<Incoming>| {
         let (head, body) = request.into_parts();
         let request = format!("{} {}", head.method, head.uri.path());
         let session = Session::new(broker.gate.clone(), context.clone(), Door::Command, request);
         let reply = route(head, Call::new(broker.clone(), session, connection.clone(), Body::new(body)), &operators);
-        async move {
-            Ok::<_, Infallible>(reply.await.unwrap_or_else(|Refused(status, reason)| (status, reason).into_response()))
-        }
-    });
-    let mut builder = hyper::server::conn::http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(idle_max);
-    let mut served = pin!(builder.serve_connection(TokioIo::new(TimedWrites::new(socket, idle_max)), service));
-    let ended = tokio::select! {
-        ended = served.as_mut() => ended,
-        () = stop.stopping() => {
-            served.as_mut().graceful_shutdown();
-            served.await
-        }
+        reply.map(|reply| reply.unwrap_or_else(|Refused(status, reason)| (status, reason).into_response())).boxed()
     };
-    if let Err(error) = ended {
+    let protocol = Protocol {
+        read_timeout: idle_max,
+        write_timeout: Some(idle_max),
+        buffer_bytes: None,
+        closing: Closing::AtStop(stop),
+    };
+    if let Err(error) = protocol.serve(socket, answer).await {
         tracing::debug!(%address, %error, "a command's connection broke");
     }
 }

@@ -2,7 +2,6 @@
 
 use super::pages::receipt::verdict;
 use super::{Site, response};
-use crate::endpoint::read_body;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
@@ -12,6 +11,7 @@ use maud::{Markup, html};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
+use waybill_http::read_body;
 use waybill_tasks::spawn_blocking;
 
 pub(super) const PATH: &str = "/ui/receipt/verify";

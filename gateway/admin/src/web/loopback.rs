@@ -1,7 +1,7 @@
 //! The read-only door: the page on the node's HTTP port, for browsers on the same machine.
 
 use super::viewer::Viewer;
-use super::{Site, dropped, request, response};
+use super::{Site, dropped, response};
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
@@ -16,7 +16,7 @@ pub(crate) fn serves(path: &str) -> bool {
 /// Answers a GET, or the upload of a receipt, that came from a loopback address.
 pub(crate) async fn answer(site: &Arc<Site>, head: Parts, body: Body) -> Response {
     // Any site can point its own name at 127.0.0.1 (DNS rebinding), and would then share an origin with the page.
-    if !request::host(&head.headers).is_some_and(|host| is_loopback(&host.name)) {
+    if !waybill_http::host(&head.headers).is_some_and(|host| is_loopback(&host.name)) {
         return response::unknown_host("Open this page as localhost or 127.0.0.1. For other names, set web.listener.");
     }
     match response::asset(head.uri.path()) {

@@ -15,7 +15,6 @@
 //! # Layout
 //! | module | holds |
 //! |---|---|
-//! | [`server`] | the accept loop and the limits of connections, for the HTTP port too |
 //! | [`loopback`], [`secure`] | the two doors |
 //! | [`sign_in`], [`provider`] | the ways to a session |
 //! | [`sessions`] | who is signed in |
@@ -24,7 +23,7 @@
 //! | [`layout`], [`widgets`], [`lists`] | markup that pages share |
 //! | [`decisions`] | who signed each grant |
 //! | [`dropped`] | verifies receipts that are dropped on the page |
-//! | [`request`], [`response`] | host, cookies and forms; security headers and static files |
+//! | [`request`], [`response`] | cookies and forms; security headers and static files |
 
 mod actions;
 mod decisions;
@@ -37,16 +36,14 @@ mod provider;
 mod request;
 mod response;
 mod secure;
-mod server;
 mod sessions;
 mod sign_in;
 mod viewer;
 mod widgets;
 
 pub use provider::ProviderClient;
-pub(crate) use request::host;
-pub(crate) use server::{Connection, Server};
 
+use crate::server;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use decisions::Decisions;
@@ -61,6 +58,7 @@ use tokio::sync::Semaphore;
 use viewer::Viewer;
 use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
+use waybill_http::{Admission, Closing, Protocol, Server};
 use waybill_tasks::{Tasks, spawn_blocking};
 
 /// Further requests wait, so that browsers cannot take many cores from the exchange.
@@ -89,14 +87,25 @@ pub fn serve(broker: Arc<Broker>, listener: WebListener, tasks: &Tasks) {
     let server = Server {
         name: "web",
         connection_name: "web-connection",
-        tls: Some(keystore.config.clone().into()),
-        router: secure::router(broker, keystore, hosts, client),
-        connections_max: 256,
-        // A browser opens up to six. One host must not take them all.
-        connections_per_host_max: 64,
-        connection_lifetime: Some(Duration::from_secs(300)),
+        tls: Some(keystore.config.clone()),
+        admission: Admission {
+            connections_max: 256,
+            // A browser opens up to six. One host must not take them all.
+            connections_per_host_max: 64,
+            takes_client_descriptor: false,
+            on_refused: || {},
+        },
+        protocol: Protocol {
+            read_timeout: server::READ_TIMEOUT,
+            write_timeout: None,
+            buffer_bytes: None,
+            closing: Closing::After { lifetime: Duration::from_secs(300), drain_timeout: Duration::from_secs(60) },
+        },
+        tcp_user_timeout: None,
+        linger: None,
     };
-    server.start(socket, tasks);
+    let router = secure::router(broker, keystore, hosts, client);
+    server.start(vec![socket], server::handler(router), tasks);
 }
 
 /// The pages behind one door.

@@ -1,39 +1,9 @@
-//! What a browser sends: host, cookies, queries and forms.
+//! What a browser sends: cookies, queries and forms.
 
-use crate::endpoint::FIELDS_MAX;
 use axum::http::HeaderMap;
-use axum::http::header::{COOKIE, HOST, ORIGIN};
-use axum::http::uri::Authority;
+use axum::http::header::COOKIE;
 use std::str::FromStr;
-
-/// The `Host` header.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Host {
-    /// In lower case, without a port or the brackets of an IPv6 address.
-    pub name: String,
-    authority: Authority,
-}
-
-impl Host {
-    /// The HTTPS address of a path at this host.
-    pub fn url(&self, path: &str) -> String {
-        format!("https://{}{path}", self.authority)
-    }
-
-    /// Whether the request comes from a page that this host served over HTTPS.
-    pub fn is_origin_of(&self, headers: &HeaderMap) -> bool {
-        let origin = headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()?.strip_prefix("https://"));
-        origin.is_some_and(|origin| self.authority == origin)
-    }
-}
-
-/// None unless there is exactly one well-formed `Host`.
-pub(crate) fn host(headers: &HeaderMap) -> Option<Host> {
-    let mut all = headers.get_all(HOST).iter();
-    let (Some(only), None) = (all.next(), all.next()) else { return None };
-    let authority = Authority::try_from(only.as_bytes()).ok().filter(|authority| !authority.as_str().contains('@'))?;
-    Some(Host { name: authority.host().trim_matches(['[', ']']).to_ascii_lowercase(), authority })
-}
+use waybill_http::FIELDS_MAX;
 
 pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     // Split as bytes: other applications on this host may have cookies that are not ASCII.
@@ -92,28 +62,6 @@ mod tests {
 
     fn headers(all: &[(HeaderName, &str)]) -> HeaderMap {
         all.iter().map(|(name, value)| (name.clone(), HeaderValue::from_bytes(value.as_bytes()).unwrap())).collect()
-    }
-
-    #[test]
-    fn a_host_is_one_name() {
-        let name = |value| host(&headers(&[(HOST, value)])).map(|host| host.name);
-        assert_eq!(name("LocalHost:9093").as_deref(), Some("localhost"));
-        assert_eq!(name("[::1]:9093").as_deref(), Some("::1"));
-        for malformed in ["", "a.example@localhost", "localhost/x", "a b"] {
-            assert_eq!(name(malformed), None, "{malformed}");
-        }
-        assert_eq!(host(&headers(&[])), None);
-        assert_eq!(host(&headers(&[(HOST, "localhost"), (HOST, "a.example")])), None);
-    }
-
-    #[test]
-    fn our_origin_has_our_scheme_name_and_port() {
-        let ours = host(&headers(&[(HOST, "a.example:9097")])).unwrap();
-        assert!(ours.is_origin_of(&headers(&[(ORIGIN, "https://a.example:9097")])));
-        for other in ["http://a.example:9097", "https://a.example", "https://b.a.example:9097", "null"] {
-            assert!(!ours.is_origin_of(&headers(&[(ORIGIN, other)])), "{other}");
-        }
-        assert!(!ours.is_origin_of(&headers(&[])));
     }
 
     #[test]

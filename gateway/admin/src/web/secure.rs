@@ -1,11 +1,10 @@
 //! The door with a sign-in: the requests that come to `web.listener`.
 
 use super::provider::{Flow, ProviderClient};
-use super::request::{self, Fields, Host};
+use super::request::{self, Fields};
 use super::sessions::{Notice, Sessions, SignedIn};
 use super::viewer::Viewer;
-use super::{Connection, Site, actions, dropped, response, sign_in};
-use crate::endpoint::read_body;
+use super::{Site, actions, dropped, response, sign_in};
 use axum::body::Body;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::header::{ALLOW, SET_COOKIE};
@@ -21,6 +20,7 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
+use waybill_http::{Connection, Host, read_body};
 
 pub(super) const SIGN_IN: &str = "/ui/sign-in";
 pub(super) const SIGN_OUT: &str = "/ui/sign-out";
@@ -73,7 +73,7 @@ pub(super) fn router(
 /// Every request passes here first.
 async fn admit(State(door): Door, request: Request, next: Next) -> Response {
     let is_known = |host: &Host| door.hosts.contains(&host.name) || door.keystore.is_valid_for(&host.name);
-    let Some(host) = request::host(request.headers()).filter(is_known) else {
+    let Some(host) = waybill_http::host(request.headers()).filter(is_known) else {
         return response::unknown_host("Use a name from the node's certificate, or add this one to web.hosts.");
     };
     if request.method() == Method::POST && !host.is_origin_of(request.headers()) {

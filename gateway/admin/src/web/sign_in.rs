@@ -4,7 +4,7 @@ use super::provider::{Flow, TICKET_LIFETIME};
 use super::request::{self, Fields};
 use super::secure::{COOKIE_ATTRIBUTES, Door, Posted, SecureDoor};
 use super::sessions::Credentials;
-use super::{Connection, layout, response};
+use super::{layout, response};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -18,6 +18,7 @@ use waybill_broker::access::Login;
 use waybill_broker::audit;
 use waybill_broker::security::oidc::{Checked, Provider};
 use waybill_broker::security::{Authenticated, FAILURE_DELAY, Mechanism, host_of};
+use waybill_http::Connection;
 use waybill_ledger::organisation::USER_NAME_BYTES_MAX;
 
 pub(super) const TO_PROVIDER: &str = "/ui/sign-in/provider";
@@ -186,7 +187,7 @@ fn query(head: &Parts) -> Fields {
 
 /// The door has checked the host, and the provider compares the whole with the addresses that are registered there.
 fn callback(head: &Parts) -> String {
-    request::host(&head.headers).map(|host| host.url(FROM_PROVIDER)).unwrap_or_default()
+    waybill_http::host(&head.headers).map(|host| host.url(FROM_PROVIDER)).unwrap_or_default()
 }
 
 fn no_provider() -> Response {

@@ -1,12 +1,12 @@
-//! Keeps web sites from reading the HTTP port.
+//! Keeps web sites from reading a listener that needs no login.
 //!
-//! A site can point its own name at the port's address (DNS rebinding), and its scripts then share an origin with the port. Such
+//! A site can point its own name at the listener's address (DNS rebinding), and its scripts then share an origin with it. Such
 //! a request has no `Origin` and, without TLS, no `Sec-Fetch-*`. It does have the site's name as its `Host`. Scripts and probes use
 //! any name, so only browsers are held to the names that we know.
 
-use crate::web::host;
-use axum::http::HeaderMap;
-use axum::http::header::{ACCEPT_LANGUAGE, USER_AGENT};
+use crate::request::host;
+use hyper::HeaderMap;
+use hyper::header::{ACCEPT_LANGUAGE, USER_AGENT};
 use std::net::IpAddr;
 
 /// Whether a browser asks under a name that a stranger may control. `hosts` are in lower case.

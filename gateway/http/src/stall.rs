@@ -6,18 +6,17 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
-use waybill_broker::server::handover::Socket;
 
-pub(super) struct TimedWrites {
-    socket: Pin<Box<dyn Socket>>,
+pub(crate) struct TimedWrites<S> {
+    socket: S,
     limit: Duration,
     /// Runs while a write waits.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl TimedWrites {
-    pub fn new(socket: Box<dyn Socket>, limit: Duration) -> Self {
-        TimedWrites { socket: Box::into_pin(socket), limit, timer: None }
+impl<S> TimedWrites<S> {
+    pub fn new(socket: S, limit: Duration) -> Self {
+        TimedWrites { socket, limit, timer: None }
     }
 
     fn timed<T>(&mut self, polled: Poll<io::Result<T>>, context: &mut Context<'_>) -> Poll<io::Result<T>> {
@@ -30,25 +29,25 @@ impl TimedWrites {
     }
 }
 
-impl AsyncRead for TimedWrites {
+impl<S: AsyncRead + Unpin> AsyncRead for TimedWrites<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, to: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.socket.as_mut().poll_read(context, to)
+        Pin::new(&mut self.socket).poll_read(context, to)
     }
 }
 
-impl AsyncWrite for TimedWrites {
+impl<S: AsyncWrite + Unpin> AsyncWrite for TimedWrites<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let polled = self.socket.as_mut().poll_write(context, bytes);
+        let polled = Pin::new(&mut self.socket).poll_write(context, bytes);
         self.timed(polled, context)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let polled = self.socket.as_mut().poll_flush(context);
+        let polled = Pin::new(&mut self.socket).poll_flush(context);
         self.timed(polled, context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let polled = self.socket.as_mut().poll_shutdown(context);
+        let polled = Pin::new(&mut self.socket).poll_shutdown(context);
         self.timed(polled, context)
     }
 }

@@ -1,0 +1,214 @@
+//! Accepts a listener's connections, limits their number, and gives each a task.
+
+use crate::protocol::{Closing, Protocol, ResponseBody};
+use futures_util::FutureExt;
+use futures_util::future::select_all;
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
+use waybill_broker::security::host_of;
+use waybill_broker::server::client_descriptor;
+use waybill_broker::server::handover::Socket;
+use waybill_tasks::{BoxFuture, Job, Tasks};
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// After a failed accept. File descriptors have most likely run out, and others need time to close.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Answers one request.
+pub type Handler<B> = Arc<dyn Fn(&Connection, Request<Incoming>) -> BoxFuture<'static, Response<B>> + Send + Sync>;
+
+/// How one listener is served.
+#[derive(Debug)]
+pub struct Server {
+    /// Of the task that accepts.
+    pub name: &'static str,
+    /// Of each connection's task.
+    pub connection_name: &'static str,
+    /// Without it the listener speaks plain HTTP.
+    pub tls: Option<Arc<ServerConfig>>,
+    /// Which connections are taken.
+    pub admission: Admission,
+    /// The limits of each.
+    pub protocol: Protocol,
+    /// After this time the kernel ends a connection whose client has stopped reading, which frees its download's memory.
+    pub tcp_user_timeout: Option<Duration>,
+    /// How long a refused client may go on sending. Closing earlier would reset the connection before it reads the reason.
+    pub linger: Option<Duration>,
+}
+
+/// The limits on a listener's connections. Further ones are closed without an answer.
+#[derive(Debug)]
+pub struct Admission {
+    /// On all its sockets together.
+    pub connections_max: usize,
+    /// An IPv6 host has a whole /64.
+    pub connections_per_host_max: usize,
+    /// Whether each takes one of the file descriptors that clients share. Operators must get in when those are used up.
+    pub takes_client_descriptor: bool,
+    /// Counts a connection that there was no room for.
+    pub on_refused: fn(),
+}
+
+/// Where a request came from.
+#[derive(Clone, Debug)]
+pub struct Connection {
+    /// The client's.
+    pub address: SocketAddr,
+    closing: Arc<Notify>,
+}
+
+impl Connection {
+    /// For a connection that no [`Server`] has accepted, [`close`](Self::close) does nothing.
+    pub fn new(address: SocketAddr) -> Self {
+        Connection { address, closing: Arc::default() }
+    }
+
+    /// Whether it comes from the node's own machine.
+    pub fn is_local(&self) -> bool {
+        self.address.ip().to_canonical().is_loopback()
+    }
+
+    /// Closes the socket, even in the middle of a response.
+    pub fn close(&self) {
+        self.closing.notify_one();
+    }
+}
+
+impl Server {
+    /// The limits for applications, such as S3's clients. One host gets half of the connections, and a client may neither send nor
+    /// read for `idle_max`. `names` are those of the listener's task and of its connections'.
+    pub fn for_applications(
+        (name, connection_name): (&'static str, &'static str),
+        tls: Option<Arc<ServerConfig>>,
+        connections_max: usize,
+        idle_max: Duration,
+        on_refused: fn(),
+    ) -> Self {
+        Server {
+            name,
+            connection_name,
+            tls,
+            admission: Admission {
+                connections_max,
+                connections_per_host_max: connections_max.div_ceil(2),
+                takes_client_descriptor: true,
+                on_refused,
+            },
+            protocol: Protocol {
+                read_timeout: idle_max,
+                write_timeout: None,
+                buffer_bytes: Some(128 << 10),
+                closing: Closing::Never,
+            },
+            tcp_user_timeout: Some(idle_max),
+            linger: Some(Duration::from_secs(5)),
+        }
+    }
+
+    /// Starts serving on `sockets`, of which there must be at least one. When `tasks` stop, they and all their connections are
+    /// closed at once.
+    pub fn start<B: ResponseBody>(self, sockets: Vec<TcpListener>, handler: Handler<B>, tasks: &Tasks) {
+        debug_assert!(!sockets.is_empty(), "{} has no socket", self.name);
+        tasks.essential(self.name, Arc::new(self).accept(sockets, handler, tasks.clone()));
+    }
+
+    async fn accept<B: ResponseBody>(self: Arc<Self>, sockets: Vec<TcpListener>, handler: Handler<B>, tasks: Tasks) {
+        let mut open = Vec::<(IpAddr, Job<()>)>::new();
+        loop {
+            let accepting: Vec<_> = sockets.iter().map(|socket| socket.accept().boxed()).collect();
+            let Ok((stream, address)) = select_all(accepting).await.0 else {
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            open.retain(|(_, job)| !job.is_finished());
+            let host = host_of(address.ip());
+            let from_host = open.iter().filter(|(other, _)| *other == host).count();
+            let Some(place) = self.admission.admit(open.len(), from_host) else {
+                tracing::debug!(listener = self.name, %address, "too many HTTP connections: closed");
+                (self.admission.on_refused)();
+                continue;
+            };
+            let (server, handler) = (self.clone(), handler.clone());
+            let job = tasks.job(self.connection_name, async move {
+                let _place = place;
+                let connection = Connection::new(address);
+                tokio::select! {
+                    ended = server.drive(stream, connection.clone(), handler) => if let Err(error) = ended {
+                        tracing::debug!(listener = server.name, %address, %error, "an HTTP connection broke");
+                    },
+                    () = connection.closing.notified() => {}
+                }
+            });
+            open.push((host, job));
+        }
+    }
+
+    async fn drive<B: ResponseBody>(
+        &self,
+        mut stream: TcpStream,
+        connection: Connection,
+        handler: Handler<B>,
+    ) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        if let Some(limit) = self.tcp_user_timeout {
+            socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(limit))?;
+        }
+        // Boxed, so that hyper's connection is compiled once, with or without TLS.
+        let socket: Box<dyn Socket + '_> = match self.tls.clone().map(TlsAcceptor::from) {
+            Some(tls) => Box::new(timeout(HANDSHAKE_TIMEOUT, tls.accept(&mut stream)).await??),
+            None => Box::new(&mut stream),
+        };
+        self.protocol.serve(socket, move |request| handler(&connection, request)).await?;
+        if let Some(linger) = self.linger {
+            timeout(linger, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await??;
+        }
+        Ok(())
+    }
+}
+
+/// What a connection holds while it is open.
+struct Place {
+    _descriptor: Option<OwnedSemaphorePermit>,
+}
+
+impl Admission {
+    /// A place for one more connection, beside `open` ones of which `from_host` are from the same host.
+    fn admit(&self, open: usize, from_host: usize) -> Option<Place> {
+        if open >= self.connections_max || from_host >= self.connections_per_host_max {
+            return None;
+        }
+        let descriptor = if self.takes_client_descriptor { Some(client_descriptor()?) } else { None };
+        Some(Place { _descriptor: descriptor })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn admission(connections_max: usize) -> Admission {
+        Server::for_applications(("test", "test-connection"), None, connections_max, Duration::MAX, || {}).admission
+    }
+
+    #[test]
+    fn one_host_gets_half_of_the_connections_for_applications_rounded_up() {
+        for (connections_max, per_host) in [(1, 1), (2, 1), (5, 3), (512, 256)] {
+            let admission = admission(connections_max);
+            assert_eq!((0..).take_while(|open| admission.admit(*open, *open).is_some()).count(), per_host);
+        }
+    }
+
+    #[test]
+    fn a_full_listener_refuses_a_new_host_too() {
+        assert_eq!([3, 4].map(|open| admission(4).admit(open, 0).is_some()), [true, false]);
+    }
+}
