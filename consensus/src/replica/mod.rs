@@ -81,6 +81,7 @@ pub(crate) use turns::Turns;
 use inbox::Inbox;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout_at};
 use waybill_ledger::partition::Reader;
 use waybill_pbft::{View, primary_of};
 use waybill_types::{ClusterId, Codec, Height, LedgerEntry, LedgerId, Membership, NodeId, Outcome};
@@ -156,7 +157,7 @@ impl Progress {
     }
 }
 
-/// Why an entry was not accepted.
+/// Why a submission has no outcome. After the last two, the ledger may still execute it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
     /// The queue is full. The caller may retry.
@@ -171,6 +172,12 @@ pub enum SubmitError {
     /// It does not fit in a block.
     #[error("the ledger entry is too large: {0} bytes, and at most {ENTRY_BYTES_MAX} can be ordered")]
     TooLarge(usize),
+    /// The replica took it, and then stopped, left the ledger or gave it up.
+    #[error("this partition's replica has stopped waiting for the ledger entry")]
+    Abandoned,
+    /// The replica took it, and had not executed it by the deadline.
+    #[error("the partition's cluster did not answer in time")]
+    TimedOut,
 }
 
 /// The largest entry that can be submitted. It fits in an envelope along with others, and that envelope fits in a
@@ -252,6 +259,12 @@ impl ReplicaHandle {
         }
     }
 
+    /// Submits once, and waits for the outcome until the deadline.
+    pub async fn order(&self, entry: LedgerEntry, deadline: Instant) -> Result<Outcome, SubmitError> {
+        let executed = executed_by(deadline, self.submit(entry)?).await?;
+        Ok(executed.outcome)
+    }
+
     /// Watches the replica's progress. It signals for each block executed from now on.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         let mut progress = self.progress.clone();
@@ -259,4 +272,10 @@ impl ReplicaHandle {
         progress.mark_unchanged();
         progress
     }
+}
+
+/// Waits for what [`ReplicaHandle::submit`] has returned.
+pub async fn executed_by(deadline: Instant, executed: oneshot::Receiver<Executed>) -> Result<Executed, SubmitError> {
+    let answer = timeout_at(deadline, executed).await.map_err(|_| SubmitError::TimedOut)?;
+    answer.map_err(|_| SubmitError::Abandoned)
 }

@@ -204,23 +204,31 @@ impl Changes {
 }
 
 /// Submits an entry, waiting while the replica's queue is full. Each attempt builds it anew, since the ledger's rules may have
-/// changed. `None` if the replica refuses it for another reason.
+/// changed.
 pub(crate) async fn submit_when_ready(
     replica: &ReplicaHandle,
     entry: impl Fn() -> LedgerEntry,
-) -> Option<oneshot::Receiver<Executed>> {
+) -> Result<oneshot::Receiver<Executed>, SubmitError> {
     loop {
         match replica.submit(entry()) {
             Err(SubmitError::Busy) => tokio::time::sleep(BUSY_PAUSE).await,
-            submitted => return submitted.ok(),
+            submitted => return submitted,
         }
     }
 }
 
-/// Submits a ledger entry once. None if there is no outcome in time.
-pub async fn order(replica: &ReplicaHandle, entry: LedgerEntry) -> Option<Outcome> {
-    let executed = tokio::time::timeout(ORDERED_WITHIN, replica.submit(entry).ok()?).await;
-    Some(executed.ok()?.ok()?.outcome)
+/// Submits a ledger entry once, and waits for its outcome for up to [`ORDERED_WITHIN`].
+pub async fn order(replica: &ReplicaHandle, entry: LedgerEntry) -> Result<Outcome, SubmitError> {
+    replica.order(entry, Instant::now() + ORDERED_WITHIN).await
+}
+
+/// Like [`order`], for callers to whom every outcome is as good, and who try again without one. Logs why `what` has none.
+pub async fn is_executed(replica: &ReplicaHandle, what: &'static str, entry: LedgerEntry) -> bool {
+    let outcome = order(replica, entry).await;
+    if let Err(error) = &outcome {
+        tracing::debug!(ledger = %replica.ledger, what, %error, "a submission has no outcome");
+    }
+    outcome.is_ok()
 }
 
 /// A number that grows by one from each partition of a topic to the next, and starts elsewhere for each topic.

@@ -71,7 +71,11 @@ async fn abort(
     }
     let marker =
         Marker { producer_id, producer_epoch: asked.producer_epoch, number: txn.number, ending: Ending::Abort };
-    match ledgers::order(&replica, LedgerEntry::Marker(marker)).await.ok_or(Refusal::RequestTimedOut)? {
+    let outcome = ledgers::order(&replica, LedgerEntry::Marker(marker)).await.map_err(|error| {
+        tracing::debug!(ledger = %replica.ledger, %error, "a client's abort marker has no outcome");
+        Refusal::RequestTimedOut
+    })?;
+    match outcome {
         Outcome::Rejected(Rejection::TxnExpired) => Ok(()),
         outcome => acknowledge(outcome).map(drop),
     }

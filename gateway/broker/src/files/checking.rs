@@ -143,9 +143,13 @@ async fn sign(log: &Log) -> Result<bool, FileError> {
     }
     let outcomes = join_all(ranges.iter().map(|range| order(&replica, LedgerEntry::FilesChecked(*range)))).await;
     let mut unsigned = log.checks.unsigned.lock();
-    for (range, _) in ranges.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_some()) {
+    for (range, outcome) in ranges.iter().zip(&outcomes) {
+        if let Err(error) = outcome {
+            tracing::debug!(ledger = %replica.ledger, range.first, %error, "checked files are not on the ledger yet");
+            continue;
+        }
         let count = unsigned.extract_if(range.first..=range.last, |_| true).count();
         metrics::counter!("waybill_files_checked_total").increment(count as u64);
     }
-    Ok(outcomes.iter().all(Option::is_some))
+    Ok(outcomes.iter().all(Result::is_ok))
 }

@@ -206,7 +206,11 @@ impl Log {
         files.dedup();
         for some in files.chunks(DropFiles::FILES_MAX) {
             let drop = DropFiles { files: some.to_vec(), reason, guard };
-            match order(&replica, LedgerEntry::DropFiles(drop)).await.ok_or(Refusal::RequestTimedOut)? {
+            let outcome = order(&replica, LedgerEntry::DropFiles(drop)).await.map_err(|error| {
+                tracing::debug!(ledger = %replica.ledger, %error, "dropping files has no outcome");
+                Refusal::RequestTimedOut
+            })?;
+            match outcome {
                 Outcome::Recorded => {
                     metrics::counter!("waybill_files_dropped_total", "reason" => reason.to_string())
                         .increment(some.len() as u64);

@@ -211,7 +211,7 @@ impl FileTopic {
         Ok(Ordering(self.log.exchange.tasks.job("file-piece", async move {
             let (since, deadline, replica) = (Instant::now(), Instant::now() + TIMEOUT, &partition.replica);
             let executed = exchange.quorums.wait(&partition, (since, deadline), publication.executed()).await;
-            let (executed, commitment) = executed.map_err(FileError::Unavailable)??;
+            let (executed, commitment) = executed.map_err(|error| FileError::Unavailable(error.to_string()))??;
             let offset = match executed.outcome {
                 Outcome::Rejected(Rejection::ContractDenied) => {
                     return Err(FileError::Denied(Box::pin(contracts::denial(&partition, after, commitment)).await));

@@ -5,7 +5,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::organisation::partners::PartnerChange;
 use waybill_ledger::state_machine::{TXN_OPEN_MAX_MS, may_read, may_write};
 use waybill_node::budgets;
-use waybill_node::ledgers::{Ledgers, order};
+use waybill_node::ledgers::{Ledgers, is_executed};
 use waybill_types::access::PartnerOperation;
 use waybill_types::txn::{Marker, TxnId};
 use waybill_types::{LedgerEntry, LedgerId, Rules};
@@ -18,7 +18,7 @@ pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, s
     loop {
         let replica = ledgers.consensus.replica(ledger);
         if let Some(replica) = &replica
-            && order(replica, LedgerEntry::Marker(marker)).await.is_some()
+            && is_executed(replica, "a transaction's marker", LedgerEntry::Marker(marker)).await
             && replica
                 .reader
                 .pending_txns()
@@ -61,5 +61,5 @@ pub async fn catch_up(ledgers: &Ledgers, replica: &ReplicaHandle) -> bool {
         && reader.config().is_some_and(|config| may_write(&config, org) && may_read(&config, org));
     // A barrier: it executes after everything decided before.
     let question = LedgerEntry::Expired(TxnId::none_of(org.clone()));
-    !may_have_some || order(replica, question).await.is_some()
+    !may_have_some || is_executed(replica, "a barrier", question).await
 }

@@ -101,11 +101,15 @@ impl TxnCoordinator {
 async fn record_expiry(replica: ReplicaHandle, txn: TxnId) {
     let ask = || ledgers::order(&replica, LedgerEntry::Expired(txn.clone()));
     let outcome = match ask().await {
-        Some(Outcome::Rejected(Rejection::TxnOpen)) => ask().await,
+        Ok(Outcome::Rejected(Rejection::TxnOpen)) => ask().await,
         outcome => outcome,
     };
-    if outcome == Some(Outcome::Recorded) {
-        tracing::warn!(ledger = %replica.ledger, organisation = %txn.org, producer = txn.producer_id,
-            "the ledger has aborted a partner's transaction that was open for too long");
+    match outcome {
+        Ok(Outcome::Recorded) => {
+            tracing::warn!(ledger = %replica.ledger, organisation = %txn.org, producer = txn.producer_id,
+                "the ledger has aborted a partner's transaction that was open for too long");
+        }
+        Ok(_) => {}
+        Err(error) => tracing::debug!(ledger = %replica.ledger, %error, "a transaction's expiry has no outcome"),
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! It then ends the Kafka transactions that the lost node has left open.
 
-use crate::ledgers::order;
+use crate::ledgers::is_executed;
 use futures_util::stream::{self, StreamExt};
 use parking_lot::RwLock;
 use std::collections::BTreeSet;
@@ -151,7 +151,7 @@ impl RestoreCatchUp {
                 continue;
             }
             let barrier = LedgerEntry::Expired(TxnId::none_of(node.org().clone()));
-            barriers.push(async move { order(&replica, barrier).await.map(|_| replica.ledger) });
+            barriers.push(async move { is_executed(&replica, "a barrier", barrier).await.then_some(replica.ledger) });
         }
         let passed: Vec<_> = stream::iter(barriers).buffer_unordered(PARTITIONS_AT_ONCE).collect().await;
         let mut over: BTreeSet<_> = passed.into_iter().flatten().collect();
@@ -215,7 +215,7 @@ async fn end_txns(node: &Node, state: &RestoreState, may_abort: bool) -> bool {
                 None
             });
             match marker.filter(|marker| may_abort || marker.ending == Ending::Commit) {
-                Some(marker) if order(replica, LedgerEntry::Marker(marker)).await.is_some() => {
+                Some(marker) if is_executed(replica, "a lost node's marker", LedgerEntry::Marker(marker)).await => {
                     tracing::info!(ledger = %replica.ledger, ?marker, "ended a transaction that a lost node had left open");
                 }
                 _ => is_done = false,

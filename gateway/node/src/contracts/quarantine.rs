@@ -39,8 +39,8 @@ async fn submit(partition: &Partition, decide: Decide) -> Result<(), String> {
     let reader = &partition.replica.reader;
     let (offset, after) = (decide.offset, reader.executed_height());
     Err(match order(&partition.replica, LedgerEntry::Decide(decide)).await {
-        Some(Outcome::Recorded) => return Ok(()),
-        Some(Outcome::Rejected(Rejection::ContractDenied)) => {
+        Ok(Outcome::Recorded) => return Ok(()),
+        Ok(Outcome::Rejected(Rejection::ContractDenied)) => {
             let mut notices = reader.notices(after + 1..=Height::MAX).unwrap_or_default().into_iter();
             let reason = notices.find_map(|notice| match notice.kind {
                 NoticeKind::DecisionDenied { first, reason } if first == offset => Some(reason),
@@ -48,9 +48,9 @@ async fn submit(partition: &Partition, decide: Decide) -> Result<(), String> {
             });
             format!("the contract denies it: {}", reason.unwrap_or_default())
         }
-        Some(Outcome::Rejected(Rejection::NotAuthorised)) => format!("only {} can decide this", partition.topic.owner),
-        Some(Outcome::Rejected(Rejection::NotHeld)) => "it has already been decided, or the deadline has passed".into(),
-        Some(_) => "the topic's contract is being replaced: try again".into(),
-        None => "the partition's cluster does not answer: see `waybill contract holds`, and try again".into(),
+        Ok(Outcome::Rejected(Rejection::NotAuthorised)) => format!("only {} can decide this", partition.topic.owner),
+        Ok(Outcome::Rejected(Rejection::NotHeld)) => "it has already been decided, or the deadline has passed".into(),
+        Ok(_) => "the topic's contract is being replaced: try again".into(),
+        Err(_) => "the partition's cluster does not answer: see `waybill contract holds`, and try again".into(),
     })
 }

@@ -2,7 +2,7 @@
 //!
 //! The topic's owner does both immediately. If it is down, every other organisation on the ledger stands in.
 
-use crate::ledgers::order;
+use crate::ledgers::is_executed;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub(crate) async fn tend(node: Node, replica: ReplicaHandle) {
         }
         if node.looks_after(replica.ledger) && !progress.borrow().behind && config == reader.config() {
             let entries = expiries(&replica, now_ms).into_iter().chain(missing_module(&node, &replica));
-            join_all(entries.map(|entry| order(&replica, entry))).await;
+            join_all(entries.map(|entry| is_executed(&replica, "a contract's upkeep", entry))).await;
         }
         if due() == Some(Duration::ZERO) {
             sleep(RETRY_AFTER).await;

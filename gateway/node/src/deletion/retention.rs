@@ -4,9 +4,9 @@
 
 use futures_util::stream::{self, StreamExt};
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior};
 use waybill_consensus::node::{Node, Selection};
-use waybill_consensus::replica::ReplicaHandle;
+use waybill_consensus::replica::{ReplicaHandle, SubmitError};
 use waybill_ledger::state_machine::Settings;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::blocking;
@@ -77,9 +77,11 @@ pub async fn delete_before(replica: &ReplicaHandle, log_start: Offset, deadline:
         return Err(Failure::new(Refusal::UnsupportedVersion, reason));
     }
     let advance = LedgerEntry::Advance(Advance { log_start });
-    let executed = replica.submit(advance).map_err(|_| Refusal::QuorumUnavailable)?;
-    let executed = timeout_at(deadline, executed).await.map_err(|_| Refusal::RequestTimedOut)?;
-    match executed.map_err(|_| Refusal::QuorumUnavailable)?.outcome {
+    let outcome = replica.order(advance, deadline).await.map_err(|error| {
+        tracing::debug!(ledger = %replica.ledger, log_start, %error, "advancing the log start has no outcome");
+        if error == SubmitError::TimedOut { Refusal::RequestTimedOut } else { Refusal::QuorumUnavailable }
+    })?;
+    match outcome {
         // Another node may already have done it.
         Outcome::Recorded | Outcome::Rejected(Rejection::AlreadyRecorded) => Ok(()),
         Outcome::Rejected(Rejection::NotAuthorised) => Err(Refusal::TopicDenied.into()),

@@ -36,7 +36,10 @@ impl NodeLedgers for EvidenceLedgers {
                 let executed = match &entry {
                     // The ledger takes no name of an organisation that it has never had to do with.
                     LedgerEntry::Refuse(refuse) if !replica.reader.submitters().include(&refuse.to) => None,
-                    _ => submit_when_ready(&replica, || entry.clone()).await,
+                    _ => submit_when_ready(&replica, || entry.clone())
+                        .await
+                        .inspect_err(|error| tracing::debug!(%ledger, %error, "evidence was not submitted"))
+                        .ok(),
                 };
                 if let LedgerEntry::Refuse(refuse) = entry
                     && refuse.reason == RefuseReason::NotAReader as u16

@@ -4,10 +4,10 @@ use super::Deleted;
 use crate::holds;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use waybill_connector::{Permissions, Refusal, Submitted};
 use waybill_consensus::node::Node;
-use waybill_consensus::replica::ReplicaHandle;
+use waybill_consensus::replica::{ReplicaHandle, SubmitError, executed_by};
 use waybill_ledger::partition::{BatchEntry, Withheld};
 use waybill_ledger::state_machine::{Denied, FetchDenied, ReadPermit, authorise_sender, may_read};
 use waybill_tasks::BoxFuture;
@@ -140,14 +140,18 @@ impl Permissions for OwnLedgers {
 
     fn order(&self, ledger: LedgerId, sends: Vec<SendEntry>) -> Result<Submitted, Refusal> {
         let replica = self.node.replica(ledger).ok_or(Refusal::UnknownLedger)?;
+
+        // The gateway that has handed them over learns no cause, so it is logged here.
+        let log = move |error: &SubmitError| tracing::debug!(%ledger, %error, "a gateway's batch has no outcome");
         // Stop at the first one that does not fit, to keep their order.
-        let submitted = sends.into_iter().map_while(|send| replica.submit(LedgerEntry::Send(send)).ok());
+        let submitted =
+            sends.into_iter().map_while(|send| replica.submit(LedgerEntry::Send(send)).inspect_err(log).ok());
         let submitted: Vec<_> = submitted.collect();
         let (count, deadline) = (submitted.len(), Instant::now() + ORDER_TIMEOUT);
         let outcomes = Box::pin(async move {
             let mut ordered = Vec::with_capacity(count);
             for executed in submitted {
-                let executed = timeout_at(deadline, executed).await.ok().and_then(Result::ok);
+                let executed = executed_by(deadline, executed).await.inspect_err(log).ok();
                 ordered.push(executed.map(|executed| (executed.outcome, executed.time_ms)));
             }
             ordered

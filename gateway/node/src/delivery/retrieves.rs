@@ -106,7 +106,11 @@ impl Report {
     }
 
     async fn submit(&self) -> Option<oneshot::Receiver<Executed>> {
-        submit_when_ready(&self.replica, || self.entry()).await
+        let submitted = submit_when_ready(&self.replica, || self.entry()).await;
+        if let Err(error) = &submitted {
+            tracing::debug!(ledger = %self.replica.ledger, %error, "the report of a pull was not submitted");
+        }
+        submitted.ok()
     }
 
     async fn submit_when_known(&self) -> Option<oneshot::Receiver<Executed>> {

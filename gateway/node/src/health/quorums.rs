@@ -38,6 +38,17 @@ struct Probe {
     executed: oneshot::Receiver<Executed>,
 }
 
+/// Why a producer waits no longer for its batch. The ledger may still execute it.
+#[derive(Debug, thiserror::Error)]
+pub enum WaitError {
+    /// Too few replicas are connected.
+    #[error("{0}")]
+    Stalled(Stall),
+    /// Enough are connected, and the deadline has passed.
+    #[error("the partition's cluster did not answer in time")]
+    TimedOut,
+}
+
 /// Why a partition cannot be written now. It displays as a sentence.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 #[display("{cause}: it waits for {waits_for}")]
@@ -111,17 +122,17 @@ impl Quorums {
         partition: &Partition,
         (since, deadline): (Instant, Instant),
         batch: F,
-    ) -> Result<F::Output, String> {
+    ) -> Result<F::Output, WaitError> {
         let mut batch = pin!(batch);
         let mut look_at = deadline.min(since + LOOK_EVERY);
         loop {
             if let Ok(outcome) = timeout_at(look_at, &mut batch).await {
                 return Ok(outcome);
             }
-            check_links(&partition.replica, &self.online()).map_err(|stall| stall.to_string())?;
+            check_links(&partition.replica, &self.online()).map_err(WaitError::Stalled)?;
             if look_at == deadline {
                 self.probe(&partition.replica);
-                return Err("the partition's cluster did not answer in time".into());
+                return Err(WaitError::TimedOut);
             }
             look_at = deadline.min(Instant::now() + LOOK_EVERY);
         }
@@ -151,8 +162,9 @@ impl Quorums {
         if self.probes.contains_key(&replica.ledger) || !replica.reader.rules().is_some_and(Rules::know_txns) {
             return;
         }
-        if let Ok(executed) = replica.submit(LedgerEntry::Expired(TxnId::none_of(self.node.org().clone()))) {
-            self.probes.insert(replica.ledger, Probe { since: Instant::now(), executed });
+        match replica.submit(LedgerEntry::Expired(TxnId::none_of(self.node.org().clone()))) {
+            Ok(executed) => drop(self.probes.insert(replica.ledger, Probe { since: Instant::now(), executed })),
+            Err(error) => tracing::debug!(ledger = %replica.ledger, %error, "a probe was not submitted"),
         }
     }
 }

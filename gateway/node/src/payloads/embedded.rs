@@ -54,13 +54,23 @@ impl Payloads for Embedded {
 }
 
 fn submit(replica: &ReplicaHandle, send: SendEntry, stored: Stored) -> Result<Submitted, Refusal> {
-    let executed = replica.submit(LedgerEntry::Send(send)).map_err(|error| match error {
-        SubmitError::Busy => Refusal::QuorumUnavailable,
-        SubmitError::NotAMember | SubmitError::Stopped | SubmitError::TooLarge(_) => Refusal::NotLeader,
-    })?;
+    let ledger = replica.ledger;
+    let executed = replica.submit(LedgerEntry::Send(send)).map_err(|error| refusal(ledger, error))?;
     Ok(Box::pin(async move {
-        let executed = executed.await.map_err(|_| Refusal::NotLeader)?;
+        let executed = executed.await.map_err(|_| refusal(ledger, SubmitError::Abandoned))?;
         stored.executed(matches!(executed.outcome, Outcome::Appended { .. }));
         Ok(executed)
     }))
+}
+
+/// What a producer is told. Kafka's codes cannot tell all causes apart, so the log has the cause.
+fn refusal(ledger: LedgerId, error: SubmitError) -> Refusal {
+    tracing::debug!(%ledger, %error, "a batch has no outcome");
+    match error {
+        SubmitError::Busy => Refusal::QuorumUnavailable,
+        SubmitError::TimedOut => Refusal::RequestTimedOut,
+        SubmitError::NotAMember | SubmitError::Stopped | SubmitError::TooLarge(_) | SubmitError::Abandoned => {
+            Refusal::NotLeader
+        }
+    }
 }

@@ -8,7 +8,7 @@ use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::state_machine::{Topic, described_by};
@@ -91,9 +91,8 @@ async fn configure(node: &Node, topic: &Topic, ledger: LedgerId) {
     let Some(replica) = node.replica(ledger) else { return };
     let Some(config) = next_config(topic, &replica, node.clock().now_ms()) else { return };
     let version = config.version;
-    let Ok(executed) = replica.submit(LedgerEntry::Config(config)) else { return };
-    match timeout(TIMEOUT, executed).await.map(|executed| executed.map(|executed| executed.outcome)) {
-        Ok(Ok(Outcome::Recorded)) => {
+    match replica.order(LedgerEntry::Config(config), Instant::now() + TIMEOUT).await {
+        Ok(Outcome::Recorded) => {
             tracing::info!(topic = %topic.name, %ledger, version, "the partition has the topic's policy")
         }
         // Another of our nodes was first, or the next check retries.

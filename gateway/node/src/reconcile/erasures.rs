@@ -173,7 +173,13 @@ impl Work<'_> {
         if self.node.looks_after(self.ledger) {
             for erasure in self.erased_everywhere(state.at(Stage::CarriedOut)).await {
                 let destroy = Destroy { first: erasure.first, last: erasure.last, kept: self.all.keeps_erased.clone() };
-                let Some(outcome) = order(replica, LedgerEntry::Destroy(destroy)).await else { break };
+                let outcome = match order(replica, LedgerEntry::Destroy(destroy)).await {
+                    Ok(outcome) => outcome,
+                    Err(error) => {
+                        tracing::debug!(ledger = %self.ledger, erasure.first, %error, "an erasure is not answered yet");
+                        break;
+                    }
+                };
                 tracing::debug!(ledger = %self.ledger, erasure.first, ?outcome, "answered an erasure");
                 state.stages.insert(erasure, Stage::Answered);
             }

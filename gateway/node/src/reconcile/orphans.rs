@@ -75,7 +75,13 @@ fn verdict(
     }
     let turn = fence?.try_acquire_owned().ok()?;
     let proposal = proposals.open(replica.ledger, || (reader.executed_height(), reader.log_end_offset()));
-    let executed = replica.submit(LedgerEntry::Advance(Advance { log_start: 0 })).ok()?;
+    let executed = match replica.submit(LedgerEntry::Advance(Advance { log_start: 0 })) {
+        Ok(executed) => executed,
+        Err(error) => {
+            tracing::debug!(ledger = %replica.ledger, %error, "the fence for abandoned proposals was not submitted");
+            return None;
+        }
+    };
     tasks.job("fence", async move {
         if executed.await.is_ok() {
             proposal.executed(true);

@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use waybill_consensus::replica::{Executed, ReplicaHandle, SubmitError};
 use waybill_ledger::state_machine::SystemState;
 use waybill_ledger::state_machine::home::{HomeAnswer, HomeStep, QUEUED_MAX, Queued};
 use waybill_protocol::error::{Failure, Refusal};
@@ -104,9 +105,9 @@ async fn forward(ledgers: &Ledgers, Queued { numbered, node, .. }: Queued) {
         sleep(STEP_IN_AFTER).await;
     }
     let entry = || LedgerEntry::System(SystemChange::Numbered(numbered.clone()));
+    let log = |error: &SubmitError| tracing::debug!(numbered.number, %error, "a queued change stays queued");
     if let Some(system) = ledgers.consensus.replica(LedgerId::SYSTEM)
-        && let Some(executed) = submit_when_ready(&system, entry).await
-        && let Ok(executed) = executed.await
+        && let Ok(executed) = execute(&system, entry).await.inspect_err(log)
         // A stale one was forwarded by another of our nodes.
         && !matches!(executed.outcome, Outcome::Recorded | Outcome::Rejected(Rejection::StaleVersion))
     {
@@ -120,6 +121,10 @@ async fn forward(ledgers: &Ledgers, Queued { numbered, node, .. }: Queued) {
     }
     // Usually the change shows meanwhile.
     sleep(STEP_IN_AFTER).await;
+}
+
+async fn execute(system: &ReplicaHandle, entry: impl Fn() -> LedgerEntry) -> Result<Executed, SubmitError> {
+    submit_when_ready(system, entry).await?.await.map_err(|_| SubmitError::Abandoned)
 }
 
 /// The other writers of our topics that have a node which may not know our last forwarded change.

@@ -3,7 +3,7 @@
 use super::member_limits;
 use crate::ledgers::Ledgers;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 use waybill_consensus::replica::SubmitError;
 use waybill_ledger::state_machine::Call;
 use waybill_protocol::error::{Failure, Refusal};
@@ -48,17 +48,15 @@ pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Ins
     }
     let unavailable = || Failure::new(Refusal::QuorumUnavailable, "the system ledger's cluster cannot be reached now");
     let replica = ledgers.consensus.replica(LedgerId::SYSTEM).ok_or_else(unavailable)?;
-    let executed = replica.submit(LedgerEntry::System(change)).map_err(|error| match error {
-        SubmitError::TooLarge(_) => Failure::new(Refusal::InvalidRequest, error),
-        _ => unavailable(),
-    })?;
-    match timeout_at(deadline, executed).await {
-        Ok(Ok(executed)) if executed.outcome == Outcome::Rejected(Rejection::OverLimit) => {
-            Err(member_limits::overtaken())
+    match replica.order(LedgerEntry::System(change), deadline).await {
+        Ok(Outcome::Rejected(Rejection::OverLimit)) => Err(member_limits::overtaken()),
+        Ok(outcome) => Ok(outcome),
+        Err(error @ SubmitError::TooLarge(_)) => Err(Failure::new(Refusal::InvalidRequest, error)),
+        Err(error @ (SubmitError::Busy | SubmitError::NotAMember | SubmitError::Stopped | SubmitError::Abandoned)) => {
+            tracing::debug!(%error, "a change of the system ledger has no outcome");
+            Err(unavailable())
         }
-        Ok(Ok(executed)) => Ok(executed.outcome),
-        Ok(Err(_)) => Err(unavailable()),
-        Err(_) => {
+        Err(SubmitError::TimedOut) => {
             let reason = "the system ledger's cluster did not answer in time. It may still carry the change out";
             Err(Failure::new(Refusal::RequestTimedOut, reason))
         }

@@ -280,6 +280,21 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    pub(super) fn handle(&self, site: usize) -> ReplicaHandle {
+        self.sites[site].running.as_ref().unwrap().handle.clone()
+    }
+
+    /// Ends a site's task, as the stop of its node does.
+    pub(super) fn end_task(&mut self, site: usize) {
+        let _runtime = self.runtime.enter();
+        self.sites[site].running = None;
+    }
+
+    /// No replica takes a step meanwhile.
+    pub(super) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime.block_on(future)
+    }
+
     pub(super) fn close_journal(&mut self, site: usize) {
         self.sites[site].running.as_ref().unwrap().journal.close();
     }

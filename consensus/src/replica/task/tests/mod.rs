@@ -31,6 +31,7 @@ mod cluster;
 mod failing;
 mod group_commit;
 mod moments;
+mod submissions;
 mod wasting;
 
 use cluster::{Cluster, SITES, Stage};

@@ -133,7 +133,7 @@ async fn acknowledged(version: i16, index: i32, taken: Taken, waiting: &Waiting)
     let (executed, commitment) = match executed {
         Ok(Ok(executed)) => executed,
         Ok(Err(refusal)) => return refused(version, index, refusal.into()),
-        Err(reason) => return refused(version, index, Refused::because(Refusal::RequestTimedOut, reason)),
+        Err(error) => return refused(version, index, Refused::because(Refusal::RequestTimedOut, error.to_string())),
     };
     // The topic's ordering may have changed since the batch was taken.
     if !ordering::is_in_force(node, &partition.replica)

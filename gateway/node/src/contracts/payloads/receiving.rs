@@ -156,7 +156,7 @@ impl Checker {
                     return;
                 }
                 Err(SubmitError::Busy) => sleep(BUSY_PAUSE).await,
-                Err(_) => return,
+                Err(error) => return tracing::debug!(%ledger, offset, %error, "a failed check was not submitted"),
             }
         }
     }

@@ -39,7 +39,7 @@ use tokio::time::Instant;
 use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, KeepError};
 use waybill_consensus::node::{Node, Selection};
-use waybill_consensus::replica::ReplicaHandle;
+use waybill_consensus::replica::{ReplicaHandle, SubmitError};
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_ledger::receipt::SourceError;
 use waybill_ledger::state_machine::Erasures;
@@ -66,8 +66,8 @@ pub(crate) enum CleanError {
     Keep(#[from] KeepError),
     #[error("records were erased during the pass")]
     Erased,
-    #[error("the partition's cluster does not answer")]
-    NoQuorum,
+    #[error(transparent)]
+    NotOrdered(SubmitError),
     #[error("the partition's ledger refuses a rewrite: {0:?}")]
     Refused(Outcome),
     #[error(transparent)]

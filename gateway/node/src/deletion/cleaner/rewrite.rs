@@ -124,7 +124,7 @@ impl Log<'_> {
 
     /// The caller resubmits after an error. It is harmless if the rewrite is ordered twice.
     async fn order(self, rewrite: Rewrite) -> Result<Outcome, CleanError> {
-        order(self.replica, LedgerEntry::Rewrite(rewrite)).await.ok_or(CleanError::NoQuorum)
+        order(self.replica, LedgerEntry::Rewrite(rewrite)).await.map_err(CleanError::NotOrdered)
     }
 }
 

@@ -1,6 +1,6 @@
 //! A sender's reply to a claim of non-delivery.
 
-use crate::ledgers::unreadable;
+use crate::ledgers::{order, unreadable};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_types::claims::Answer;
 use waybill_types::{LedgerEntry, OrgId, Outcome};
@@ -25,9 +25,9 @@ pub async fn answer(replica: &ReplicaHandle, org: &OrgId, answer: Answer) -> Res
             return Err(format!("{org} has not sent offset {offset}: only its sender can answer"));
         }
     }
-    match super::order(replica, LedgerEntry::Answer(answer)).await {
+    match order(replica, LedgerEntry::Answer(answer)).await {
         Ok(Outcome::Recorded) => Ok(()),
         Ok(refused) => Err(format!("the partition's ledger refused it: {refused:?}")),
-        Err(error) => Err(format!("{error}: try again")),
+        Err(_) => Err("the partition's cluster does not answer: try again".into()),
     }
 }

@@ -55,7 +55,9 @@ impl Unserved {
             && let Some(demand) = next_demand(replica.reader.demands().of(&ledgers.org), wanted, now_ms, deadline_ms)
         {
             // If it is lost, a later fetch submits it again.
-            drop(replica.submit(LedgerEntry::Demand(demand)));
+            if let Err(error) = replica.submit(LedgerEntry::Demand(demand)) {
+                tracing::debug!(ledger = %replica.ledger, %error, "a demand was not submitted");
+            }
         }
     }
 

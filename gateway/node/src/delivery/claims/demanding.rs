@@ -2,8 +2,9 @@
 //! missing after the deadline. Demands and claims are read back from the ledger, so another node can take over at any point.
 
 use super::skip::{has_left, is_served_once_received};
-use super::{Next, READING, Watch, WatchError, is_senders_fault, order};
+use super::{Next, READING, Watch, WatchError, is_senders_fault};
 use crate::delivery::permissions::OwnLedgers;
+use crate::ledgers::order;
 use crate::payloads::at_once;
 use crate::{holds, participation};
 use futures_util::future::join_all;

@@ -2,7 +2,8 @@
 //!
 //! A receipt is disputed only if it is certainly false. The node that holds our first batch in its range is the one to check it.
 
-use super::{Next, READING, Watch, WatchError, order};
+use super::{Next, READING, Watch, WatchError};
+use crate::ledgers::order;
 use metrics::counter;
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,19 +12,18 @@ pub use asked::Unserved;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use waybill_connector::store::StoreError;
 use waybill_connector::{Connector, DeliverError};
 use waybill_consensus::node::Node;
-use waybill_consensus::replica::ReplicaHandle;
+use waybill_consensus::replica::{ReplicaHandle, SubmitError};
 use waybill_ledger::partition::ReadError;
-use waybill_types::{LedgerEntry, Outcome, Rules};
+use waybill_types::Rules;
 
 /// The minimum interval between checks of a partition. An idle one with nothing missing is not checked at all.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Bounds the partitions that have payloads in memory for this work.
 static READING: Semaphore = Semaphore::const_new(32);
@@ -35,8 +34,8 @@ enum WatchError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Ledger(#[from] ReadError),
-    #[error("the partition's cluster does not answer")]
-    NotOrdered,
+    #[error(transparent)]
+    NotOrdered(#[from] SubmitError),
 }
 
 /// When to look at a partition again.
@@ -89,9 +88,4 @@ impl Watch {
 /// A sender that claims a rewrite is at fault too, since a real one reaches our ledger within moments.
 fn is_senders_fault(error: &DeliverError) -> bool {
     matches!(error, DeliverError::Pull(_) | DeliverError::Late { .. })
-}
-
-async fn order(replica: &ReplicaHandle, entry: LedgerEntry) -> Result<Outcome, WatchError> {
-    let executed = replica.submit(entry).map_err(|_| WatchError::NotOrdered)?;
-    Ok(timeout(ORDER_TIMEOUT, executed).await.ok().and_then(Result::ok).ok_or(WatchError::NotOrdered)?.outcome)
 }
