@@ -2,10 +2,10 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`http`] | the HTTP port: health, metrics, receipts, audits, and orders from this machine |
+//! | [`http`] | the HTTP port: health, metrics, receipts, audits, and commands from this machine |
 //! | [`web`] | the web page, read-only on the HTTP port and with a sign-in on `web.listener` |
-//! | [`orders`] | the operator's orders that these two and `remote` take |
-//! | [`remote`] | what commands ask as a user, after a login on a Kafka listener |
+//! | [`commands`] | operators' commands, which these two and `remote` take |
+//! | [`remote`] | what the command line asks as a user, after a login on a Kafka listener |
 //! | [`status`] | who is connected, and what waits for whom |
 //! | [`partners`] | whom we accept, and what each takes of this node |
 //! | [`telemetry`] | the metrics of the process |
@@ -15,9 +15,9 @@
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
+pub mod commands;
 mod content;
 pub mod http;
-pub mod orders;
 pub mod partners;
 pub mod remote;
 mod reply;

@@ -47,7 +47,7 @@ pub struct Unanswered {
 }
 
 impl Partner {
-    /// Where they are listed, and orders taken.
+    /// Where they are listed, and commands taken.
     pub const PATH: &str = "/v1/partners";
 
     /// The other organisations, by name. A removed one is listed while it takes something. Reads only memory.

@@ -37,7 +37,7 @@ impl Refused {
         Refused(StatusCode::NOT_FOUND, reason.to_string())
     }
 
-    /// A well-formed order was not carried out, for whatever reason.
+    /// A well-formed command was not applied, for whatever reason.
     pub fn conflict(reason: impl ToString) -> Self {
         Refused(StatusCode::CONFLICT, reason.to_string())
     }

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use waybill_connector::backup::Destination;
-use waybill_node::backup::{Index, IndexError, Order, Piece, Signed};
+use waybill_node::backup::{BackupRequest, Index, IndexError, Piece, Signed};
 use waybill_types::hex;
 
 const INDEX: &str = "waybill-backup";
@@ -25,7 +25,7 @@ pub struct BackupFiles(Destination);
 /// What a run has found before it begins.
 pub struct Checked {
     /// What to ask of the node.
-    pub order: Order,
+    pub request: BackupRequest,
     /// The files of the index and of the unfinished one, as they were.
     found: [Option<Bytes>; 2],
 }
@@ -70,14 +70,14 @@ impl BackupFiles {
     /// Finds out which pieces are missing or damaged. It reads a sample of them, or with `verifies` all. With `starts_anew`, a damaged
     /// index is passed over.
     pub async fn check(&self, verifies: bool, starts_anew: bool) -> Result<Checked, String> {
-        let (found, mut order, mut pieces) = (self.indexes().await?, Order::default(), Vec::new());
+        let (found, mut request, mut pieces) = (self.indexes().await?, BackupRequest::default(), Vec::new());
         for (file, name) in
             found.iter().zip([INDEX, UNFINISHED]).filter_map(|(file, name)| Some((file.as_ref()?, name)))
         {
             match Signed::open(file) {
                 Ok(Signed { index, .. }) => {
                     pieces.extend(index.pieces());
-                    order.indexes.push(file.clone());
+                    request.indexes.push(file.clone());
                 }
                 Err(IndexError::Damaged) if starts_anew || name == UNFINISHED => {}
                 Err(IndexError::Damaged) => {
@@ -99,9 +99,9 @@ impl BackupFiles {
                 read_bytes += piece.size_bytes;
                 is_usable = self.piece(piece).await?.is_ok();
             }
-            order.unusable.extend((!is_usable).then_some(piece.digest));
+            request.unusable.extend((!is_usable).then_some(piece.digest));
         }
-        Ok(Checked { order, found })
+        Ok(Checked { request, found })
     }
 
     /// To be called once the node has given this run its turn: until then another one may have changed everything.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
-use waybill_admin::http::{Hex, InvitationOrder, Inviter, ProposalOrder, Proposed};
+use waybill_admin::http::{Hex, InvitationCommand, Inviter, ProposalCommand, Proposed};
 use waybill_gateway::config::ProcessConfig;
 use waybill_gateway::credentials::{CredentialsError, NodeKeys, Root};
 use waybill_gateway::setup::{Listening, node_address};
@@ -89,7 +89,7 @@ pub(super) fn approve(
 ) -> Result<(), Reason> {
     let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
     let (roster, network, typed) = (desk.roster(), desk.agreement.genesis.network_id(), typed.join(" "));
-    let mut all: Vec<Proposed> = desk.runtime.block_on(get_json(&desk.address, ProposalOrder::PATH))?;
+    let mut all: Vec<Proposed> = desk.runtime.block_on(get_json(&desk.address, ProposalCommand::PATH))?;
     all.retain(|proposed| proposed.change.0.part.org.id == org);
     let listed = |it: &Proposed| format!("\n  {}: {}", describe(roster, &it.change.0), words(network, &it.change.0));
     let chosen: Vec<_> = all.iter().filter(|it| typed.is_empty() || words(network, &it.change.0).are(&typed)).collect();
@@ -102,7 +102,7 @@ pub(super) fn approve(
     };
     let what = describe(roster, &change);
     if decline {
-        return desk.order(&format!("Declined: {what}."), &ProposalOrder::Decline { id });
+        return desk.order(&format!("Declined: {what}."), &ProposalCommand::Decline { id });
     }
     if !needs_us {
         println!("{what}: this needs no further signature of {}. It waits for {waits_for}.", desk.org);
@@ -110,7 +110,7 @@ pub(super) fn approve(
     }
     let approval = desk.root(&signing)?.approve(roster, &change, admission.as_ref().map(|it| &it.0));
     let Approval { consent, certificate } = approval.map_err(|error| error.to_string())?;
-    let order = ProposalOrder::Approve { id, consent: Hex(consent), certificate: certificate.map(Hex) };
+    let order = ProposalCommand::Approve { id, consent: Hex(consent), certificate: certificate.map(Hex) };
     desk.order(&format!("Approved: {what}.\nIts words: {}", words(network, &change)), &order)
 }
 
@@ -197,7 +197,7 @@ impl Desk {
         let (org, node) = match &config {
             Some(config) => NodeKeys::owner(&config.keys).map_err(|error| error.to_string())?,
             None => {
-                let Inviter { node: Hex(entry), .. } = runtime.block_on(get_json(&address, InvitationOrder::PATH))?;
+                let Inviter { node: Hex(entry), .. } = runtime.block_on(get_json(&address, InvitationCommand::PATH))?;
                 (entry.org, entry.id)
             }
         };
@@ -259,12 +259,12 @@ impl Desk {
         let mut root = counts.then(|| self.root(signing)).transpose()?;
         root.iter().for_each(|root| root.consent(roster, &mut change));
         let done = format!("Proposed: {}.", describe(roster, &change));
-        self.order(&done, &ProposalOrder::Propose { change: Hex(change.clone()), force })?;
+        self.order(&done, &ProposalCommand::Propose { change: Hex(change.clone()), force })?;
         root.as_mut().map_or(Ok(()), |root| root.follow(roster, &change)).map_err(|error| error.to_string())
     }
 
-    fn order(&self, done: &str, order: &ProposalOrder) -> Result<(), Reason> {
-        let outcome = self.runtime.block_on(post_json(&self.address, ProposalOrder::PATH, order))?;
+    fn order(&self, done: &str, order: &ProposalCommand) -> Result<(), Reason> {
+        let outcome = self.runtime.block_on(post_json(&self.address, ProposalCommand::PATH, order))?;
         println!("{done}\n{outcome}");
         Ok(())
     }

@@ -68,9 +68,9 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), Reason> {
     super::runtime()?.block_on(async {
         let checked = backup_files.check(arguments.verify, arguments.anew).await?;
         // The node lets no other run begin for as long as this lives.
-        let mut answer = post_for_stream(&address, BACKUP_PATH, checked.order.to_bytes()).await?;
+        let mut answer = post_for_stream(&address, BACKUP_PATH, checked.request.to_bytes()).await?;
         backup_files.check_unchanged(&checked).await?;
-        let damaged = checked.order.unusable.len();
+        let damaged = checked.request.unusable.len();
         if damaged > 0 {
             complain(&format!(
                 "warning: {damaged} file(s) in {backup_files} are missing or damaged, and are written again"

@@ -4,12 +4,12 @@ use super::client::{Preferred, get_text, post_json};
 use super::payload::offsets;
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
-use waybill_admin::http::DeliveryOrder;
+use waybill_admin::http::DeliveryCommand;
 
 const PATH: &str = "/v1/delivery";
 
 #[derive(Debug, Subcommand)]
-pub(super) enum DeliveryCommand {
+pub(super) enum DeliverySubcommand {
     /// Show a topic's deadline, whether this organisation waits or skips, and where readers have made claims.
     Status(Target),
     /// As the sender, reply to a reader's claim that batches were not served. Receipts show both.
@@ -44,17 +44,21 @@ pub(super) struct Target {
     node: NodeArguments,
 }
 
-pub(super) fn run(command: DeliveryCommand) -> Result<(), Reason> {
+pub(super) fn run(command: DeliverySubcommand) -> Result<(), Reason> {
     let (node, order) = match command {
-        DeliveryCommand::Status(Target { topic, node }) => {
+        DeliverySubcommand::Status(Target { topic, node }) => {
             let page = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &format!("{PATH}/{topic}")))?;
             return say(format_args!("{}", page.map_err(|(_, reason)| reason)?));
         }
-        DeliveryCommand::Answer { target: Target { topic, node }, partition, offsets: (first, last), reader, text } => {
-            (node, DeliveryOrder::Answer { topic, partition, first, last, reader, text })
-        }
-        DeliveryCommand::Skip(Target { topic, node }) => (node, DeliveryOrder::Skip { topic }),
-        DeliveryCommand::Wait(Target { topic, node }) => (node, DeliveryOrder::Wait { topic }),
+        DeliverySubcommand::Answer {
+            target: Target { topic, node },
+            partition,
+            offsets: (first, last),
+            reader,
+            text,
+        } => (node, DeliveryCommand::Answer { topic, partition, first, last, reader, text }),
+        DeliverySubcommand::Skip(Target { topic, node }) => (node, DeliveryCommand::Skip { topic }),
+        DeliverySubcommand::Wait(Target { topic, node }) => (node, DeliveryCommand::Wait { topic }),
     };
     say(format_args!("{}", runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, PATH, &order))?.trim_end()))
 }

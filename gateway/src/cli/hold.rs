@@ -3,14 +3,14 @@
 use super::client::{Preferred, get_text, post_json};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::Subcommand;
-use waybill_admin::http::HoldOrder;
+use waybill_admin::http::HoldCommand;
 use waybill_node::holds::HoldScope;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct HoldArguments {
     /// Without one: list the holds, and how far each partner already has the data.
     #[command(subcommand)]
-    command: Option<HoldCommand>,
+    command: Option<HoldSubcommand>,
     /// Print JSON instead of a table.
     #[arg(long)]
     json: bool,
@@ -19,7 +19,7 @@ pub(super) struct HoldArguments {
 }
 
 #[derive(Debug, Subcommand)]
-enum HoldCommand {
+enum HoldSubcommand {
     /// Pause a partner. Its clients keep retrying.
     Place {
         #[command(flatten)]
@@ -50,15 +50,19 @@ pub(super) fn run(HoldArguments { command, json, node }: HoldArguments) -> Resul
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let order = match command {
         None => {
-            let path = format!("{}?format={}", HoldOrder::PATH, if json { "json" } else { "table" });
+            let path = format!("{}?format={}", HoldCommand::PATH, if json { "json" } else { "table" });
             let listed = runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?;
             return say(format_args!("{listed}"));
         }
-        Some(HoldCommand::Place { target: Target { partner, topic, reason }, pause }) => {
-            HoldOrder::Place { topic, partner, pause: pause.to_string(), reason }
+        Some(HoldSubcommand::Place { target: Target { partner, topic, reason }, pause }) => {
+            HoldCommand::Place { topic, partner, pause: pause.to_string(), reason }
         }
-        Some(HoldCommand::Release(Target { partner, topic, reason })) => HoldOrder::Release { topic, partner, reason },
-        Some(HoldCommand::Revoke(Target { partner, topic, reason })) => HoldOrder::Revoke { topic, partner, reason },
+        Some(HoldSubcommand::Release(Target { partner, topic, reason })) => {
+            HoldCommand::Release { topic, partner, reason }
+        }
+        Some(HoldSubcommand::Revoke(Target { partner, topic, reason })) => {
+            HoldCommand::Revoke { topic, partner, reason }
+        }
     };
-    say(format_args!("{}", runtime.block_on(post_json(&address, HoldOrder::PATH, &order))?.trim_end()))
+    say(format_args!("{}", runtime.block_on(post_json(&address, HoldCommand::PATH, &order))?.trim_end()))
 }

@@ -5,8 +5,8 @@ use super::node::organisation;
 use super::output::remark;
 use super::{NodeArguments, Reason, runtime, say};
 use std::time::{Duration, Instant};
-use waybill_admin::http::{Hex, InvitationOrder, Inviter};
-use waybill_admin::orders::Draft;
+use waybill_admin::commands::Draft;
+use waybill_admin::http::{Hex, InvitationCommand, Inviter};
 use waybill_consensus::wall_ms;
 use waybill_gateway::credentials::NodeKeys;
 use waybill_identity::Identity;
@@ -37,8 +37,8 @@ pub(super) struct Arguments {
 pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> Result<(), Reason> {
     let (org, runtime) = (organisation(&org)?, runtime()?);
     if withdraw {
-        let order = InvitationOrder::Withdraw { organisation: org.to_string() };
-        let answer = runtime.block_on(post_json(&node.address(Preferred::Trader)?, InvitationOrder::PATH, &order))?;
+        let order = InvitationCommand::Withdraw { organisation: org.to_string() };
+        let answer = runtime.block_on(post_json(&node.address(Preferred::Trader)?, InvitationCommand::PATH, &order))?;
         return say(format_args!("{answer}"));
     }
     let expires_ms = expiry(until)?;
@@ -54,7 +54,7 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
     };
     let deadline = Instant::now() + START_TIMEOUT;
     let inviter: Inviter = loop {
-        match runtime.block_on(get_json(&address, InvitationOrder::PATH)) {
+        match runtime.block_on(get_json(&address, InvitationCommand::PATH)) {
             Err(_) if identity.is_some() && Instant::now() < deadline => std::thread::sleep(START_TIMEOUT / 50),
             answer => break answer?,
         }
@@ -62,8 +62,8 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
     let (entry, role) = (&inviter.node.0, if core { Role::Core } else { Role::Member });
     let Draft { code, invitation, words, command } = inviter.draft(org, role, expires_ms)?;
     let signature = identity.as_ref().map(|identity| Hex(identity.sign_as(&entry.key, &invitation.signed().0)));
-    let order = InvitationOrder::Issue { invitation: Hex(invitation.clone()), signature };
-    let note = runtime.block_on(post_json(&address, InvitationOrder::PATH, &order))?;
+    let order = InvitationCommand::Issue { invitation: Hex(invitation.clone()), signature };
+    let note = runtime.block_on(post_json(&address, InvitationCommand::PATH, &order))?;
     say(format_args!("{code}"))?;
     let guest = if invitation.org == entry.org { "the new node's machine" } else { invitation.org.as_str() };
     remark(&format!(

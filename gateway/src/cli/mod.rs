@@ -114,7 +114,7 @@ enum Command {
     Contract(contract::ContractCommand),
     /// Handle batches that were not served in time: show or answer claims, wait or skip.
     #[command(subcommand)]
-    Delivery(delivery::DeliveryCommand),
+    Delivery(delivery::DeliverySubcommand),
     /// Erase records everywhere, or show the status of erasures.
     #[command(subcommand)]
     Payload(payload::PayloadCommand),

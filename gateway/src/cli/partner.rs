@@ -4,7 +4,7 @@ use super::client::{Preferred, get_json, post_json};
 use super::{NodeArguments, Reason, runtime, say};
 use clap::{ArgGroup, Subcommand};
 use serde_json::json;
-use waybill_admin::orders::PartnerOrder;
+use waybill_admin::commands::PartnerCommand;
 use waybill_admin::partners::Partner;
 
 /// More topics of one partner are only counted.
@@ -14,7 +14,7 @@ const TOPICS_MAX: usize = 20;
 pub(super) struct Arguments {
     /// Without one: list.
     #[command(subcommand)]
-    command: Option<PartnerCommand>,
+    command: Option<PartnerSubcommand>,
     /// Print JSON, for programs.
     #[arg(long, global = true)]
     json: bool,
@@ -23,7 +23,7 @@ pub(super) struct Arguments {
 }
 
 #[derive(Debug, Subcommand)]
-enum PartnerCommand {
+enum PartnerSubcommand {
     /// Show who is accepted, which grants wait for an answer, and how much of its budget each partner uses at this node.
     List,
     /// Let an organisation's grants take effect, now and later. This also undoes a decline.
@@ -64,17 +64,17 @@ struct Target {
 
 pub(super) fn run(Arguments { command, json, node }: Arguments) -> Result<(), Reason> {
     let address = node.address(Preferred::Trader)?;
-    let order = match command.unwrap_or(PartnerCommand::List) {
-        PartnerCommand::List => {
+    let order = match command.unwrap_or(PartnerSubcommand::List) {
+        PartnerSubcommand::List => {
             let all = runtime()?.block_on(get_json::<Vec<Partner>>(&address, Partner::PATH))?;
             return if json { say(format_args!("{:#}", json!(all))) } else { say(format_args!("{}", table(&all))) };
         }
-        PartnerCommand::Accept(Target { partner, topic }) => PartnerOrder::Accept { partner, topic },
-        PartnerCommand::Decline { target: Target { partner, topic }, drop } => {
-            PartnerOrder::Decline { partner, topic, drop }
+        PartnerSubcommand::Accept(Target { partner, topic }) => PartnerCommand::Accept { partner, topic },
+        PartnerSubcommand::Decline { target: Target { partner, topic }, drop } => {
+            PartnerCommand::Decline { partner, topic, drop }
         }
-        PartnerCommand::Limit { partner, bytes, partitions, reset } => {
-            PartnerOrder::Limit { partner, bytes, partitions, reset }
+        PartnerSubcommand::Limit { partner, bytes, partitions, reset } => {
+            PartnerCommand::Limit { partner, bytes, partitions, reset }
         }
     };
     let result = runtime()?.block_on(post_json(&address, Partner::PATH, &order))?;

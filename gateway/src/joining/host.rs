@@ -163,11 +163,11 @@ impl Host {
         }
         let signed = roster.to_sign(&change);
         let usage = Usage::Used { node: node.id, key: node.key, at_ms, change: signed };
-        invitations.take(issued, usage).map_err(Answer::Later)?;
-        let id = proposals.propose(change, admission).map_err(Answer::Later)?;
+        invitations.take(issued, usage).map_err(|error| Answer::Later(error.to_string()))?;
+        let id = proposals.propose(change, admission).map_err(|error| Answer::Later(error.to_string()))?;
         if invitations.find(&issued.invitation.key).is_none_or(|now| now.usage != usage) {
             // It was withdrawn a moment before there was a proposal to withdraw with it.
-            proposals.decline(&id).map_err(Answer::Later)?;
+            proposals.decline(&id).map_err(|error| Answer::Later(error.to_string()))?;
         }
         if issued.is_signed {
             self.sign(&id, roster).await;
@@ -230,9 +230,8 @@ impl Host {
             blocking(move || Root::load(&dir)?.approve(&roster, &proposal.change, proposal.admission.as_ref()));
         let approved = match approval.await {
             Err(CredentialsError::NoRoot(_)) => return,
-            approval => {
-                approval.map_err(|error| error.to_string()).and_then(|approval| proposals.approve(id, approval))
-            }
+            Err(error) => Err(error.to_string()),
+            Ok(approval) => proposals.approve(id, approval).map_err(|error| error.to_string()),
         };
         if let Err(error) = approved {
             tracing::warn!(error, change = pending.what, "the root in root.dir has not signed: use `waybill approve`");

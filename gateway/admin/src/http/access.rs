@@ -3,7 +3,7 @@
 
 use super::call::Call;
 use super::query::{is_json, pairs, time};
-use crate::orders::{describe, verb};
+use crate::commands::{describe, verb};
 use crate::reply::{JSON, Refused, Reply, TEXT, json, text, typed};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Alerts, for `waybill alerts`: `GET /v1/alerts?format=json` lists them, `POST /v1/alerts` marks one as expected.
 
 use super::call::Call;
-use crate::orders::alerts::is_visible;
+use crate::commands::alerts::is_visible;
 use crate::reply::{Refused, Reply, text, typed};
 use waybill_broker::observe::alerts::AlertView;
 

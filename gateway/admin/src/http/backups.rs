@@ -1,22 +1,23 @@
 //! The routes behind `waybill backup` and `waybill restore --confirm`.
 
 use super::call::Call;
-use crate::orders::{self, Told};
+use crate::commands::{AdminCommand, Applying, Authorised};
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_node::backup::{ORDER_BYTES_MAX, Order};
+use waybill_node::backup::{BackupRequest, REQUEST_BYTES_MAX};
 use waybill_protocol::error::Failure;
 use waybill_types::Codec;
 
-/// Takes an encoded [`Order`], and answers with [`Frame`](waybill_node::backup::Frame)s. Only the organisation's root can read their pieces.
+/// Takes an encoded [`BackupRequest`], and answers with [`Frame`](waybill_node::backup::Frame)s. Only the organisation's root can read their pieces.
 pub const BACKUP_PATH: &str = "/v1/backup";
 
 /// The operator's word that a restored node may serve partners although it has not caught up.
@@ -28,12 +29,25 @@ impl Confirming {
     pub const PATH: &str = "/v1/restored";
 }
 
+/// Why a restore was not confirmed.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfirmingError {
+    /// The operator has asked the wrong node.
+    #[error("this node was not restored from a backup: there is nothing to confirm")]
+    NotRestored,
+    /// Our disk has failed.
+    #[error("the confirmation cannot be stored: {0}")]
+    NotStored(#[source] io::Error),
+}
+
 pub(super) async fn send(mut call: Call) -> Reply {
-    let order = Order::from_bytes(&call.read(ORDER_BYTES_MAX, "the destination's index is too long").await?);
-    let order = order.map_err(|error| Refused::bad_request(format!("not a request from `waybill backup`: {error}")))?;
+    let request =
+        BackupRequest::from_bytes(&call.read(REQUEST_BYTES_MAX, "the destination's index is too long").await?);
+    let request =
+        request.map_err(|error| Refused::bad_request(format!("not a request from `waybill backup`: {error}")))?;
     let (frames, mut body) = mpsc::channel(1);
     let begun = call.session.begin(Change::export("node", "backup", call.ledgers().node.to_string()));
-    let run = begun.end(call.port.broker.backups.begin(order, frames).await.map_err(|error| error.to_string()));
+    let run = begun.end_with_result(call.port.broker.backups.begin(request, frames).await);
     let run = run.map_err(Refused::conflict)?;
     let connection = call.connection;
     call.port.tasks.job("backup", async move {
@@ -45,7 +59,9 @@ pub(super) async fn send(mut call: Call) -> Reply {
     typed("application/octet-stream", Body::from_stream(body))
 }
 
-impl orders::Order for Confirming {
+impl AdminCommand for Confirming {
+    type Error = ConfirmingError;
+
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
         session.super_user("confirm a restore")
     }
@@ -54,20 +70,20 @@ impl orders::Order for Confirming {
         Change::new("node", "confirm-restore", broker.ledgers.node.to_string())
     }
 
-    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
         Box::pin(confirm(broker))
     }
 }
 
-async fn confirm(broker: Arc<Broker>) -> Result<String, String> {
+async fn confirm(broker: Arc<Broker>) -> Result<String, ConfirmingError> {
     if broker.restore_catch_up.predecessor().is_none() {
-        return Err("this node was not restored from a backup: there is nothing to confirm".into());
+        return Err(ConfirmingError::NotRestored);
     }
     let count = broker.restore_catch_up.withheld(&broker.ledgers.consensus).len();
     if count == 0 {
         return Ok("this node has caught up, and serves partners already".into());
     }
-    broker.restore_catch_up.confirm().await.map_err(|error| format!("the confirmation cannot be stored: {error}"))?;
+    broker.restore_catch_up.confirm().await.map_err(ConfirmingError::NotStored)?;
     tracing::warn!(
         partitions = count,
         "an operator has confirmed that partners are served before this node has caught up"

@@ -1,7 +1,7 @@
 //! A request to one of the routes, as its handler gets it.
 
 use super::Port;
-use crate::orders::{self, Order, OrderError};
+use crate::commands::{self, AdminCommand, CommandError};
 use crate::reply::{Refused, Reply, text};
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -15,8 +15,8 @@ use waybill_node::ledgers::Ledgers;
 use waybill_node::lookup;
 use waybill_tasks::BoxFuture;
 
-/// The largest order in JSON, which is a contract in Base64.
-pub(super) const ORDER_BYTES_MAX: usize = 512 << 10;
+/// The largest command in JSON, which is a contract in Base64.
+pub(super) const COMMAND_BYTES_MAX: usize = 512 << 10;
 
 pub(super) struct Call {
     pub port: Arc<Port>,
@@ -64,18 +64,18 @@ impl Call {
         })
     }
 
-    /// Takes an order in JSON from the body.
-    pub async fn order<T: DeserializeOwned>(&mut self) -> Result<T, Refused> {
-        let body = self.read(ORDER_BYTES_MAX, "the request body is too long").await?;
+    /// Takes a command in JSON from the body.
+    pub async fn command<T: DeserializeOwned>(&mut self) -> Result<T, Refused> {
+        let body = self.read(COMMAND_BYTES_MAX, "the request body is too long").await?;
         serde_json::from_slice(&body).map_err(Refused::bad_request)
     }
 
-    /// The response is the order's result, or the reason for its refusal.
-    pub async fn obey(self, order: impl Order) -> Reply {
-        match orders::obey(&self.port.broker, &self.session, order).await {
+    /// The response is the command's result, or the reason for its refusal.
+    pub async fn execute(self, command: impl AdminCommand) -> Reply {
+        match commands::execute(&self.port.broker, &self.session, command).await {
             Ok(done) => text(done),
-            Err(OrderError::Denied(reason)) => Err(Refused::forbidden(reason)),
-            Err(OrderError::Failed(reason)) => Err(Refused::conflict(reason)),
+            Err(CommandError::Denied(failure)) => Err(Refused::denied(failure)),
+            Err(CommandError::Failed(error)) => Err(Refused::conflict(error)),
         }
     }
 

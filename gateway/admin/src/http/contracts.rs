@@ -3,7 +3,7 @@
 
 use super::call::Call;
 use super::query::only_format;
-use crate::orders::{Deciding, Order, Told, find_topic, obey};
+use crate::commands::{AdminCommand, Applying, Authorised, Deciding, UnknownTopic, execute, find_topic};
 use crate::reply::{Refused, Reply, check_not_withheld, json, text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -46,7 +46,7 @@ impl Installing {
     pub const PATH: &str = "/v1/contracts";
 }
 
-/// An order to take the contract off a topic.
+/// A command to take the contract off a topic.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Unbinding {
@@ -57,6 +57,20 @@ pub struct Unbinding {
 impl Unbinding {
     /// The route to post it to.
     pub const PATH: &str = "/v1/contract-removals";
+}
+
+/// Why a contract was not installed or taken off a topic.
+#[derive(Debug, thiserror::Error)]
+pub enum ContractError {
+    /// The operator's mistake.
+    #[error(transparent)]
+    UnknownTopic(#[from] UnknownTopic),
+    /// The command's module cannot be decoded.
+    #[error("the module is not Base64: {0}")]
+    NotBase64(base64::DecodeError),
+    /// The module or a topic is not valid for it, or a ledger has not taken the change. The refusal says which.
+    #[error("{}", .0.reason.as_deref().unwrap_or("the system ledger does not answer: try again"))]
+    NotChanged(Failure),
 }
 
 #[derive(Serialize)]
@@ -77,7 +91,9 @@ struct Quarantined {
     reason: String,
 }
 
-impl Order for Installing {
+impl AdminCommand for Installing {
+    type Error = ContractError;
+
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
         session.cluster(AclOperation::Alter)?;
         self.topics.iter().try_for_each(|topic| session.known_topic(topic, AclOperation::AlterConfigs))
@@ -88,20 +104,22 @@ impl Order for Installing {
         Change::new("contract", "install", &self.name).with("topics", self.topics.clone()).with("sha256", module)
     }
 
-    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
         Box::pin(install(broker, self))
     }
 }
 
 /// Answers with the topic setting that names the contract.
-async fn install(broker: Arc<Broker>, wanted: Installing) -> Result<String, String> {
-    let module = STANDARD.decode(&wanted.module).map_err(|error| format!("the module is not Base64: {error}"))?;
+async fn install(broker: Arc<Broker>, wanted: Installing) -> Result<String, ContractError> {
+    let module = STANDARD.decode(&wanted.module).map_err(ContractError::NotBase64)?;
     let installed =
         install::install(&broker.topics, wanted.name, module.into(), &wanted.topics, Instant::now() + TIMEOUT).await;
-    Ok(format!("waybill.contract={}", installed.map_err(reason)?))
+    Ok(format!("waybill.contract={}", installed.map_err(ContractError::NotChanged)?))
 }
 
-impl Order for Unbinding {
+impl AdminCommand for Unbinding {
+    type Error = ContractError;
+
     /// The same as for deleting the setting through Kafka's protocol.
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
         session.known_topic(&self.topic, AclOperation::AlterConfigs)
@@ -112,19 +130,20 @@ impl Order for Unbinding {
         Change::new("contract", "remove", &self.topic).with("contract", bound.map(|bound| bound.to_string()))
     }
 
-    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
         Box::pin(async move {
             let topic = find_topic(&broker.naming, &self.topic)?;
-            Ok(match install::remove(&broker.topics, &topic, Instant::now() + TIMEOUT).await.map_err(reason)? {
-                Some(removed) => format!("removed the contract {} from {}", removed.name, self.topic),
-                None => format!("{} has no contract", self.topic),
-            })
+            Ok(
+                match install::remove(&broker.topics, &topic, Instant::now() + TIMEOUT)
+                    .await
+                    .map_err(ContractError::NotChanged)?
+                {
+                    Some(removed) => format!("removed the contract {} from {}", removed.name, self.topic),
+                    None => format!("{} has no contract", self.topic),
+                },
+            )
         })
     }
-}
-
-fn reason(failure: Failure) -> String {
-    failure.reason.unwrap_or_else(|| "the system ledger does not answer: try again".into())
 }
 
 /// Our own contracts, and those of the partners' topics that our clients see.
@@ -160,10 +179,10 @@ fn installed_table(all: &[Installed]) -> String {
     out
 }
 
-/// At the HTTP port, the order may have a user's name and password.
+/// At the HTTP port, the command may have a user's name and password.
 pub(super) async fn decide(mut call: Call) -> Reply {
-    let (wanted, broker): (Deciding, _) = (call.order().await?, call.port.broker.clone());
-    let (Some(user), address) = (&wanted.user, call.connection.address) else { return call.obey(wanted).await };
+    let (wanted, broker): (Deciding, _) = (call.command().await?, call.port.broker.clone());
+    let (Some(user), address) = (&wanted.user, call.connection.address) else { return call.execute(wanted).await };
     if !call.session.is_operator() {
         return Err(Refused::bad_request("the decision is made as the logged-in user: leave out --user"));
     }
@@ -171,7 +190,7 @@ pub(super) async fn decide(mut call: Call) -> Reply {
     let user = signed_in.ok_or_else(|| Refused::conflict(format!("there is no user {user:?} with this password")))?;
     let context = Context::outside(Principal::User(user), address, "");
     let session = Session::new(broker.gate.clone(), context, Door::Http, format!("POST {}", Deciding::PATH));
-    text(obey(&broker, &session, wanted).await.map_err(Refused::conflict)?)
+    text(execute(&broker, &session, wanted).await.map_err(Refused::conflict)?)
 }
 
 /// The quarantined batches of a topic.

@@ -1,7 +1,9 @@
 //! Non-delivery, for `waybill delivery`: `POST /v1/delivery` answers a claim or chooses to skip, `GET /v1/delivery/TOPIC` shows both sides.
 
 use super::call::Call;
-use crate::orders::{Order, Told, find_topic, with_fields};
+use crate::commands::{
+    AdminCommand, Applying, Authorised, InvalidOrganisation, UnknownTopic, find_topic, parse_organisation, with_fields,
+};
 use crate::reply::{Refused, Reply, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
@@ -11,17 +13,16 @@ use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::state_machine::{Topic, conditions};
-use waybill_node::delivery::claims::answer::answer;
+use waybill_node::delivery::claims::answer::{AnswerError, answer};
 use waybill_node::delivery::claims::skip;
 use waybill_node::names::Naming;
-use waybill_protocol::error::Failure;
-use waybill_types::OrgId;
+use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::claims::Answer;
 
 /// What an operator decides about batches that were not served.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "lowercase", deny_unknown_fields)]
-pub enum DeliveryOrder {
+pub enum DeliveryCommand {
     /// Reply to a reader's claim.
     Answer {
         /// The topic.
@@ -49,7 +50,32 @@ pub enum DeliveryOrder {
     },
 }
 
-impl Order for DeliveryOrder {
+/// Why a [`DeliveryCommand`] has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum DeliveryError {
+    /// Some nodes have yet to be upgraded.
+    #[error("the network does not yet follow the rules that this needs: see `waybill network rules`")]
+    RulesTooOld,
+    /// The operator's mistake.
+    #[error(transparent)]
+    UnknownTopic(#[from] UnknownTopic),
+    /// The operator's mistake.
+    #[error(transparent)]
+    InvalidOrganisation(#[from] InvalidOrganisation),
+    /// The operator has named a partition that this node does not serve.
+    #[error("this node has no partition {1} of {0}")]
+    PartitionNotServed(String, i32),
+    /// The answer is not on the partition's ledger.
+    #[error(transparent)]
+    NotAnswered(#[from] AnswerError),
+    /// The organisation's ledger has not taken the choice.
+    #[error("the choice was not stored ({0:?}): try again")]
+    NotStored(Refusal),
+}
+
+impl AdminCommand for DeliveryCommand {
+    type Error = DeliveryError;
+
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
         let (Self::Answer { topic, .. } | Self::Skip { topic } | Self::Wait { topic }) = self;
         session.known_topic(topic, AclOperation::Alter)
@@ -64,31 +90,29 @@ impl Order for DeliveryOrder {
         with_fields(Change::new("delivery", action, topic), self, &["partition", "first", "last", "reader", "text"])
     }
 
-    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
-        Box::pin(order(broker, self))
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(apply(broker, self))
     }
 }
 
-/// Carries out a decision, and describes the result.
-async fn order(broker: Arc<Broker>, order: DeliveryOrder) -> Result<String, String> {
+/// Applies a decision, and describes the result.
+async fn apply(broker: Arc<Broker>, command: DeliveryCommand) -> Result<String, DeliveryError> {
     let (naming, ledgers) = (&broker.naming, &broker.ledgers);
     if !ledgers.system().rules().know_conditions() {
-        return Err("the network does not yet follow the rules that this needs: see `waybill network rules`".into());
+        return Err(DeliveryError::RulesTooOld);
     }
-    let skips = matches!(order, DeliveryOrder::Skip { .. });
-    match order {
-        DeliveryOrder::Answer { topic, partition, first, last, reader, text } => {
+    let skips = matches!(command, DeliveryCommand::Skip { .. });
+    match command {
+        DeliveryCommand::Answer { topic, partition, first, last, reader, text } => {
             let found = ledgers.partition(&find_topic(naming, &topic)?, partition);
-            let found = found.map_err(|_| format!("this node has no partition {partition} of {topic}"))?;
-            let reader = OrgId::new(&reader).map_err(|_| format!("{reader:?} is not the name of an organisation"))?;
+            let found = found.map_err(|_| DeliveryError::PartitionNotServed(topic, partition))?;
+            let reader = parse_organisation(&reader)?;
             answer(&found.replica, &ledgers.org, Answer { reader, first, last, text }).await?;
             Ok(format!("the answer is on the ledger: receipts for offsets {first} to {last} show it beside the claim"))
         }
-        DeliveryOrder::Skip { topic } | DeliveryOrder::Wait { topic } => {
+        DeliveryCommand::Skip { topic } | DeliveryCommand::Wait { topic } => {
             let topic = find_topic(naming, &topic)?;
-            skip::choose(ledgers, topic.id, skips)
-                .await
-                .map_err(|refusal| format!("the choice was not stored ({refusal:?}): try again"))?;
+            skip::choose(ledgers, topic.id, skips).await.map_err(DeliveryError::NotStored)?;
             Ok(status(naming, &topic))
         }
     }

@@ -2,7 +2,9 @@
 
 use super::call::Call;
 use super::query::only_format;
-use crate::orders::{Order, Told, with_fields};
+use crate::commands::{
+    AdminCommand, Applying, Authorised, UnknownPartition, UnknownTopic, find_partition, with_fields,
+};
 use crate::reply::{Refused, Reply, check_not_withheld, json, text};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -15,11 +17,11 @@ use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::audit::{Answer, Copies, answers};
 use waybill_ledger::organisation::AclOperation;
-use waybill_ledger::receipt::utc;
+use waybill_ledger::partition::ReadError;
+use waybill_ledger::receipt::{SourceError, utc};
 use waybill_ledger::state_machine::Erasure;
-use waybill_node::deletion::erase;
-use waybill_node::ledgers::{self, Ledgers};
-use waybill_node::lookup;
+use waybill_node::deletion::erase::{self, EraseError};
+use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
 use waybill_types::LedgerEntry;
@@ -42,6 +44,28 @@ pub struct Erasing {
     pub reason: String,
 }
 
+/// Why records were not erased.
+#[derive(Debug, thiserror::Error)]
+pub enum ErasingError {
+    /// The operator's mistake.
+    #[error(transparent)]
+    UnknownPartition(#[from] UnknownPartition),
+    /// The partition is here, and its erasure has failed.
+    #[error(transparent)]
+    NotErased(#[from] EraseError),
+}
+
+/// Why a topic's erasures cannot be listed.
+#[derive(Debug, thiserror::Error)]
+enum ListError {
+    #[error(transparent)]
+    UnknownTopic(#[from] UnknownTopic),
+    #[error("the global ledger cannot be read: {0}")]
+    GlobalUnreadable(#[from] SourceError),
+    #[error("the ledger cannot be read: {0}")]
+    PartitionUnreadable(#[from] ReadError),
+}
+
 #[derive(Serialize)]
 struct Erased {
     partition: u32,
@@ -53,7 +77,9 @@ struct Erased {
     copies: Vec<Answer>,
 }
 
-impl Order for Erasing {
+impl AdminCommand for Erasing {
+    type Error = ErasingError;
+
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
         session.known_topic(&self.topic, AclOperation::Delete)
     }
@@ -62,18 +88,17 @@ impl Order for Erasing {
         with_fields(Change::new("topic", "erase", &self.topic), self, &["partition", "first", "last", "reason"])
     }
 
-    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
-        Box::pin(order(broker, self))
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(apply(broker, self))
     }
 }
 
 /// Orders an erasure, and describes the result.
-async fn order(broker: Arc<Broker>, wanted: Erasing) -> Result<String, String> {
-    let Erasing { topic: name, partition: index, first, last, reason } = &wanted;
-    let (ledgers, unknown) = (&broker.ledgers, || format!("there is no partition {index} of a topic {name}"));
-    let found = lookup::current(&broker.naming, name).ok_or_else(unknown)?;
-    let partition = ledgers.partition(&found.topic, *index).map_err(|_| unknown())?;
-    let erased = erase::erase(&partition, &ledgers.org, *first..=*last, reason, Instant::now() + TIMEOUT).await?;
+async fn apply(broker: Arc<Broker>, wanted: Erasing) -> Result<String, ErasingError> {
+    let Erasing { topic, partition, first, last, reason } = &wanted;
+    let partition = find_partition(&broker.naming, topic, *partition)?;
+    let erased =
+        erase::erase(&partition, &broker.ledgers.org, *first..=*last, reason, Instant::now() + TIMEOUT).await?;
     let (first, last) = erased.into_inner();
     Ok(format!("offsets {first} to {last} are erased: nodes no longer serve them, and remove their copies"))
 }
@@ -87,35 +112,32 @@ pub(super) async fn tell(call: Call) -> Reply {
     if is_json { json(&erased) } else { text(table(&erased)) }
 }
 
-fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, String> {
-    let known = ledgers.consensus.global().topic(topic).ok_or_else(|| format!("there is no topic {topic}"))?;
+fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, ListError> {
+    let known = ledgers.consensus.global().topic(topic).ok_or_else(|| UnknownTopic(topic.to_owned()))?;
     let mut all = Vec::new();
     for ledger in known.topic.ledgers() {
         let (global, reader) =
             (ledgers.consensus.global(), ledgers.consensus.replica(ledger).map(|replica| replica.reader));
-        let unreadable = |error| format!("the global ledger cannot be read: {error}");
+
         // Our replica may have newer ones, but forgets those before the log start.
         let mut found = HashMap::new();
-        for (erasure, leaf) in global.erasures_with_leaves(ledger, 0..=i64::MAX).map_err(unreadable)? {
+        for (erasure, leaf) in global.erasures_with_leaves(ledger, 0..=i64::MAX)? {
             if let LedgerEntry::Erase(erase) = leaf.entry {
                 found.insert(erasure, (leaf.time_ms, erase.reason));
             }
         }
         for (reader, erasures) in reader.iter().map(|reader| (reader, reader.erasures())) {
             for erasure in erasures.iter().filter(|erasure| !found.contains_key(*erasure)).collect::<Vec<_>>() {
-                found.insert(erasure.clone(), reader.reason_of(erasure).map_err(ledgers::unreadable)?);
+                found.insert(erasure.clone(), reader.reason_of(erasure)?);
             }
         }
         for (Erasure { sender, first, last, .. }, (time_ms, reason)) in found {
             if let Some((sender, reader)) = sender.zip(reader.as_ref())
-                && !reader
-                    .are_sent_by(&sender, first.max(global.cut_at(ledger).next_offset)..=last)
-                    .map_err(ledgers::unreadable)?
+                && !reader.are_sent_by(&sender, first.max(global.cut_at(ledger).next_offset)..=last)?
             {
                 continue;
             }
-            let copies = answers(global, ledger, first..=last, time_ms);
-            let copies = copies.map_err(unreadable)?;
+            let copies = answers(global, ledger, first..=last, time_ms)?;
             all.push(Erased { partition: ledger.partition, first, last, ordered: utc(time_ms), reason, copies });
         }
     }

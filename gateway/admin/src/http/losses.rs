@@ -1,8 +1,8 @@
-//! Lost batches: `/v1/losses?format=json` for `waybill payload lost`, and the order of its `--skip`.
+//! Lost batches: `/v1/losses?format=json` for `waybill payload lost`, and the command of its `--skip`.
 
 use super::call::Call;
 use super::query::only_format;
-use crate::orders::{Order, Told};
+use crate::commands::{AdminCommand, Applying, Authorised, UnknownTopic};
 use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
@@ -13,10 +13,10 @@ use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::lookup;
 use waybill_node::reconcile::Reconciler;
-use waybill_node::reconcile::losses::{Lack, Loss};
+use waybill_node::reconcile::losses::{GiveUpError, Lack, Loss};
 use waybill_protocol::error::Failure;
 
-/// An operator's order to give up a topic's lost batches.
+/// An operator's command to give up a topic's lost batches.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GivingUp {
@@ -29,6 +29,20 @@ pub struct GivingUp {
 impl GivingUp {
     /// The route for listing and giving up.
     pub const PATH: &str = "/v1/losses";
+}
+
+/// Why lost batches were not given up.
+#[derive(Debug, thiserror::Error)]
+pub enum GivingUpError {
+    /// The operator's mistake.
+    #[error(transparent)]
+    UnknownTopic(#[from] UnknownTopic),
+    /// The operator has asked the wrong node.
+    #[error("this node stores no payloads: ask one that does, or the organisation's connector, with --node")]
+    NoPayloads,
+    /// The last search for them, or their erasure, has failed.
+    #[error(transparent)]
+    NotGivenUp(#[from] GiveUpError),
 }
 
 #[derive(Serialize)]
@@ -50,7 +64,9 @@ enum State {
     Awaited,
 }
 
-impl Order for GivingUp {
+impl AdminCommand for GivingUp {
+    type Error = GivingUpError;
+
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
         session.known_topic(&self.topic, AclOperation::Delete)
     }
@@ -59,17 +75,20 @@ impl Order for GivingUp {
         Change::new("topic", "give-up-lost", &self.topic).with("without_partners", self.without_partners)
     }
 
-    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
-        Box::pin(order(broker, self))
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(apply(broker, self))
     }
 }
 
-async fn order(broker: Arc<Broker>, GivingUp { topic: name, without_partners }: GivingUp) -> Result<String, String> {
+async fn apply(
+    broker: Arc<Broker>,
+    GivingUp { topic: name, without_partners }: GivingUp,
+) -> Result<String, GivingUpError> {
     let found = lookup::current(&broker.naming, &name);
     let reconciler = reconciler(&broker)?;
     // Clients' names leave schema topics out, but their batches can be lost too.
     let topic = found.map(|found| found.topic.id).or_else(|| broker.naming.schema_topic_named(&name));
-    let topic = topic.ok_or_else(|| format!("there is no topic {name}"))?;
+    let topic = topic.ok_or_else(|| UnknownTopic(name.clone()))?;
     let batches = reconciler.give_up(&broker.ledgers, topic, without_partners).await?;
     let mut said = match batches {
         0 => format!("nothing is given up: no batch that this organisation has sent to {name} is known to be lost"),
@@ -117,11 +136,8 @@ pub(super) async fn tell(call: Call) -> Reply {
     if is_json { json(&lost) } else { text(table(&lost)) }
 }
 
-fn reconciler(broker: &Broker) -> Result<&Reconciler, &'static str> {
-    broker
-        .reconciler
-        .as_deref()
-        .ok_or("this node stores no payloads: ask one that does, or the organisation's connector, with --node")
+fn reconciler(broker: &Broker) -> Result<&Reconciler, GivingUpError> {
+    broker.reconciler.as_deref().ok_or(GivingUpError::NoPayloads)
 }
 
 fn table(lost: &[Lost]) -> String {

@@ -2,11 +2,10 @@
 
 use super::call::Call;
 use super::query::{is_json, pairs};
-use crate::orders::{Order, Told, with_fields};
+use crate::commands::{AdminCommand, Applying, Authorised, InvalidOrganisation, parse_organisation, with_fields};
 use crate::reply::{Refused, Reply, json, text};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::access::Session;
@@ -36,11 +35,42 @@ pub struct Limiting {
 }
 
 impl Limiting {
-    /// Where limits are listed, and orders taken.
+    /// Where limits are listed, and commands taken.
     pub const PATH: &str = "/v1/member-limits";
 }
 
-impl Order for Limiting {
+/// Why a member's limit was not set.
+#[derive(Debug, thiserror::Error)]
+pub enum LimitingError {
+    /// The operator's mistake.
+    #[error(transparent)]
+    InvalidOrganisation(#[from] InvalidOrganisation),
+    /// The operator has named something that has no limit. The text lists what has.
+    #[error("{0}")]
+    UnknownMeasure(&'static str),
+    /// The operator has named an organisation that has no limits.
+    #[error("{0} is not a member outside the core: `waybill network limit` lists those")]
+    NotAMember(OrgId),
+    /// Our organisation is not one of these.
+    #[error("only the core sets limits: ask {}", .0.iter().map(OrgId::as_str).collect::<Vec<_>>().join(", "))]
+    NotCore(Vec<OrgId>),
+    /// Some nodes have yet to be upgraded.
+    #[error("members have limits from rules 0.4 on: see `waybill network rules`")]
+    RulesTooOld,
+    /// The system ledger has rejected it.
+    #[error("the network has changed at the same time: try again")]
+    Overtaken,
+    /// The system ledger did not take it, or did not answer. After a timeout it may still take effect.
+    #[error("{}", .0.reason.as_deref().unwrap_or_default())]
+    NotOrdered(Failure),
+    /// This node is behind.
+    #[error("the change is ordered, but not yet visible on this node")]
+    NotVisibleYet,
+}
+
+impl AdminCommand for Limiting {
+    type Error = LimitingError;
+
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
         session.may_change_grants()
     }
@@ -49,33 +79,31 @@ impl Order for Limiting {
         with_fields(Change::new("network", "limit", &self.member), self, &["measure", "limit"])
     }
 
-    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
         Box::pin(async move { set(&broker.ledgers, self).await })
     }
 }
 
-async fn set(ledgers: &Ledgers, Limiting { member, measure, limit }: Limiting) -> Result<String, String> {
-    let member = OrgId::new(&member).map_err(|_| format!("{member:?} is not the name of an organisation"))?;
-    let measure: Measure = measure.parse()?;
+async fn set(ledgers: &Ledgers, Limiting { member, measure, limit }: Limiting) -> Result<String, LimitingError> {
+    let member = parse_organisation(&member)?;
+    let measure: Measure = measure.parse().map_err(LimitingError::UnknownMeasure)?;
     let us = &ledgers.org;
     let system = ledgers.system();
     if !system.rules().bound_organisations() {
-        return Err("members have limits from rules 0.4 on: see `waybill network rules`".into());
+        return Err(LimitingError::RulesTooOld);
     }
     if !system.roster().is_core(us) {
-        let core: Vec<&str> = system.roster().core().map(OrgId::as_str).collect();
-        return Err(format!("only the core sets limits: ask {}", core.join(", ")));
+        return Err(LimitingError::NotCore(system.roster().core().cloned().collect()));
     }
-    let no_member = || format!("{member} is not a member outside the core: `waybill network limit` lists those");
+    let no_member = || LimitingError::NotAMember(member.clone());
     system.usage(&member, measure).ok_or_else(no_member)?;
 
     let deadline = Instant::now() + TIMEOUT;
     let change = SystemChange::LimitMember(LimitMember { member: member.clone(), measure, limit });
-    if registry::order(ledgers, change, deadline).await.map_err(|failure| failure.into_parts().1)? != Outcome::Recorded
-    {
-        return Err("the network has changed at the same time: try again".into());
+    if registry::order(ledgers, change, deadline).await.map_err(LimitingError::NotOrdered)? != Outcome::Recorded {
+        return Err(LimitingError::Overtaken);
     }
-    ledgers.system_loaded(deadline).await.map_err(|_| "the change is ordered, but not yet visible on this node")?;
+    ledgers.system_loaded(deadline).await.map_err(|_| LimitingError::NotVisibleYet)?;
 
     let system = ledgers.system();
     let in_force = system.usage(&member, measure).ok_or_else(no_member)?.limit;

@@ -30,17 +30,18 @@ mod routes;
 mod rules;
 mod takeovers;
 
-pub use crate::orders::{AccessChange, Deciding, Expecting, HoldOrder, InvitationOrder, Inviter};
+pub use crate::commands::{AccessChange, Deciding, Expecting, HoldCommand, InvitationCommand, Inviter};
 pub use crate::wire::Hex;
-pub use backups::{BACKUP_PATH, Confirming};
-pub use contracts::{Installing, Unbinding};
-pub use delivery::DeliveryOrder;
-pub use erasures::Erasing;
-pub use losses::GivingUp;
-pub use member_limits::Limiting;
-pub use proposals::{ProposalOrder, Proposed};
+pub use backups::{BACKUP_PATH, Confirming, ConfirmingError};
+pub use contracts::{ContractError, Installing, Unbinding};
+pub use delivery::{DeliveryCommand, DeliveryError};
+pub use erasures::{Erasing, ErasingError};
+pub use losses::{GivingUp, GivingUpError};
+pub use member_limits::{Limiting, LimitingError};
+pub use network::NetworkError;
+pub use proposals::{ProposalCommand, Proposed};
 pub use routes::{Needs, Route, routes};
-pub use takeovers::{Founding, Planned};
+pub use takeovers::{Founding, Planned, StepError};
 
 use crate::reply::{Refused, Reply};
 use crate::server;
@@ -120,7 +121,7 @@ impl UserRoutes {
 
     /// The largest body that any route takes from this user.
     pub fn body_bytes_max(session: &Session) -> usize {
-        if session.may_share() { waybill_node::backup::ORDER_BYTES_MAX } else { call::ORDER_BYTES_MAX }
+        if session.may_share() { waybill_node::backup::REQUEST_BYTES_MAX } else { call::COMMAND_BYTES_MAX }
     }
 
     pub fn answer(&self, session: Session, mut request: Request) -> BoxFuture<'static, Response> {

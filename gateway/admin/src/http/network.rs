@@ -7,13 +7,34 @@ use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_identity::proposal::describe;
 use waybill_ledger::genesis::{is_same_change, parse_changes, render_changes};
-use waybill_node::joining;
+use waybill_ledger::roster::ChangeError;
+use waybill_node::joining::{self, OrderError, ProposalError};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::reconcile::only_copies::{self, Dismissal};
 use waybill_tasks::spawn_blocking;
 use waybill_types::{NetworkChange, NodeId};
 
 const BODY_BYTES_MAX: usize = 16 << 20;
+
+/// Why a change of the network was not proposed, or is not in force.
+#[derive(Debug, thiserror::Error)]
+pub enum NetworkError {
+    /// The change does not fit the network.
+    #[error(transparent)]
+    InvalidChange(#[from] ChangeError),
+    /// It dismisses the only nodes that have some batches, and the operator has not forced it.
+    #[error("{}", describe_loss(.0))]
+    WouldLoseBatches(Dismissal),
+    /// This node's list of proposals has not taken the command.
+    #[error(transparent)]
+    Proposal(#[from] ProposalError),
+    /// It has all signatures, and the system ledger has not taken it.
+    #[error(transparent)]
+    NotOrdered(#[from] OrderError),
+    /// Its proposal has ended without effect.
+    #[error("it was declined, or another change came first: see `waybill status`")]
+    NotPassed,
+}
 
 /// Every change so far, with its signatures.
 pub(super) async fn tell(call: Call) -> Reply {
@@ -41,7 +62,7 @@ pub(super) async fn take(mut call: Call) -> Reply {
         let (broker, is_forced) = (&call.port.broker, call.query() == "force");
         let begun = call.session.begin(noted(broker, "submit", &change).with("force", is_forced));
         begun
-            .end(apply(broker, change, is_forced).await)
+            .end_with_result(apply(broker, change, is_forced).await)
             .map_err(|reason| Refused::conflict(format!("the change of {org}: {reason}")))?;
     }
     text(format!("{} changes of the network are in force", ledgers.system().roster().revision()))
@@ -53,32 +74,32 @@ pub(super) fn noted(broker: &Broker, action: &'static str, change: &NetworkChang
     Change::new("network", action, change.part.org.id.as_str()).with("change", what)
 }
 
-async fn apply(broker: &Broker, change: NetworkChange, is_forced: bool) -> Result<(), String> {
+async fn apply(broker: &Broker, change: NetworkChange, is_forced: bool) -> Result<(), NetworkError> {
     let ledgers = &broker.ledgers;
-    ledgers.system().roster().check_under(ledgers.system().rules(), &change).map_err(|error| error.to_string())?;
+    ledgers.system().roster().check_under(ledgers.system().rules(), &change)?;
     if !is_forced {
         check_nothing_is_lost(broker, &change).await?;
     }
-    joining::order(ledgers, change).await.map_err(|error| error.to_string())
+    Ok(joining::order(ledgers, change).await?)
 }
 
-pub(super) async fn check_nothing_is_lost(broker: &Broker, change: &NetworkChange) -> Result<(), String> {
-    let Dismissal { leaving, silent, count } =
-        only_copies::count(&broker.ledgers.consensus, broker.reconciler.as_deref(), &change.part).await;
-    if count.batches == 0 {
-        return Ok(());
-    }
+pub(super) async fn check_nothing_is_lost(broker: &Broker, change: &NetworkChange) -> Result<(), NetworkError> {
+    let dismissal = only_copies::count(&broker.ledgers.consensus, broker.reconciler.as_deref(), &change.part).await;
+    if dismissal.count.batches == 0 { Ok(()) } else { Err(NetworkError::WouldLoseBatches(dismissal)) }
+}
+
+fn describe_loss(Dismissal { leaving, silent, count }: &Dismissal) -> String {
     let named = |nodes: &[NodeId]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
     let at_least = if count.is_exact { "" } else { "at least " };
     let silent = if silent.is_empty() {
         String::new()
     } else {
-        format!(" (node {} did not answer, and may have some)", named(&silent))
+        format!(" (node {} did not answer, and may have some)", named(silent))
     };
-    Err(format!(
+    format!(
         "it dismisses node {}, and no node that stays is known to have {at_least}{} batch(es) of the organisation{silent}: let another node \
          copy these first (a new node must join by an earlier change), or add --force if they are in a backup or may be lost",
-        named(&leaving),
+        named(leaving),
         count.batches
-    ))
+    )
 }

@@ -5,6 +5,7 @@ use super::query::{is_json, pairs};
 use crate::reply::{Refused, Reply, json, text};
 use serde::Serialize;
 use std::fmt::Write;
+use waybill_ledger::global::StoreError;
 use waybill_ledger::receipt::utc;
 use waybill_node::holds::{self, Held, Reach};
 use waybill_node::ledgers::Ledgers;
@@ -29,11 +30,12 @@ pub(super) async fn tell(call: Call) -> Reply {
         _ => Err(format!("{name}: unknown parameter; use format")),
     });
     let (is_json, ledgers) = (format.map_err(Refused::bad_request)?, call.ledgers().clone());
-    let rows = spawn_blocking("http-request", move || rows(&ledgers)).await?.map_err(Refused::internal)?;
+    let rows = spawn_blocking("http-request", move || rows(&ledgers)).await?;
+    let rows = rows.map_err(|error| Refused::internal(format!("the ledger cannot be read: {error}")))?;
     if is_json { json(&rows) } else { text(table(&rows)) }
 }
 
-fn rows(ledgers: &Ledgers) -> Result<Vec<Row>, String> {
+fn rows(ledgers: &Ledgers) -> Result<Vec<Row>, StoreError> {
     let row = |Held { topic, partner, scope, reason, since_ms }| {
         Ok(Row {
             partitions: holds::reach(ledgers, &topic, &partner)?,

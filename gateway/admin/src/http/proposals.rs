@@ -1,8 +1,8 @@
 //! `/v1/proposals`, for `waybill approve`, `role` and `remove`: changes of the network that wait for signatures.
 
 use super::call::Call;
-use super::network::{check_nothing_is_lost, noted};
-use crate::orders::{Inviter, Order, Told};
+use super::network::{NetworkError, check_nothing_is_lost, noted};
+use crate::commands::{AdminCommand, Applying, Authorised, Inviter};
 use crate::reply::{Refused, Reply, json};
 use crate::wire::Hex;
 use bytes::Bytes;
@@ -24,7 +24,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A pending change, as a root needs it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Proposed {
-    /// Names it in an order.
+    /// Names it in a command.
     pub id: Hex<Digest>,
     /// The change, with its signatures so far.
     pub change: Hex<NetworkChange>,
@@ -36,10 +36,10 @@ pub struct Proposed {
     pub waits_for: String,
 }
 
-/// An operator's order about a change of the network.
+/// An operator's command about a change of the network.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum ProposalOrder {
+pub enum ProposalCommand {
     /// Ask those who must sign it. It takes effect when they have.
     Propose {
         /// The change, with any signatures.
@@ -63,7 +63,7 @@ pub enum ProposalOrder {
     },
 }
 
-impl ProposalOrder {
+impl ProposalCommand {
     /// Its route.
     pub const PATH: &str = "/v1/proposals";
 }
@@ -84,7 +84,9 @@ pub(super) async fn inviter(call: Call) -> Reply {
     json(&Inviter::of(&call.port.broker).map_err(Refused::conflict)?)
 }
 
-impl Order for ProposalOrder {
+impl AdminCommand for ProposalCommand {
+    type Error = NetworkError;
+
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
         session.super_user("change the network")
     }
@@ -99,28 +101,28 @@ impl Order for ProposalOrder {
         filed.map_or_else(|| Change::new("network", action, ""), |filed| noted(broker, action, &filed.proposal.change))
     }
 
-    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
-        Box::pin(order(broker, self))
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(apply(broker, self))
     }
 }
 
 /// Answers with what has become of the change.
-async fn order(broker: Arc<Broker>, order: ProposalOrder) -> Result<String, String> {
+async fn apply(broker: Arc<Broker>, command: ProposalCommand) -> Result<String, NetworkError> {
     let (proposals, revision) = (&broker.proposals, broker.ledgers.consensus.roster().revision());
     let find = |id| proposals.all().into_iter().find(|filed| filed.id == id);
-    let (id, change) = match order {
-        ProposalOrder::Propose { change: Hex(change), force } => {
+    let (id, change) = match command {
+        ProposalCommand::Propose { change: Hex(change), force } => {
             if !force {
                 check_nothing_is_lost(&broker, &change).await?;
             }
             (proposals.propose(change.clone(), None)?, Some(change))
         }
-        ProposalOrder::Approve { id: Hex(id), consent: Hex(consent), certificate } => {
+        ProposalCommand::Approve { id: Hex(id), consent: Hex(consent), certificate } => {
             let change = find(id).map(|filed| filed.proposal.change);
             proposals.approve(&id, Approval { consent, certificate: certificate.map(|it| it.0) })?;
             (id, change)
         }
-        ProposalOrder::Decline { id: Hex(id) } => {
+        ProposalCommand::Decline { id: Hex(id) } => {
             proposals.decline(&id)?;
             return Ok(match find(id).filter(Filed::can_pass) {
                 Some(filed) => {
@@ -140,6 +142,6 @@ async fn order(broker: Arc<Broker>, order: ProposalOrder) -> Result<String, Stri
     };
     match roster.revision() > revision && change.is_some_and(is_in_force) {
         true => Ok("It is in force.".into()),
-        false => Err("it was declined, or another change came first: see `waybill status`".into()),
+        false => Err(NetworkError::NotPassed),
     }
 }

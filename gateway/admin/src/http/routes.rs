@@ -3,12 +3,12 @@
 use super::call::Call;
 use super::member_limits::{self, Limiting};
 use super::{
-    AccessChange, BACKUP_PATH, Confirming, Deciding, DeliveryOrder, Erasing, Expecting, Founding, GivingUp, HoldOrder,
-    Installing, InvitationOrder, Planned, ProposalOrder, Unbinding, access, alerts, audit, backups, contracts,
-    delivery, detector, erasures, events, health, losses, metrics, network, partner_holds, proposals, receipts, rules,
-    takeovers,
+    AccessChange, BACKUP_PATH, Confirming, Deciding, DeliveryCommand, Erasing, Expecting, Founding, GivingUp,
+    HoldCommand, Installing, InvitationCommand, Planned, ProposalCommand, Unbinding, access, alerts, audit, backups,
+    contracts, delivery, detector, erasures, events, health, losses, metrics, network, partner_holds, proposals,
+    receipts, rules, takeovers,
 };
-use crate::orders::{Order, PartnerOrder};
+use crate::commands::{AdminCommand, PartnerCommand};
 use crate::partners::Partner;
 use crate::reply::{Refused, Reply};
 use crate::status::Status;
@@ -26,7 +26,7 @@ pub struct Route {
     pub method: Method,
     /// With `{name}` for each parameter.
     pub path: &'static str,
-    /// An order that is obeyed because it comes from the node's own machine, and refused from any other.
+    /// A command that is executed because it comes from the node's own machine, and refused from any other.
     pub trusts_loopback: bool,
     /// What a user needs for it.
     pub needs: Needs,
@@ -44,8 +44,8 @@ pub enum Needs {
     Cluster,
     /// Being a super user. The text follows "may not".
     SuperUser(&'static str),
-    /// What the order in the body says.
-    ByOrder,
+    /// What the command in the body says.
+    ByCommand,
 }
 
 impl Needs {
@@ -58,7 +58,7 @@ impl Needs {
             (Needs::Topics, None) => session.every_topic(),
             (Needs::Cluster, _) => session.cluster(AclOperation::Describe),
             (Needs::SuperUser(what), _) => session.super_user(what),
-            (Needs::ByOrder, _) => Ok(()),
+            (Needs::ByCommand, _) => Ok(()),
         };
         checked.map_err(Refused::denied)
     }
@@ -66,7 +66,7 @@ impl Needs {
 
 /// All that the HTTP port serves, apart from the read-only web page.
 pub fn routes() -> Vec<Route> {
-    use Needs::{ByOrder, Cluster, HttpPort, SuperUser, Topics};
+    use Needs::{ByCommand, Cluster, HttpPort, SuperUser, Topics};
     const TAKE_OVER: Needs = SuperUser("take over ledgers");
     vec![
         get("/livez", HttpPort, health::live),
@@ -83,43 +83,43 @@ pub fn routes() -> Vec<Route> {
         get("/v1/permissions", Cluster, access::permissions),
         get("/v1/permissions/{topic}", Cluster, access::permissions),
         get("/v1/access", Cluster, access::tell),
-        order::<AccessChange>("/v1/access"),
+        command::<AccessChange>("/v1/access"),
         get(Expecting::PATH, Cluster, alerts::list),
-        order::<Expecting>(Expecting::PATH),
+        command::<Expecting>(Expecting::PATH),
         get(Installing::PATH, Topics, contracts::list),
-        order::<Installing>(Installing::PATH),
-        order::<Unbinding>(Unbinding::PATH),
+        command::<Installing>(Installing::PATH),
+        command::<Unbinding>(Unbinding::PATH),
         get("/v1/holds/{topic}", Topics, contracts::quarantined),
-        post(Deciding::PATH, ByOrder, contracts::decide),
-        get(HoldOrder::PATH, Topics, partner_holds::tell),
-        order::<HoldOrder>(HoldOrder::PATH),
+        post(Deciding::PATH, ByCommand, contracts::decide),
+        get(HoldCommand::PATH, Topics, partner_holds::tell),
+        command::<HoldCommand>(HoldCommand::PATH),
         get(Partner::PATH, Cluster, health::partners),
-        order::<PartnerOrder>(Partner::PATH),
+        command::<PartnerCommand>(Partner::PATH),
         get("/v1/delivery/{topic}", Topics, delivery::tell),
-        order::<DeliveryOrder>("/v1/delivery"),
+        command::<DeliveryCommand>("/v1/delivery"),
         get("/v1/erasures/{topic}", Topics, erasures::tell),
-        order::<Erasing>("/v1/erasures"),
+        command::<Erasing>("/v1/erasures"),
         get(GivingUp::PATH, Topics, losses::tell),
-        order::<GivingUp>(GivingUp::PATH),
+        command::<GivingUp>(GivingUp::PATH),
         post(BACKUP_PATH, SuperUser("take a backup"), backups::send),
-        order::<Confirming>(Confirming::PATH),
+        command::<Confirming>(Confirming::PATH),
         get("/v1/detector", HttpPort, detector::tell),
         get(Limiting::PATH, Cluster, member_limits::tell),
-        order::<Limiting>(Limiting::PATH),
+        command::<Limiting>(Limiting::PATH),
         get("/v1/rules", Cluster, rules::tell),
         post("/v1/rules", SuperUser("leave nodes out of a vote"), rules::leave_out),
         get(Status::PATH, Cluster, health::status),
-        get(InvitationOrder::PATH, Cluster, proposals::inviter),
-        order::<InvitationOrder>(InvitationOrder::PATH),
-        get(ProposalOrder::PATH, Cluster, proposals::tell),
-        order::<ProposalOrder>(ProposalOrder::PATH),
+        get(InvitationCommand::PATH, Cluster, proposals::inviter),
+        command::<InvitationCommand>(InvitationCommand::PATH),
+        get(ProposalCommand::PATH, Cluster, proposals::tell),
+        command::<ProposalCommand>(ProposalCommand::PATH),
         get("/v1/network", Cluster, network::tell),
         // The organisations' roots have signed these changes, so the HTTP port takes them from anywhere.
         Route { trusts_loopback: false, ..post("/v1/network", SuperUser("change the network"), network::take) },
         get(Founding::PATH, TAKE_OVER, takeovers::plan_founding),
         get(Planned::PATH, TAKE_OVER, takeovers::plan),
         // So has the root these.
-        Route { trusts_loopback: false, ..post(Planned::PATH, TAKE_OVER, takeovers::carry_out) },
+        Route { trusts_loopback: false, ..post(Planned::PATH, TAKE_OVER, takeovers::apply) },
     ]
 }
 
@@ -132,7 +132,7 @@ where
     Route { method: Method::GET, path, trusts_loopback: false, needs, handler }
 }
 
-/// Unless it obeys an [`Order`], the handler must tell the audit log what it changes.
+/// Unless it executes an [`AdminCommand`], the handler must tell the audit log what it changes.
 fn post<F>(path: &'static str, needs: Needs, handler: impl Fn(Call) -> F + Send + Sync + 'static) -> Route
 where
     F: Future<Output = Reply> + Send + 'static,
@@ -140,9 +140,9 @@ where
     Route { method: Method::POST, trusts_loopback: true, ..get(path, needs, handler) }
 }
 
-fn order<T: Order + DeserializeOwned + Send + 'static>(path: &'static str) -> Route {
-    post(path, Needs::ByOrder, |mut call: Call| async move {
-        let order: T = call.order().await?;
-        call.obey(order).await
+fn command<T: AdminCommand + DeserializeOwned + Send + 'static>(path: &'static str) -> Route {
+    post(path, Needs::ByCommand, |mut call: Call| async move {
+        let command: T = call.command().await?;
+        call.execute(command).await
     })
 }

@@ -50,7 +50,7 @@ pub(super) async fn leave_out(mut call: Call) -> Reply {
     let node = &call.ledgers().consensus;
     let change = Change::new("rules", "leave-out", "").with("nodes", nodes.iter().map(|it| it.0).collect::<Vec<_>>());
     let begun = call.session.begin(change);
-    begun.end(node.leave_out(nodes).map_err(|error| error.to_string())).map_err(Refused::conflict)?;
+    begun.end_with_result(node.leave_out(nodes)).map_err(Refused::conflict)?;
     text(table(&node.rules()))
 }
 

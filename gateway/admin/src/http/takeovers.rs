@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use waybill_broker::audit::Change;
 use waybill_node::ledgers::Ledgers;
-use waybill_types::{Codec, LedgerId, Membership, OrgId, Takeover, hex};
+use waybill_types::{Codec, DecodeError, LedgerId, Membership, OrgId, Takeover, hex};
 
 /// Enough for the steps of 20,000 partitions.
 const BODY_BYTES_MAX: usize = 16 << 20;
@@ -34,10 +34,24 @@ impl Planned {
     }
 
     /// Decodes a step.
-    pub fn decode(step: &str) -> Result<Takeover, String> {
-        let bytes = hex::decode(step).ok_or("a takeover's step is not hexadecimal")?;
-        Takeover::from_bytes(&bytes.into()).map_err(|error| format!("a takeover's step is damaged: {error}"))
+    pub fn decode(step: &str) -> Result<Takeover, StepError> {
+        let bytes = hex::decode(step).ok_or(StepError::NotHexadecimal)?;
+        Takeover::from_bytes(&bytes.into()).map_err(StepError::Damaged)
     }
+}
+
+/// Why a step that the operator or a node has sent cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+pub enum StepError {
+    /// It is not the text that a node makes.
+    #[error("a takeover's step is not hexadecimal")]
+    NotHexadecimal,
+    /// Its bytes are no [`Takeover`].
+    #[error("a takeover's step is damaged: {0}")]
+    Damaged(DecodeError),
+    /// [`Founding::replicas`] cannot be decoded.
+    #[error("its list of replicas is damaged")]
+    ReplicasDamaged,
 }
 
 fn name_of(ledgers: &Ledgers, ledger: LedgerId) -> String {
@@ -58,9 +72,9 @@ impl Founding {
     pub const PATH: &str = "/v1/founding";
 
     /// Decodes both.
-    pub fn decode(&self) -> Result<(Takeover, Membership), String> {
+    pub fn decode(&self) -> Result<(Takeover, Membership), StepError> {
         let replicas = hex::decode(&self.replicas).and_then(|bytes| Membership::from_bytes(&bytes.into()).ok());
-        Ok((Planned::decode(&self.step)?, replicas.ok_or("its list of replicas is damaged")?))
+        Ok((Planned::decode(&self.step)?, replicas.ok_or(StepError::ReplicasDamaged)?))
     }
 }
 
@@ -95,7 +109,7 @@ pub(super) async fn plan(call: Call) -> Reply {
     json(&planned)
 }
 
-pub(super) async fn carry_out(mut call: Call) -> Reply {
+pub(super) async fn apply(mut call: Call) -> Reply {
     let body = call.read(BODY_BYTES_MAX, "too many takeovers in one request").await?;
     let steps: Vec<String> = serde_json::from_slice(&body).map_err(Refused::bad_request)?;
     let (ledgers, session, mut under_way) = (call.ledgers(), &call.session, Vec::new());
@@ -106,7 +120,7 @@ pub(super) async fn carry_out(mut call: Call) -> Reply {
             let change =
                 Change::new("topic", "take-over", name_of(ledgers, ledger)).with("partition", ledger.partition);
             let begun = session.begin(change);
-            let done = begun.end(ledgers.consensus.take_over(step.clone()).await.map_err(|it| it.to_string()));
+            let done = begun.end_with_result(ledgers.consensus.take_over(step.clone()).await);
             Planned::new(ledgers, ledger, done.map(|()| step))
         });
     }

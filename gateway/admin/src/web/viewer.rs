@@ -3,7 +3,7 @@
 //! Pages ask at every refresh what to leave out, so they use the checks that do not count as denials.
 
 use super::sessions::SignedIn;
-use crate::orders::alerts;
+use crate::commands::alerts;
 use axum::http::request::Parts;
 use std::net::SocketAddr;
 use waybill_broker::access::{Acls, CLUSTER, Session};
@@ -141,7 +141,7 @@ impl Viewer {
         self.user.as_ref().is_some_and(|user| user.acls.may_use(AclOperation::Alter, topic))
     }
 
-    /// What orders are given with.
+    /// What commands are given with.
     pub fn session(&self) -> Result<&Session, String> {
         self.signed_in().map(|user| &user.session)
     }

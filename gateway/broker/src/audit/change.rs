@@ -4,6 +4,7 @@ use super::Audit;
 use super::line::{Entry, Event, Line, Outcome, Who};
 use crate::security::access_keys::KeyError;
 use serde_json::{Map, Value, json};
+use std::error::Error;
 use std::sync::Arc;
 use waybill_protocol::error::{Failure, Refusal};
 
@@ -74,6 +75,12 @@ impl Begun {
     /// Writes the line, and passes the result on.
     pub fn end<T, E: Explain>(self, result: Result<T, E>) -> Result<T, E> {
         self.end_with(result.as_ref().err().map(Explain::explain));
+        result
+    }
+
+    /// Like [`Self::end`], for an error whose text is the reason.
+    pub fn end_with_result<T, E: Error>(self, result: Result<T, E>) -> Result<T, E> {
+        self.end_with(result.as_ref().err().map(ToString::to_string));
         result
     }
 

@@ -69,7 +69,7 @@ impl FileTopic {
         if let Some(session) = &self.session {
             session.may_erase(&self.files.find(Some(session), &self.name, AclOperation::Write)?)?;
         }
-        check_reason(reason).map_err(FileError::Invalid)?;
+        check_reason(reason).map_err(|error| FileError::Invalid(error.to_string()))?;
         let sender = Some(org).filter(|org| **org != partition.topic.owner);
         self.log.settle().await?;
         // Uploads first: one that is completed meanwhile is then among the versions.
@@ -83,7 +83,11 @@ impl FileTopic {
         let change = Change::new("file", "erase", &*self.name).with("offsets", Vec::from_iter(files.iter().copied()));
         let begun = self.session.as_ref().map(|session| session.begin(change.with("reason", reason)));
         let done = Box::pin(erase_files(&partition, org, files, reason, Instant::now() + TIMEOUT)).await;
-        begun.into_iter().fold(done, |done, begun| begun.end(done)).map(|()| erased).map_err(FileError::Unavailable)
+        let done = begun.into_iter().fold(done, |done, begun| begun.end_with_result(done));
+        done.map(|()| erased).map_err(|error| {
+            tracing::debug!(?error, "a file was not erased");
+            FileError::Unavailable(error.to_string())
+        })
     }
 
     /// The manifests with this name, oldest first, and how many others cannot be read now.

@@ -12,8 +12,8 @@ use waybill_types::{
     PublicKey, Signature, codec_enum, codec_struct,
 };
 
-/// The largest [`Order`]: two indexes of a million pieces each.
-pub const ORDER_BYTES_MAX: usize = 256 << 20;
+/// The largest [`BackupRequest`]: two indexes of a million pieces each.
+pub const REQUEST_BYTES_MAX: usize = 256 << 20;
 
 const MAGIC: &[u8] = b"waybill-backup\n";
 const VERSION: u8 = 1;
@@ -211,13 +211,13 @@ impl Signed {
 
 /// What the command asks of the node.
 #[derive(Clone, Debug, Default)]
-pub struct Order {
+pub struct BackupRequest {
     /// The files of the indexes that the destination has: the last whole backup's, and then an unfinished one's.
     pub indexes: Vec<Bytes>,
     /// Their pieces that are missing or damaged.
     pub unusable: BTreeSet<Digest>,
 }
-codec_struct!(Order { indexes, unusable });
+codec_struct!(BackupRequest { indexes, unusable });
 
 /// A part of the node's answer. Each goes after its length in four bytes.
 #[derive(Clone, Debug)]

@@ -17,9 +17,10 @@ mod run;
 
 pub use catch_up::{RestoreCatchUp, RestoreState, may_have_sent, takeovers_since};
 pub use format::{
-    Batches, Blocks, Chain, Frame, Index, IndexError, Kept, Lacking, ORDER_BYTES_MAX, Order, Piece, Signed, State,
+    BackupRequest, Batches, Blocks, Chain, Frame, Index, IndexError, Kept, Lacking, Piece, REQUEST_BYTES_MAX, Signed,
+    State,
 };
-pub use run::{Backups, OwnFile, Run, S3_KEY_FILE};
+pub use run::{Backups, BeginError, OwnFile, Run, S3_KEY_FILE};
 
 use waybill_ledger::state_machine::SystemState;
 use waybill_types::LedgerId;

@@ -4,7 +4,7 @@
 //! offset and no decided transaction is ahead of the records, however long the copying takes.
 
 use super::catch_up::RestoreCatchUp;
-use super::format::{Frame, Index, Lacking, Order, Piece, Signed, State};
+use super::format::{BackupRequest, Frame, Index, IndexError, Lacking, Piece, Signed, State};
 use super::partition::{Copier, Point};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -20,7 +20,7 @@ use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
 use waybill_tasks::spawn_blocking;
-use waybill_types::{Codec, Digest, LedgerId};
+use waybill_types::{Codec, Digest, LedgerId, NodeId, OrgId};
 
 /// How long a run waits for the one before it, whose command may be about to hang up.
 const TURN_WITHIN: Duration = Duration::from_secs(5);
@@ -77,6 +77,50 @@ pub(super) struct Output {
     progress_at: Instant,
 }
 
+/// Why a backup does not begin. Its text is for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum BeginError {
+    /// This node has nothing to back up.
+    #[error("this node has not joined its network yet, or has left it: see /readyz")]
+    NotInNetwork,
+    /// This node has no files of its own to restore it from.
+    #[error("a node of `waybill dev` cannot be backed up: stop it, and copy its directory")]
+    DevNode,
+    /// Some nodes have yet to be upgraded.
+    #[error("backups need rules 0.3: `waybill network rules` shows who has yet to upgrade")]
+    RulesTooOld,
+    /// The operator should ask this other node.
+    #[error("this node stores no payloads: back up node {0} instead")]
+    NoPayloads(NodeId),
+    /// The root's key is no valid point for encryption.
+    #[error("nothing can be encrypted to the key of this organisation's root")]
+    UnusableRoot,
+    /// Another command has the turn.
+    #[error("another backup of this node is under way: try again when it has ended")]
+    UnderWay,
+    /// The destination's index cannot be decoded.
+    #[error("the destination's index {0}")]
+    UnreadableIndex(IndexError),
+    /// The operator's destination belongs to another network.
+    #[error("the destination has a backup of another network: choose another folder or prefix")]
+    OtherNetwork,
+    /// The operator's destination belongs to another node.
+    #[error(
+        "the destination has a backup of node {theirs} of {org}, and this is node {ours}: choose another folder or prefix"
+    )]
+    OtherNode {
+        /// The node in the index.
+        theirs: NodeId,
+        /// Its organisation.
+        org: OrgId,
+        /// This node.
+        ours: NodeId,
+    },
+    /// The destination's index names this node, and has another key's signature.
+    #[error("the destination's index is not signed by node {0}: choose another folder or prefix")]
+    NotSigned(NodeId),
+}
+
 impl Backups {
     /// `connector` is the one in this process.
     pub fn new(
@@ -89,21 +133,25 @@ impl Backups {
         Backups { node, identity, connector, restore_catch_up, files, turn: Arc::default() }
     }
 
-    /// Checks an order, and waits for its turn. The run will send its [`Frame`]s to `frames`. The error is a message.
-    pub async fn begin(&self, Order { indexes, unusable }: Order, frames: mpsc::Sender<Bytes>) -> Result<Run, String> {
+    /// Checks a request, and waits for its turn. The run will send its [`Frame`]s to `frames`.
+    pub async fn begin(
+        &self,
+        BackupRequest { indexes, unusable }: BackupRequest,
+        frames: mpsc::Sender<Bytes>,
+    ) -> Result<Run, BeginError> {
         let (node, system) = (&self.node, self.node.global().system());
         let part = system.roster().part(node.org()).filter(|_| system.roster().member(node.id()).is_some());
         let part = part.filter(|_| node.global().height(LedgerId::SYSTEM) > 0);
-        let part = part.ok_or("this node has not joined its network yet, or has left it: see /readyz")?;
+        let part = part.ok_or(BeginError::NotInNetwork)?;
         if self.files.is_empty() {
-            return Err("a node of `waybill dev` cannot be backed up: stop it, and copy its directory".into());
+            return Err(BeginError::DevNode);
         }
         if !system.rules().know_backups() {
-            return Err("backups need rules 0.3: `waybill network rules` shows who has yet to upgrade".into());
+            return Err(BeginError::RulesTooOld);
         }
         let storing = part.nodes.iter().find(|it| it.connector_address.is_some());
         if let Some(storing) = storing.filter(|_| self.connector.is_none()) {
-            return Err(format!("this node stores no payloads: back up node {} instead", storing.id));
+            return Err(BeginError::NoPayloads(storing.id));
         }
         let (network, org, root) = (node.network(), node.org().clone(), part.org.root_key);
         let mut index =
@@ -114,29 +162,25 @@ impl Backups {
                 index.ledgers = earlier.ledgers;
             }
         }
-        let lock = RootLock::new(&root).ok_or("nothing can be encrypted to the key of this organisation's root")?;
+        let lock = RootLock::new(&root).ok_or(BeginError::UnusableRoot)?;
         let turn = timeout(TURN_WITHIN, self.turn.clone().lock_owned()).await;
-        let _turn = turn.map_err(|_| "another backup of this node is under way: try again when it has ended")?;
+        let _turn = turn.map_err(|_| BeginError::UnderWay)?;
         let out = Output { index, identity: self.identity.clone(), lock, frames, progress_at: Instant::now() };
         Ok(Run { of: self.clone(), out, unusable, _turn })
     }
 
     /// The index in this file, if a backup of this node may replace it. A successor may replace the one that it was made from.
-    fn check(&self, file: &Bytes) -> Result<Index, String> {
-        let Signed { index, signer } =
-            Signed::open(file).map_err(|error| format!("the destination's index {error}"))?;
-        let (node, other) = (&self.node, "choose another folder or prefix");
+    fn check(&self, file: &Bytes) -> Result<Index, BeginError> {
+        let Signed { index, signer } = Signed::open(file).map_err(BeginError::UnreadableIndex)?;
+        let node = &self.node;
         if index.network != node.network() {
-            return Err(format!("the destination has a backup of another network: {other}"));
+            return Err(BeginError::OtherNetwork);
         }
         if index.node != node.id() && Some(index.node) != self.restore_catch_up.predecessor() {
-            let (theirs, org, ours) = (index.node, &index.org, node.id());
-            return Err(format!(
-                "the destination has a backup of node {theirs} of {org}, and this is node {ours}: {other}"
-            ));
+            return Err(BeginError::OtherNode { theirs: index.node, org: index.org, ours: node.id() });
         }
         if !node.global().scrutiny().keyring().certifies(&signer) {
-            return Err(format!("the destination's index is not signed by node {}: {other}", index.node));
+            return Err(BeginError::NotSigned(index.node));
         }
         Ok(index)
     }

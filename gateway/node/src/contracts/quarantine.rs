@@ -3,9 +3,47 @@
 use crate::ledgers::{Ledgers, Partition, order};
 use futures_util::future::join_all;
 use std::ops::RangeInclusive;
+use waybill_consensus::replica::SubmitError;
 use waybill_ledger::state_machine::{DECISION_REASON_BYTES_MAX, NoticeKind};
 use waybill_types::conditions::{Decide, Ruling};
-use waybill_types::{Height, LedgerEntry, Offset, Outcome, Rejection};
+use waybill_types::{Height, Offset, OrgId, Outcome, Rejection, LedgerEntry};
+
+/// Why no decision was submitted.
+#[derive(Debug, thiserror::Error)]
+pub enum DecideError {
+    /// The operator's reason has so many bytes.
+    #[error("the reason has {0} bytes, and the limit is {DECISION_REASON_BYTES_MAX}")]
+    ReasonTooLong(usize),
+    /// This node does not have the key for users' pseudonyms yet.
+    #[error("the node is still starting: try again")]
+    NodeStarting,
+    /// The operator's offsets match no batch.
+    #[error("no batch with these offsets is quarantined: `waybill contract holds` lists those that are")]
+    NothingQuarantined,
+}
+
+/// Why the decision on one batch has not taken effect.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotDecided {
+    /// The topic's contract has refused it, for this reason.
+    #[error("the contract denies it: {0}")]
+    ContractDenied(String),
+    /// It is for the topic's owner to decide.
+    #[error("only {0} can decide this")]
+    NotOwner(OrgId),
+    /// The decision came too late.
+    #[error("it has already been decided, or the deadline has passed")]
+    NoLongerQuarantined,
+    /// The ledger has rejected it for now.
+    #[error("the topic's contract is being replaced: try again")]
+    ContractChanging,
+    /// The ledger may still execute it.
+    #[error("the partition's cluster does not answer: see `waybill contract holds`, and try again")]
+    NotOrdered(#[source] SubmitError),
+}
+
+/// The offsets of a batch, and what has become of the decision on it.
+pub type Decided = (RangeInclusive<Offset>, Result<(), NotDecided>);
 
 /// Decides on each quarantined batch that contains one of these offsets. Returns each batch's offsets and, if it is still
 /// quarantined, why. `user` is who decides, if they have logged in.
@@ -16,11 +54,11 @@ pub async fn decide(
     ruling: Ruling,
     user: Option<&str>,
     reason: &str,
-) -> Result<Vec<(RangeInclusive<Offset>, Result<(), String>)>, String> {
+) -> Result<Vec<Decided>, DecideError> {
     if reason.len() > DECISION_REASON_BYTES_MAX {
-        return Err(format!("the reason has {} bytes, and the limit is {DECISION_REASON_BYTES_MAX}", reason.len()));
+        return Err(DecideError::ReasonTooLong(reason.len()));
     }
-    let principal = super::pseudonym(ledgers, partition, user).ok_or("the node is still starting: try again")?;
+    let principal = super::pseudonym(ledgers, partition, user).ok_or(DecideError::NodeStarting)?;
     let mut decisions = Vec::new();
     for (first, batch) in partition.replica.reader.quarantine().iter() {
         if first <= *offsets.end() && batch.last >= *offsets.start() {
@@ -30,12 +68,12 @@ pub async fn decide(
         }
     }
     if decisions.is_empty() {
-        return Err("no batch with these offsets is quarantined: `waybill contract holds` lists those that are".into());
+        return Err(DecideError::NothingQuarantined);
     }
     Ok(join_all(decisions).await)
 }
 
-async fn submit(partition: &Partition, decide: Decide) -> Result<(), String> {
+async fn submit(partition: &Partition, decide: Decide) -> Result<(), NotDecided> {
     let reader = &partition.replica.reader;
     let (offset, after) = (decide.offset, reader.executed_height());
     Err(match order(&partition.replica, LedgerEntry::Decide(decide)).await {
@@ -46,11 +84,11 @@ async fn submit(partition: &Partition, decide: Decide) -> Result<(), String> {
                 NoticeKind::DecisionDenied { first, reason } if first == offset => Some(reason),
                 _ => None,
             });
-            format!("the contract denies it: {}", reason.unwrap_or_default())
+            NotDecided::ContractDenied(reason.unwrap_or_default())
         }
-        Ok(Outcome::Rejected(Rejection::NotAuthorised)) => format!("only {} can decide this", partition.topic.owner),
-        Ok(Outcome::Rejected(Rejection::NotHeld)) => "it has already been decided, or the deadline has passed".into(),
-        Ok(_) => "the topic's contract is being replaced: try again".into(),
-        Err(_) => "the partition's cluster does not answer: see `waybill contract holds`, and try again".into(),
+        Ok(Outcome::Rejected(Rejection::NotAuthorised)) => NotDecided::NotOwner(partition.topic.owner.clone()),
+        Ok(Outcome::Rejected(Rejection::NotHeld)) => NotDecided::NoLongerQuarantined,
+        Ok(_) => NotDecided::ContractChanging,
+        Err(error) => NotDecided::NotOrdered(error),
     })
 }

@@ -1,10 +1,11 @@
 //! Erasure removes records before their retention ends. A topic's owner can erase whole batches, and a sender also
 //! single records of its own.
 
-use crate::ledgers::{Partition, unreadable};
+use crate::ledgers::Partition;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
-use tokio::time::{Instant, timeout_at};
+use std::ops::{Range, RangeInclusive};
+use tokio::time::Instant;
+use waybill_consensus::replica::{SubmitError, executed_by};
 use waybill_ledger::partition::ReadError;
 use waybill_ledger::state_machine::{ERASE_REASON_BYTES_MAX, ERASURES_MAX};
 use waybill_types::entry::Erase;
@@ -13,31 +14,78 @@ use waybill_types::{LedgerEntry, Offset, OrgId, Outcome, Rejection, Rules};
 
 const FILES_AT_ONCE: usize = 128;
 
+/// Why records were not erased. Its text is for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum EraseError {
+    /// Some replicas have yet to be upgraded.
+    #[error("the partition does not yet follow the rules that this needs: see `waybill network rules`")]
+    RulesTooOld,
+    /// The operator's reason is empty or too long.
+    #[error(
+        "a reason of 1 to {ERASE_REASON_BYTES_MAX} bytes is needed: it stays on the ledger, so do not include personal data"
+    )]
+    InvalidReason,
+    /// The operator's offsets are not within these.
+    #[error("the partition has the offsets from {} up to {}, exclusive", .0.start, .0.end)]
+    OutOfRange(Range<Offset>),
+    /// We neither own the topic nor have sent the records.
+    #[error("{topic} is {owner}'s, and {org} has not sent all of these records: ask the owner or their sender")]
+    NotOurs {
+        /// The topic's name.
+        topic: String,
+        /// Whose it is.
+        owner: OrgId,
+        /// Our organisation.
+        org: OrgId,
+    },
+    /// The operator's offsets overlap this erasure.
+    #[error("offsets {} to {} are erased already: leave them out", .0.start(), .0.end())]
+    AlreadyErased(RangeInclusive<Offset>),
+    /// The partition has reached its limit.
+    #[error(
+        "the partition cannot have more than {ERASURES_MAX} erasures: delete its oldest records with kafka-delete-records"
+    )]
+    TooManyErasures,
+    /// Another erasure was ordered first.
+    #[error("somebody else has just erased some of them")]
+    Overtaken,
+    /// The ledger checks have rejected it.
+    #[error("the partition's ledger refused it: {0:?}")]
+    Rejected(Outcome),
+    /// The ledger may still execute it.
+    #[error("the partition's cluster does not answer: try again")]
+    NotOrdered(#[from] SubmitError),
+    /// Our disk has failed.
+    #[error("the ledger cannot be read: {0}")]
+    Unreadable(#[from] ReadError),
+}
+
 /// Erases exactly these records if `org` sent them all. Otherwise, if it owns the topic, erases the whole batches that
-/// contain them. Files go whole. Returns the erased offsets, or an error message.
+/// contain them. Files go whole. Returns the erased offsets.
 pub async fn erase(
     partition: &Partition,
     org: &OrgId,
     offsets: RangeInclusive<Offset>,
     reason: &str,
     deadline: Instant,
-) -> Result<RangeInclusive<Offset>, String> {
+) -> Result<RangeInclusive<Offset>, EraseError> {
     let reader = &partition.replica.reader;
     if !reader.rules().is_some_and(Rules::batches_can_be_erased) {
-        return Err("the partition does not yet follow the rules that this needs: see `waybill network rules`".into());
+        return Err(EraseError::RulesTooOld);
     }
     check_reason(reason)?;
     let (batches, owner) = (whole_batches(partition, &offsets)?, &partition.topic.owner);
-    let is_sender = reader.are_sent_by(org, offsets.clone()).map_err(unreadable)?;
+    let is_sender = reader.are_sent_by(org, offsets.clone())?;
     if !is_sender && org != owner {
-        return Err(format!(
-            "{} is {owner}'s, and {org} has not sent all of these records: ask the owner or their sender",
-            partition.topic.name
-        ));
+        return Err(EraseError::NotOurs {
+            topic: partition.topic.name.clone(),
+            owner: owner.clone(),
+            org: org.clone(),
+        });
     }
     if reader.has_files() {
         let (mut files, mut next) = (BTreeSet::new(), *batches.start());
-        while let entries @ [.., last] = &reader.entries(next, FILES_AT_ONCE).map_err(unreadable)?[..]
+        while let entries @ [.., last] = &reader.entries(next, FILES_AT_ONCE)?[..]
             && next <= *batches.end()
         {
             files.extend(entries.iter().filter(|it| batches.contains(&it.base_offset)).filter_map(|it| it.file()));
@@ -50,7 +98,7 @@ pub async fn erase(
     let (first, last) = if records_only { offsets } else { batches }.into_inner();
     let (erasures, sender) = (reader.erasures(), records_only.then_some(org));
     if let Some(known) = [None, sender].into_iter().find_map(|by| erasures.overlapping(by, first, last).first()) {
-        return Err(format!("offsets {} to {} are erased already: leave them out", known.first, known.last));
+        return Err(EraseError::AlreadyErased(known.first..=known.last));
     }
     check_room(erasures.by(sender).len() + 1)?;
     let erase = LedgerEntry::Erase(Erase { first, last, reason: reason.to_owned(), records_only });
@@ -65,12 +113,12 @@ pub async fn erase_files(
     files: BTreeSet<Offset>,
     reason: &str,
     deadline: Instant,
-) -> Result<(), String> {
+) -> Result<(), EraseError> {
     check_reason(reason)?;
     let (reader, records_only) = (&partition.replica.reader, *org != partition.topic.owner);
     let mut named = BTreeMap::new();
     for page in reader.pieces(files, reader.executed_height()) {
-        for piece in page.map_err(unreadable)?.iter().filter(|it| it.base_offset >= reader.log_start_offset()) {
+        for piece in page?.iter().filter(|it| it.base_offset >= reader.log_start_offset()) {
             if let Some(file) = piece.file().filter(|file| piece.is_manifest() || !named.contains_key(file)) {
                 named.insert(file, piece.base_offset);
             }
@@ -96,50 +144,43 @@ pub async fn erase_files(
 }
 
 /// Checks the reason for an erasure.
-pub fn check_reason(reason: &str) -> Result<(), String> {
+pub fn check_reason(reason: &str) -> Result<(), EraseError> {
     if reason.trim().is_empty() || reason.len() > ERASE_REASON_BYTES_MAX {
-        return Err(format!(
-            "a reason of 1 to {ERASE_REASON_BYTES_MAX} bytes is needed: it stays on the ledger, so do not include personal data"
-        ));
+        return Err(EraseError::InvalidReason);
     }
     Ok(())
 }
 
-fn check_room(erasures: usize) -> Result<(), String> {
+fn check_room(erasures: usize) -> Result<(), EraseError> {
     if erasures > ERASURES_MAX {
-        return Err(format!(
-            "the partition cannot have more than {ERASURES_MAX} erasures: delete its oldest records with kafka-delete-records"
-        ));
+        return Err(EraseError::TooManyErasures);
     }
     Ok(())
 }
 
 /// Submits all before it waits for any.
-async fn order_all(partition: &Partition, entries: Vec<LedgerEntry>, deadline: Instant) -> Result<(), String> {
-    let no_quorum = || "the partition's cluster does not answer: try again".to_owned();
+async fn order_all(partition: &Partition, entries: Vec<LedgerEntry>, deadline: Instant) -> Result<(), EraseError> {
     let submitted: Result<Vec<_>, _> = entries.into_iter().map(|it| partition.replica.submit(it)).collect();
-    for executed in submitted.map_err(|_| no_quorum())? {
-        match timeout_at(deadline, executed).await.ok().and_then(Result::ok).ok_or_else(no_quorum)?.outcome {
+    for executed in submitted? {
+        match executed_by(deadline, executed).await?.outcome {
             Outcome::Recorded => {}
-            Outcome::Rejected(Rejection::AlreadyRecorded) => {
-                return Err("somebody else has just erased some of them".into());
-            }
-            refused => return Err(format!("the partition's ledger refused it: {refused:?}")),
+            Outcome::Rejected(Rejection::AlreadyRecorded) => return Err(EraseError::Overtaken),
+            refused => return Err(EraseError::Rejected(refused)),
         }
     }
     Ok(())
 }
 
 /// The full offset range of the batches that contain these offsets.
-fn whole_batches(partition: &Partition, offsets: &RangeInclusive<Offset>) -> Result<RangeInclusive<Offset>, String> {
+fn whole_batches(
+    partition: &Partition,
+    offsets: &RangeInclusive<Offset>,
+) -> Result<RangeInclusive<Offset>, EraseError> {
     let reader = &partition.replica.reader;
     let (log_start, end) = (reader.log_start_offset(), reader.log_end_offset());
     if offsets.is_empty() || *offsets.start() < log_start || *offsets.end() >= end {
-        return Err(format!("the partition has the offsets from {log_start} up to {end}, exclusive"));
+        return Err(EraseError::OutOfRange(log_start..end));
     }
-    let entry_at = |offset| {
-        let entry = reader.entry_at(offset).and_then(|entry| entry.ok_or(ReadError::Corrupt("a batch")));
-        entry.map_err(unreadable)
-    };
+    let entry_at = |offset| reader.entry_at(offset).and_then(|entry| entry.ok_or(ReadError::Corrupt("a batch")));
     Ok(entry_at(*offsets.start())?.base_offset..=entry_at(*offsets.end())?.last_offset())
 }

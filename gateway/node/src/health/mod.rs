@@ -23,7 +23,7 @@ pub use catch_up::Startup;
 pub use in_sync::InSync;
 pub use peers::{Peer, clock_offset_ms, peers};
 pub use problem::{Health, Kind, Problem};
-pub use quorums::{Awaited, Quorums, Stall, Unwritable};
+pub use quorums::{Awaited, Quorums, Stall, Unwritable, WaitError};
 
 use crate::backup::RestoreCatchUp;
 use crate::ledgers::Ledgers;

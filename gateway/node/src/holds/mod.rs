@@ -9,11 +9,13 @@
 //!
 //! Only the last step relies on the partner. This module also says who may pull ahead: a hold on pulls is of use only where nobody does.
 
+mod commands;
+mod error;
 mod on_alert;
-mod orders;
 
+pub use commands::{place, release, revoke};
+pub use error::HoldError;
 pub use on_alert::follow;
-pub use orders::{place, release, revoke};
 pub use waybill_types::holds::HoldScope;
 
 use crate::ledgers::Ledgers;
@@ -22,6 +24,7 @@ use std::sync::Arc;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::state_machine::Topic;
+use waybill_ledger::global::StoreError;
 use waybill_types::access::PartnerOperation;
 use waybill_types::entry::Config;
 use waybill_types::{LedgerId, Offset, OrgId};
@@ -77,11 +80,10 @@ pub fn list(ledgers: &Ledgers) -> Vec<Held> {
 }
 
 /// How far a partner has each partition of a topic, by certified evidence. Reads from the disk.
-pub fn reach(ledgers: &Ledgers, topic: &Topic, partner: &OrgId) -> Result<Vec<Reach>, String> {
+pub fn reach(ledgers: &Ledgers, topic: &Topic, partner: &OrgId) -> Result<Vec<Reach>, StoreError> {
     let node = &ledgers.consensus;
     let of_partition = |ledger: LedgerId| {
-        let last_offset = node.global().last_obtained(ledger, partner);
-        let last_offset = last_offset.map_err(|error| format!("the ledger cannot be read: {error}"))?;
+        let last_offset = node.global().last_obtained(ledger, partner)?;
         let end_offset = node.replica(ledger).map_or(0, |replica| replica.reader.log_end_offset());
         Ok(Reach { partition: ledger.partition, last_offset, end_offset })
     };

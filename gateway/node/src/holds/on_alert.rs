@@ -49,7 +49,7 @@ async fn place_due(ledgers: &Ledgers) -> bool {
         // Every organisation can read the reason, and what the detector has learned is ours alone.
         let reason = format!("unusual behaviour (alert {})", alert.id);
         if let Err(error) = place(ledgers, topic, partner, scope, &reason, "waybill.hold.on.alert").await {
-            tracing::warn!(alert = alert.id, %partner, error, "the hold that an alert asks for is not placed yet");
+            tracing::warn!(alert = alert.id, %partner, %error, "the hold that an alert asks for is not placed yet");
             is_done = false;
         }
     }

@@ -1,10 +1,19 @@
 //! A short list in a file of the data directory, with a checksum.
 
 use bytes::Bytes;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use waybill_storage::files::{self, Readers};
 use waybill_types::Codec;
+
+/// Our disk has not taken a list. The list in memory is unchanged.
+#[derive(Debug, thiserror::Error)]
+#[error("{} cannot be written: {error}", .file.display())]
+pub struct SaveError {
+    file: PathBuf,
+    #[source]
+    error: io::Error,
+}
 
 pub(super) struct ListFile(pub PathBuf);
 
@@ -29,11 +38,11 @@ impl ListFile {
     }
 
     /// Durable when it returns.
-    pub fn save<T: Codec>(&self, list: Vec<T>) -> Result<(), String> {
+    pub fn save<T: Codec>(&self, list: Vec<T>) -> Result<(), SaveError> {
         let (list, mut saved) = (list.to_bytes(), Ok(()));
         let bytes = [&crc32c::crc32c(&list).to_be_bytes(), &list[..]].concat();
         waybill_tasks::off_worker(&mut || saved = files::replace(&self.0, &bytes, Readers::Owner));
-        saved.map_err(|error| format!("{} cannot be written: {error}", self.0.display()))
+        saved.map_err(|error| SaveError { file: self.0.clone(), error })
     }
 }
 

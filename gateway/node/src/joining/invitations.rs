@@ -1,6 +1,6 @@
 //! The codes that this node has issued. It has their public keys only.
 
-use super::file::ListFile;
+use super::file::{ListFile, SaveError};
 use parking_lot::Mutex;
 use std::path::Path;
 use waybill_identity::invitation::{Invitation, Pin, VALID_MS_MAX};
@@ -47,6 +47,26 @@ pub enum Usage {
 }
 codec_enum!(Usage { 1 => Unused, 2 => Withdrawn, 3 => Used { node, key, at_ms, change } });
 
+/// Why a code was not issued, withdrawn or marked as used.
+#[derive(Debug, thiserror::Error)]
+pub enum CodeError {
+    /// The operator's time has passed, or is too far ahead.
+    #[error("an invitation must expire within a week from now, by the node's clock")]
+    InvalidExpiry,
+    /// The command was repeated.
+    #[error("this code has been issued before")]
+    AlreadyIssued,
+    /// This node has reached its limit.
+    #[error("this node has issued {ISSUED_MAX} codes in five weeks: ask another one")]
+    TooMany,
+    /// Another guest, or the operator, was first.
+    #[error("the code was used or withdrawn just now")]
+    Overtaken,
+    /// Our disk has failed.
+    #[error(transparent)]
+    NotSaved(#[from] SaveError),
+}
+
 /// Every change is on the disk before it counts.
 pub struct Invitations {
     file: ListFile,
@@ -77,18 +97,18 @@ impl Invitations {
         pin: &Pin,
         replaces: bool,
         now_ms: u64,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, CodeError> {
         if !(now_ms + 1..=now_ms + VALID_MS_MAX + CLOCK_SLACK_MS).contains(&invitation.expires_ms) {
-            return Err("an invitation must expire within a week from now, by the node's clock".into());
+            return Err(CodeError::InvalidExpiry);
         }
         let words = invitation.words(pin).to_string();
         self.change(|all| {
             all.retain(|issued| now_ms < issued.invitation.expires_ms + LIFETIME_MS);
             if all.iter().any(|issued| issued.invitation.key == invitation.key) {
-                return Err("this code has been issued before".into());
+                return Err(CodeError::AlreadyIssued);
             }
             if all.len() >= ISSUED_MAX {
-                return Err(format!("this node has issued {ISSUED_MAX} codes in five weeks: ask another one"));
+                return Err(CodeError::TooMany);
             }
             let earlier =
                 all.iter_mut().filter(|it| replaces && it.invitation.org == invitation.org && it.is_open(now_ms));
@@ -99,7 +119,7 @@ impl Invitations {
     }
 
     /// Withdraws the codes for an organisation that `is_unfinished` selects, and returns them as they were.
-    pub fn withdraw(&self, org: &OrgId, is_unfinished: impl Fn(&Issued) -> bool) -> Result<Vec<Issued>, String> {
+    pub fn withdraw(&self, org: &OrgId, is_unfinished: impl Fn(&Issued) -> bool) -> Result<Vec<Issued>, CodeError> {
         self.change(|all| {
             let chosen = all.iter_mut().filter(|issued| issued.invitation.org == *org && is_unfinished(issued));
             let withdraw = |it: &mut Issued| std::mem::replace(it, Issued { usage: Usage::Withdrawn, ..it.clone() });
@@ -108,14 +128,14 @@ impl Invitations {
     }
 
     /// Marks a code as used, unless it has changed since it was read as `before`.
-    pub fn take(&self, before: &Issued, usage: Usage) -> Result<(), String> {
+    pub fn take(&self, before: &Issued, usage: Usage) -> Result<(), CodeError> {
         self.change(|all| {
             let issued = all.iter_mut().find(|issued| *issued == before);
-            issued.map(|issued| issued.usage = usage).ok_or_else(|| "the code was used or withdrawn just now".into())
+            issued.map(|issued| issued.usage = usage).ok_or(CodeError::Overtaken)
         })
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Vec<Issued>) -> Result<T, String>) -> Result<T, String> {
+    fn change<T>(&self, change: impl FnOnce(&mut Vec<Issued>) -> Result<T, CodeError>) -> Result<T, CodeError> {
         let mut issued = self.issued.lock();
         let mut next = issued.clone();
         let result = change(&mut next)?;

@@ -12,6 +12,7 @@ mod invitations;
 mod proposals;
 mod spreading;
 
-pub use invitations::{Invitations, Issued, Usage};
-pub use proposals::{Approval, Pending, Proposals};
+pub use file::SaveError;
+pub use invitations::{CodeError, Invitations, Issued, Usage};
+pub use proposals::{Approval, Pending, ProposalError, Proposals};
 pub use spreading::{OrderError, follow, order};

@@ -1,6 +1,6 @@
 //! The changes of the network that wait for signatures, as this node knows them.
 
-use super::file::ListFile;
+use super::file::{ListFile, SaveError};
 use crate::ledgers::Ledgers;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use waybill_consensus::peers::Service;
 use waybill_identity::Identity;
-use waybill_identity::proposal::{Admission, Docket, Filed, Proposal, Standing, describe};
+use waybill_identity::proposal::{Admission, Docket, Filed, MergeError, Proposal, Standing, describe};
 use waybill_ledger::genesis::is_same_change;
 use waybill_ledger::roster::{ChangeError, MissingSignatures, Roster};
 use waybill_types::{Codec, Digest, NetworkChange, OrgId, Signature};
@@ -54,6 +54,26 @@ pub struct Pending {
     pub needs_us: bool,
 }
 
+/// Why a change was not proposed, approved or declined.
+#[derive(Debug, thiserror::Error)]
+pub enum ProposalError {
+    /// The change does not fit the network.
+    #[error(transparent)]
+    InvalidChange(#[from] ChangeError),
+    /// The proposal does not fit those that this node has.
+    #[error(transparent)]
+    NotMerged(#[from] MergeError),
+    /// The operator has signed with another key than this organisation's root.
+    #[error("this is not the root that the network knows for {0}")]
+    WrongRoot(OrgId),
+    /// It has passed, expired or been declined.
+    #[error("this change is no longer pending: see `waybill status`")]
+    NotPending,
+    /// Our disk has failed.
+    #[error(transparent)]
+    NotSaved(#[from] SaveError),
+}
+
 impl Proposals {
     /// Loads those in a node's data directory, and takes others' from now on.
     pub fn open(ledgers: Ledgers, identity: Arc<Identity>, dir: &Path) -> Arc<Self> {
@@ -64,18 +84,18 @@ impl Proposals {
         let taking = proposals.clone();
         node.services().register_blocking(Service::NetworkChange, move |from, request| {
             let merged = taking.merge(Proposal::from_bytes(&request).ok()?, false);
-            merged.inspect_err(|reason| tracing::debug!(%from, reason, "a proposal was not accepted")).ok()?;
+            merged.inspect_err(|reason| tracing::debug!(%from, %reason, "a proposal was not accepted")).ok()?;
             Some(true.to_bytes())
         });
         proposals
     }
 
     /// Proposes a change with the signatures that it has. If the same is pending already, they are added there.
-    pub fn propose(&self, change: NetworkChange, admission: Option<Admission>) -> Result<Digest, String> {
+    pub fn propose(&self, change: NetworkChange, admission: Option<Admission>) -> Result<Digest, ProposalError> {
         let (ledgers, roster) = (&self.ledgers, self.roster());
         match roster.check_under(ledgers.system().rules(), &change) {
             Ok(()) | Err(ChangeError::NotApproved { .. }) => {}
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(error.into()),
         }
         let is_same = |filed: &Filed| {
             filed.can_pass() && is_same_change(&filed.proposal.change, &change) && filed.proposal.admission == admission
@@ -94,19 +114,19 @@ impl Proposals {
     }
 
     /// Adds our organisation's signature.
-    pub fn approve(&self, id: &Digest, Approval { consent, certificate }: Approval) -> Result<(), String> {
+    pub fn approve(&self, id: &Digest, Approval { consent, certificate }: Approval) -> Result<(), ProposalError> {
         let (mut proposal, org) = (self.alive(id)?.proposal, &self.ledgers.org);
         let roster = self.roster();
         let signed = roster.to_sign(&proposal.change).0;
         if !roster.part(org).is_some_and(|part| part.org.root_key.verifies(&signed, &consent)) {
-            return Err(format!("this is not the root that the network knows for {org}"));
+            return Err(ProposalError::WrongRoot(org.clone()));
         }
         (proposal.change.consents, proposal.certificate) = (vec![(org.clone(), consent)], certificate);
         self.merge(proposal, true).map(drop)
     }
 
     /// Refuses a proposal for our organisation, or withdraws it if it is ours.
-    pub fn decline(&self, id: &Digest) -> Result<(), String> {
+    pub fn decline(&self, id: &Digest) -> Result<(), ProposalError> {
         let (mut proposal, ledgers) = (self.alive(id)?.proposal, &self.ledgers);
         proposal.decline(&self.roster(), (ledgers.org.clone(), ledgers.node), |bytes| self.identity.sign(bytes));
         self.merge(proposal, true).map(drop)
@@ -168,15 +188,15 @@ impl Proposals {
         self.ledgers.consensus.roster()
     }
 
-    fn alive(&self, id: &Digest) -> Result<Filed, String> {
+    fn alive(&self, id: &Digest) -> Result<Filed, ProposalError> {
         let filed = self.with_docket(|docket, _| docket.find(id).cloned()).filter(Filed::can_pass);
-        filed.ok_or_else(|| "this change is no longer pending: see `waybill status`".into())
+        filed.ok_or(ProposalError::NotPending)
     }
 
-    fn merge(&self, proposal: Proposal, is_ours: bool) -> Result<Digest, String> {
+    fn merge(&self, proposal: Proposal, is_ours: bool) -> Result<Digest, ProposalError> {
         self.with_docket(|docket, roster| {
             let (id, mut next) = (proposal.id(roster), docket.clone());
-            if next.merge(roster, self.ledgers.now_ms(), proposal).map_err(|error| error.to_string())? {
+            if next.merge(roster, self.ledgers.now_ms(), proposal)? {
                 self.file.save(next.all().map(|filed| filed.proposal.clone()).collect())?;
                 if let Some(filed) = next.find(&id).filter(|filed| docket.find(&id).is_none() && filed.can_pass()) {
                     let change = describe(roster, &filed.proposal.change);

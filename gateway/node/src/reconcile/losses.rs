@@ -5,9 +5,10 @@
 use super::fill::page;
 use super::lane::{Attempt, Kind, Open};
 use super::{Reconciler, StepError, Work};
-use crate::deletion::erase::erase;
+use crate::deletion::erase::{EraseError, erase};
 use crate::ledgers::{Ledgers, Partition};
 use crate::payloads::at_once;
+use std::error::Error;
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -30,6 +31,20 @@ pub struct Loss {
     pub batches: u64,
     /// Who may have them: [`Lack::Unavailable`] for another of our nodes.
     pub lack: Lack,
+}
+
+/// Why lost batches were not given up. Those of earlier partitions may have been.
+#[derive(Debug, thiserror::Error)]
+pub enum GiveUpError {
+    /// This node has no replica of this partition.
+    #[error("this node does not serve partition {0} now")]
+    PartitionNotServed(i32),
+    /// One of our stores or ledgers failed during the last search for the batches.
+    #[error(transparent)]
+    SearchFailed(Box<dyn Error + Send + Sync>),
+    /// Their erasure has failed.
+    #[error(transparent)]
+    NotErased(#[from] EraseError),
 }
 
 impl Reconciler {
@@ -56,20 +71,18 @@ impl Reconciler {
     }
 
     /// Erases a topic's lost batches, after looking for each once more. `without_partners` includes those that an absent partner may
-    /// have. Returns how many there were, or a message.
-    pub async fn give_up(&self, ledgers: &Ledgers, topic: TopicId, without_partners: bool) -> Result<u64, String> {
+    /// have. Returns how many there were.
+    pub async fn give_up(&self, ledgers: &Ledgers, topic: TopicId, without_partners: bool) -> Result<u64, GiveUpError> {
         let (Some(topic), mut count) = (ledgers.system().topic(topic).cloned(), 0) else { return Ok(0) };
         let is_lost = |lack| lack == Lack::Lost || without_partners && lack == Lack::AtPartners;
         for loss in
             self.losses().into_iter().filter(|loss| loss.ledger.topic == topic.id && loss.lack != Lack::Unavailable)
         {
             let index = loss.ledger.partition as i32;
-            let partition = ledgers
-                .partition(&topic, index)
-                .map_err(|_| format!("this node does not serve partition {index} now"))?;
+            let partition = ledgers.partition(&topic, index).map_err(|_| GiveUpError::PartitionNotServed(index))?;
             let Some(shared) = self.partition(loss.ledger) else { continue };
             let lost = self.work(&shared).confirm(&partition.replica.reader, loss.offsets, is_lost).await;
-            for (offsets, batches) in lost.map_err(|error| error.to_string())? {
+            for (offsets, batches) in lost.map_err(|error| GiveUpError::SearchFailed(error.into()))? {
                 for offsets in not_erased(&partition, &ledgers.org, offsets) {
                     erase(&partition, &ledgers.org, offsets, REASON, Instant::now() + ORDER_TIMEOUT).await?;
                 }

@@ -1,8 +1,8 @@
 //! The HTTP port, `web.listener`, and the command line's HTTP client.
 
 mod command_line;
+mod commands;
 mod contracts;
-mod orders;
 mod port;
 mod web;
 

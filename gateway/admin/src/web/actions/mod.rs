@@ -1,11 +1,11 @@
-//! What the buttons do. Each gives an [`Order`] or makes a change of Kafka's, and both ask the gate: hiding a button protects nothing.
+//! What the buttons do. Each gives an [`AdminCommand`] or makes a change of Kafka's, and both ask the gate: hiding a button protects nothing.
 
 mod kafka;
 mod partners;
 
 use super::request::Fields;
 use super::viewer::Viewer;
-use crate::orders::{self, Deciding, Expecting, Order};
+use crate::commands::{self, AdminCommand, Deciding, Expecting};
 use std::sync::Arc;
 use waybill_broker::broker::Broker;
 
@@ -60,7 +60,9 @@ pub(super) async fn perform(broker: &Arc<Broker>, viewer: &Viewer, path: &str, f
         UNINVITE => partners::withdraw_invitation(broker, viewer, form).await,
         EXPECT => {
             let id = form.number("alert")?;
-            obey(broker, viewer, Expecting { expect: id }).await.map(|_| format!("Alert {id} is marked as expected."))
+            execute(broker, viewer, Expecting { expect: id })
+                .await
+                .map(|_| format!("Alert {id} is marked as expected."))
         }
         RELEASE_BATCH | REJECT_BATCH => decide_batch(broker, viewer, form, path == RELEASE_BATCH).await,
         _ => return kafka::perform(broker, viewer, form, path).await,
@@ -68,15 +70,15 @@ pub(super) async fn perform(broker: &Arc<Broker>, viewer: &Viewer, path: &str, f
     sentence.map(Done::from)
 }
 
-async fn obey(broker: &Arc<Broker>, viewer: &Viewer, order: impl Order) -> Result<String, String> {
-    orders::obey(broker, viewer.session()?, order).await.map_err(|error| error.to_string())
+async fn execute(broker: &Arc<Broker>, viewer: &Viewer, command: impl AdminCommand) -> Result<String, String> {
+    commands::execute(broker, viewer.session()?, command).await.map_err(|error| error.to_string())
 }
 
 async fn decide_batch(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields, release: bool) -> Result<String, String> {
     let (topic, offset) = (viewer.topic(form.text("topic"))?.name, form.number("offset")?);
     let done = format!("The batch at offset {offset} of {topic} is {}.", if release { "released" } else { "rejected" });
     let (partition, reason) = (form.number("partition")?, form.text("reason").to_owned());
-    let order = Deciding {
+    let command = Deciding {
         topic,
         partition,
         first: offset,
@@ -86,5 +88,5 @@ async fn decide_batch(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields, rele
         user: None,
         password: String::new(),
     };
-    obey(broker, viewer, order).await.map(|_| done)
+    execute(broker, viewer, command).await.map(|_| done)
 }

@@ -1,7 +1,7 @@
 //! What super users decide about partners: access, acceptance, holds and invitations.
 
-use super::{APPROVE, Done, HOLD, RELEASE, SHARE, UNSHARE, obey};
-use crate::orders::{AccessChange, Draft, HoldOrder, InvitationOrder, Inviter, PartnerOrder};
+use super::{APPROVE, Done, HOLD, RELEASE, SHARE, UNSHARE, execute};
+use crate::commands::{AccessChange, Draft, HoldCommand, InvitationCommand, Inviter, PartnerCommand};
 use crate::web::request::Fields;
 use crate::web::viewer::Viewer;
 use crate::wire::Hex;
@@ -21,19 +21,17 @@ pub(super) async fn change_access(
     let (partner, asked, write) =
         (form.text("partner").to_owned(), form.text("topics").trim(), form.text("access") == "write");
     let what = format!("{partner} to {} {asked}", if write { "write" } else { "read" });
-    // The order removes our organisation's name from the front, as people type it. Other forms have the ledger's own text.
+    // The command removes our organisation's name from the front, as people type it. Other forms have the ledger's own text.
     let prefix = format!("{}.", broker.ledgers.org);
     let topics = if asked.starts_with(&prefix) && path != SHARE { prefix + asked } else { asked.to_owned() };
     let until = Some(form.text("until").trim().to_owned()).filter(|until| !until.is_empty());
     let end = until.as_ref().map_or("with no end".into(), |until| format!("until {until}"));
-    let order = |change| obey(broker, viewer, change);
+    let run = |change| execute(broker, viewer, change);
     match path {
-        SHARE => {
-            Ok(format!("Granted, {end}: {}.", order(AccessChange::Grant { partner, topics, write, until }).await?))
-        }
-        UNSHARE => Ok(order(AccessChange::Revoke { partner, topics, read: !write, write }).await? + "."),
+        SHARE => Ok(format!("Granted, {end}: {}.", run(AccessChange::Grant { partner, topics, write, until }).await?)),
+        UNSHARE => Ok(run(AccessChange::Revoke { partner, topics, read: !write, write }).await? + "."),
         APPROVE => {
-            let note = order(AccessChange::Approve { partner, topics, write, until }).await?;
+            let note = run(AccessChange::Approve { partner, topics, write, until }).await?;
             Ok(format!("Approved the request of {what}, {end}. {note}."))
         }
         _ => {
@@ -41,7 +39,7 @@ pub(super) async fn change_access(
             if reason.len() > EXPLANATION_BYTES_MAX {
                 return Err(format!("The reason has {} bytes. Shorten it to {EXPLANATION_BYTES_MAX}.", reason.len()));
             }
-            order(AccessChange::Decline { partner, topics, write, reason }).await?;
+            run(AccessChange::Decline { partner, topics, write, reason }).await?;
             Ok(format!("Declined the request of {what}."))
         }
     }
@@ -56,12 +54,12 @@ pub(super) async fn change_hold(
     let [topic, partner, pause] = ["topic", "partner", "scope"].map(|name| form.text(name).to_owned());
     // The ledger needs a reason, and one click must be enough.
     let reason = Some(form.text("reason").trim()).filter(|it| !it.is_empty()).unwrap_or("no reason given").to_owned();
-    let order = match path {
-        HOLD => HoldOrder::Place { topic, partner, pause, reason },
-        RELEASE => HoldOrder::Release { topic, partner, reason },
-        _ => HoldOrder::Revoke { topic, partner, reason },
+    let command = match path {
+        HOLD => HoldCommand::Place { topic, partner, pause, reason },
+        RELEASE => HoldCommand::Release { topic, partner, reason },
+        _ => HoldCommand::Revoke { topic, partner, reason },
     };
-    Ok(obey(broker, viewer, order).await? + ".")
+    Ok(execute(broker, viewer, command).await? + ".")
 }
 
 pub(super) async fn respond(
@@ -72,11 +70,11 @@ pub(super) async fn respond(
 ) -> Result<String, String> {
     let partner = form.text("partner").to_owned();
     let topic = Some(form.text("topic").to_owned()).filter(|topic| !topic.is_empty());
-    let order = match accepts {
-        true => PartnerOrder::Accept { partner, topic },
-        false => PartnerOrder::Decline { partner, topic, drop: form.text("copies") == "drop" },
+    let command = match accepts {
+        true => PartnerCommand::Accept { partner, topic },
+        false => PartnerCommand::Decline { partner, topic, drop: form.text("copies") == "drop" },
     };
-    Ok(obey(broker, viewer, order).await? + ".")
+    Ok(execute(broker, viewer, command).await? + ".")
 }
 
 /// The invitation has no signature of the node's, so its guest waits for the root's approval.
@@ -87,9 +85,10 @@ pub(super) async fn invite(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields)
         return Err(format!("{org} is our own organisation. To add a node to it, run “waybill invite {org}”."));
     }
     let role = if form.text("joins-as") == "core" { Role::Core } else { Role::Member };
-    let Draft { code, invitation, words, command } =
-        Inviter::of(broker)?.draft(org, role, broker.ledgers.now_ms() + VALID_MS_MAX)?;
-    let note = obey(broker, viewer, InvitationOrder::Issue { invitation: Hex(invitation), signature: None }).await?;
+    let draft = Inviter::of(broker).and_then(|it| it.draft(org, role, broker.ledgers.now_ms() + VALID_MS_MAX));
+    let Draft { code, invitation, words, command } = draft.map_err(|error| error.to_string())?;
+    let note =
+        execute(broker, viewer, InvitationCommand::Issue { invitation: Hex(invitation), signature: None }).await?;
     let sentence = format!(
         "{name} is invited. {note} Send it the command below, which is shown only now, and works once within a week. \
          It must print the words “{words}”. Its request then appears here for approval, with six new words."
@@ -102,5 +101,5 @@ pub(super) async fn withdraw_invitation(
     viewer: &Viewer,
     form: &Fields,
 ) -> Result<String, String> {
-    obey(broker, viewer, InvitationOrder::Withdraw { organisation: form.text("partner").to_owned() }).await
+    execute(broker, viewer, InvitationCommand::Withdraw { organisation: form.text("partner").to_owned() }).await
 }

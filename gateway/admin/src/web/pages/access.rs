@@ -3,7 +3,7 @@
 use super::grants::{self, end};
 use super::users::permission;
 use super::{Page, Unavailable, Visit, partners, requests};
-use crate::orders::verb;
+use crate::commands::verb;
 use crate::web::lists::{List, search};
 use crate::web::widgets::{Tone, badge, date, section, text, topic_link};
 use maud::{Markup, html};

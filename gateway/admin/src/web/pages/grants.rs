@@ -2,7 +2,7 @@
 
 use super::Visit;
 use super::users::{permission, removal};
-use crate::orders::verb;
+use crate::commands::verb;
 use crate::web::actions::{SHARE, UNSHARE};
 use crate::web::decisions::Decision;
 use crate::web::lists::List;

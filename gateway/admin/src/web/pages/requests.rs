@@ -1,7 +1,7 @@
 //! Requests for access, and offers.
 
 use super::Visit;
-use crate::orders::verb;
+use crate::commands::verb;
 use crate::web::actions::{APPROVE, DECLINE};
 use crate::web::lists::List;
 use crate::web::widgets::{Tone, ago, badge, end_date, form, section, text};

@@ -1,33 +1,59 @@
 //! A sender's reply to a claim of non-delivery.
 
-use crate::ledgers::{order, unreadable};
-use waybill_consensus::replica::ReplicaHandle;
+use crate::ledgers::order;
+use waybill_consensus::replica::{ReplicaHandle, SubmitError};
+use waybill_ledger::partition::ReadError;
 use waybill_types::claims::Answer;
-use waybill_types::{LedgerEntry, OrgId, Outcome};
+use waybill_types::{Offset, OrgId, Outcome, LedgerEntry};
 
-/// Puts `org`'s answer on the ledger. The error is a message for the operator.
-pub async fn answer(replica: &ReplicaHandle, org: &OrgId, answer: Answer) -> Result<(), String> {
+/// Why an answer is not on the ledger. Its text is for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum AnswerError {
+    /// The operator's text is empty or too long.
+    #[error(
+        "an answer of 1 to {} bytes is needed: it stays on the ledger, so do not include personal data",
+        Answer::TEXT_BYTES_MAX
+    )]
+    InvalidText,
+    /// The operator's range begins at this offset, and is empty.
+    #[error("the first offset, {0}, is above the last")]
+    InvalidRange(Offset),
+    /// This reader has no claim on this offset.
+    #[error("{0} has not claimed offset {1}: see `waybill delivery status`")]
+    NotClaimed(OrgId, Offset),
+    /// Another organisation than ours has sent this offset.
+    #[error("{0} has not sent offset {1}: only its sender can answer")]
+    NotSender(OrgId, Offset),
+    /// The ledger checks have rejected it.
+    #[error("the partition's ledger refused it: {0:?}")]
+    Rejected(Outcome),
+    /// The ledger may still execute it.
+    #[error("the partition's cluster does not answer: try again")]
+    NotOrdered(#[from] SubmitError),
+    /// Our disk has failed.
+    #[error("the ledger cannot be read: {0}")]
+    Unreadable(#[from] ReadError),
+}
+
+/// Puts `org`'s answer on the ledger.
+pub async fn answer(replica: &ReplicaHandle, org: &OrgId, answer: Answer) -> Result<(), AnswerError> {
     let Answer { reader, first, last, text } = &answer;
     if text.trim().is_empty() || text.len() > Answer::TEXT_BYTES_MAX {
-        return Err(format!(
-            "an answer of 1 to {} bytes is needed: it stays on the ledger, so do not include personal data",
-            Answer::TEXT_BYTES_MAX
-        ));
+        return Err(AnswerError::InvalidText);
     }
     if first > last {
-        return Err(format!("the first offset, {first}, is above the last"));
+        return Err(AnswerError::InvalidRange(*first));
     }
     for offset in [*first, *last] {
-        if !replica.reader.claims(offset).map_err(unreadable)?.contains_key(reader) {
-            return Err(format!("{reader} has not claimed offset {offset}: see `waybill delivery status`"));
+        if !replica.reader.claims(offset)?.contains_key(reader) {
+            return Err(AnswerError::NotClaimed(reader.clone(), offset));
         }
-        if !replica.reader.are_sent_by(org, offset..=offset).map_err(unreadable)? {
-            return Err(format!("{org} has not sent offset {offset}: only its sender can answer"));
+        if !replica.reader.are_sent_by(org, offset..=offset)? {
+            return Err(AnswerError::NotSender(org.clone(), offset));
         }
     }
-    match order(replica, LedgerEntry::Answer(answer)).await {
-        Ok(Outcome::Recorded) => Ok(()),
-        Ok(refused) => Err(format!("the partition's ledger refused it: {refused:?}")),
-        Err(_) => Err("the partition's cluster does not answer: try again".into()),
+    match order(replica, LedgerEntry::Answer(answer)).await? {
+        Outcome::Recorded => Ok(()),
+        refused => Err(AnswerError::Rejected(refused)),
     }
 }

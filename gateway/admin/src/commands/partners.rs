@@ -1,9 +1,8 @@
 //! Accepting and declining what others grant us, and their budgets.
 
-use super::{Order, Told, with_fields};
+use super::{AdminCommand, Applying, Authorised, with_fields};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::access::Session;
@@ -27,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// What an operator decides about another organisation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "lowercase", deny_unknown_fields)]
-pub enum PartnerOrder {
+pub enum PartnerCommand {
     /// Let its grants take effect.
     Accept {
         /// The organisation.
@@ -59,17 +58,48 @@ pub enum PartnerOrder {
     },
 }
 
-impl PartnerOrder {
+impl PartnerCommand {
     fn action_and_partner(&self) -> (&'static str, &str) {
         match self {
-            PartnerOrder::Accept { partner, .. } => ("accept", partner),
-            PartnerOrder::Decline { partner, .. } => ("decline", partner),
-            PartnerOrder::Limit { partner, .. } => ("limit", partner),
+            PartnerCommand::Accept { partner, .. } => ("accept", partner),
+            PartnerCommand::Decline { partner, .. } => ("decline", partner),
+            PartnerCommand::Limit { partner, .. } => ("limit", partner),
         }
     }
 }
 
-impl Order for PartnerOrder {
+/// Why a [`PartnerCommand`] has failed. Its text is for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum PartnerError {
+    /// The operator has named an organisation that the network never had.
+    #[error("the network has no organisation {0:?}: `waybill partner list` shows them")]
+    UnknownOrganisation(String),
+    /// The operator has named our own organisation.
+    #[error("this is a node of {0} itself: name one of its partners")]
+    NamesItself(OrgId),
+    /// The operator has named a topic that this owner does not share.
+    #[error("{0} shares no topic {1:?}: see `waybill partner list` and `waybill access`")]
+    NotShared(OrgId, String),
+    /// The operator has given both a limit and a reset, or neither.
+    #[error("give bytes or partitions, or else reset")]
+    InvalidBudget,
+    /// The system ledger has rejected our response.
+    #[error(
+        "the system ledger refuses it ({0:?}). At most {TOPIC_RESPONSES_MAX} single topics can be accepted or \
+         declined: answer for a whole organisation instead"
+    )]
+    Rejected(Rejection),
+    /// A ledger did not take our response, or did not answer. After a timeout it may still take effect.
+    #[error("{}: see `waybill partner list`, and try again", .0.reason.as_deref().unwrap_or_default())]
+    NotOrdered(Failure),
+    /// The organisation's ledger has not taken the change.
+    #[error(transparent)]
+    NotStored(#[from] ChangeError),
+}
+
+impl AdminCommand for PartnerCommand {
+    type Error = PartnerError;
+
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
         session.super_user("accept, decline or limit partners")
     }
@@ -79,14 +109,14 @@ impl Order for PartnerOrder {
         with_fields(Change::new("partner", action, partner), self, &["topic", "drop", "bytes", "partitions", "reset"])
     }
 
-    fn carry_out(self, broker: Arc<Broker>, _: Session) -> Told {
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
         Box::pin(async move {
             let ledgers = &broker.ledgers;
             let owner = organisation(ledgers, self.action_and_partner().1)?;
             match self {
-                PartnerOrder::Accept { topic, .. } => Scope::of(ledgers, owner, topic)?.accept().await,
-                PartnerOrder::Decline { topic, drop, .. } => Scope::of(ledgers, owner, topic)?.decline(drop).await,
-                PartnerOrder::Limit { bytes, partitions, reset, .. } => {
+                PartnerCommand::Accept { topic, .. } => Scope::of(ledgers, owner, topic)?.accept().await,
+                PartnerCommand::Decline { topic, drop, .. } => Scope::of(ledgers, owner, topic)?.decline(drop).await,
+                PartnerCommand::Limit { bytes, partitions, reset, .. } => {
                     limit(ledgers, owner, Limit { bytes, partitions }, reset).await
                 }
             }
@@ -94,21 +124,21 @@ impl Order for PartnerOrder {
     }
 }
 
-fn organisation(ledgers: &Ledgers, name: &str) -> Result<OrgId, String> {
+fn organisation(ledgers: &Ledgers, name: &str) -> Result<OrgId, PartnerError> {
     let system = ledgers.system();
     match OrgId::new(name).ok().filter(|org| system.roster().has_known(org)) {
-        _ if !system.rules().know_acceptance() => Err(ChangeError::RulesTooOld.to_string()),
-        None => Err(format!("the network has no organisation {name:?}: `waybill partner list` shows them")),
-        Some(org) if org == ledgers.org => Err(format!("this is a node of {org} itself: name one of its partners")),
+        _ if !system.rules().know_acceptance() => Err(ChangeError::RulesTooOld.into()),
+        None => Err(PartnerError::UnknownOrganisation(name.to_owned())),
+        Some(org) if org == ledgers.org => Err(PartnerError::NamesItself(org)),
         Some(org) => Ok(org),
     }
 }
 
-async fn limit(ledgers: &Ledgers, partner: OrgId, limit: Limit, reset: bool) -> Result<String, String> {
+async fn limit(ledgers: &Ledgers, partner: OrgId, limit: Limit, reset: bool) -> Result<String, PartnerError> {
     let new = match (limit == Limit::default(), reset) {
         (true, true) => PartnerChange::Reset(partner.clone()),
         (false, false) => PartnerChange::Limit((partner.clone(), limit)),
-        _ => return Err("give bytes or partitions, or else reset".into()),
+        _ => return Err(PartnerError::InvalidBudget),
     };
     change(ledgers, new).await?;
     let partners = ledgers.organisation().partners();
@@ -119,8 +149,8 @@ async fn limit(ledgers: &Ledgers, partner: OrgId, limit: Limit, reset: bool) -> 
     ))
 }
 
-async fn change(ledgers: &Ledgers, change: PartnerChange) -> Result<(), String> {
-    budgets::change(&ledgers.consensus, change).await.map_err(|error| error.to_string())
+async fn change(ledgers: &Ledgers, change: PartnerChange) -> Result<(), PartnerError> {
+    Ok(budgets::change(&ledgers.consensus, change).await?)
 }
 
 /// All topics of an owner, or one by the owner's name for it.
@@ -132,7 +162,7 @@ struct Scope<'a> {
 
 impl<'a> Scope<'a> {
     /// `asked` is a full name, a name that we have bound, or the owner's.
-    fn of(ledgers: &'a Ledgers, owner: OrgId, asked: Option<String>) -> Result<Self, String> {
+    fn of(ledgers: &'a Ledgers, owner: OrgId, asked: Option<String>) -> Result<Self, PartnerError> {
         let Some(asked) = asked else { return Ok(Scope { ledgers, owner, topic: None }) };
         let system = ledgers.system();
         let is_known = |name: &&str| {
@@ -145,11 +175,11 @@ impl<'a> Scope<'a> {
         let meant = [asked.strip_prefix(&format!("{owner}.")), bound.map(|it| it.name.as_str()), Some(asked.as_str())];
         match meant.into_iter().flatten().find(is_known) {
             Some(name) => Ok(Scope { ledgers, owner, topic: Some(name.to_owned()) }),
-            None => Err(format!("{owner} shares no topic {asked:?}: see `waybill partner list` and `waybill access`")),
+            None => Err(PartnerError::NotShared(owner, asked.clone())),
         }
     }
 
-    async fn accept(self) -> Result<String, String> {
+    async fn accept(self) -> Result<String, PartnerError> {
         // First, so that no failure leaves an accepted topic whose copies would go with a later revocation.
         let dropped = &self.topics() & &self.ledgers.organisation().partners().dropped;
         if !dropped.is_empty() {
@@ -159,7 +189,7 @@ impl<'a> Scope<'a> {
         Ok(format!("{} is accepted{}", self.name(), self.if_queued("; that takes effect when the network answers")))
     }
 
-    async fn decline(self, drops: bool) -> Result<String, String> {
+    async fn decline(self, drops: bool) -> Result<String, PartnerError> {
         self.respond(Response::Declined).await?;
         let copies = if drops {
             change(self.ledgers, PartnerChange::Drop(self.topics())).await?;
@@ -176,15 +206,14 @@ impl<'a> Scope<'a> {
         Ok(format!("{} is declined, and {copies}{pending}{ours}", self.name()))
     }
 
-    async fn respond(&self, response: Response) -> Result<(), String> {
+    async fn respond(&self, response: Response) -> Result<(), PartnerError> {
         let change = SystemChange::Respond(Respond { owner: self.owner.clone(), topic: self.topic.clone(), response });
         match registry::order(self.ledgers, change, Instant::now() + TIMEOUT).await {
-            Ok(Outcome::Rejected(rejection)) if rejection != Rejection::AlreadyRecorded => Err(format!(
-                "the system ledger refuses it ({rejection:?}). At most {TOPIC_RESPONSES_MAX} single topics can be accepted or \
-                 declined: answer for a whole organisation instead"
-            )),
+            Ok(Outcome::Rejected(rejection)) if rejection != Rejection::AlreadyRecorded => {
+                Err(PartnerError::Rejected(rejection))
+            }
             Ok(_) => Ok(()),
-            Err(failure) => Err(failure.into_parts().1 + ": see `waybill partner list`, and try again"),
+            Err(failure) => Err(PartnerError::NotOrdered(failure)),
         }
     }
 

@@ -7,69 +7,134 @@ use waybill_types::{DecodeError, OrgId};
 
 /// Its text is for the operator, and says what to do where there is a remedy.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AccessError {
+pub enum AccessError {
+    /// The operator has given a name that no organisation can have.
     #[error("{0}: {1}")]
     InvalidOrganisation(String, DecodeError),
+    /// The operator's time cannot be parsed.
     #[error("{0} is not a time: write it like 2027-01-31")]
     InvalidTime(String),
+    /// The operator's time is not in the future.
     #[error("that time has passed: nothing was changed")]
     TimePassed,
+    /// Some nodes have yet to be upgraded.
     #[error("the network does not yet follow the rules that this needs: see `waybill network rules`")]
     RulesTooOld,
 
+    /// Our organisation has no topics to share.
     #[error("{0} has no connector: it only witnesses, and owns no topics")]
     OnlyWitness(OrgId),
+    /// The operator has named a topic that stays private.
     #[error("{0} has the organisation's events, and cannot be shared")]
     EventsTopic(String),
+    /// The system ledger has rejected the offer.
     #[error("the topic name is invalid, or there are too many offers")]
     OfferRejected,
+    /// There is no such offer to withdraw.
     #[error("{0} is not offered")]
     NotOffered(TopicPattern),
+    /// The operator has named our own organisation.
     #[error("this is a node of {0} itself: name one of its partner's, with --node")]
     AsksItself(OrgId),
+    /// The system ledger has rejected the request to this owner.
     #[error("{0} offers no such topics: `waybill access` lists what is offered")]
     NoSuchOffer(OrgId),
+    /// There is no such request.
     #[error("{partner} has not asked to {verb} {topics}: `waybill access grant` needs no request")]
-    NothingToApprove { partner: OrgId, verb: &'static str, topics: TopicPattern },
+    NothingToApprove {
+        /// Whom the command names.
+        partner: OrgId,
+        /// `read` or `write`.
+        verb: &'static str,
+        /// Our topics.
+        topics: TopicPattern,
+    },
+    /// There is no such request.
     #[error("{partner} has not asked to {verb} {topics}")]
-    NothingToDecline { partner: OrgId, verb: &'static str, topics: TopicPattern },
+    NothingToDecline {
+        /// Whom the command names.
+        partner: OrgId,
+        /// `read` or `write`.
+        verb: &'static str,
+        /// Our topics.
+        topics: TopicPattern,
+    },
+    /// There is no such grant.
     #[error("{partner} has no such access to {topics}: `waybill access` lists what is granted")]
-    NothingToRevoke { partner: OrgId, topics: TopicPattern },
+    NothingToRevoke {
+        /// Whom the command names.
+        partner: OrgId,
+        /// Our topics.
+        topics: TopicPattern,
+    },
+    /// The revocation would have no effect.
     #[error(
         "nothing was changed, since {partner} would still have access through a wider grant: {rule}. Revoke that one, or pause {partner} \
          with `waybill hold`"
     )]
-    WiderRule { partner: OrgId, rule: String },
+    WiderRule {
+        /// Whom the command names.
+        partner: OrgId,
+        /// The wider grant, in words.
+        rule: String,
+    },
     /// `kafka-acls` would be refused this rule too.
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     InvalidRule(Failure),
+    /// The system ledger has rejected the grant or the revocation.
     #[error("the system ledger refused it, because the topic name is invalid, or there are too many grants")]
     RuleRejected,
+    /// The consent would change nothing.
     #[error("{} has our consent to order {} alone already", .0.owner, .0.name)]
     ConsentGiven(PartnerTopic),
+    /// There is no consent to withdraw.
     #[error("{} does not have our consent for {}. If it has used one, only it can change the ordering back", .0.owner, .0.name)]
     NoConsent(PartnerTopic),
 
+    /// There is no such name to free.
     #[error("{0} is not bound to a partner's topic")]
     NameNotBound(String),
+    /// The operator has named one of our own topics.
     #[error("{} is {}'s own topic, and already has a name", .0.name, .0.owner)]
     OwnTopic(PartnerTopic),
+    /// The operator has chosen a name that cannot be bound.
     #[error("{0} is internal, or begins with another organisation's name: choose another name")]
     NameReserved(String),
+    /// The name means another topic already.
     #[error("{name} stands for {}.{}: `waybill access free {name}` frees the name", .topic.owner, .topic.name)]
-    NameBound { name: String, topic: PartnerTopic },
+    NameBound {
+        /// The name that our clients use.
+        name: String,
+        /// The topic in question.
+        topic: PartnerTopic,
+    },
+    /// One of our own topics has the name.
     #[error("{org} has a topic {topic} of its own, which takes precedence")]
-    NameCollides { org: OrgId, topic: String },
+    NameCollides {
+        /// Our organisation.
+        org: OrgId,
+        /// The topic in question.
+        topic: String,
+    },
+    /// The operator has named a topic that our clients do not see.
     #[error("there is no topic {0}: name the owner too, as in acme.{0}")]
     NoOwner(String),
+    /// We have no access to the topic.
     #[error("{} shares no topic {} with {org}", .topic.owner, .topic.name)]
-    NotShared { topic: PartnerTopic, org: OrgId },
+    NotShared {
+        /// The topic in question.
+        topic: PartnerTopic,
+        /// Our organisation.
+        org: OrgId,
+    },
 
     /// A ledger did not take the change, or did not answer. After a timeout it may still take effect.
     #[error("{}", .0.reason.as_deref().unwrap_or_default())]
     NotOrdered(Failure),
+    /// This node is behind.
     #[error("the change is ordered, but not yet visible on this node")]
     NotVisibleYet,
+    /// Too few of our own nodes are running.
     #[error("the organisation's ledger does not answer")]
     OrganisationUnavailable,
 }

@@ -1,21 +1,21 @@
-//! Places and ends holds. Results and errors are sentences for the operator.
+//! Places and ends holds. Results are sentences for the operator.
 //!
 //! `by` names who decides, for our own log. The ledger says only which organisation did: names of users never leave it.
 
-use super::{HoldScope, NEEDS_NEWER_RULES};
+use super::{HoldError, HoldScope};
 use crate::ledgers::Ledgers;
 use crate::registry;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_ledger::state_machine::{PARTNER_HOLDS_MAX, Topic};
-use waybill_types::access::{AlterAccess, Grant, PartnerOperation, TopicPattern};
+use waybill_ledger::state_machine::Topic;
+use waybill_types::access::{AlterAccess, PartnerOperation, Grant, TopicPattern};
 use waybill_types::entry::SystemChange;
 use waybill_types::holds::{EndPartnerHold, HOLD_REASON_BYTES_MAX, HoldPartner};
 use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 
-/// For all steps of one order. The command line waits 30 s.
+/// For all steps of one command. The command line waits 30 s.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Pauses what a partner does with one of our topics, in addition to what is paused already.
@@ -26,35 +26,25 @@ pub async fn place(
     scope: HoldScope,
     reason: &str,
     by: &str,
-) -> Result<String, String> {
+) -> Result<String, HoldError> {
     let (topic, reason) = checked(ledgers, topic, reason)?;
     let name = &topic.name;
     if *partner == topic.owner {
-        return Err(format!("{partner} owns {name}: a hold is for partners, and never touches the owner's clients"));
+        return Err(HoldError::OwnerNamed { partner: partner.clone(), topic: name.clone() });
     }
     if !scope.operations().iter().any(|operation| topic.grants(partner, *operation, ledgers.now_ms())) {
-        return Err(format!(
-            "{partner} is allowed no {} in {name}: `waybill audit --permissions` shows who is",
-            scope.in_words()
-        ));
+        return Err(HoldError::NothingToPause { partner: partner.clone(), topic: name.clone(), scope });
     }
     if scope.pauses(PartnerOperation::Read) && !topic.is_lazy() {
-        return Err(format!(
-            "{partner} pulls every batch of {name} ahead, so pulls can be put on hold only after \
-             `kafka-configs --alter --topic {name} --add-config waybill.pull=lazy`"
-        ));
+        return Err(HoldError::NotLazy { partner: partner.clone(), topic: name.clone() });
     }
     let hold = HoldPartner { topic: topic.id, partner: partner.clone(), scope, reason: reason.clone() };
     match order(ledgers, SystemChange::HoldPartner(hold), Instant::now() + TIMEOUT).await? {
         None => {}
         Some(Rejection::AlreadyRecorded) => {
-            return Err(format!("{partner}'s {} in {name} are already on hold", scope.in_words()));
+            return Err(HoldError::AlreadyHeld { partner: partner.clone(), topic: name.clone(), scope });
         }
-        Some(_) => {
-            return Err(format!(
-                "the system ledger refuses it: the topic has just changed, or {PARTNER_HOLDS_MAX} holds are in force"
-            ));
-        }
+        Some(_) => return Err(HoldError::HoldRejected),
     }
     metrics::counter!("waybill_partner_holds_placed_total").increment(1);
     tracing::warn!(topic = %name, %partner, %scope, reason, by, "a hold is placed on a partner");
@@ -74,7 +64,7 @@ pub async fn release(
     partner: &OrgId,
     reason: &str,
     by: &str,
-) -> Result<String, String> {
+) -> Result<String, HoldError> {
     let (topic, reason) = checked(ledgers, topic, reason)?;
     let ending = EndPartnerHold { topic: topic.id, partner: partner.clone(), revoked: false, reason };
     end(ledgers, &topic, ending, by, Instant::now() + TIMEOUT).await?;
@@ -88,7 +78,7 @@ pub async fn revoke(
     partner: &OrgId,
     reason: &str,
     by: &str,
-) -> Result<String, String> {
+) -> Result<String, HoldError> {
     let ((topic, reason), deadline) = (checked(ledgers, topic, reason)?, Instant::now() + TIMEOUT);
     let scope = topic.hold_on(partner).ok_or_else(|| not_held(&topic, partner))?.scope;
     let change = revocation(&ledgers.system().grants_of(&ledgers.org), &topic.name, partner, scope);
@@ -96,9 +86,7 @@ pub async fn revoke(
     if (denies || !change.removed.is_empty())
         && order(ledgers, SystemChange::AlterAccess(change), deadline).await?.is_some()
     {
-        return Err(format!(
-            "the system ledger accepts no more permissions for {partner}, which stays on hold: see `kafka-acls --list`"
-        ));
+        return Err(HoldError::TooManyGrants(partner.clone()));
     }
     let ending = EndPartnerHold { topic: topic.id, partner: partner.clone(), revoked: true, reason };
     end(ledgers, &topic, ending, by, deadline).await?;
@@ -138,7 +126,7 @@ async fn end(
     ending: EndPartnerHold,
     by: &str,
     deadline: Instant,
-) -> Result<(), String> {
+) -> Result<(), HoldError> {
     let EndPartnerHold { partner, revoked, reason, .. } = &ending;
     match order(ledgers, SystemChange::EndPartnerHold(ending.clone()), deadline).await? {
         None => {
@@ -146,48 +134,41 @@ async fn end(
             Ok(())
         }
         Some(Rejection::NotHeld) => Err(not_held(topic, partner)),
-        Some(_) => Err(format!("the topic or its grants have just changed, and {partner} stays on hold: try again")),
+        Some(_) => Err(HoldError::EndRejected(partner.clone())),
     }
 }
 
-fn not_held(topic: &Topic, partner: &OrgId) -> String {
-    format!("{partner} is not on hold in {}: `waybill hold` lists who is", topic.name)
+fn not_held(topic: &Topic, partner: &OrgId) -> HoldError {
+    HoldError::NotHeld { partner: partner.clone(), topic: topic.name.clone() }
 }
 
 /// Our topic, and the reason as it goes on the ledger.
-fn checked(ledgers: &Ledgers, topic: TopicId, reason: &str) -> Result<(Arc<Topic>, String), String> {
+fn checked(ledgers: &Ledgers, topic: TopicId, reason: &str) -> Result<(Arc<Topic>, String), HoldError> {
     let (system, reason) = (ledgers.system(), reason.trim());
     if !system.rules().know_partner_holds() {
-        return Err(NEEDS_NEWER_RULES.into());
+        return Err(HoldError::RulesTooOld);
     }
-    let topic = system.topic(topic).ok_or("the topic has been deleted")?;
+    let topic = system.topic(topic).ok_or(HoldError::TopicDeleted)?;
     if topic.owner != ledgers.org {
-        return Err(format!("{} is {}'s topic: only its owner places and ends holds", topic.name, topic.owner));
+        return Err(HoldError::NotOurTopic { topic: topic.name.clone(), owner: topic.owner.clone() });
     }
     if !(1..=HOLD_REASON_BYTES_MAX).contains(&reason.len()) {
-        return Err(format!(
-            "a reason of 1 to {HOLD_REASON_BYTES_MAX} bytes is needed: every organisation can read it, so do not include personal data"
-        ));
+        return Err(HoldError::InvalidReason);
     }
     Ok((topic.clone(), reason.to_owned()))
 }
 
 /// The state machine's objection, if it has one. Otherwise the change shows on this node when this returns.
-async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Option<Rejection>, String> {
+async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Option<Rejection>, HoldError> {
     let outcome = registry::order(ledgers, change, deadline).await;
-    if let Outcome::Rejected(rejection) =
-        outcome.map_err(|failure| failure.into_parts().1 + ": see `waybill hold`, and try again")?
-    {
+    if let Outcome::Rejected(rejection) = outcome.map_err(HoldError::NotOrdered)? {
         return Ok(Some(rejection));
     }
     // A numbered change shows at once.
     if ledgers.system().rules().know_owner_ordering() {
         return Ok(None);
     }
-    ledgers
-        .system_loaded(deadline)
-        .await
-        .map_err(|_| "the change is ordered, but not yet visible on this node: see `waybill hold`")?;
+    ledgers.system_loaded(deadline).await.map_err(|_| HoldError::NotVisibleYet)?;
     Ok(None)
 }
 

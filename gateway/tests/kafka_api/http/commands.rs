@@ -1,32 +1,34 @@
-//! What holds for every route of the operators: its order leaves a line, and only a user reaches it from another machine.
+//! What holds for every route of the operators: its command leaves a line, and only a user reaches it from another machine.
 
 use super::ask;
 use crate::audit::{expect_change, lines};
 use crate::network::network;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use waybill_admin::commands::{CommandError, PartnerCommand, PartnerError, execute};
 use waybill_admin::http::routes;
 use waybill_admin::remote;
+use waybill_broker::access::Session;
 use waybill_broker::security::Principal;
 use waybill_broker::server::handover::Handover;
 use waybill_broker::session::Context;
 use waybill_protocol::wire::frame::Budget;
 use waybill_tasks::Tasks;
 
-/// It does not exist, so the orders change nothing for other tests.
+/// It does not exist, so the commands change nothing for other tests.
 const TOPIC: &str = "orders-none";
 /// These take what only a root or a backup's destination can make. `invitations::from_afar` and `failures::takeovers` of the
 /// stories look for their lines.
 const IN_STORIES: [&str; 3] = ["/v1/backup", "/v1/network", "/v1/takeovers"];
 
 #[test]
-fn every_order_leaves_its_line() {
+fn every_command_leaves_its_line() {
     let range = json!({"topic": TOPIC, "partition": 0, "first": 1, "last": 2});
     let in_range = |more: Value| {
         let both = [&range, &more].into_iter().flat_map(|it| it.as_object().expect("fields").clone());
         both.collect::<Value>()
     };
-    let orders = [
+    let commands = [
         (
             "/v1/access",
             json!({"revoke": {"partner": "globex", "topics": TOPIC, "read": true, "write": false}}),
@@ -57,11 +59,11 @@ fn every_order_leaves_its_line() {
         ("/v1/proposals", json!({"decline": {"id": "00".repeat(32)}}), ("network", "decline")),
     ];
     for route in routes().iter().filter(|route| route.method == "POST" && !IN_STORIES.contains(&route.path)) {
-        assert!(orders.iter().any(|(path, ..)| *path == route.path), "{} needs a case here", route.path);
+        assert!(commands.iter().any(|(path, ..)| *path == route.path), "{} needs a case here", route.path);
     }
-    for (path, order, change) in orders {
+    for (path, command, change) in commands {
         let request = format!("POST {path}");
-        let response = ask(network().acme.http, &request, &order.to_string());
+        let response = ask(network().acme.http, &request, &command.to_string());
         let line = expect_change(&request, change);
         assert_eq!(
             (response.status, &line["outcome"], &line["via"]),
@@ -78,6 +80,21 @@ fn every_order_leaves_its_line() {
     );
     let revoked = lines(&json!({"action": "revoke", "name": TOPIC})).remove(0);
     assert_eq!(revoked["details"], json!({"partner": "globex", "read": true, "write": false}));
+}
+
+#[test]
+fn a_caller_in_the_process_learns_what_kind_of_mistake_it_has_made() {
+    let broker = &network().brokers[0];
+    let session = Session::of_operator(broker.gate.clone(), ([127, 0, 0, 1], 1).into(), "in the process".into());
+    let accept = |partner: &str| {
+        let command = PartnerCommand::Accept { partner: partner.into(), topic: None };
+        network().runtime.block_on(async { execute(broker, &session, command).await })
+    };
+
+    let stranger = accept("nobody");
+    assert!(matches!(stranger, Err(CommandError::Failed(PartnerError::UnknownOrganisation(_)))), "{stranger:?}");
+    let ourselves = accept(broker.ledgers.org.as_str());
+    assert!(matches!(ourselves, Err(CommandError::Failed(PartnerError::NamesItself(_)))), "{ourselves:?}");
 }
 
 #[test]

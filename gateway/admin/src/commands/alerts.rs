@@ -1,8 +1,7 @@
 //! Who sees an alert, and marking one as expected.
 
-use super::{Order, Told};
+use super::{AdminCommand, Applying, Authorised};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use waybill_broker::access::{CLUSTER, Session};
 use waybill_broker::audit::{Change, Explain};
 use waybill_broker::broker::Broker;
@@ -24,7 +23,14 @@ impl Expecting {
     pub const PATH: &str = "/v1/alerts";
 }
 
-impl Order for Expecting {
+/// There is no such alert, or the organisation's ledger has not taken the mark.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.explain())]
+pub struct ExpectingError(pub Failure);
+
+impl AdminCommand for Expecting {
+    type Error = ExpectingError;
+
     fn authorise(&self, broker: &Broker, session: &Session) -> Result<(), Failure> {
         session.cluster(AclOperation::Alter)?;
         let id = self.expect;
@@ -44,11 +50,11 @@ impl Order for Expecting {
         Change::new("alert", "expect", self.expect.to_string())
     }
 
-    fn carry_out(self, broker: Arc<Broker>, session: Session) -> Told {
+    fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
         Box::pin(async move {
             let by = if session.is_operator() { "an operator" } else { session.context.principal.user() };
             let marked = broker.alerts.mark_expected(self.expect, by).await;
-            marked.map(|()| format!("alert {} is marked as expected", self.expect)).map_err(|it| it.explain())
+            marked.map(|()| format!("alert {} is marked as expected", self.expect)).map_err(ExpectingError)
         })
     }
 }

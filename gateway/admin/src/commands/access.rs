@@ -1,9 +1,8 @@
 //! The rules for offers, requests and approvals between organisations.
 
 use super::names;
-use super::{AccessError, Order, Told, with_fields};
+use super::{AccessError, AdminCommand, Applying, Authorised, with_fields};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::access::Session;
@@ -130,7 +129,9 @@ pub enum AccessChange {
     },
 }
 
-impl Order for AccessChange {
+impl AdminCommand for AccessChange {
+    type Error = AccessError;
+
     fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
         session.may_change_grants()
     }
@@ -153,10 +154,10 @@ impl Order for AccessChange {
         with_fields(Change::new(resource, action, name), self, &fields)
     }
 
-    fn carry_out(self, broker: Arc<Broker>, session: Session) -> Told {
+    fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
         Box::pin(async move {
             let changes_rules = matches!(self, Self::Grant { .. } | Self::Revoke { .. } | Self::Approve { .. });
-            let done = change_access(&broker.naming, self).await.map_err(|error| error.to_string())?;
+            let done = change_access(&broker.naming, self).await?;
             if changes_rules {
                 session.count(None, Signal::PermissionChanges, 1);
             }

@@ -1,0 +1,252 @@
+//! Invitations. The command line or the page makes the code, and the node gets only its public key.
+
+use super::{AdminCommand, Applying, Authorised};
+use crate::wire::Hex;
+use serde::{Deserialize, Serialize};
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::broker::Broker;
+use waybill_identity::invitation::{Code, Invitation, Pin};
+use waybill_ledger::roster::{CORE_MAX, Roster};
+use waybill_node::joining::{CodeError, Issued, ProposalError, Usage};
+use waybill_protocol::error::Failure;
+use waybill_types::address::{CHOSEN_AT_START, to_dial};
+use waybill_types::calendar::utc;
+use waybill_types::network::Role;
+use waybill_types::{DecodeError, Digest, NetworkId, NodeEntry, NodeId, OrgId, Signature};
+
+/// What a code needs to know of the node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Inviter {
+    /// Its network's id.
+    pub network: Hex<Digest>,
+    /// Its entry there.
+    pub node: Hex<NodeEntry>,
+}
+
+/// A code that counts once its invitation is [issued](InvitationCommand::Issue).
+pub struct Draft {
+    /// The guest's secret.
+    pub code: Code,
+    /// What it is for.
+    pub invitation: Invitation,
+    /// To compare with the guest.
+    pub words: String,
+    /// What the guest runs, with `CODE` for the code.
+    pub command: String,
+}
+
+impl Inviter {
+    pub(crate) fn of(broker: &Broker) -> Result<Self, InvitationError> {
+        let node = &broker.ledgers.consensus;
+        Ok(Inviter {
+            network: Hex(node.network().0),
+            node: Hex(node.roster().node(node.id()).cloned().ok_or(InvitationError::NodeLeft)?),
+        })
+    }
+
+    /// Makes a code for an organisation, or with our own name for a further node.
+    pub fn draft(&self, org: OrgId, role: Role, expires_ms: u64) -> Result<Draft, InvitationError> {
+        let Inviter { network: Hex(network), node: Hex(entry) } = self;
+        let (is_ours, is_core) = (org == entry.org, role == Role::Core);
+        if is_ours && is_core {
+            return Err(InvitationError::RoleOfFurtherNode(org));
+        }
+        let pin = Pin::new(NetworkId(*network), &entry.key);
+        let code = Code::generate(pin, dialled(entry, &org)?).ok_or(InvitationError::NoRandomness)?;
+        let invitation = Invitation { key: code.key(), org, role, expires_ms };
+        let command =
+            format!("waybill join CODE --dir DIR{}", if is_ours || is_core { " --address HOST:PORT" } else { "" });
+        Ok(Draft { code, words: invitation.words(&pin).to_string(), invitation, command })
+    }
+}
+
+/// An operator's command about invitations.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum InvitationCommand {
+    /// Let a code count.
+    Issue {
+        /// What it is for.
+        invitation: Hex<Invitation>,
+        /// By the node's own key, over [`Invitation::signed`]. A super user needs none, but a login does not stand for the root:
+        /// the guest then waits for `waybill approve`.
+        signature: Option<Hex<Signature>>,
+    },
+    /// Take back the codes for an organisation, and its application if that still waits for approval.
+    Withdraw {
+        /// Who was invited.
+        organisation: String,
+    },
+}
+
+impl InvitationCommand {
+    /// Its route.
+    pub const PATH: &str = "/v1/invitations";
+}
+
+/// Why a code was not made, issued or withdrawn. Its text is for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum InvitationError {
+    /// The operator has given a name that no organisation can have.
+    #[error("{0}: {1}")]
+    InvalidOrganisation(String, DecodeError),
+    /// The operator has asked for a role for a further node of ours.
+    #[error("an additional node has the role of {0}: leave out --core, or see `waybill role`")]
+    RoleOfFurtherNode(OrgId),
+    /// The command has neither a signature nor a login.
+    #[error("inviting requires the node's keys, or a super user's login")]
+    Unsigned,
+    /// The operator has signed with another key than this node's.
+    #[error("these are not the keys of node {0} of {1}: check --dir")]
+    WrongKeys(NodeId, OrgId),
+    /// The guest needs no invitation.
+    #[error("{0} is in the network already. It must invite its own additional nodes")]
+    AlreadyMember(OrgId),
+    /// The guest has used an earlier code.
+    #[error("{0} has asked to join already, and waits for approval: see `waybill status`")]
+    AlreadyApplied(OrgId),
+    /// The core has no room for this guest.
+    #[error("the core takes no more than {CORE_MAX} organisations: invite {0} without --core")]
+    CoreFull(OrgId),
+    /// The withdrawal comes too late.
+    #[error("{0} has joined already: `waybill remove {0}` removes it")]
+    AlreadyJoined(OrgId),
+    /// There is nothing to withdraw.
+    #[error("this node has no open invitation for {0}")]
+    NotInvited(OrgId),
+    /// Some nodes have yet to be upgraded.
+    #[error("invitations need rules 0.3: `waybill network rules` shows who must upgrade first")]
+    RulesTooOld,
+    /// This node was dismissed.
+    #[error("this node is not in the network any more")]
+    NodeLeft,
+    /// This node's address changes at each start.
+    #[error("the network of `waybill dev` takes no guests: found one with `waybill init`")]
+    DevNetwork,
+    /// A further node of ours could not dial this one.
+    #[error(
+        "this node has no address, so a new one cannot reach it: give it one that only your own nodes dial, with \
+         `waybill address internal:HOST:PORT`"
+    )]
+    NoInternalAddress,
+    /// This guest could not dial this node.
+    #[error("this node has no address, so {0} cannot reach it: ask an organisation of the core to invite it")]
+    NoAddress(OrgId),
+    /// The operating system has failed.
+    #[error("the system's random number generator failed")]
+    NoRandomness,
+    /// This node's list of codes has not taken the change.
+    #[error(transparent)]
+    Code(#[from] CodeError),
+    /// The codes are withdrawn, and the guest's request to join is not.
+    #[error(transparent)]
+    NotDeclined(#[from] ProposalError),
+}
+
+impl AdminCommand for InvitationCommand {
+    type Error = InvitationError;
+
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.super_user("invite")
+    }
+
+    fn change(&self, _: &Broker) -> Change {
+        match self {
+            Self::Issue { invitation: Hex(Invitation { org, role, expires_ms, .. }), .. } => {
+                let change = Change::new("invitation", "issue", org.as_str());
+                change.with("role", role.to_string()).with("until", utc(*expires_ms))
+            }
+            Self::Withdraw { organisation } => Change::new("invitation", "withdraw", organisation),
+        }
+    }
+
+    fn apply(self, Authorised { broker, session, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(async move { apply(&broker, &session, self) })
+    }
+}
+
+fn apply(broker: &Broker, session: &Session, command: InvitationCommand) -> Result<String, InvitationError> {
+    match command {
+        InvitationCommand::Issue { signature: None, .. } if session.is_operator() => Err(InvitationError::Unsigned),
+        InvitationCommand::Issue { invitation, signature } => issue(broker, invitation.0, signature.map(|it| it.0)),
+        InvitationCommand::Withdraw { organisation } => {
+            let org =
+                OrgId::new(&organisation).map_err(|error| InvitationError::InvalidOrganisation(organisation, error))?;
+            withdraw(broker, &org)
+        }
+    }
+}
+
+/// Returns what the operator should know besides the code.
+fn issue(broker: &Broker, invitation: Invitation, signature: Option<Signature>) -> Result<String, InvitationError> {
+    let (ledgers, roster, org) = (&broker.ledgers, broker.ledgers.consensus.roster(), invitation.org.clone());
+    let key = roster.member(ledgers.node).ok_or(InvitationError::NodeLeft)?.key;
+    let is_signed = signature.is_some();
+    if signature.is_some_and(|signature| !key.verifies(&invitation.signed().0, &signature)) {
+        return Err(InvitationError::WrongKeys(ledgers.node, ledgers.org.clone()));
+    }
+    // A node that has just started may not have executed its genesis yet.
+    if !ledgers.system().rules().max(ledgers.consensus.global().genesis().rules).know_members() {
+        return Err(InvitationError::RulesTooOld);
+    }
+    let is_newcomer = org != ledgers.org;
+    if is_newcomer {
+        check_newcomer(broker, &roster, &invitation)?;
+    }
+    let pin = Pin::new(ledgers.consensus.network(), &key);
+    let has_replaced = broker.invitations.issue((invitation, is_signed), &pin, is_newcomer, ledgers.now_ms())?;
+    Ok(if has_replaced { format!("The earlier code for {org} is withdrawn.") } else { String::new() })
+}
+
+fn check_newcomer(
+    broker: &Broker,
+    roster: &Roster,
+    Invitation { org, role, .. }: &Invitation,
+) -> Result<(), InvitationError> {
+    if roster.part(org).is_some() {
+        return Err(InvitationError::AlreadyMember(org.clone()));
+    }
+    if broker.proposals.pending().iter().any(|pending| pending.filed.proposal.subject() == org) {
+        return Err(InvitationError::AlreadyApplied(org.clone()));
+    }
+    if *role == Role::Core && roster.core().count() >= CORE_MAX {
+        return Err(InvitationError::CoreFull(org.clone()));
+    }
+    Ok(())
+}
+
+fn withdraw(broker: &Broker, org: &OrgId) -> Result<String, InvitationError> {
+    let Broker { ledgers, invitations, proposals, .. } = broker;
+    let (roster, now_ms) = (ledgers.consensus.roster(), ledgers.now_ms());
+    let is_unfinished = |issued: &Issued| match issued.usage {
+        Usage::Used { node, .. } => roster.owner(node).is_none(),
+        _ => issued.is_open(now_ms),
+    };
+    let withdrawn = invitations.withdraw(org, is_unfinished)?;
+    let is_its = |digest: Digest| {
+        withdrawn.iter().any(|issued| matches!(issued.usage, Usage::Used { change, .. } if change == digest))
+    };
+    let mut applied = proposals.pending();
+    applied.retain(|pending| is_its(roster.to_sign(&pending.filed.proposal.change)));
+    applied.iter().try_for_each(|pending| proposals.decline(&pending.filed.id))?;
+    match (withdrawn.is_empty(), applied.is_empty()) {
+        (true, _) if roster.part(org).is_some() && *org != ledgers.org => {
+            Err(InvitationError::AlreadyJoined(org.clone()))
+        }
+        (true, _) => Err(InvitationError::NotInvited(org.clone())),
+        (false, true) => Ok(format!("The invitation of {org} is withdrawn.")),
+        (false, false) => Ok(format!("The invitation of {org} is withdrawn, and so is its request to join.")),
+    }
+}
+
+/// Where a guest dials the node.
+fn dialled(node: &NodeEntry, guest: &OrgId) -> Result<String, InvitationError> {
+    match (to_dial(&node.peer_address, *guest == node.org), *guest == node.org) {
+        (Some(CHOSEN_AT_START), _) => Err(InvitationError::DevNetwork),
+        (Some(address), false) => Ok(address.to_owned()),
+        (Some(address), true) => Ok(format!("internal:{address}")),
+        (None, true) => Err(InvitationError::NoInternalAddress),
+        (None, false) => Err(InvitationError::NoAddress(guest.clone())),
+    }
+}
