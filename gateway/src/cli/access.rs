@@ -1,7 +1,7 @@
 //! `waybill access`: grants, offers, requests and approvals between organisations.
 
 use super::client::{Preferred, get_text, post_json};
-use super::{NodeArguments, Reason, runtime, say};
+use super::{CliError, NodeArguments, runtime, say};
 use clap::Subcommand;
 use waybill_admin::http::AccessChange;
 
@@ -126,21 +126,21 @@ enum AccessCommand {
 }
 
 /// Lists offers and requests, or changes them.
-pub(super) fn run(arguments: AccessArguments) -> Result<(), Reason> {
+pub(super) fn run(arguments: AccessArguments) -> Result<(), CliError> {
     let AccessArguments { command, json, node } = arguments;
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let Some(command) = command else {
         let path = format!("{PATH}?format={}", if json { "json" } else { "table" });
-        let answer = runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?;
+        let answer = runtime.block_on(get_text(&address, &path))?;
         return say(format_args!("{answer}"));
     };
     say(format_args!("{}", runtime.block_on(post_json(&address, PATH, &change(command)?))?.trim_end()))
 }
 
-fn change(command: AccessCommand) -> Result<AccessChange, Reason> {
+fn change(command: AccessCommand) -> Result<AccessChange, CliError> {
     let partners = |topics: String| match topics.split_once('.') {
         Some((owner, topics)) => Ok((owner.to_owned(), topics.to_owned())),
-        None => Err(format!("{topics}: name the owner too, as in acme.{topics}")),
+        None => Err(CliError::Usage(format!("{topics}: name the owner too, as in acme.{topics}"))),
     };
     Ok(match command {
         AccessCommand::Grant { partner, topics, write, until } => AccessChange::Grant { partner, topics, write, until },

@@ -1,7 +1,7 @@
 //! `waybill alerts`: failed checks and unusual behaviour.
 
 use super::client::{Preferred, get_text, post_json};
-use super::{NodeArguments, Reason, runtime, say};
+use super::{CliError, NodeArguments, runtime, say};
 use clap::Subcommand;
 use waybill_admin::http::Expecting;
 
@@ -28,16 +28,17 @@ enum AlertsCommand {
     },
 }
 
-pub(super) fn run(AlertsArguments { command, json, node }: AlertsArguments) -> Result<(), Reason> {
+pub(super) fn run(AlertsArguments { command, json, node }: AlertsArguments) -> Result<(), CliError> {
     match command {
         None => {
             let path = format!("{}{}", Expecting::PATH, if json { "?format=json" } else { "" });
             let page = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &path))?;
-            page.map_err(|(_, reason)| reason)?.lines().try_for_each(|line| say(format_args!("{line}")))
+            page.lines().try_for_each(|line| say(format_args!("{line}")))
         }
         Some(AlertsCommand::Expect { id, node }) => {
-            let order = Expecting { expect: id };
-            let answer = runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, Expecting::PATH, &order))?;
+            let command = Expecting { expect: id };
+            let answer =
+                runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, Expecting::PATH, &command))?;
             say(format_args!("{}", answer.trim_end()))
         }
     }

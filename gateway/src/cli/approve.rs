@@ -4,8 +4,9 @@
 //! have an offline root sign anything other than what the operator has named.
 
 use super::client::{Preferred, Target, get_json, get_text, post_json};
+use super::error::AskError;
 use super::node::organisation;
-use super::{NodeArguments, Reason, runtime};
+use super::{CliError, NodeArguments, runtime};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -86,7 +87,7 @@ pub(super) struct AddressArguments {
 /// Signs or declines a pending change.
 pub(super) fn approve(
     ApproveArguments { org, words: typed, decline, signing }: ApproveArguments,
-) -> Result<(), Reason> {
+) -> Result<(), CliError> {
     let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
     let (roster, network, typed) = (desk.roster(), desk.agreement.genesis.network_id(), typed.join(" "));
     let mut all: Vec<Proposed> = desk.runtime.block_on(get_json(&desk.address, ProposalCommand::PATH))?;
@@ -96,54 +97,68 @@ pub(super) fn approve(
     let all: String = all.iter().map(listed).collect();
     let Proposed { id, change: Hex(change), admission, needs_us, waits_for } = match chosen[..] {
         [one] => one.clone(),
-        [] if all.is_empty() => return Err(format!("no change of {org} waits for approval: see `waybill status`")),
-        [] => return Err(format!("the words differ, so nothing was signed. Ask {org} again. This is pending:{all}")),
-        _ => return Err(format!("several changes of {org} are pending: add the words of one to the command:{all}")),
+        [] if all.is_empty() => {
+            return Err(CliError::Usage(format!("no change of {org} waits for approval: see `waybill status`")));
+        }
+        [] => {
+            return Err(CliError::Usage(format!(
+                "the words differ, so nothing was signed. Ask {org} again. This is pending:{all}"
+            )));
+        }
+        _ => {
+            return Err(CliError::Usage(format!(
+                "several changes of {org} are pending: add the words of one to the command:{all}"
+            )));
+        }
     };
     let what = describe(roster, &change);
     if decline {
-        return desk.order(&format!("Declined: {what}."), &ProposalCommand::Decline { id });
+        return desk.post(&format!("Declined: {what}."), &ProposalCommand::Decline { id });
     }
     if !needs_us {
         println!("{what}: this needs no further signature of {}. It waits for {waits_for}.", desk.org);
         return Ok(());
     }
     let approval = desk.root(&signing)?.approve(roster, &change, admission.as_ref().map(|it| &it.0));
-    let Approval { consent, certificate } = approval.map_err(|error| error.to_string())?;
-    let order = ProposalCommand::Approve { id, consent: Hex(consent), certificate: certificate.map(Hex) };
-    desk.order(&format!("Approved: {what}.\nIts words: {}", words(network, &change)), &order)
+    let Approval { consent, certificate } = approval?;
+    let command = ProposalCommand::Approve { id, consent: Hex(consent), certificate: certificate.map(Hex) };
+    desk.post(&format!("Approved: {what}.\nIts words: {}", words(network, &change)), &command)
 }
 
 /// Proposes another role for an organisation.
-pub(super) fn role(RoleArguments { org, role, signing }: RoleArguments) -> Result<(), Reason> {
+pub(super) fn role(RoleArguments { org, role, signing }: RoleArguments) -> Result<(), CliError> {
     let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
     if desk.roster().role(&org) == Some(role) {
-        return Err(format!("the role of {org} is {role} already"));
+        return Err(CliError::Usage(format!("the role of {org} is {role} already")));
     }
     desk.propose(&signing, desk.roster().change_with_role(desk.part(&org)?, role), false)
 }
 
 /// Proposes that an organisation leaves, or one of our nodes.
-pub(super) fn remove(RemoveArguments { org, number, force, signing }: RemoveArguments) -> Result<(), Reason> {
+pub(super) fn remove(RemoveArguments { org, number, force, signing }: RemoveArguments) -> Result<(), CliError> {
     let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
     let mut part = desk.part(&org)?;
     match number.map(NodeId) {
         None => part.nodes.clear(),
-        Some(_) if org != desk.org => return Err(format!("only {org} itself removes one of its nodes")),
-        Some(id) if part.nodes.iter().all(|node| node.id != id) => return Err(format!("{org} has no node {id}")),
+        Some(_) if org != desk.org => {
+            return Err(CliError::Usage(format!("only {org} itself removes one of its nodes")));
+        }
+        Some(id) if part.nodes.iter().all(|node| node.id != id) => {
+            return Err(CliError::Usage(format!("{org} has no node {id}")));
+        }
         Some(id) if part.nodes.len() == 1 => {
-            return Err(format!("node {id} is the last of {org}: to leave, name no node"));
+            return Err(CliError::Usage(format!("node {id} is the last of {org}: to leave, name no node")));
         }
         Some(id) => part.nodes.retain(|node| node.id != id),
     }
     if part.nodes.is_empty() && desk.roster().organisations().count() == 1 {
-        return Err(format!("{org} is the only organisation in the network: stop its nodes instead"));
+        return Err(CliError::Usage(format!("{org} is the only organisation in the network: stop its nodes instead")));
     }
     desk.propose(&signing, desk.roster().change_to(part), force)
 }
 
 /// Gives this node another address, or its first.
-pub(super) fn address(AddressArguments { address, signing }: AddressArguments) -> Result<(), Reason> {
+pub(super) fn address(AddressArguments { address, signing }: AddressArguments) -> Result<(), CliError> {
     let desk = Desk::open(&signing)?;
     let mut part = desk.part(&desk.org)?;
     for node in part.nodes.iter_mut().filter(|node| node.id == desk.node) {
@@ -184,26 +199,30 @@ struct Desk {
 }
 
 impl Desk {
-    fn open(signing: &Signing) -> Result<Self, Reason> {
+    fn open(signing: &Signing) -> Result<Self, CliError> {
         let runtime = runtime()?;
         let (config, address) = match signing.node.login.is_given() {
             true => (None, signing.node.address(Preferred::Trader)?),
             false => signing.node.configured().map(|(config, address)| (Some(config.process), address))?,
         };
         let genesis = signing.genesis.as_ref().or(config.as_ref().map(|config| &config.genesis));
-        let genesis =
-            genesis.ok_or("name a copy of the node's genesis.json with --genesis: it says which network is meant")?;
-        let mut agreement = Agreement::load(genesis).map_err(|error| error.to_string())?.unchanged();
+        let genesis = genesis.ok_or_else(|| {
+            CliError::usage("name a copy of the node's genesis.json with --genesis: it says which network is meant")
+        })?;
+        let mut agreement = Agreement::load(genesis)?.unchanged();
         let (org, node) = match &config {
-            Some(config) => NodeKeys::owner(&config.keys).map_err(|error| error.to_string())?,
+            Some(config) => NodeKeys::owner(&config.keys)?,
             None => {
                 let Inviter { node: Hex(entry), .. } = runtime.block_on(get_json(&address, InvitationCommand::PATH))?;
                 (entry.org, entry.id)
             }
         };
-        let changes = runtime.block_on(get_text(&address, "/v1/network"))?.map_err(|(_, reason)| reason)?;
-        let changes = parse_changes(&changes).map_err(|error| format!("{address}: {error}"))?;
-        agreement.catch_up(&changes).map_err(|error| format!("{address} runs another network: {error}"))?;
+        let changes = runtime.block_on(get_text(&address, "/v1/network"))?;
+        let changes =
+            parse_changes(&changes).map_err(|error| AskError::InvalidResponse(address.to_string(), error.into()))?;
+        agreement
+            .catch_up(&changes)
+            .map_err(|error| CliError::Usage(format!("{address} runs another network: {error}")))?;
         Ok(Desk { config, address, org, node, agreement, runtime })
     }
 
@@ -211,8 +230,11 @@ impl Desk {
         self.agreement.roster()
     }
 
-    fn part(&self, org: &OrgId) -> Result<OrganisationNodes, Reason> {
-        self.roster().part(org).cloned().ok_or_else(|| format!("there is no organisation {org} in the network"))
+    fn part(&self, org: &OrgId) -> Result<OrganisationNodes, CliError> {
+        self.roster()
+            .part(org)
+            .cloned()
+            .ok_or_else(|| CliError::Usage(format!("there is no organisation {org} in the network")))
     }
 
     /// Waits until the genesis file gives this node the address. Returns false on timeout.
@@ -228,9 +250,13 @@ impl Desk {
         true
     }
 
-    fn root(&self, signing: &Signing) -> Result<Root, Reason> {
-        let offline =
-            || format!("this needs the root of {}, which is not here: name its directory with --root", self.org);
+    fn root(&self, signing: &Signing) -> Result<Root, CliError> {
+        let offline = || {
+            CliError::Usage(format!(
+                "this needs the root of {}, which is not here: name its directory with --root",
+                self.org
+            ))
+        };
         let dir: &Path = signing
             .root
             .as_ref()
@@ -238,33 +264,33 @@ impl Desk {
             .ok_or_else(offline)?;
         match Root::load(dir) {
             Err(CredentialsError::NoRoot(_)) if signing.root.is_none() => Err(offline()),
-            Ok(root) if root.part().org.id != self.org => Err(format!(
+            Ok(root) if root.part().org.id != self.org => Err(CliError::Usage(format!(
                 "{} has the root of {}, but this node belongs to {}",
                 dir.display(),
                 root.part().org.id,
                 self.org
-            )),
-            loaded => loaded.map_err(|error| error.to_string()),
+            ))),
+            loaded => Ok(loaded?),
         }
     }
 
     /// Signs a change if our signature counts, and has the node ask the others.
-    fn propose(&self, signing: &Signing, mut change: NetworkChange, force: bool) -> Result<(), Reason> {
+    fn propose(&self, signing: &Signing, mut change: NetworkChange, force: bool) -> Result<(), CliError> {
         let (roster, is_ours) = (self.roster(), change.part.org.id == self.org);
         if let Err(error @ ChangeError::Invalid(_)) = roster.check(&change) {
-            return Err(error.to_string());
+            return Err(CliError::usage(error));
         }
         let missing = roster.missing_signatures(&change);
         let counts = missing.own && is_ours || missing.others > 0 && missing.of.contains(&self.org);
         let mut root = counts.then(|| self.root(signing)).transpose()?;
         root.iter().for_each(|root| root.consent(roster, &mut change));
         let done = format!("Proposed: {}.", describe(roster, &change));
-        self.order(&done, &ProposalCommand::Propose { change: Hex(change.clone()), force })?;
-        root.as_mut().map_or(Ok(()), |root| root.follow(roster, &change)).map_err(|error| error.to_string())
+        self.post(&done, &ProposalCommand::Propose { change: Hex(change.clone()), force })?;
+        Ok(root.as_mut().map_or(Ok(()), |root| root.follow(roster, &change))?)
     }
 
-    fn order(&self, done: &str, order: &ProposalCommand) -> Result<(), Reason> {
-        let outcome = self.runtime.block_on(post_json(&self.address, ProposalCommand::PATH, order))?;
+    fn post(&self, done: &str, command: &ProposalCommand) -> Result<(), CliError> {
+        let outcome = self.runtime.block_on(post_json(&self.address, ProposalCommand::PATH, command))?;
         println!("{done}\n{outcome}");
         Ok(())
     }

@@ -1,14 +1,15 @@
 //! `waybill backup` and `waybill restore`.
 
 use super::client::{Preferred, post_for_stream, post_json};
+use super::error::AskError;
 use super::node::organisation;
 use super::output::complain;
-use super::{NodeArguments, Reason};
+use super::{CliError, NodeArguments};
 use bytes::BytesMut;
 use std::path::PathBuf;
 use std::time::Duration;
 use waybill_admin::http::{BACKUP_PATH, Confirming};
-use waybill_gateway::backup::{BackupFiles, Restore, Updated};
+use waybill_gateway::backup::{Restore, BackupFiles, Updated};
 use waybill_gateway::logging;
 use waybill_gateway::setup::{Listening, NodeDir};
 use waybill_node::backup::Frame;
@@ -62,36 +63,34 @@ pub(super) struct RestoreArguments {
     node: NodeArguments,
 }
 
-pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), Reason> {
+pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
     let (backup_files, address) =
-        (BackupFiles::new(&arguments.destination)?, arguments.node.address(Preferred::Trader)?);
+        (BackupFiles::new(&arguments.destination).map_err(CliError::Backup)?, arguments.node.address(Preferred::Trader)?);
     super::runtime()?.block_on(async {
-        let checked = backup_files.check(arguments.verify, arguments.anew).await?;
+        let checked = backup_files.check(arguments.verify, arguments.anew).await.map_err(CliError::Backup)?;
         // The node lets no other run begin for as long as this lives.
         let mut answer = post_for_stream(&address, BACKUP_PATH, checked.request.to_bytes()).await?;
-        backup_files.check_unchanged(&checked).await?;
+        backup_files.check_unchanged(&checked).await.map_err(CliError::Backup)?;
         let damaged = checked.request.unusable.len();
         if damaged > 0 {
-            complain(&format!(
-                "warning: {damaged} file(s) in {backup_files} are missing or damaged, and are written again"
-            ));
+            complain(&format!("warning: {damaged} file(s) in {backup_files} are missing or damaged, and are written again"));
         }
         let (mut received, mut written_bytes) = (BytesMut::new(), 0);
         let (index, lacking) = loop {
-            match Frame::take(&mut received).map_err(|error| format!("{address} sends no backup: {error}"))? {
+            match Frame::take(&mut received).map_err(|error| AskError::NoBackup(address.to_string(), error.into()))? {
                 None => received.extend_from_slice(&answer.next().await?),
                 Some(Frame::Piece(piece)) => {
                     written_bytes += piece.len() as u64;
-                    backup_files.add(piece).await?;
+                    backup_files.add(piece).await.map_err(CliError::Backup)?;
                 }
-                Some(Frame::Progress(index)) => backup_files.note_progress(index).await?,
+                Some(Frame::Progress(index)) => backup_files.note_progress(index).await.map_err(CliError::Backup)?,
                 Some(Frame::Done { index, lacking }) => break (index, lacking),
                 Some(Frame::Failed(reason)) => {
-                    return Err(format!("{reason}. An earlier backup in {backup_files} is still intact"));
+                    return Err(CliError::Backup(format!("{reason}. An earlier backup in {backup_files} is still intact")));
                 }
             }
         };
-        let Updated { time_ms, size_bytes, removed_bytes } = backup_files.complete(index).await?;
+        let Updated { time_ms, size_bytes, removed_bytes } = backup_files.complete(index).await.map_err(CliError::Backup)?;
         println!(
             "{backup_files} shows the node at {}: {size_bytes} bytes; {written_bytes} written, {removed_bytes} removed",
             utc(time_ms)
@@ -99,22 +98,24 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), Reason> {
         lacking.iter().for_each(|lacking| complain(&lacking.to_string()));
         match lacking.len() {
             0 => Ok(()),
-            count => Err(format!("the backup can be restored, but is incomplete for {count} partition(s)")),
+            count => Err(CliError::Incomplete(format!(
+                "the backup can be restored, but is incomplete for {count} partition(s)"
+            ))),
         }
     })
 }
 
-pub(super) fn restore(arguments: RestoreArguments) -> Result<(), Reason> {
+pub(super) fn restore(arguments: RestoreArguments) -> Result<(), CliError> {
     let (Some(source), Some(root), Some(dir)) = (&arguments.source, arguments.root, arguments.node.dir.clone()) else {
         let address = arguments.node.address(Preferred::Trader)?;
         println!("{}", super::runtime()?.block_on(post_json(&address, Confirming::PATH, &Confirming {}))?);
         return Ok(());
     };
     if arguments.node.login.is_given() {
-        return Err("a restore makes the new node on this machine, and needs no login: leave it out".into());
+        return Err(CliError::usage("a restore makes the new node on this machine, and needs no login: leave it out"));
     }
     let restore = Restore {
-        backup_files: BackupFiles::new(source)?,
+        backup_files: BackupFiles::new(source).map_err(CliError::Backup)?,
         root,
         dir: NodeDir::new(dir),
         listening: arguments.listening,
@@ -130,5 +131,5 @@ pub(super) fn restore(arguments: RestoreArguments) -> Result<(), Reason> {
     let runtime = super::node_runtime()?;
     let restored = runtime.block_on(restore.run(&|line| println!("{line}")));
     runtime.shutdown_timeout(Duration::from_secs(1));
-    restored
+    restored.map_err(CliError::Backup)
 }

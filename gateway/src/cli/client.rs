@@ -1,8 +1,9 @@
 //! How operators' commands talk to a node: at its HTTP port, or as a user.
 
+use super::error::AskError;
 use super::output::word;
 use super::remote::Remote;
-use super::{NodeArguments, Reason};
+use super::{CliError, NodeArguments};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::http::uri::PathAndQuery;
@@ -55,13 +56,12 @@ impl fmt::Display for Target {
 
 impl NodeArguments {
     /// The address to ask.
-    pub(super) fn address(&self, preferred: Preferred) -> Result<Target, Reason> {
+    pub(super) fn address(&self, preferred: Preferred) -> Result<Target, CliError> {
         if self.login.is_given() {
             if self.names_port() {
-                return Err(
-                    "a login goes to a Kafka listener: name it with --bootstrap-server, without --node and --data-dir"
-                        .into(),
-                );
+                return Err(CliError::usage(
+                    "a login goes to a Kafka listener: name it with --bootstrap-server, without --node and --data-dir",
+                ));
             }
             return self.login.load(self.dir.as_deref()).map(Target::User);
         }
@@ -72,14 +72,16 @@ impl NodeArguments {
             return Ok(self.configured()?.1);
         }
         let endpoints = Endpoints::load(&self.data_dir).map_err(|error| {
-            format!("no running network found: name a node with --dir or --node, or start `waybill dev` ({error})")
+            CliError::Usage(format!(
+                "no running network found: name a node with --dir or --node, or start `waybill dev` ({error})"
+            ))
         })?;
         let fits = |endpoint: &&Endpoint| endpoint.trades == (preferred == Preferred::Trader);
         let all = endpoints.organisations;
         let chosen = all.iter().find(fits).or(all.first());
         chosen
             .map(|endpoint| Target::Port(endpoint.http.to_string()))
-            .ok_or_else(|| "no organisation is running".into())
+            .ok_or_else(|| CliError::usage("no organisation is running"))
     }
 
     /// Whether an HTTP port is named, by its address or by the directory of `waybill dev`.
@@ -88,15 +90,16 @@ impl NodeArguments {
     }
 
     /// The configuration of the node, and the address to ask, for commands that need its files.
-    pub(super) fn configured(&self) -> Result<(NodeConfig, Target), Reason> {
+    pub(super) fn configured(&self) -> Result<(NodeConfig, Target), CliError> {
         // Other commands would ask `waybill dev` here, so this one must not silently act on a real node.
         if self.dir.is_none() && self.node.is_none() && Endpoints::load(&self.data_dir).is_ok() {
-            return Err(
-                "the network of `waybill dev` cannot be changed: name the directory of a real node with --dir".into()
-            );
+            return Err(CliError::usage(
+                "the network of `waybill dev` cannot be changed: name the directory of a real node with --dir",
+            ));
         }
-        let config = find_dir(self.dir.as_deref())?.ok_or("name the node's directory with --dir")?.load();
-        let config = config.map_err(|error| error.to_string())?;
+        let config = find_dir(self.dir.as_deref())?
+            .ok_or_else(|| CliError::usage("name the node's directory with --dir"))?
+            .load()?;
         let mut address = config.process.http_listener.clone();
         if address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
             address.host = Ipv4Addr::LOCALHOST.to_string();
@@ -105,7 +108,7 @@ impl NodeArguments {
     }
 
     /// The directory of the node that is asked. `None` for one that is named by its address, or is of `waybill dev`.
-    pub(super) fn found_dir(&self) -> Result<Option<NodeDir>, Reason> {
+    pub(super) fn found_dir(&self) -> Result<Option<NodeDir>, CliError> {
         if self.login.is_given() || self.dir.is_none() && (self.names_port() || Endpoints::load(&self.data_dir).is_ok())
         {
             Ok(None)
@@ -116,7 +119,7 @@ impl NodeArguments {
 }
 
 /// The directory that is named, or else the current one, the only one that this user has set up, or the system's.
-pub(super) fn find_dir(named: Option<&Path>) -> Result<Option<NodeDir>, Reason> {
+pub(super) fn find_dir(named: Option<&Path>) -> Result<Option<NodeDir>, CliError> {
     if let Some(dir) = named.map(NodeDir::new).or_else(|| Some(NodeDir::new(".")).filter(NodeDir::is_finished)) {
         return Ok(Some(dir));
     }
@@ -125,66 +128,64 @@ pub(super) fn find_dir(named: Option<&Path>) -> Result<Option<NodeDir>, Reason> 
         [only] => Ok(Some(only.clone())),
         several => {
             let flags: Vec<_> = several.iter().map(|dir| format!("\n  --dir {}", word(dir.path()))).collect();
-            Err(format!("this machine has several nodes: name one with{}", flags.concat()))
+            Err(CliError::Usage(format!("this machine has several nodes: name one with{}", flags.concat())))
         }
     }
 }
 
 /// Sends a GET, and reads the answer as JSON.
-pub(super) async fn get_json<T: DeserializeOwned>(address: &Target, path: &str) -> Result<T, Reason> {
-    let answer = get_text(address, path).await?.map_err(|(status, reason)| match status {
-        StatusCode::NOT_FOUND => format!("{address} is not a Waybill node of release 0.3 or later"),
-        _ => reason,
-    })?;
-    serde_json::from_str(&answer).map_err(|error| format!("the answer of {address} cannot be read: {error}"))
+pub(super) async fn get_json<T: DeserializeOwned>(address: &Target, path: &str) -> Result<T, CliError> {
+    let answer = match get_text(address, path).await {
+        Err(error) if error.has_status(StatusCode::NOT_FOUND) => {
+            Err(AskError::UnknownRoute(address.to_string()).into())
+        }
+        answer => answer,
+    };
+    Ok(serde_json::from_str(&answer?).map_err(|error| AskError::NotJson(address.to_string(), error))?)
 }
 
-/// Sends an order as JSON, and returns the response body.
-pub(super) async fn post_json(address: &Target, path: &str, order: &impl Serialize) -> Result<String, Reason> {
-    post(address, path, serde_json::to_string(order).map_err(|error| error.to_string())?).await
+/// Sends a command as JSON, and returns the response body.
+pub(super) async fn post_json(address: &Target, path: &str, command: &impl Serialize) -> Result<String, CliError> {
+    post(address, path, serde_json::to_string(command).map_err(CliError::usage)?).await
 }
 
-/// Sends a GET and passes each piece of the body to `take`. For an error status, returns the whole body instead.
+/// Sends a GET and passes each piece of the body to `take`. An error status is an error.
 pub(super) async fn get(
     address: &Target,
     path: &str,
-    mut take: impl FnMut(&Bytes) -> Result<(), Reason>,
-) -> Result<Result<(), (StatusCode, String)>, Reason> {
+    mut take: impl FnMut(&Bytes) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     let mut response = ask(address, Method::GET, path, Bytes::new()).await?;
-    if !response.status.is_success() {
-        return Ok(Err((response.status, response.text().await?)));
-    }
     while let Some(bytes) = response.chunk().await? {
         take(&bytes)?;
     }
-    Ok(Ok(()))
+    Ok(())
 }
 
 /// Like `get`, but collects the body as text.
-pub(super) async fn get_text(address: &Target, path: &str) -> Result<Result<String, (StatusCode, String)>, Reason> {
+pub(super) async fn get_text(address: &Target, path: &str) -> Result<String, CliError> {
     let mut page = Vec::new();
     let answered = get(address, path, |bytes| {
         page.extend_from_slice(bytes);
         Ok(())
     });
-    Ok(answered.await?.map(|()| String::from_utf8_lossy(&page).trim_end().to_owned()))
+    answered.await?;
+    Ok(String::from_utf8_lossy(&page).trim_end().to_owned())
 }
 
 /// Sends a POST and returns the response body. An error status is an error.
-pub(super) async fn post(address: &Target, path: &str, text: String) -> Result<String, Reason> {
+pub(super) async fn post(address: &Target, path: &str, text: String) -> Result<String, CliError> {
     post_for_stream(address, path, text.into()).await?.text().await
 }
 
 /// Like `post`, for bytes, and with the body still to come.
-pub(super) async fn post_for_stream(address: &Target, path: &str, body: Bytes) -> Result<Stream, Reason> {
-    let response = ask(address, Method::POST, path, body).await?;
-    if response.status.is_success() { Ok(response) } else { Err(response.text().await?) }
+pub(super) async fn post_for_stream(address: &Target, path: &str, body: Bytes) -> Result<Stream, CliError> {
+    ask(address, Method::POST, path, body).await
 }
 
 /// A response whose body is still to come.
 pub(super) struct Stream {
     address: String,
-    status: StatusCode,
     body: Source,
 }
 
@@ -195,18 +196,18 @@ enum Source {
 
 impl Stream {
     /// The next bytes of a response that does not end by itself.
-    pub(super) async fn next(&mut self) -> Result<Bytes, Reason> {
-        self.chunk().await?.ok_or_else(|| format!("the response from {} has ended too early", self.address))
+    pub(super) async fn next(&mut self) -> Result<Bytes, CliError> {
+        self.chunk().await?.ok_or_else(|| AskError::EndedEarly(self.address.clone()).into())
     }
 
-    async fn chunk(&mut self) -> Result<Option<Bytes>, Reason> {
+    async fn chunk(&mut self) -> Result<Option<Bytes>, CliError> {
         match &mut self.body {
             Source::Port(response) => response.chunk().await.map_err(|error| interrupted(&self.address, &error)),
             Source::User(remote, response) => Ok(remote.next(response).await?),
         }
     }
 
-    async fn text(mut self) -> Result<String, Reason> {
+    async fn text(mut self) -> Result<String, CliError> {
         let mut whole = Vec::new();
         while let Some(bytes) = self.chunk().await? {
             whole.extend_from_slice(&bytes);
@@ -215,7 +216,7 @@ impl Stream {
     }
 }
 
-async fn ask(target: &Target, method: Method, path: &str, body: Bytes) -> Result<Stream, Reason> {
+async fn ask(target: &Target, method: Method, path: &str, body: Bytes) -> Result<Stream, CliError> {
     let (status, body) = match target {
         Target::Port(address) => {
             ask_port(address, method, path, body).await.map(|it| (it.status(), Source::Port(it)))?
@@ -227,29 +228,29 @@ async fn ask(target: &Target, method: Method, path: &str, body: Bytes) -> Result
             (status, Source::User(remote, response))
         }
     };
-    Ok(Stream { address: target.to_string(), status, body })
+    let response = Stream { address: target.to_string(), body };
+    if status.is_success() { Ok(response) } else { Err(AskError::Refused(status, response.text().await?).into()) }
 }
 
-async fn ask_port(address: &str, method: Method, path: &str, body: Bytes) -> Result<Response, Reason> {
-    let path = PathAndQuery::try_from(path).map_err(|error| format!("{path}: {error}"))?;
+async fn ask_port(address: &str, method: Method, path: &str, body: Bytes) -> Result<Response, AskError> {
+    let path = PathAndQuery::try_from(path).map_err(|error| AskError::InvalidPath(path.to_owned(), error))?;
     let asked = async {
         let sockets: Vec<_> = tokio::net::lookup_host(address).await.map_err(|error| error.to_string())?.collect();
         let url = format!("http://{NODE}:{}{path}", sockets.first().map_or(0, SocketAddr::port));
         // reqwest sets up TLS even for plain HTTP.
         waybill_identity::install_tls_provider();
-        // Orders may carry a password, and are obeyed because they come from this machine: they go to the node and nowhere else.
+        // Commands may carry a password, and are executed because they come from this machine: they go to the node and nowhere else.
         let client = Client::builder().no_proxy().redirect(redirect::Policy::none()).resolve_to_addrs(NODE, &sockets);
         // Plain HTTP must work on a system that has no certificate authorities.
         let client = client.tls_certs_only([]).build().map_err(|error| cause(&error))?;
         client.request(method, url).header(HOST, address).body(body).send().await.map_err(|error| cause(&error))
     };
-    let answered = tokio::time::timeout(TIMEOUT, asked).await.unwrap_or_else(|_| Err("no answer in time".into()));
-    let remedy = "Check that the node runs, and that --node is the host:port of its http.listener";
-    answered.map_err(|reason| format!("{address} does not answer: {reason}. {remedy}"))
+    let answered = tokio::time::timeout(TIMEOUT, asked).await.unwrap_or_else(|_| Err("no answer in time".to_owned()));
+    answered.map_err(|cause| AskError::Unreachable(address.to_owned(), cause))
 }
 
-fn interrupted(address: &str, error: &reqwest::Error) -> Reason {
-    format!("the response from {address} was interrupted: {}", cause(error))
+fn interrupted(address: &str, error: &reqwest::Error) -> CliError {
+    AskError::Interrupted(address.to_owned(), cause(error)).into()
 }
 
 /// What HTTP or the socket reported. reqwest's own message says only that the request failed.

@@ -2,7 +2,7 @@
 
 use super::client::{Preferred, get_text, post_json};
 use super::payload::offsets;
-use super::{NodeArguments, Reason, runtime, say};
+use super::{CliError, NodeArguments, runtime, say};
 use clap::Subcommand;
 use waybill_admin::http::DeliveryCommand;
 
@@ -44,11 +44,11 @@ pub(super) struct Target {
     node: NodeArguments,
 }
 
-pub(super) fn run(command: DeliverySubcommand) -> Result<(), Reason> {
-    let (node, order) = match command {
+pub(super) fn run(command: DeliverySubcommand) -> Result<(), CliError> {
+    let (node, command) = match command {
         DeliverySubcommand::Status(Target { topic, node }) => {
             let page = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &format!("{PATH}/{topic}")))?;
-            return say(format_args!("{}", page.map_err(|(_, reason)| reason)?));
+            return say(format_args!("{page}"));
         }
         DeliverySubcommand::Answer {
             target: Target { topic, node },
@@ -60,5 +60,8 @@ pub(super) fn run(command: DeliverySubcommand) -> Result<(), Reason> {
         DeliverySubcommand::Skip(Target { topic, node }) => (node, DeliveryCommand::Skip { topic }),
         DeliverySubcommand::Wait(Target { topic, node }) => (node, DeliveryCommand::Wait { topic }),
     };
-    say(format_args!("{}", runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, PATH, &order))?.trim_end()))
+    say(format_args!(
+        "{}",
+        runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, PATH, &command))?.trim_end()
+    ))
 }

@@ -1,13 +1,13 @@
 //! `waybill dev`.
 
-use super::{DevArguments, Reason};
+use super::{CliError, DevArguments};
 use tokio::signal::unix::{SignalKind, signal};
 use waybill_admin::telemetry;
 use waybill_gateway::dev::{Dev, Options, User};
 use waybill_gateway::logging;
 
 /// Runs until Ctrl-C or SIGTERM.
-pub(super) fn run(arguments: DevArguments) -> Result<(), Reason> {
+pub(super) fn run(arguments: DevArguments) -> Result<(), CliError> {
     logging::log(arguments.log_format);
     // Four nodes that find and lose each other would bury the banner.
     let is_for_people = arguments.log_format == logging::LogFormat::Human;
@@ -15,7 +15,7 @@ pub(super) fn run(arguments: DevArguments) -> Result<(), Reason> {
     let metrics = telemetry::metrics();
     // Kept until the end, because dropping it deletes the directory.
     let temporary = if arguments.ephemeral {
-        Some(tempfile::Builder::new().prefix("waybill-").tempdir().map_err(|error| error.to_string())?)
+        Some(tempfile::Builder::new().prefix("waybill-").tempdir().map_err(CliError::System)?)
     } else {
         None
     };
@@ -32,15 +32,15 @@ pub(super) fn run(arguments: DevArguments) -> Result<(), Reason> {
         secure: arguments.secure,
         webhooks: arguments.webhook,
         schema_registries: arguments.schema_registry,
-        users: users.map_err(|error| error.to_string())?,
+        users: users.map_err(CliError::usage)?,
         ..Options::new(data_dir)
     };
     let runtime = super::node_runtime()?;
     runtime.block_on(async {
-        let mut interrupt = signal(SignalKind::interrupt()).map_err(|error| error.to_string())?;
-        let mut terminate = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
+        let mut interrupt = signal(SignalKind::interrupt()).map_err(CliError::System)?;
+        let mut terminate = signal(SignalKind::terminate()).map_err(CliError::System)?;
         let dev = tokio::select! {
-            started = Dev::start(options, metrics) => started.map_err(|error| error.to_string())?,
+            started = Dev::start(options, metrics) => started.map_err(|error| CliError::NotStarted(error.into()))?,
             _ = interrupt.recv() => return Ok(()),
             _ = terminate.recv() => return Ok(()),
         };

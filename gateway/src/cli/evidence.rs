@@ -1,12 +1,12 @@
 //! `waybill audit`.
 
 use super::client::{Preferred, get};
-use super::{AuditArguments, NarrowedArguments, Reason, runtime, unwritten};
+use super::{AuditArguments, CliError, NarrowedArguments, runtime, unwritten};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::io::Write;
 
 /// Prints the audit of topics, or the replicas proved to have signed conflicting messages.
-pub(super) fn audit(arguments: &AuditArguments) -> Result<(), Reason> {
+pub(super) fn audit(arguments: &AuditArguments) -> Result<(), CliError> {
     let address = arguments.node.address(Preferred::Witness)?;
     let format = if arguments.json { "json" } else { "table" };
     let partition = arguments.partition.map(|partition| format!("&partition={partition}")).unwrap_or_default();
@@ -24,8 +24,7 @@ pub(super) fn audit(arguments: &AuditArguments) -> Result<(), Reason> {
         (None, false) => format!("/v1/audit?format={format}{}", narrowed(&arguments.narrowed)),
     };
     let mut out = std::io::stdout().lock();
-    let answered = runtime()?.block_on(get(&address, &path, |bytes| out.write_all(bytes).map_err(unwritten)))?;
-    answered.map_err(|(_, reason)| reason)?;
+    runtime()?.block_on(get(&address, &path, |bytes| out.write_all(bytes).map_err(unwritten)))?;
     out.flush().map_err(unwritten)
 }
 

@@ -1,7 +1,7 @@
 //! `waybill fork`.
 
 use super::client::{Preferred, get};
-use super::{NodeArguments, Reason, runtime, say};
+use super::{CliError, NodeArguments, runtime, say};
 use std::fs::{self, File};
 use std::io::BufReader;
 use std::path::PathBuf;
@@ -34,24 +34,26 @@ pub(super) enum ForkCommand {
     },
 }
 
-pub(super) fn run(command: &ForkCommand) -> Result<(), Reason> {
+pub(super) fn run(command: &ForkCommand) -> Result<(), CliError> {
     match command {
         ForkCommand::Export { topic, partition, output, node } => {
             let (address, path) = (node.address(Preferred::Trader)?, format!("/v1/forks/{topic}/{partition}"));
             let mut proof = Vec::new();
-            let answered = runtime()?.block_on(get(&address, &path, |bytes| {
+            runtime()?.block_on(get(&address, &path, |bytes| {
                 proof.extend_from_slice(bytes);
                 Ok(())
-            }));
-            answered?.map_err(|(_, reason)| reason)?;
-            fs::write(output, &proof).map_err(|error| format!("{}: {error}", output.display()))?;
+            }))?;
+            fs::write(output, &proof).map_err(|error| CliError::file(output, error))?;
             say(format_args!("proof of the fork of {topic}-{partition}: {} bytes in {}", proof.len(), output.display()))
         }
         ForkCommand::Verify { file, genesis } => {
-            let input = File::open(file).map_err(|error| format!("{}: {error}", file.display()))?;
-            let (genesis, changes) = Genesis::load_with_changes(genesis).map_err(|error| error.to_string())?;
+            let input = File::open(file).map_err(|error| CliError::file(file, error))?;
+            let (genesis, changes) = Genesis::load_with_changes(genesis)?;
             let proved = verify_fork(BufReader::new(input), &genesis, &changes);
-            say(format_args!("{}", proved.map_err(|error| format!("{} proves nothing: {error}", file.display()))?))
+            say(format_args!(
+                "{}",
+                proved.map_err(|error| CliError::CheckFailed(format!("{} proves nothing: {error}", file.display())))?
+            ))
         }
     }
 }

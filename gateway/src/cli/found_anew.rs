@@ -2,7 +2,8 @@
 
 use super::client::{Preferred, get_text, post_json};
 use super::node::organisation;
-use super::{NodeArguments, Reason};
+use super::remote::RemoteError;
+use super::{CliError, NodeArguments};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use waybill_admin::http::{Founding, Planned};
@@ -27,21 +28,22 @@ pub(super) struct Arguments {
     node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { file, root, without, node }: &Arguments) -> Result<(), Reason> {
-    let root = root.as_deref().map(Root::load).transpose().map_err(|error| error.to_string())?;
+pub(super) fn run(Arguments { file, root, without, node }: &Arguments) -> Result<(), CliError> {
+    let root = root.as_deref().map(Root::load).transpose()?;
     without.iter().try_for_each(|name| organisation(name).map(drop))?;
-    let (runtime, failed) = (super::runtime()?, |reason: String| format!("{}: {reason}", file.display()));
+    let runtime = super::runtime()?;
     let text = match text_file::read(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let path = format!("{}?without={}", Founding::PATH, without.join(","));
-            runtime.block_on(get_text(&node.address(Preferred::Trader)?, &path))?.map_err(|(_, reason)| reason)?
+            runtime.block_on(get_text(&node.address(Preferred::Trader)?, &path))?
         }
-        read => read.map_err(|error| failed(error.to_string()))?,
+        read => read.map_err(|error| CliError::file(file, error))?,
     };
-    let mut founding: Founding = serde_json::from_str(&text).map_err(|error| failed(format!("not a step: {error}")))?;
-    let (mut step, lost) = founding.decode().map_err(failed)?;
+    let mut founding: Founding =
+        serde_json::from_str(&text).map_err(|error| CliError::file(file, format!("not a step: {error}")))?;
+    let (mut step, lost) = founding.decode().map_err(|error| CliError::file(file, error))?;
     if step.last.ledger != LedgerId::SYSTEM {
-        return Err(failed("the step is not about the system ledger".into()));
+        return Err(CliError::file(file, "the step is not about the system ledger"));
     }
     let Takeover { successor, last, without, .. } = step.clone();
     let without: String = without.iter().map(|org| format!(", without {org}")).collect();
@@ -56,11 +58,11 @@ pub(super) fn run(Arguments { file, root, without, node }: &Arguments) -> Result
         step.consents.retain(|consent| consent.org != ours.id);
         step.consents.push(Consent { org: ours.id.clone(), root: ours.root_key, signature });
     } else {
-        return Err(format!("this root of {} is not one of its signers: check --root", ours.id));
+        return Err(CliError::Usage(format!("this root of {} is not one of its signers: check --root", ours.id)));
     }
     founding.step = hex::encode(&step.to_bytes());
     let text = serde_json::to_string_pretty(&founding).unwrap_or_default() + "\n";
-    files::replace(file, text.as_bytes(), Readers::All).map_err(|error| failed(error.to_string()))?;
+    files::replace(file, text.as_bytes(), Readers::All).map_err(|error| CliError::file(file, error))?;
 
     let lacking = step.lacking_consent(&lost);
     if !lacking.is_empty() {
@@ -75,8 +77,9 @@ pub(super) fn run(Arguments { file, root, without, node }: &Arguments) -> Result
     } else {
         let steps = [founding.step];
         let answer = runtime.block_on(post_json(&node.address(Preferred::Trader)?, Planned::PATH, &steps))?;
-        let done: Vec<Planned> = serde_json::from_str(&answer).map_err(|error| error.to_string())?;
-        done.into_iter().try_for_each(|done| done.step.map(drop))?;
+        let done: Vec<Planned> =
+            serde_json::from_str(&answer).map_err(|error| RemoteError::Refused(error.to_string()))?;
+        done.into_iter().try_for_each(|done| done.step.map(drop)).map_err(CliError::Incomplete)?;
         println!(
             "The system ledger accepts changes again. Now dismiss or restore the lost nodes: they must never start again."
         );

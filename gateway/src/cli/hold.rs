@@ -1,7 +1,7 @@
 //! `waybill hold`: holds on partners.
 
 use super::client::{Preferred, get_text, post_json};
-use super::{NodeArguments, Reason, runtime, say};
+use super::{CliError, NodeArguments, runtime, say};
 use clap::Subcommand;
 use waybill_admin::http::HoldCommand;
 use waybill_node::holds::HoldScope;
@@ -46,12 +46,12 @@ struct Target {
     reason: String,
 }
 
-pub(super) fn run(HoldArguments { command, json, node }: HoldArguments) -> Result<(), Reason> {
+pub(super) fn run(HoldArguments { command, json, node }: HoldArguments) -> Result<(), CliError> {
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
-    let order = match command {
+    let command = match command {
         None => {
             let path = format!("{}?format={}", HoldCommand::PATH, if json { "json" } else { "table" });
-            let listed = runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?;
+            let listed = runtime.block_on(get_text(&address, &path))?;
             return say(format_args!("{listed}"));
         }
         Some(HoldSubcommand::Place { target: Target { partner, topic, reason }, pause }) => {
@@ -64,5 +64,5 @@ pub(super) fn run(HoldArguments { command, json, node }: HoldArguments) -> Resul
             HoldCommand::Revoke { topic, partner, reason }
         }
     };
-    say(format_args!("{}", runtime.block_on(post_json(&address, HoldCommand::PATH, &order))?.trim_end()))
+    say(format_args!("{}", runtime.block_on(post_json(&address, HoldCommand::PATH, &command))?.trim_end()))
 }

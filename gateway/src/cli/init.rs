@@ -2,7 +2,7 @@
 
 use super::node::organisation;
 use super::output::word;
-use super::{Reason, runtime};
+use super::{CliError, runtime};
 use std::io::Read;
 use std::path::PathBuf;
 use waybill_consensus::wall_ms;
@@ -43,11 +43,12 @@ pub(super) struct JoinArguments {
 }
 
 /// Founds a network of one.
-pub(super) fn init(InitArguments { org, dir, network, listening }: InitArguments) -> Result<(), Reason> {
+pub(super) fn init(InitArguments { org, dir, network, listening }: InitArguments) -> Result<(), CliError> {
     let (org, dir) = (organisation(&org)?, NodeDir::new(dir));
     let network = network.map_or(Ok(org.clone()), |name| organisation(&name))?.to_string();
-    split_address(listening.address.as_deref().unwrap_or_default())
-        .map_err(|_| "a network's first node needs an --address at which other organisations reach it")?;
+    split_address(listening.address.as_deref().unwrap_or_default()).map_err(|_| {
+        CliError::usage("a network's first node needs an --address at which other organisations reach it")
+    })?;
     super::keys::check_command()?;
     let founded = dir.check_unfinished().and_then(|()| {
         let _lock = NodeDir::lock_known();
@@ -55,7 +56,7 @@ pub(super) fn init(InitArguments { org, dir, network, listening }: InitArguments
         dir.finish(&dir.found(&org, network.clone(), &listening, wall_ms())?, &ports, None)?;
         Ok(ports)
     });
-    let ports = founded.map_err(|error| error.to_string())?;
+    let ports = founded?;
     println!("{org} has founded the network {network}, with node 1.");
     tell_next(&dir, listening.address.as_deref().unwrap_or_default(), &ports);
     println!("Then invite a partner:\n  waybill invite NAME --dir {}", word(dir.path()));
@@ -63,13 +64,13 @@ pub(super) fn init(InitArguments { org, dir, network, listening }: InitArguments
 }
 
 /// Joins with a code.
-pub(super) fn join(JoinArguments { code, dir, listening, no_address_check }: JoinArguments) -> Result<(), Reason> {
+pub(super) fn join(JoinArguments { code, dir, listening, no_address_check }: JoinArguments) -> Result<(), CliError> {
     let mut text = code.concat();
     if text == "-" {
         let read = std::io::stdin().take(64 << 10).read_to_string(&mut text);
-        read.map_err(|error| format!("the code cannot be read: {error}"))?;
+        read.map_err(|error| CliError::Input("the code", error))?;
     }
-    let code = text.parse::<Code>().map_err(|error| error.to_string())?;
+    let code = text.parse::<Code>().map_err(CliError::usage)?;
     super::keys::check_command()?;
     let guest = Guest { code, dir: NodeDir::new(dir), listening, checks_address: !no_address_check };
     let mut told = Vec::new();
@@ -82,7 +83,7 @@ pub(super) fn join(JoinArguments { code, dir, listening, no_address_check }: Joi
         }
     };
     let joined = runtime()?.block_on(guest.join(&mut tell));
-    let Joined { agreement, node, ports } = joined.map_err(|error| error.to_string())?;
+    let Joined { agreement, node, ports } = joined?;
     let (org, roster) = (&node.org, agreement.roster());
     let place = if roster.role(org) == Some(Role::Core) { "in the core" } else { "a member" };
     let core: Vec<_> = roster.core().map(ToString::to_string).collect();

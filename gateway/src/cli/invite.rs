@@ -3,7 +3,7 @@
 use super::client::{Preferred, get_json, post_json};
 use super::node::organisation;
 use super::output::remark;
-use super::{NodeArguments, Reason, runtime, say};
+use super::{CliError, NodeArguments, runtime, say};
 use std::time::{Duration, Instant};
 use waybill_admin::commands::Draft;
 use waybill_admin::http::{Hex, InvitationCommand, Inviter};
@@ -34,11 +34,12 @@ pub(super) struct Arguments {
     node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> Result<(), Reason> {
+pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> Result<(), CliError> {
     let (org, runtime) = (organisation(&org)?, runtime()?);
     if withdraw {
-        let order = InvitationCommand::Withdraw { organisation: org.to_string() };
-        let answer = runtime.block_on(post_json(&node.address(Preferred::Trader)?, InvitationCommand::PATH, &order))?;
+        let command = InvitationCommand::Withdraw { organisation: org.to_string() };
+        let answer =
+            runtime.block_on(post_json(&node.address(Preferred::Trader)?, InvitationCommand::PATH, &command))?;
         return say(format_args!("{answer}"));
     }
     let expires_ms = expiry(until)?;
@@ -47,9 +48,9 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
     } else {
         let (config, address) = node.configured()?;
         let keys = &config.process.keys;
-        let (own, id) = NodeKeys::owner(keys).map_err(|error| error.to_string())?;
-        let identity =
-            Identity::load(keys, own, id).map_err(|error| format!("inviting requires the node's keys: {error}"))?;
+        let (own, id) = NodeKeys::owner(keys)?;
+        let identity = Identity::load(keys, own, id)
+            .map_err(|error| CliError::Usage(format!("inviting requires the node's keys: {error}")))?;
         (Some(identity), address)
     };
     let deadline = Instant::now() + START_TIMEOUT;
@@ -60,15 +61,15 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
         }
     };
     let (entry, role) = (&inviter.node.0, if core { Role::Core } else { Role::Member });
-    let Draft { code, invitation, words, command } = inviter.draft(org, role, expires_ms)?;
+    let Draft { code, invitation, words, command: join } = inviter.draft(org, role, expires_ms)?;
     let signature = identity.as_ref().map(|identity| Hex(identity.sign_as(&entry.key, &invitation.signed().0)));
-    let order = InvitationCommand::Issue { invitation: Hex(invitation.clone()), signature };
-    let note = runtime.block_on(post_json(&address, InvitationCommand::PATH, &order))?;
+    let command = InvitationCommand::Issue { invitation: Hex(invitation.clone()), signature };
+    let note = runtime.block_on(post_json(&address, InvitationCommand::PATH, &command))?;
     say(format_args!("{code}"))?;
     let guest = if invitation.org == entry.org { "the new node's machine" } else { invitation.org.as_str() };
     remark(&format!(
         "\nAnyone with this code can join as {}, once, until {}. Send it to {guest}, to run:\n  \
-         {command}\nThat prints the same words as here, unless the code was replaced on its way:\n  {words}\n{note}",
+         {join}\nThat prints the same words as here, unless the code was replaced on its way:\n  {words}\n{note}",
         invitation.org,
         utc(expires_ms),
     ));
@@ -78,9 +79,10 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
     Ok(())
 }
 
-fn expiry(until: Option<String>) -> Result<u64, Reason> {
+fn expiry(until: Option<String>) -> Result<u64, CliError> {
     let (now_ms, Some(text)) = (wall_ms(), until) else { return Ok(wall_ms() + VALID_MS_MAX) };
-    let until_ms = parse_utc(&text).ok_or_else(|| format!("{text} is not a time: write it like 2027-01-31"))?;
+    let until_ms =
+        parse_utc(&text).ok_or_else(|| CliError::Usage(format!("{text} is not a time: write it like 2027-01-31")))?;
     let fits = (now_ms..=now_ms + VALID_MS_MAX).contains(&until_ms);
-    if fits { Ok(until_ms) } else { Err(format!("--until {text} is not within a week from now")) }
+    if fits { Ok(until_ms) } else { Err(CliError::Usage(format!("--until {text} is not within a week from now"))) }
 }

@@ -1,6 +1,6 @@
 //! `waybill keys`: encrypts and decrypts the keys of a node, a connector or a root.
 
-use super::Reason;
+use super::CliError;
 use super::client::find_dir;
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt, fchown};
@@ -42,7 +42,7 @@ struct Found {
     keys: KeyFiles,
 }
 
-pub(super) fn run(command: KeysCommand) -> Result<(), Reason> {
+pub(super) fn run(command: KeysCommand) -> Result<(), CliError> {
     match command {
         KeysCommand::List(place) => list(&place.find()?),
         KeysCommand::Encrypt { place, command } => encrypt(&place.find()?, command.as_deref()),
@@ -55,11 +55,11 @@ pub(super) fn run(command: KeysCommand) -> Result<(), Reason> {
 }
 
 /// Fails before anything is made if new keys could not be encrypted.
-pub(super) fn check_command() -> Result<(), Reason> {
-    key_file::command().map_or(Ok(()), |command| command.check())
+pub(super) fn check_command() -> Result<(), CliError> {
+    key_file::command().map_or(Ok(()), |command| command.check()).map_err(CliError::Tool)
 }
 
-fn list(found: &Found) -> Result<(), Reason> {
+fn list(found: &Found) -> Result<(), CliError> {
     let mut outcome = Ok(());
     for path in &found.keys.files {
         let is_encrypted = key_file::is_encrypted(path).map_err(failed(path))?;
@@ -69,14 +69,14 @@ fn list(found: &Found) -> Result<(), Reason> {
     outcome
 }
 
-fn encrypt(found: &Found, line: Option<&str>) -> Result<(), Reason> {
+fn encrypt(found: &Found, line: Option<&str>) -> Result<(), CliError> {
     let given = line.map(|line| KeyCommand::parse(line, found.keys.timeout_ms)).transpose();
-    let given = given.map_err(|reason| format!("--command: {reason}"))?.map(Arc::new);
+    let given = given.map_err(|reason| CliError::Usage(format!("--command: {reason}")))?.map(Arc::new);
     convert(found, "encrypted", |path| {
         // A root that has a secret of its own keeps it, unless its directory is named.
         let keeps_own = found.config.is_some() && key_file::is_of_root(path) && is_set(ROOT_VARIABLE);
         let command = given.clone().filter(|_| !keeps_own).or_else(|| key_file::command_for(path));
-        command.map(Some).ok_or_else(|| "name the command that prints the secret with --command".into())
+        command.map(Some).ok_or_else(|| CliError::usage("name the command that prints the secret with --command"))
     })?;
     match (&found.config, line) {
         (Some(config), Some(line)) => set_command(config, line)?,
@@ -94,28 +94,28 @@ fn encrypt(found: &Found, line: Option<&str>) -> Result<(), Reason> {
 fn convert(
     found: &Found,
     done: &str,
-    target: impl Fn(&Path) -> Result<Option<Arc<KeyCommand>>, Reason>,
-) -> Result<(), Reason> {
+    target: impl Fn(&Path) -> Result<Option<Arc<KeyCommand>>, CliError>,
+) -> Result<(), CliError> {
     let mut conversions = Vec::new();
     for path in &found.keys.files {
         let prepared = Conversion::prepare(path, key_file::command_for(path).as_deref(), target(path)?.as_deref());
-        conversions.extend(prepared.map_err(|error| format!("{}: {error}\nNothing was changed", path.display()))?);
+        conversions.extend(prepared.map_err(|error| CliError::file(path, format!("{error}\nNothing was changed")))?);
     }
     if conversions.is_empty() {
         println!("All keys are {done} already.");
     }
     for conversion in conversions {
         let path = conversion.path().display().to_string();
-        conversion
-            .apply()
-            .map_err(|error| format!("{path}: {error}\nNo key is lost: correct that, and run this again"))?;
+        conversion.apply().map_err(|error| {
+            CliError::Incomplete(format!("{path}: {error}\nNo key is lost: correct that, and run this again"))
+        })?;
         println!("{done}  {path}");
     }
     Ok(())
 }
 
 /// The file keeps its owner, its permissions and its comments.
-fn set_command(config: &Path, line: &str) -> Result<(), Reason> {
+fn set_command(config: &Path, line: &str) -> Result<(), CliError> {
     let rewrite = || {
         let config = fs::canonicalize(config)?;
         let (text, before) = (text_file::read(&config)?, config.metadata()?);
@@ -131,17 +131,19 @@ fn set_command(config: &Path, line: &str) -> Result<(), Reason> {
         Ok::<_, io::Error>(true)
     };
     let remedy = format!("The keys are converted: set {KEY_COMMAND} there yourself");
-    if rewrite().map_err(|error| format!("{}: {error}. {remedy}", config.display()))? {
+    if rewrite().map_err(|error| CliError::Incomplete(format!("{}: {error}. {remedy}", config.display())))? {
         println!("{KEY_COMMAND} in {} is changed. If the process runs, restart it.", config.display());
     }
     Ok(())
 }
 
 impl Place {
-    fn find(&self) -> Result<Found, Reason> {
+    fn find(&self) -> Result<Found, CliError> {
         let path = match &self.path {
             Some(path) => path.clone(),
-            None => find_dir(None)?.ok_or("name a configuration, or a directory of keys")?.config(),
+            None => {
+                find_dir(None)?.ok_or_else(|| CliError::usage("name a configuration, or a directory of keys"))?.config()
+            }
         };
         let is_dir = path.metadata().map_err(failed(&path))?.is_dir();
         let configs = match is_dir {
@@ -158,11 +160,16 @@ impl Place {
                 let timeout_ms = env::var("WAYBILL_KEY_TIMEOUT_MS").ok().and_then(|text| text.trim().parse().ok());
                 KeyFiles { files, timeout_ms: timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT) }
             }
-            [config] => KeyFiles::named_in(config).map_err(|mistakes| mistakes.to_string())?,
-            _ => return Err(format!("{} has a node.toml and a connector.toml: name one of them", path.display())),
+            [config] => KeyFiles::named_in(config)?,
+            _ => {
+                return Err(CliError::Usage(format!(
+                    "{} has a node.toml and a connector.toml: name one of them",
+                    path.display()
+                )));
+            }
         };
         if keys.files.is_empty() {
-            return Err(format!("{} has no keys", path.display()));
+            return Err(CliError::Usage(format!("{} has no keys", path.display())));
         }
         Ok(Found { config: configs.into_iter().next(), keys })
     }
@@ -172,6 +179,6 @@ fn is_set(variable: &str) -> bool {
     env::var_os(variable).is_some_and(|value| !value.is_empty())
 }
 
-fn failed(path: &Path) -> impl FnOnce(io::Error) -> Reason + use<'_> {
-    move |error| format!("{}: {error}", path.display())
+fn failed(path: &Path) -> impl FnOnce(io::Error) -> CliError + use<'_> {
+    move |error| CliError::file(path, error)
 }

@@ -1,7 +1,7 @@
 //! `waybill completions` and `waybill man`.
 
 use super::output::Stdout;
-use super::{Cli, Reason, unwritten};
+use super::{Cli, CliError, unwritten};
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 use std::io::Write;
@@ -16,21 +16,22 @@ pub(super) struct ManArguments {
     output: Option<PathBuf>,
 }
 
-pub(super) fn completions(shell: Shell) -> Result<(), Reason> {
+pub(super) fn completions(shell: Shell) -> Result<(), CliError> {
     // The generator panics if a write fails.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "waybill", &mut script);
     Stdout.write_all(&script).map_err(unwritten)
 }
 
-pub(super) fn man(ManArguments { command, output }: ManArguments) -> Result<(), Reason> {
+pub(super) fn man(ManArguments { command, output }: ManArguments) -> Result<(), CliError> {
     let all = commands();
     if let Some(dir) = output {
         let written = std::fs::create_dir_all(&dir).and_then(|()| clap_mangen::generate_to(all, &dir));
-        return written.map_err(|error| format!("{} cannot be written: {error}", dir.display()));
+        return written.map_err(|error| CliError::Unwritable(dir, error));
     }
     let found = command.iter().try_fold(&all, |parent, name| parent.find_subcommand(name));
-    let found = found.ok_or_else(|| format!("there is no command `{}`: see `waybill --help`", command.join(" ")))?;
+    let found = found
+        .ok_or_else(|| CliError::Usage(format!("there is no command `{}`: see `waybill --help`", command.join(" "))))?;
     clap_mangen::Man::new(found.clone()).render(&mut Stdout).map_err(unwritten)
 }
 

@@ -1,7 +1,7 @@
 //! `waybill network limit`: how much a member may make the core hold.
 
 use super::client::{Preferred, get_text, post_json};
-use super::{NodeArguments, Reason, runtime, say};
+use super::{CliError, NodeArguments, runtime, say};
 use waybill_admin::http::Limiting;
 
 #[derive(Debug, clap::Args)]
@@ -20,16 +20,18 @@ pub(super) struct Arguments {
     node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { member, measure, amount, json, node }: Arguments) -> Result<(), Reason> {
+pub(super) fn run(Arguments { member, measure, amount, json, node }: Arguments) -> Result<(), CliError> {
     let address = node.address(Preferred::Trader)?;
     let runtime = runtime()?;
     let (Some(member), Some(measure), Some(amount)) = (member, measure, amount) else {
         let path = format!("{}?format={}", Limiting::PATH, if json { "json" } else { "table" });
-        let listed = runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?;
+        let listed = runtime.block_on(get_text(&address, &path))?;
         return say(format_args!("{}", listed.trim_end()));
     };
     let limit = (amount != "default").then(|| super::partner::bytes(&amount)).transpose();
-    let limit = limit.map_err(|_| format!("{amount:?} is not a whole number, a size such as 500GB, or `default`"))?;
+    let limit = limit.map_err(|_| {
+        CliError::Usage(format!("{amount:?} is not a whole number, a size such as 500GB, or `default`"))
+    })?;
     let told = runtime.block_on(post_json(&address, Limiting::PATH, &Limiting { member, measure, limit }))?;
     say(format_args!("{}", told.trim_end()))
 }

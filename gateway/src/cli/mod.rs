@@ -15,6 +15,7 @@ mod client;
 mod contract;
 mod delivery;
 mod dev;
+mod error;
 mod evidence;
 mod file;
 mod fork;
@@ -40,6 +41,7 @@ mod status;
 mod take_over;
 
 use clap::{Parser, Subcommand};
+use error::CliError;
 use node::Kind;
 use output::{say, unwritten};
 use std::path::PathBuf;
@@ -473,7 +475,7 @@ pub fn run() -> ExitCode {
             say(format_args!("{}", if connector { Example::CONNECTOR } else { Example::NODE }.text.trim_end()))
         }
         Command::Node { command: Some(NodeCommand::Init(arguments)), .. } => node::init(&arguments),
-        Command::Node { .. } => Err("node: name its configuration with --config FILE".into()),
+        Command::Node { .. } => Err(CliError::usage("node: name its configuration with --config FILE")),
         Command::Org(OrgCommand::Init { org, root }) => node::found(&org, &root),
         Command::Org(OrgCommand::Admit { request, root, output }) => node::admit(&request, &root, &output),
         Command::Org(OrgCommand::Dismiss { node, root }) => node::dismiss(node, &root),
@@ -522,50 +524,27 @@ pub fn run() -> ExitCode {
         Command::Completions { shell } => manual::completions(shell),
         Command::Man(arguments) => manual::man(arguments),
     };
-    end(done.map_err(Failure::Failed))
+    end(done)
 }
 
-fn node_address(text: &str) -> Result<String, Reason> {
-    check_node_address(text).map(|()| text.to_owned())
+fn node_address(text: &str) -> Result<String, CliError> {
+    check_node_address(text).map(|()| text.to_owned()).map_err(CliError::Usage)
 }
 
 /// For commands that ask a node.
-fn runtime() -> Result<tokio::runtime::Runtime, Reason> {
+fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| format!("cannot start the runtime: {error}"))
+    runtime.map_err(CliError::NoRuntime)
 }
 
 /// For commands that run a node.
-fn node_runtime() -> Result<tokio::runtime::Runtime, Reason> {
+fn node_runtime() -> Result<tokio::runtime::Runtime, CliError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    runtime.map_err(|error| format!("cannot start the runtime: {error}"))
+    runtime.map_err(CliError::NoRuntime)
 }
 
-/// `EX_CONFIG` of sysexits.h: starting again would not help.
-const MISCONFIGURED: u8 = 78;
-
-fn end(done: Result<(), Failure>) -> ExitCode {
-    let (reason, code) = match done {
-        Ok(()) => return ExitCode::SUCCESS,
-        Err(Failure::Failed(reason)) => (reason, ExitCode::FAILURE),
-        Err(Failure::Misconfigured(reason)) => (reason, ExitCode::from(MISCONFIGURED)),
-    };
-    output::complain(&reason);
-    code
-}
-
-/// The message of a failed command.
-type Reason = String;
-
-/// How a command failed.
-enum Failure {
-    Failed(Reason),
-    /// The operator must fix the configuration.
-    Misconfigured(Reason),
-}
-
-impl From<Reason> for Failure {
-    fn from(reason: Reason) -> Self {
-        Failure::Failed(reason)
-    }
+fn end(done: Result<(), CliError>) -> ExitCode {
+    let Err(error) = done else { return ExitCode::SUCCESS };
+    output::complain(&error.to_string());
+    error.exit_code()
 }

@@ -1,8 +1,9 @@
 //! `waybill network`: how organisations make a network together, and how others join and leave it.
 
 use super::client::{Preferred, get, get_text, post};
+use super::error::AskError;
 use super::node::organisation;
-use super::{NodeArguments, Reason};
+use super::{CliError, NodeArguments};
 use hyper::StatusCode;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,21 +21,20 @@ const PATH: &str = "/v1/network";
 const RULES: &str = "/v1/rules";
 
 /// Puts a network together from its organisations' public parts.
-pub(super) fn create(arguments: super::CreateArguments) -> Result<(), Reason> {
+pub(super) fn create(arguments: super::CreateArguments) -> Result<(), CliError> {
     let super::CreateArguments { name, organisations, allow_shared_trust, approval_percent, rules, output } = arguments;
     if output.exists() {
-        return Err(format!(
+        return Err(CliError::Usage(format!(
             "{} already exists: name another file with -o, or delete it if no node has started from it",
             output.display()
-        ));
+        )));
     }
     let parts = organisations.iter().map(|path| load_organisation(path)).collect::<Result<Vec<_>, _>>()?;
     check_distinct(&organisations, &parts)?;
     let now_ms = wall_ms();
-    let genesis = Genesis::of_parts(name, now_ms, parts, allow_shared_trust, approval_percent)
-        .map_err(|error| error.to_string())?;
+    let genesis = Genesis::of_parts(name, now_ms, parts, allow_shared_trust, approval_percent)?;
     if !rules.are_known() {
-        return Err(format!("--rules {rules}: this program knows rules up to {}", Rules::NEWEST));
+        return Err(CliError::Usage(format!("--rules {rules}: this program knows rules up to {}", Rules::NEWEST)));
     }
     let system = genesis.system_membership();
     save(&Agreement::new(Genesis { rules, ..genesis }), &output)?;
@@ -56,7 +56,7 @@ pub(super) fn create(arguments: super::CreateArguments) -> Result<(), Reason> {
 }
 
 /// Proposes that an organisation joins, or changes its nodes or keys, as its own file describes it.
-pub(super) fn join(genesis: &Path, part: &Path, role: Option<Role>) -> Result<(), Reason> {
+pub(super) fn join(genesis: &Path, part: &Path, role: Option<Role>) -> Result<(), CliError> {
     let part = load_organisation(part)?;
     propose(genesis, |agreement| {
         let roster = agreement.roster();
@@ -72,7 +72,7 @@ pub(super) fn join(genesis: &Path, part: &Path, role: Option<Role>) -> Result<()
 }
 
 /// Proposes another role for an organisation.
-pub(super) fn role(genesis: &Path, org: &str, role: Role) -> Result<(), Reason> {
+pub(super) fn role(genesis: &Path, org: &str, role: Role) -> Result<(), CliError> {
     let org = organisation(org)?;
     propose(genesis, |agreement| {
         let part = agreement.roster().part(&org).ok_or_else(|| unknown(genesis, &org))?;
@@ -81,22 +81,25 @@ pub(super) fn role(genesis: &Path, org: &str, role: Role) -> Result<(), Reason> 
 }
 
 /// Proposes that an organisation leaves.
-pub(super) fn leave(genesis: &Path, org: &str) -> Result<(), Reason> {
+pub(super) fn leave(genesis: &Path, org: &str) -> Result<(), CliError> {
     let org = organisation(org)?;
     propose(genesis, |agreement| agreement.roster().change_without(&org).ok_or_else(|| unknown(genesis, &org)))
 }
 
-fn unknown(genesis: &Path, org: &OrgId) -> Reason {
-    format!("{org} is not in the network of {}: `waybill network show` lists who is", genesis.display())
+fn unknown(genesis: &Path, org: &OrgId) -> CliError {
+    CliError::Usage(format!(
+        "{org} is not in the network of {}: `waybill network show` lists who is",
+        genesis.display()
+    ))
 }
 
-fn propose(genesis: &Path, change: impl FnOnce(&Agreement) -> Result<NetworkChange, Reason>) -> Result<(), Reason> {
+fn propose(genesis: &Path, change: impl FnOnce(&Agreement) -> Result<NetworkChange, CliError>) -> Result<(), CliError> {
     let mut agreement = load(genesis)?;
     if !agreement.missing().is_empty() {
-        return Err(format!(
+        return Err(CliError::Usage(format!(
             "{} is not signed by all yet: have it signed first, or run `waybill network create` again",
             genesis.display()
-        ));
+        )));
     }
     let change = change(&agreement)?;
     agreement.propose(change).map_err(about(genesis))?;
@@ -104,8 +107,8 @@ fn propose(genesis: &Path, change: impl FnOnce(&Agreement) -> Result<NetworkChan
 }
 
 /// Signs the genesis, or the pending change, for an organisation.
-pub(super) fn sign(genesis: &Path, root: &Path, hands_over: bool) -> Result<(), Reason> {
-    let root = Root::load(root).map_err(|error| error.to_string())?;
+pub(super) fn sign(genesis: &Path, root: &Path, hands_over: bool) -> Result<(), CliError> {
+    let root = Root::load(root)?;
     let mut agreement = load(genesis)?;
     let (changes, was_unsigned) = (agreement.changes().len(), !agreement.missing().is_empty());
     agreement.sign(root.part(), hands_over, |bytes| root.sign(bytes)).map_err(about(genesis))?;
@@ -119,28 +122,28 @@ pub(super) fn sign(genesis: &Path, root: &Path, hands_over: bool) -> Result<(), 
 }
 
 /// Shows a network for review before signing.
-pub(super) fn show(genesis: &Path) -> Result<(), Reason> {
+pub(super) fn show(genesis: &Path) -> Result<(), CliError> {
     tell(&load(genesis)?, genesis);
     Ok(())
 }
 
 /// Synchronises file and network: the file gets the network's changes, and the network gets those that it lacks.
-pub(super) fn sync(genesis: &Path, force: bool, node: &NodeArguments) -> Result<(), Reason> {
+pub(super) fn sync(genesis: &Path, force: bool, node: &NodeArguments) -> Result<(), CliError> {
     let address = node.address(Preferred::Trader)?;
     let mut agreement = load(genesis)?;
     let runtime = super::runtime()?;
     let mut known = Vec::new();
-    let answered = runtime.block_on(get(&address, PATH, |bytes| {
+    runtime.block_on(get(&address, PATH, |bytes| {
         known.extend_from_slice(bytes);
         Ok(())
     }))?;
-    answered.map_err(|(_, reason)| reason)?;
-    let known = parse_changes(&String::from_utf8_lossy(&known)).map_err(|error| format!("{address}: {error}"))?;
+    let known = parse_changes(&String::from_utf8_lossy(&known))
+        .map_err(|error| AskError::InvalidResponse(address.to_string(), error.into()))?;
     let overtaken = agreement.catch_up(&known).map_err(|error| {
-        format!(
+        CliError::Usage(format!(
             "{}. {address} reports this change, so it probably runs another network: check --node",
             about(genesis)(error)
-        )
+        ))
     })?;
     if agreement.changes().len() > known.len() {
         let path = if force { format!("{PATH}?force") } else { PATH.to_owned() };
@@ -148,16 +151,17 @@ pub(super) fn sync(genesis: &Path, force: bool, node: &NodeArguments) -> Result<
     }
     save(&agreement, genesis)?;
     match overtaken.first() {
-        Some(change) => {
-            Err(format!("another change came before that of {}: propose and sign it again", change.part.org.id))
-        }
+        Some(change) => Err(CliError::Incomplete(format!(
+            "another change came before that of {}: propose and sign it again",
+            change.part.org.id
+        ))),
         None => Ok(()),
     }
 }
 
 /// Shows which rules are in force and which nodes hold newer ones back. Can also make the node proceed without nodes
 /// that are down.
-pub(super) fn rules(arguments: &super::RulesArguments) -> Result<(), Reason> {
+pub(super) fn rules(arguments: &super::RulesArguments) -> Result<(), CliError> {
     let super::RulesArguments { without, json, node } = arguments;
     let (address, runtime) = (node.address(Preferred::Trader)?, super::runtime()?);
     if !without.is_empty() {
@@ -165,51 +169,54 @@ pub(super) fn rules(arguments: &super::RulesArguments) -> Result<(), Reason> {
         return super::say(format_args!("{}", runtime.block_on(post(&address, RULES, nodes.join(",")))?.trim_end()));
     }
     let path = format!("{RULES}?format={}", if *json { "json" } else { "table" });
-    let answer = runtime.block_on(get_text(&address, &path))?.map_err(|(status, reason)| match status {
-        StatusCode::NOT_FOUND => format!("{address} runs release 0.1, which cannot tell: ask a node that is upgraded"),
-        _ => reason,
+    let answer = runtime.block_on(get_text(&address, &path)).map_err(|error| {
+        if error.has_status(StatusCode::NOT_FOUND) { AskError::KnowsNoRules(address.to_string()).into() } else { error }
     })?;
     super::say(format_args!("{answer}"))
 }
 
 /// Reads an `organisation.json`, or the one in a root's directory.
-fn load_organisation(path: &Path) -> Result<OrganisationNodes, Reason> {
+fn load_organisation(path: &Path) -> Result<OrganisationNodes, CliError> {
     let path = if path.is_dir() { path.join("organisation.json") } else { path.to_owned() };
-    load_part(&path).map_err(|error| error.to_string())
+    Ok(load_part(&path)?)
 }
 
 /// Finds what the founders of a network usually get wrong, and names their files.
-fn check_distinct(files: &[PathBuf], parts: &[OrganisationNodes]) -> Result<(), Reason> {
+fn check_distinct(files: &[PathBuf], parts: &[OrganisationNodes]) -> Result<(), CliError> {
     let (mut organisations, mut nodes) = (BTreeMap::new(), BTreeMap::new());
     for (file, part) in files.iter().map(|file| file.display().to_string()).zip(parts) {
         let org = &part.org.id;
         if part.nodes.is_empty() {
-            return Err(format!("{file} has no node: {org} must run `waybill org admit`, and send the file again"));
+            return Err(CliError::Usage(format!(
+                "{file} has no node: {org} must run `waybill org admit`, and send the file again"
+            )));
         }
         if let Some(other) = organisations.insert(org, file.clone()) {
-            return Err(format!("{other} and {file} both describe {org}: name each organisation once"));
+            return Err(CliError::Usage(format!(
+                "{other} and {file} both describe {org}: name each organisation once"
+            )));
         }
         for id in part.nodes.iter().map(|node| node.id) {
             if let Some(other) = nodes.insert(id, file.clone()) {
-                return Err(format!(
+                return Err(CliError::Usage(format!(
                     "{other} and {file} both have a node {id}, but numbers are unique in a network: one organisation must run \
                      `waybill org dismiss {id}`, and make its node again with another --id"
-                ));
+                )));
             }
         }
     }
     Ok(())
 }
 
-fn load(genesis: &Path) -> Result<Agreement, Reason> {
+fn load(genesis: &Path) -> Result<Agreement, CliError> {
     Agreement::load(genesis).map_err(about(genesis))
 }
 
 /// Adds the file's name to an error that lacks it.
-fn about(genesis: &Path) -> impl Fn(GenesisError) -> Reason {
+fn about(genesis: &Path) -> impl Fn(GenesisError) -> CliError {
     move |error| match error {
-        GenesisError::Content(reason) => format!("{}: {reason}", genesis.display()),
-        error => error.to_string(),
+        GenesisError::Content(reason) => CliError::file(genesis, reason),
+        error => error.into(),
     }
 }
 
@@ -217,8 +224,8 @@ fn sync_command(genesis: &Path) -> String {
     format!("waybill network sync {} --node HOST:PORT", genesis.display())
 }
 
-fn save(agreement: &Agreement, path: &Path) -> Result<(), Reason> {
-    agreement.save(path).map_err(|error| error.to_string())?;
+fn save(agreement: &Agreement, path: &Path) -> Result<(), CliError> {
+    agreement.save(path)?;
     tell(agreement, path);
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! `waybill node`, `waybill connector`, `waybill org` and `waybill config`: an organisation's processes, keys and configuration.
 
-use super::{Failure, Reason};
+use super::CliError;
 use std::path::Path;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -27,31 +27,31 @@ pub(super) enum Kind {
 const SHUTDOWN_MAX: Duration = Duration::from_secs(8);
 
 /// Runs a node or a connector until Ctrl-C or SIGTERM. SIGHUP reloads renewed keys and certificates.
-pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Failure> {
+pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), CliError> {
     logging::log(arguments.log_format);
     let runtime = super::node_runtime()?;
     let ended = runtime.block_on(async {
-        let mut interrupt = signal(SignalKind::interrupt()).map_err(|error| error.to_string())?;
-        let mut terminate = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
-        let mut hangup = signal(SignalKind::hangup()).map_err(|error| error.to_string())?;
+        let mut interrupt = signal(SignalKind::interrupt()).map_err(CliError::System)?;
+        let mut terminate = signal(SignalKind::terminate()).map_err(CliError::System)?;
+        let mut hangup = signal(SignalKind::hangup()).map_err(CliError::System)?;
         // Reading a long journal blocks a thread, and a stop signal must not wait for that.
         let config = arguments.config.clone();
         let starting = Tasks::default().job("start", async move { start(kind, &config).await });
         let started = tokio::select! {
-            started = starting => started.map_err(|error| format!("the start failed: {error}"))?,
+            started = starting => started.map_err(|error| CliError::NotStarted(format!("the start failed: {error}").into()))?,
             _ = interrupt.recv() => return Ok(()),
             _ = terminate.recv() => return Ok(()),
         };
         let mut node = started.map_err(|error| match error {
             // The service that has the secret may be back at the next start.
             NodeError::Config(mistakes) if key_file::command().is_some_and(|command| command.has_failed()) => {
-                Failure::Failed(mistakes.to_string())
+                CliError::Config(mistakes)
             }
-            NodeError::Config(mistakes) => Failure::Misconfigured(mistakes.to_string()),
+            NodeError::Config(mistakes) => CliError::Misconfigured(mistakes.to_string()),
             NodeError::Broker(BrokerError::Node(error @ consensus::NodeError::Outdated(_))) => {
-                Failure::Misconfigured(error.to_string())
+                CliError::Misconfigured(error.to_string())
             }
-            other => Failure::Failed(other.to_string()),
+            other => CliError::NotStarted(other.into()),
         })?;
         tell_systemd(&[sd_notify::NotifyState::Status("waiting for the other organisations")]);
         let (renewal, broker) = (node.renewal(), node.broker().clone());
@@ -72,7 +72,7 @@ pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Fai
             () = renew => Ok(()),
             _ = interrupt.recv() => Ok(()),
             _ = terminate.recv() => Ok(()),
-            reason = outdated => Err(Failure::Misconfigured(reason)),
+            reason = outdated => Err(CliError::Misconfigured(reason)),
         };
         tell_systemd(&[sd_notify::NotifyState::Stopping]);
         if tokio::time::timeout(SHUTDOWN_MAX, node.shutdown()).await.is_err() {
@@ -101,14 +101,14 @@ fn tell_systemd(what: &[sd_notify::NotifyState<'_>]) {
 }
 
 /// Reports problems in a configuration and in the files that it names.
-pub(super) fn check(kind: Kind, config: &Path) -> Result<(), Failure> {
+pub(super) fn check(kind: Kind, config: &Path) -> Result<(), CliError> {
     let (what, checked) = match kind {
         Kind::Node => ("node", NodeConfig::load(config).and_then(|config| Ok((config.prepare()?, config.process)))),
         Kind::Connector => {
             ("connector", ConnectorConfig::load(config).and_then(|config| Ok((config.prepare()?, config.process))))
         }
     };
-    let (prepared, process) = checked.map_err(|mistakes| Failure::Misconfigured(mistakes.to_string()))?;
+    let (prepared, process) = checked.map_err(|mistakes| CliError::Misconfigured(mistakes.to_string()))?;
     for warning in prepared.warnings.iter().chain(&process.doubts(&prepared)) {
         super::output::complain(&format!("warning: {warning}"));
     }
@@ -117,7 +117,7 @@ pub(super) fn check(kind: Kind, config: &Path) -> Result<(), Failure> {
 }
 
 /// Creates a node's keys, and the request for its organisation's root.
-pub(super) fn init(arguments: &super::InitArguments) -> Result<(), Reason> {
+pub(super) fn init(arguments: &super::InitArguments) -> Result<(), CliError> {
     let who = (organisation(&arguments.org)?, NodeId(arguments.id));
     let one = arguments.address.clone().unwrap_or_default();
     let (peer, connector) = match arguments.peer_address.clone() {
@@ -125,11 +125,13 @@ pub(super) fn init(arguments: &super::InitArguments) -> Result<(), Reason> {
         None => (one.clone(), Some(one)),
     };
     if connector.iter().any(|it| *it != peer && [it, &peer].iter().any(|it| NodeEntry::internal(it).is_some())) {
-        return Err("a node with an internal address has no second one: use --address internal:HOST:PORT".into());
+        return Err(CliError::usage(
+            "a node with an internal address has no second one: use --address internal:HOST:PORT",
+        ));
     }
-    let mut keys = NodeKeys::make(&arguments.keys, who.0.clone(), who.1).map_err(|error| error.to_string())?;
+    let mut keys = NodeKeys::make(&arguments.keys, who.0.clone(), who.1)?;
     if arguments.new_tls_key {
-        keys.renew_tls_key().map_err(|error| error.to_string())?;
+        keys.renew_tls_key()?;
     }
     if peer.is_empty() {
         println!(
@@ -137,7 +139,7 @@ pub(super) fn init(arguments: &super::InitArguments) -> Result<(), Reason> {
         );
     }
     let request = Request::new(&keys, who, peer, connector);
-    request.save(&keys, &arguments.output).map_err(|error| error.to_string())?;
+    request.save(&keys, &arguments.output)?;
     let certificate = arguments.keys.join(NodeKeys::CERTIFICATE);
     println!(
         "keys in {}\nNext, where the organisation's root is:\n  waybill org admit {} --root ROOT -o {}",
@@ -149,28 +151,28 @@ pub(super) fn init(arguments: &super::InitArguments) -> Result<(), Reason> {
 }
 
 /// Makes an organisation's offline root.
-pub(super) fn found(org: &str, root: &Path) -> Result<(), Reason> {
-    let root = Root::make(root, organisation(org)?).map_err(|error| error.to_string())?;
+pub(super) fn found(org: &str, root: &Path) -> Result<(), CliError> {
+    let root = Root::make(root, organisation(org)?)?;
     println!("the root of {org}. Keep it offline; what the others get is {}", root.public_part().display());
     Ok(())
 }
 
 /// Removes a node from its organisation.
-pub(super) fn dismiss(node: u32, root: &Path) -> Result<(), Reason> {
-    let mut root = Root::load(root).map_err(|error| error.to_string())?;
-    root.dismiss(NodeId(node)).map_err(|error| error.to_string())?;
+pub(super) fn dismiss(node: u32, root: &Path) -> Result<(), CliError> {
+    let mut root = Root::load(root)?;
+    root.dismiss(NodeId(node))?;
     println!("{} no longer lists node {node}: `waybill network join` tells the others", root.public_part().display());
     println!("`waybill network sync` refuses that change while the node has the only copy of any batch");
     Ok(())
 }
 
 /// Admits a node to its organisation.
-pub(super) fn admit(request: &Path, root: &Path, output: &Path) -> Result<(), Reason> {
-    let mut root = Root::load(root).map_err(|error| error.to_string())?;
+pub(super) fn admit(request: &Path, root: &Path, output: &Path) -> Result<(), CliError> {
+    let mut root = Root::load(root)?;
     let output = &if output.is_dir() { output.join(NodeKeys::CERTIFICATE) } else { output.to_owned() };
     let before = root.part().nodes.clone();
-    let certificate = root.admit(request).map_err(|error| error.to_string())?;
-    files::replace(output, &certificate, Readers::All).map_err(|error| format!("{}: {error}", output.display()))?;
+    let certificate = root.admit(request)?;
+    files::replace(output, &certificate, Readers::All).map_err(|error| CliError::file(output, error))?;
     println!("certificate in {}; {} names the node now", output.display(), root.public_part().display());
     let renewed = |now: &&NodeEntry| before.iter().any(|known| known.id == now.id && known.key != now.key);
     if let Some(node) = root.part().nodes.iter().find(renewed) {
@@ -179,6 +181,6 @@ pub(super) fn admit(request: &Path, root: &Path, output: &Path) -> Result<(), Re
     Ok(())
 }
 
-pub(super) fn organisation(name: &str) -> Result<OrgId, Reason> {
-    OrgId::new(name).map_err(|error| format!("{name}: {error}"))
+pub(super) fn organisation(name: &str) -> Result<OrgId, CliError> {
+    OrgId::new(name).map_err(|error| CliError::Usage(format!("{name}: {error}")))
 }

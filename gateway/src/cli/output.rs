@@ -1,6 +1,6 @@
 //! Standard output and standard error. A reader that has gone, as `head` does, is not an error.
 
-use super::Reason;
+use super::CliError;
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind, Write};
 
@@ -22,7 +22,7 @@ fn unless_closed<T>(result: io::Result<T>, discarded: T) -> io::Result<T> {
 }
 
 /// Prints a line.
-pub(super) fn say(text: std::fmt::Arguments<'_>) -> Result<(), Reason> {
+pub(super) fn say(text: std::fmt::Arguments<'_>) -> Result<(), CliError> {
     Stdout.write_all(format!("{text}\n").as_bytes()).and_then(|()| Stdout.flush()).map_err(unwritten)
 }
 
@@ -45,9 +45,9 @@ pub(super) fn word(text: &(impl AsRef<OsStr> + ?Sized)) -> String {
 
 /// Describes a failed write. If the reader has gone, the process ends here with success: a command that has more to do than to
 /// print writes to [`Stdout`].
-pub(super) fn unwritten(error: io::Error) -> Reason {
+pub(super) fn unwritten(error: io::Error) -> CliError {
     if error.kind() == ErrorKind::BrokenPipe {
         std::process::exit(0);
     }
-    format!("the output cannot be written: {error}")
+    CliError::Output(error)
 }

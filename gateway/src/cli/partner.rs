@@ -1,7 +1,7 @@
 //! `waybill partner`: whose grants this organisation accepts, and how much each partner may make its nodes hold.
 
 use super::client::{Preferred, get_json, post_json};
-use super::{NodeArguments, Reason, runtime, say};
+use super::{CliError, NodeArguments, runtime, say};
 use clap::{ArgGroup, Subcommand};
 use serde_json::json;
 use waybill_admin::commands::PartnerCommand;
@@ -62,9 +62,9 @@ struct Target {
     topic: Option<String>,
 }
 
-pub(super) fn run(Arguments { command, json, node }: Arguments) -> Result<(), Reason> {
+pub(super) fn run(Arguments { command, json, node }: Arguments) -> Result<(), CliError> {
     let address = node.address(Preferred::Trader)?;
-    let order = match command.unwrap_or(PartnerSubcommand::List) {
+    let command = match command.unwrap_or(PartnerSubcommand::List) {
         PartnerSubcommand::List => {
             let all = runtime()?.block_on(get_json::<Vec<Partner>>(&address, Partner::PATH))?;
             return if json { say(format_args!("{:#}", json!(all))) } else { say(format_args!("{}", table(&all))) };
@@ -77,7 +77,7 @@ pub(super) fn run(Arguments { command, json, node }: Arguments) -> Result<(), Re
             PartnerCommand::Limit { partner, bytes, partitions, reset }
         }
     };
-    let result = runtime()?.block_on(post_json(&address, Partner::PATH, &order))?;
+    let result = runtime()?.block_on(post_json(&address, Partner::PATH, &command))?;
     let result = result.trim_end();
     if json { say(format_args!("{}", json!({ "result": result }))) } else { say(format_args!("{result}")) }
 }

@@ -1,7 +1,7 @@
 //! `waybill password`, and how commands ask for one.
 
 use super::remote::UserArguments;
-use super::{Reason, runtime, say};
+use super::{CliError, runtime, say};
 use console::Term;
 use std::io::{IsTerminal, stdin};
 use waybill_admin::remote::passwords::SetPassword;
@@ -17,11 +17,11 @@ pub(super) struct Arguments {
     login: UserArguments,
 }
 
-pub(super) fn run(Arguments { user, delete, login }: Arguments) -> Result<(), Reason> {
+pub(super) fn run(Arguments { user, delete, login }: Arguments) -> Result<(), CliError> {
     let user = user.strip_prefix("User:").unwrap_or(&user);
     let password = (!delete).then(|| read(&format!("New password of {user}"))).transpose()?;
     if !delete && stdin().is_terminal() && password != Some(read("Again")?) {
-        return Err("the passwords differ: nothing was changed".into());
+        return Err(CliError::usage("the passwords differ: nothing was changed"));
     }
     let (question, runtime) = (SetPassword { user: user.to_owned(), password }, runtime()?);
     let mut remote = runtime.block_on(login.connect())?;
@@ -30,7 +30,7 @@ pub(super) fn run(Arguments { user, delete, login }: Arguments) -> Result<(), Re
 }
 
 /// Asks at a terminal, without an echo. Otherwise it is the first line of standard input.
-pub(super) fn read(prompt: &str) -> Result<String, Reason> {
+pub(super) fn read(prompt: &str) -> Result<String, CliError> {
     let terminal = Term::stderr();
     let line = match stdin().is_terminal() {
         true => terminal
@@ -38,6 +38,7 @@ pub(super) fn read(prompt: &str) -> Result<String, Reason> {
             .then(|| terminal.write_str(&format!("{prompt}: ")).and_then(|()| terminal.read_secure_line())),
         false => stdin().lines().next(),
     };
-    let line = line.ok_or("this needs the password on standard input: pipe it in, or add `< FILE`")?;
-    Ok(line.map_err(|error| format!("the password cannot be read: {error}"))?.trim_start_matches('\u{feff}').to_owned())
+    let line =
+        line.ok_or_else(|| CliError::usage("this needs the password on standard input: pipe it in, or add `< FILE`"))?;
+    Ok(line.map_err(|error| CliError::Input("the password", error))?.trim_start_matches('\u{feff}').to_owned())
 }

@@ -1,7 +1,7 @@
 //! `waybill payload`: operations on records that Kafka's tools do not offer.
 
 use super::client::{Preferred, get_text, post_json};
-use super::{NodeArguments, Reason, runtime, say};
+use super::{CliError, NodeArguments, runtime, say};
 use clap::Subcommand;
 use waybill_admin::http::{Erasing, GivingUp};
 
@@ -59,41 +59,41 @@ pub(super) struct EraseArguments {
     node: NodeArguments,
 }
 
-pub(super) fn run(command: PayloadCommand) -> Result<(), Reason> {
+pub(super) fn run(command: PayloadCommand) -> Result<(), CliError> {
     match command {
         PayloadCommand::Erase(arguments) => erase(arguments),
         PayloadCommand::Lost(arguments) => lost(arguments),
     }
 }
 
-fn lost(LostArguments { skip, topic, without_partners, json, node }: LostArguments) -> Result<(), Reason> {
+fn lost(LostArguments { skip, topic, without_partners, json, node }: LostArguments) -> Result<(), CliError> {
     if topic.is_some() && !skip {
-        return Err("--topic is only for --skip. To list what is lost in all topics, leave it out".into());
+        return Err(CliError::usage("--topic is only for --skip. To list what is lost in all topics, leave it out"));
     }
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let Some(topic) = topic else {
         let path = format!("{}?format={}", GivingUp::PATH, if json { "json" } else { "table" });
-        return say(format_args!("{}", runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?));
+        return say(format_args!("{}", runtime.block_on(get_text(&address, &path))?));
     };
-    let order = GivingUp { topic, without_partners };
-    say(format_args!("{}", runtime.block_on(post_json(&address, GivingUp::PATH, &order))?.trim_end()))
+    let command = GivingUp { topic, without_partners };
+    say(format_args!("{}", runtime.block_on(post_json(&address, GivingUp::PATH, &command))?.trim_end()))
 }
 
-fn erase(EraseArguments { topic, partition, offsets, reason, json, node, .. }: EraseArguments) -> Result<(), Reason> {
+fn erase(EraseArguments { topic, partition, offsets, reason, json, node, .. }: EraseArguments) -> Result<(), CliError> {
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let (Some(partition), Some((first, last)), Some(reason)) = (partition, offsets, reason) else {
         let path = format!("{PATH}/{topic}?format={}", if json { "json" } else { "table" });
-        let answer = runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?;
+        let answer = runtime.block_on(get_text(&address, &path))?;
         return say(format_args!("{answer}"));
     };
     let erasing = Erasing { topic, partition, first, last, reason };
     say(format_args!("{}", runtime.block_on(post_json(&address, PATH, &erasing))?.trim_end()))
 }
 
-pub(super) fn offsets(text: &str) -> Result<(i64, i64), Reason> {
+pub(super) fn offsets(text: &str) -> Result<(i64, i64), CliError> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.trim().parse(), last.trim().parse()) {
         (Ok(first), Ok(last)) if first <= last => Ok((first, last)),
-        _ => Err("write the offset of a record, like 5, or a range, like 5-9".into()),
+        _ => Err(CliError::usage("write the offset of a record, like 5, or a range, like 5-9")),
     }
 }

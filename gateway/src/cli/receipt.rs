@@ -5,7 +5,7 @@ pub(super) mod content;
 
 use super::client::{Preferred, find_dir, get};
 use super::output::Stdout;
-use super::{NodeArguments, Reason, runtime, say, unwritten};
+use super::{CliError, NodeArguments, runtime, say, unwritten};
 use compare::Comparison;
 use hyper::StatusCode;
 use serde_json::json;
@@ -85,17 +85,17 @@ pub(super) struct VerifyArguments {
     json: bool,
 }
 
-pub(super) fn run(command: &ReceiptCommand) -> Result<(), Reason> {
+pub(super) fn run(command: &ReceiptCommand) -> Result<(), CliError> {
     let (arguments, explains) = match command {
         ReceiptCommand::Export(arguments) => return export(arguments),
         ReceiptCommand::Verify(arguments) => (arguments, false),
         ReceiptCommand::Explain(arguments) => (arguments, true),
     };
     let name = arguments.file.display();
-    let unreadable = |error| format!("{name}: {error}");
+    let unreadable = |error: io::Error| CliError::file(&arguments.file, error);
     let mut file = BufReader::new(File::open(&arguments.file).map_err(unreadable)?);
     let remedy = receipt::remedy_if_converted(file.fill_buf().map_err(unreadable)?);
-    let (genesis, changes) = Genesis::load_with_changes(&arguments.genesis()?).map_err(|error| error.to_string())?;
+    let (genesis, changes) = Genesis::load_with_changes(&arguments.genesis()?)?;
     let mut out = BufWriter::new(Stdout);
     let print = match (arguments.json, explains) {
         (true, _) => print_json,
@@ -119,16 +119,17 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), Reason> {
     match verdict.and_then(|()| comparison.as_ref().map(Comparison::verdict).transpose()) {
         Ok(Some(sentence)) if !arguments.json => say(format_args!("{sentence}")),
         Ok(_) => Ok(()),
-        Err(VerifyError::OtherFile(reason)) => Err(reason),
-        Err(error) => Err(format!("{name} proves nothing: {error}{remedy}")),
+        Err(VerifyError::OtherFile(reason)) => Err(CliError::CheckFailed(reason)),
+        Err(error) => Err(CliError::CheckFailed(format!("{name} proves nothing: {error}{remedy}"))),
     }
 }
 
 impl VerifyArguments {
-    fn genesis(&self) -> Result<PathBuf, Reason> {
+    fn genesis(&self) -> Result<PathBuf, CliError> {
         let Some(named) = &self.genesis else {
-            let dir = find_dir(self.dir.as_deref())?.ok_or("name the network's genesis file with --genesis")?;
-            return Ok(dir.load().map_err(|error| error.to_string())?.process.genesis);
+            let dir = find_dir(self.dir.as_deref())?
+                .ok_or_else(|| CliError::usage("name the network's genesis file with --genesis"))?;
+            return Ok(dir.load()?.process.genesis);
         };
         Ok(named.clone())
     }
@@ -196,10 +197,12 @@ fn print_json(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> 
 }
 
 /// The file is created with the first bytes, so a refusal leaves an earlier one as it was.
-fn export(arguments: &ExportArguments) -> Result<(), Reason> {
+fn export(arguments: &ExportArguments) -> Result<(), CliError> {
     if arguments.with_content {
         if arguments.node.names_port() && !arguments.node.login.is_given() {
-            return Err("content is only for users: name the node's Kafka listener with --bootstrap-server".into());
+            return Err(CliError::usage(
+                "content is only for users: name the node's Kafka listener with --bootstrap-server",
+            ));
         }
         return runtime()?.block_on(content::of_records(arguments));
     }
@@ -215,14 +218,16 @@ fn export(arguments: &ExportArguments) -> Result<(), Reason> {
         file.write_all(bytes)
     };
     // The file may be /dev/stdout.
-    let failed = |error| format!("{name}: {}", unwritten(error));
+    let failed = |error| CliError::file(&arguments.output, unwritten(error));
     let (runtime, deadline) = (runtime()?, Instant::now() + EXPORT_TIMEOUT);
     loop {
         match runtime.block_on(get(&address, &path, |bytes| write(bytes).map_err(failed))) {
-            Ok(Ok(())) => return say(format_args!("receipt for {what}: {size} bytes in {name}")),
-            Ok(Err((StatusCode::TOO_EARLY, _))) if Instant::now() < deadline => std::thread::sleep(EXPORT_PAUSE),
-            Ok(Err((_, reason))) => return Err(reason),
-            Err(reason) => return Err(if size > 0 { format!("{reason}; {name} is incomplete") } else { reason }),
+            Ok(()) => return say(format_args!("receipt for {what}: {size} bytes in {name}")),
+            Err(error) if error.has_status(StatusCode::TOO_EARLY) && Instant::now() < deadline => {
+                std::thread::sleep(EXPORT_PAUSE)
+            }
+            Err(error) if size > 0 => return Err(CliError::Incomplete(format!("{error}; {name} is incomplete"))),
+            Err(error) => return Err(error),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::output::{remark, say};
 use super::remote::{Remote, UserArguments, to_json};
-use super::{Reason, runtime};
+use super::{CliError, runtime};
 use waybill_admin::remote::keys::{Create, Created, List, Listed, Revoke};
 use waybill_protocol::text::plain;
 use waybill_types::calendar::utc;
@@ -52,12 +52,12 @@ enum KeyCommand {
     },
 }
 
-pub(super) fn run(S3Arguments { command: S3Command::Key(command), login }: S3Arguments) -> Result<(), Reason> {
+pub(super) fn run(S3Arguments { command: S3Command::Key(command), login }: S3Arguments) -> Result<(), CliError> {
     let answer = runtime()?.block_on(async { ask(login.connect().await?, command).await })?;
     say(format_args!("{answer}"))
 }
 
-async fn ask(mut remote: Remote, command: KeyCommand) -> Result<String, Reason> {
+async fn ask(mut remote: Remote, command: KeyCommand) -> Result<String, CliError> {
     Ok(match command {
         KeyCommand::Create { user, json: true } => as_json(&remote.ask(&Create { user }).await?),
         KeyCommand::Create { user, json: false } => {

@@ -2,10 +2,10 @@
 
 use super::client::{Preferred, Target, get_json};
 use super::output::word;
-use super::{NodeArguments, Reason, runtime, say};
+use super::{CliError, NodeArguments, runtime, say};
 use serde_json::json;
 use waybill_admin::partners::Unanswered;
-use waybill_admin::status::{Approval, Invited, Link, OutgoingName, PendingGrant, Request, Status};
+use waybill_admin::status::{Approval, PendingGrant, Invited, Link, OutgoingName, Request, Status};
 use waybill_gateway::credentials::NodeKeys;
 use waybill_gateway::setup::NodeDir;
 use waybill_node::data_dir;
@@ -23,7 +23,7 @@ pub(super) struct Arguments {
 }
 
 /// Fails if the node does not answer.
-pub(super) fn run(Arguments { json, node }: &Arguments) -> Result<(), Reason> {
+pub(super) fn run(Arguments { json, node }: &Arguments) -> Result<(), CliError> {
     let (address, dir) = (node.address(Preferred::Trader)?, node.found_dir()?);
     let asked = runtime()?.block_on(get_json::<Status>(&address, Status::PATH));
     let status = match &dir {
@@ -38,29 +38,29 @@ pub(super) fn run(Arguments { json, node }: &Arguments) -> Result<(), Reason> {
         }
         (Ok(status), false) => say(format_args!("{}", Report::of(&status, &address, &flags(node)).0.trim_end())),
         (Err(reason), true) => {
-            say(format_args!("{:#}", json!({ "running": false, "reason": reason }))).and(Err(reason))
+            say(format_args!("{:#}", json!({ "running": false, "reason": reason.to_string() }))).and(Err(reason))
         }
         (Err(reason), false) => Err(reason),
     }
 }
 
 /// Makes sure that the directory's own node has answered, or says why it has not.
-fn of_dir(dir: &NodeDir, address: &str, asked: Result<Status, Reason>) -> Result<Status, Reason> {
-    let config = dir.load().map_err(|error| error.to_string())?;
+fn of_dir(dir: &NodeDir, address: &str, asked: Result<Status, CliError>) -> Result<Status, CliError> {
+    let config = dir.load()?;
     let Ok((org, id)) = NodeKeys::owner(&config.process.keys) else { return asked };
     let start = format!("Start it with: waybill node --config {}", word(&dir.config()));
     match asked {
         Ok(status) if status.node == id.0 && status.organisation == org.as_str() => Ok(status),
-        Ok(Status { node, organisation, .. }) => Err(format!(
+        Ok(Status { node, organisation, .. }) => Err(CliError::NodeDown(format!(
             "node {id} of {org} is not running, and node {node} of {organisation} has its port, {address}: change http.listener. {start}"
-        )),
-        Err(reason) if data_dir::check_unused(&config.process.data_dir).is_err() => {
-            Err(format!("node {id} of {org} is running, and may still be reading its journal: {reason}"))
-        }
-        Err(_) => Err(match config.prepare() {
+        ))),
+        Err(reason) if data_dir::check_unused(&config.process.data_dir).is_err() => Err(CliError::NodeDown(format!(
+            "node {id} of {org} is running, and may still be reading its journal: {reason}"
+        ))),
+        Err(_) => Err(CliError::NodeDown(match config.prepare() {
             Ok(_) => format!("node {id} of {org} is not running: nothing answers at {address}. {start}"),
             Err(mistakes) => format!("node {id} of {org} is not running, and may not start: {mistakes}"),
-        }),
+        })),
     }
 }
 
@@ -102,9 +102,8 @@ impl Report {
         for_us.extend(status.unanswered.iter().map(|it| unanswered(it, flags)));
         let mut for_others: Vec<_> = others.into_iter().map(|it| approval(it, flags)).collect();
         for_others.extend(from_us.iter().map(|it| format!("our request for {}.{} waits for {0}", it.owner, it.topics)));
-        for_others.extend(
-            status.grants.iter().map(|PendingGrant { change, waits_for }| format!("{change}: waits for {waits_for}")),
-        );
+        for_others
+            .extend(status.grants.iter().map(|PendingGrant { change, waits_for }| format!("{change}: waits for {waits_for}")));
         for_others.extend(status.upgrade.iter().map(|upgrade| {
             let who = if upgrade.waits_for.is_empty() { "a vote".into() } else { some_of(&upgrade.waits_for) };
             format!("rules {} wait for {who}\n  more: waybill network rules{flags}", upgrade.rules)

@@ -1,8 +1,9 @@
 //! `waybill network take-over`: the organisation's root signs that a node continues the partitions of lost ones.
 
 use super::client::{Preferred, get_text, post_json};
+use super::error::AskError;
 use super::node::organisation;
-use super::{NodeArguments, Reason};
+use super::{CliError, NodeArguments};
 use std::path::PathBuf;
 use waybill_admin::http::Planned;
 use waybill_gateway::credentials::Root;
@@ -21,14 +22,16 @@ pub(super) struct Arguments {
     node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { root, without, node }: &Arguments) -> Result<(), Reason> {
-    let root = root.as_deref().map(Root::load).transpose().map_err(|error| error.to_string())?;
+pub(super) fn run(Arguments { root, without, node }: &Arguments) -> Result<(), CliError> {
+    let root = root.as_deref().map(Root::load).transpose()?;
     without.iter().try_for_each(|name| organisation(name).map(drop))?;
     let (address, runtime) = (node.address(Preferred::Trader)?, super::runtime()?);
-    let parse =
-        |text: String| serde_json::from_str::<Vec<Planned>>(&text).map_err(|error| format!("{address}: {error}"));
+    let parse = |text: String| {
+        serde_json::from_str::<Vec<Planned>>(&text)
+            .map_err(|error| AskError::InvalidResponse(address.to_string(), error.into()))
+    };
     let path = format!("{}?without={}", Planned::PATH, without.join(","));
-    let mut planned = parse(runtime.block_on(get_text(&address, &path))?.map_err(|(_, reason)| reason)?)?;
+    let mut planned = parse(runtime.block_on(get_text(&address, &path))?)?;
     if planned.is_empty() {
         return super::say(format_args!(
             "Nothing to take over: no partition of this organisation has lost its quorum to dismissed nodes. If nodes are lost, dismiss them first, and make sure that `waybill network sync` succeeds."
@@ -49,14 +52,17 @@ pub(super) fn run(Arguments { root, without, node }: &Arguments) -> Result<(), R
     }
     match planned.iter().filter(|planned| planned.step.is_err()).count() {
         0 => Ok(()),
-        left => Err(format!("{left} partition(s) cannot be taken over yet")),
+        left => Err(CliError::Incomplete(format!("{left} partition(s) cannot be taken over yet"))),
     }
 }
 
-fn sign(root: &Root, step: &str) -> Result<String, Reason> {
+fn sign(root: &Root, step: &str) -> Result<String, CliError> {
     let (mut takeover, org) = (Planned::decode(step)?, &root.part().org);
     if (&takeover.successor.org, takeover.root) != (&org.id, org.root_key) {
-        return Err(format!("this is not the current root of {}: check --root and --node", takeover.successor.org));
+        return Err(CliError::Usage(format!(
+            "this is not the current root of {}: check --root and --node",
+            takeover.successor.org
+        )));
     }
     takeover.signature = root.sign(&takeover.signed().0);
     Ok(hex::encode(&takeover.to_bytes()))

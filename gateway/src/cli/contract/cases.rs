@@ -1,6 +1,6 @@
 //! Reads `cases.toml`: calls of hooks, and what is expected of each.
 
-use crate::cli::Reason;
+use crate::cli::CliError;
 use bytes::Bytes;
 use toml_edit::{Document, Item, Table};
 use waybill_ledger::receipt::parse_utc;
@@ -47,15 +47,15 @@ pub struct Expected {
     pub headers: Option<Headers>,
 }
 
-pub fn parse(text: &str) -> Result<Vec<Case>, Reason> {
-    let document = Document::parse(text).map_err(|error| error.to_string())?;
+pub fn parse(text: &str) -> Result<Vec<Case>, CliError> {
+    let document = Document::parse(text).map_err(CliError::usage)?;
     let tables = document.get("case").and_then(Item::as_array_of_tables).filter(|_| document.len() == 1);
-    let tables = tables.ok_or("write one or more [[case]] tables, and nothing else")?;
-    let numbered = |(table, number)| case(table).map_err(|reason| format!("case {number}: {reason}"));
+    let tables = tables.ok_or_else(|| CliError::usage("write one or more [[case]] tables, and nothing else"))?;
+    let numbered = |(table, number)| case(table).map_err(|reason| CliError::Usage(format!("case {number}: {reason}")));
     tables.iter().zip(1..).map(numbered).collect()
 }
 
-fn case(table: &Table) -> Result<Case, Reason> {
+fn case(table: &Table) -> Result<Case, CliError> {
     let mut keys = Keys { table, known: Vec::new() };
     let hook = keys.choice("hook", &Hook::ALL, Hook::name)?;
     let org = keys.text("org")?.unwrap_or("acme".into());
@@ -93,7 +93,9 @@ fn case(table: &Table) -> Result<Case, Reason> {
         },
     };
     match table.iter().find(|(key, _)| !keys.known.contains(key)) {
-        Some((key, _)) => Err(format!("{key:?} is unknown; a case can have {}", keys.known.join(", "))),
+        Some((key, _)) => {
+            Err(CliError::Usage(format!("{key:?} is unknown; a case can have {}", keys.known.join(", "))))
+        }
         None => Ok(case),
     }
 }
@@ -105,26 +107,31 @@ struct Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
-    fn get<T>(&mut self, key: &'a str, kind: &str, read: impl Fn(&Item) -> Option<T>) -> Result<Option<T>, Reason> {
+    fn get<T>(&mut self, key: &'a str, kind: &str, read: impl Fn(&Item) -> Option<T>) -> Result<Option<T>, CliError> {
         self.known.push(key);
-        self.table.get(key).map(|item| read(item).ok_or_else(|| format!("`{key}` must be {kind}"))).transpose()
+        self.table
+            .get(key)
+            .map(|item| read(item).ok_or_else(|| CliError::Usage(format!("`{key}` must be {kind}"))))
+            .transpose()
     }
 
-    fn choice<T: Copy>(&mut self, key: &'a str, all: &[T], name: fn(T) -> &'static str) -> Result<T, Reason> {
+    fn choice<T: Copy>(&mut self, key: &'a str, all: &[T], name: fn(T) -> &'static str) -> Result<T, CliError> {
         let (given, names) = (self.text(key)?, all.iter().copied().map(name).collect::<Vec<_>>());
         let index = names.iter().position(|name| given.as_deref() == Some(name));
-        index.map(|index| all[index]).ok_or_else(|| format!("`{key}` must be one of {}", names.join(", ")))
+        index
+            .map(|index| all[index])
+            .ok_or_else(|| CliError::Usage(format!("`{key}` must be one of {}", names.join(", "))))
     }
 
-    fn text(&mut self, key: &'a str) -> Result<Option<String>, Reason> {
+    fn text(&mut self, key: &'a str) -> Result<Option<String>, CliError> {
         self.get(key, "a string", |item| item.as_str().map(String::from))
     }
 
-    fn number(&mut self, key: &'a str) -> Result<Option<u32>, Reason> {
+    fn number(&mut self, key: &'a str) -> Result<Option<u32>, CliError> {
         self.get(key, "a whole number from 0 to 4294967295", |item| item.as_integer()?.try_into().ok())
     }
 
-    fn time(&mut self, key: &'a str) -> Result<Option<u64>, Reason> {
+    fn time(&mut self, key: &'a str) -> Result<Option<u64>, CliError> {
         self.get(key, "a time like 2030-01-07T12:00:00Z or 2030-01-07T13:00:00+01:00", |item| {
             match item.as_datetime() {
                 Some(time) => parse_utc(&time.to_string()),
@@ -133,11 +140,11 @@ impl<'a> Keys<'a> {
         })
     }
 
-    fn bytes(&mut self, key: &'a str) -> Result<Option<Bytes>, Reason> {
+    fn bytes(&mut self, key: &'a str) -> Result<Option<Bytes>, CliError> {
         self.get(key, "a string, or a list of bytes like [0, 255]", bytes)
     }
 
-    fn headers(&mut self, key: &'a str) -> Result<Option<Headers>, Reason> {
+    fn headers(&mut self, key: &'a str) -> Result<Option<Headers>, CliError> {
         self.get(key, "a table like { trace = \"7\" }", |item| {
             let headers = item.as_table_like()?.iter();
             headers.map(|(name, value)| Some((name.to_owned().into(), Some(bytes(value)?)))).collect()

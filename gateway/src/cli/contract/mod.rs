@@ -5,7 +5,7 @@ mod project;
 mod remote;
 mod trial;
 
-use super::Reason;
+use super::CliError;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ContractCommand {
@@ -17,7 +17,7 @@ pub(super) enum ContractCommand {
     Remote(remote::RemoteCommand),
 }
 
-pub(super) fn run(command: ContractCommand) -> Result<(), Reason> {
+pub(super) fn run(command: ContractCommand) -> Result<(), CliError> {
     match command {
         ContractCommand::New(arguments) => project::create(arguments),
         ContractCommand::Test(arguments) => trial::run(arguments),

@@ -1,6 +1,6 @@
 //! A contract's project: creating it from the embedded sources, and building it.
 
-use crate::cli::Reason;
+use crate::cli::CliError;
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -38,10 +38,10 @@ enum Example {
     SecondPerson,
 }
 
-pub fn create(NewArguments { directory, example }: NewArguments) -> Result<(), Reason> {
+pub fn create(NewArguments { directory, example }: NewArguments) -> Result<(), CliError> {
     let shown = directory.display();
     if fs::read_dir(&directory).is_ok_and(|mut entries| entries.next().is_some()) {
-        return Err(format!("{shown} is not empty: name a new directory"));
+        return Err(CliError::Usage(format!("{shown} is not empty: name a new directory")));
     }
     let (source, cases) = match example {
         None => (embedded!("template.rs"), embedded!("cases/template.toml")),
@@ -61,18 +61,18 @@ pub fn create(NewArguments { directory, example }: NewArguments) -> Result<(), R
     }
     fs::create_dir_all(directory.join("src"))
         .and_then(|()| files.iter().try_for_each(|(name, text)| fs::write(directory.join(name), text)))
-        .map_err(|error| format!("{shown} cannot be written: {error}"))?;
+        .map_err(|error| CliError::Unwritable(directory.clone(), error))?;
     println!("Created {shown}. Edit src/lib.rs and {CASES} there, then run: waybill contract test {shown}");
     Ok(())
 }
 
 /// The module that `path` names, and its file: `path` itself, or what the project in that directory builds.
-pub fn load(path: &Path) -> Result<(PathBuf, Module), Reason> {
+pub fn load(path: &Path) -> Result<(PathBuf, Module), CliError> {
     let file = if path.is_dir() { build(path)? } else { path.to_owned() };
-    let bytes = fs::read(&file).map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
+    let bytes = fs::read(&file).map_err(|error| CliError::Unreadable(file.clone(), error))?;
     let module = Module::load(Runtime::default(), &bytes).map_err(|error| {
         let named = (path.is_dir() && explain_floats(&bytes).is_some()).then(|| floats_by_name(path)).flatten();
-        format!("{}: {}", file.display(), named.unwrap_or_else(|| error.explain(&bytes)))
+        CliError::file(&file, named.unwrap_or_else(|| error.explain(&bytes)))
     })?;
     Ok((file, module))
 }
@@ -83,23 +83,23 @@ fn floats_by_name(directory: &Path) -> Option<String> {
     explain_floats(&fs::read(compile(directory, &profile).ok()?).ok()?)
 }
 
-fn build(directory: &Path) -> Result<PathBuf, Reason> {
+fn build(directory: &Path) -> Result<PathBuf, CliError> {
     let shown = directory.display();
     if !directory.join("Cargo.toml").is_file() || !directory.join("src").is_dir() {
-        return Err(format!(
+        return Err(CliError::Usage(format!(
             "{shown} is not a contract's project: name one from `waybill contract new`, or a .wasm file"
-        ));
+        )));
     }
     let artifact = compile(directory, &[])?;
     // `install` names a contract after its file.
-    let whole_path = directory.canonicalize().map_err(|error| format!("{shown}: {error}"))?;
+    let whole_path = directory.canonicalize().map_err(|error| CliError::file(directory, error))?;
     let module = directory.join(format!("{}.wasm", whole_path.file_name().unwrap_or("contract".as_ref()).display()));
-    fs::copy(artifact, &module).map_err(|error| format!("{} cannot be written: {error}", module.display()))?;
+    fs::copy(artifact, &module).map_err(|error| CliError::Unwritable(module.clone(), error))?;
     Ok(module)
 }
 
 /// Returns cargo's artifact. The compiler's messages go to standard error.
-fn compile(directory: &Path, environment: &[(&str, &str)]) -> Result<PathBuf, Reason> {
+fn compile(directory: &Path, environment: &[(&str, &str)]) -> Result<PathBuf, CliError> {
     let shown = directory.display();
     let built = Command::new("cargo")
         .args(["rustc", "--quiet", "--lib", "--release", "--target", "wasm32-unknown-unknown"])
@@ -111,12 +111,13 @@ fn compile(directory: &Path, environment: &[(&str, &str)]) -> Result<PathBuf, Re
         .envs(environment.iter().copied())
         .stderr(Stdio::inherit())
         .output()
-        .map_err(|error| format!("cargo cannot be run: {error}. {TOOLCHAIN}"))?;
+        .map_err(|error| CliError::Tool(format!("cargo cannot be run: {error}. {TOOLCHAIN}")))?;
     if !built.status.success() {
-        return Err(format!("{shown} does not compile: see the messages above. {TOOLCHAIN}"));
+        return Err(CliError::Tool(format!("{shown} does not compile: see the messages above. {TOOLCHAIN}")));
     }
     let artifact = String::from_utf8_lossy(&built.stdout).lines().rev().find_map(wasm_artifact);
-    artifact.ok_or_else(|| "cargo built no module: Cargo.toml needs crate-type = [\"cdylib\"] under [lib]".into())
+    artifact
+        .ok_or_else(|| CliError::usage("cargo built no module: Cargo.toml needs crate-type = [\"cdylib\"] under [lib]"))
 }
 
 fn wasm_artifact(message: &str) -> Option<PathBuf> {

@@ -2,7 +2,7 @@
 
 use crate::cli::client::{Preferred, get_text, post_json};
 use crate::cli::payload::offsets;
-use crate::cli::{NodeArguments, Reason, runtime, say};
+use crate::cli::{CliError, NodeArguments, runtime, say};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
@@ -79,34 +79,34 @@ pub(in crate::cli) struct Decision {
     node: NodeArguments,
 }
 
-pub(in crate::cli) fn run(command: RemoteCommand) -> Result<(), Reason> {
+pub(in crate::cli) fn run(command: RemoteCommand) -> Result<(), CliError> {
     match command {
         RemoteCommand::Install { path, name, topics, node } => {
             let (path, module) = super::project::load(&path)?;
             let name = name.unwrap_or_else(|| path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
-            order(&node, Installing::PATH, &Installing { name, module: STANDARD.encode(module.bytes()), topics })
+            post(&node, Installing::PATH, &Installing { name, module: STANDARD.encode(module.bytes()), topics })
         }
         RemoteCommand::List { json, node } => show(&node, Installing::PATH, json),
-        RemoteCommand::Remove { topic, node } => order(&node, Unbinding::PATH, &Unbinding { topic }),
+        RemoteCommand::Remove { topic, node } => post(&node, Unbinding::PATH, &Unbinding { topic }),
         RemoteCommand::Holds { topic, json, node } => show(&node, &format!("{}/{topic}", Deciding::PATH), json),
         RemoteCommand::Release(decision) => decide(decision, true),
         RemoteCommand::Reject(decision) => decide(decision, false),
     }
 }
 
-fn decide(decision: Decision, release: bool) -> Result<(), Reason> {
+fn decide(decision: Decision, release: bool) -> Result<(), CliError> {
     let Decision { topic, partition, offsets: (first, last), reason, user, node } = decision;
     let password = user.as_ref().map(|_| crate::cli::password::read("Password")).transpose()?.unwrap_or_default();
     let reason = reason.unwrap_or_default();
-    order(&node, Deciding::PATH, &Deciding { topic, partition, first, last, release, reason, user, password })
+    post(&node, Deciding::PATH, &Deciding { topic, partition, first, last, release, reason, user, password })
 }
 
-fn show(node: &NodeArguments, path: &str, json: bool) -> Result<(), Reason> {
+fn show(node: &NodeArguments, path: &str, json: bool) -> Result<(), CliError> {
     let path = format!("{path}?format={}", if json { "json" } else { "table" });
     let answer = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &path))?;
-    say(format_args!("{}", answer.map_err(|(_, reason)| reason)?))
+    say(format_args!("{answer}"))
 }
 
-fn order(node: &NodeArguments, path: &str, wanted: &impl Serialize) -> Result<(), Reason> {
+fn post(node: &NodeArguments, path: &str, wanted: &impl Serialize) -> Result<(), CliError> {
     say(format_args!("{}", runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, path, wanted))?))
 }

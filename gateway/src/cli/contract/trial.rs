@@ -2,7 +2,7 @@
 
 use super::cases::{self, Case, Expected};
 use super::project;
-use crate::cli::Reason;
+use crate::cli::CliError;
 use std::fmt::Debug;
 use std::path::PathBuf;
 use waybill_sandbox::{Batch, Call, Decision, Delivery, Hook, Module, Permission, Run, State, Verdict};
@@ -18,7 +18,7 @@ pub struct TestArguments {
     cases: Option<PathBuf>,
 }
 
-pub fn run(TestArguments { path, cases }: TestArguments) -> Result<(), Reason> {
+pub fn run(TestArguments { path, cases }: TestArguments) -> Result<(), CliError> {
     let (file, module) = project::load(&path)?;
     let shown = file.display();
     let hooks: Vec<_> = Hook::ALL.into_iter().filter(|hook| module.has(*hook)).map(Hook::name).collect();
@@ -26,9 +26,9 @@ pub fn run(TestArguments { path, cases }: TestArguments) -> Result<(), Reason> {
 
     let cases_file = cases.unwrap_or_else(|| file.with_file_name(project::CASES));
     let mut cases = text_file::read(&cases_file)
-        .map_err(|error| format!("{error}; name the cases with --cases"))
+        .map_err(|error| CliError::Usage(format!("{error}; name the cases with --cases")))
         .and_then(|text| cases::parse(&text))
-        .map_err(|reason| format!("{}: {reason}", cases_file.display()))?;
+        .map_err(|error| CliError::file(&cases_file, error))?;
     let (mut state, mut failed) = (State::default(), 0);
     for case in &mut cases {
         let run = call(&module, case, &mut state);
@@ -40,7 +40,7 @@ pub fn run(TestArguments { path, cases }: TestArguments) -> Result<(), Reason> {
         report(case, &run, &mismatches);
     }
     if failed > 0 {
-        return Err(format!("{failed} of {} cases failed", cases.len()));
+        return Err(CliError::CheckFailed(format!("{failed} of {} cases failed", cases.len())));
     }
     println!("\n{0} of {0} cases passed", cases.len());
     Ok(())

@@ -59,7 +59,7 @@ impl Download<'_> {
             let read = Read { topic: self.topic.into(), offset: self.version.offset, from: position };
             let mut response = remote.open(Read::PATH, to_json(&read)).await?;
             while let Some(bytes) = remote.next(&mut response).await? {
-                output.write_all(&bytes).map_err(|error| RemoteError::Refused(unwritten(error)))?;
+                output.write_all(&bytes).map_err(|error| RemoteError::Refused(unwritten(error).to_string()))?;
                 hasher.update(&bytes);
                 position += bytes.len() as u64;
                 meter.reach(position);

@@ -1,12 +1,12 @@
 //! Fetches the files below a prefix. Their names are a partner's text, so they reach the disk only through a [`Root`].
 
 use super::download::Download;
-use super::inputs::{at, is_dash};
+use super::inputs::is_dash;
 use super::names::each_page;
 use super::partial::Partial;
 use super::progress::Progress;
 use super::{files, hash};
-use crate::cli::Reason;
+use crate::cli::CliError;
 use crate::cli::output::word;
 use crate::cli::remote::RemoteError::{self, Refused};
 use crate::cli::remote::{Remote, malformed, to_json};
@@ -30,7 +30,7 @@ struct Folder<'a> {
     taken: HashSet<(u64, u64)>,
 }
 
-pub(super) async fn fetch(remote: &mut Remote, topic: &str, name: &str, output: &Path) -> Result<(), Reason> {
+pub(super) async fn fetch(remote: &mut Remote, topic: &str, name: &str, output: &Path) -> Result<(), CliError> {
     let prefix = if name.is_empty() || name.ends_with('/') { name.to_owned() } else { format!("{name}/") };
     let mut rows = Vec::new();
     let collect = |page| {
@@ -39,15 +39,19 @@ pub(super) async fn fetch(remote: &mut Remote, topic: &str, name: &str, output: 
     };
     each_page(remote, topic, &prefix, collect).await?;
     if rows.is_empty() && !name.is_empty() {
-        return Err(format!("{topic} has no file or folder {name}: see `waybill file ls {}`", word(topic)));
+        return Err(CliError::Usage(format!(
+            "{topic} has no file or folder {name}: see `waybill file ls {}`",
+            word(topic)
+        )));
     }
     if is_dash(output) || output.is_file() {
-        return Err(format!("{} is a folder: give -o a folder to write into", word(name)));
+        return Err(CliError::Usage(format!("{} is a folder: give -o a folder to write into", word(name))));
     }
     // S3's clients mark folders so.
     rows.retain(|row| row.size > 0 || !row.name.ends_with('/'));
     rows.sort_by_key(|row| (!is_small(row), row.offset));
-    let root = fs::create_dir_all(output).and_then(|()| Root::open(output)).map_err(|error| at(output, error))?;
+    let root =
+        fs::create_dir_all(output).and_then(|()| Root::open(output)).map_err(|error| CliError::file(output, error))?;
     let progress = Progress::new(rows.iter().try_fold(0, |total, row| row.size.checked_add(total)));
     let mut folder = Folder { topic, prefix: &prefix, root, progress: &progress, taken: HashSet::new() };
     let (mut left, mut fetched, mut bytes, mut skipped) = (&rows[..], 0, 0, 0);

@@ -2,10 +2,10 @@
 
 use super::download::Download;
 use super::folder;
-use super::inputs::{at, is_dash};
+use super::inputs::is_dash;
 use super::partial::Partial;
 use super::progress::Progress;
-use crate::cli::Reason;
+use crate::cli::CliError;
 use crate::cli::remote::{Remote, RemoteError};
 use indicatif::DecimalBytes;
 use std::fs::{self, File};
@@ -27,26 +27,30 @@ pub(super) struct Arguments {
     output: PathBuf,
 }
 
-pub(super) async fn run(remote: &mut Remote, Arguments { topic, name, output }: &Arguments) -> Result<(), Reason> {
+pub(super) async fn run(remote: &mut Remote, Arguments { topic, name, output }: &Arguments) -> Result<(), CliError> {
     let found = remote.insist(&Find { topic: topic.clone(), name: name.clone(), only_own: false }).await?;
     let Some(version) = found.filter(|_| !name.ends_with('/')) else {
         return folder::fetch(remote, topic, name, output).await;
     };
     let progress = Progress::new(Some(version.size));
     let download = Download { topic, name, version: &version, progress: &progress };
-    let failed = |error| format!("{name}: {}", Reason::from(error));
-    if let Some(stream) = stream(output).map_err(|error| at(output, error))? {
+    let failed = |error| CliError::Transfer(name.clone(), error);
+    if let Some(stream) = stream(output).map_err(|error| CliError::file(output, error))? {
         if stream.is_terminal() {
             progress.clear();
         }
         return download.to_stream(remote, &stream).await.map_err(failed);
     }
     let target = if output.is_dir() || output.to_string_lossy().ends_with('/') {
-        fs::create_dir_all(output).map_err(|error| at(output, error))?;
-        output.join(Path::new(name).file_name().ok_or("a file on a disk cannot have this name: give -o a file's path")?)
+        fs::create_dir_all(output).map_err(|error| CliError::file(output, error))?;
+        output.join(
+            Path::new(name)
+                .file_name()
+                .ok_or_else(|| CliError::usage("a file on a disk cannot have this name: give -o a file's path"))?,
+        )
     } else if output.is_symlink() {
         // The user has named it, so it is followed.
-        fs::canonicalize(output).map_err(|error| at(output, error))?
+        fs::canonicalize(output).map_err(|error| CliError::file(output, error))?
     } else {
         output.clone()
     };
@@ -69,6 +73,6 @@ async fn replace(remote: &mut Remote, download: &Download<'_>, target: &Path) ->
     let folder = target.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let (leaf, replaced) = (target.file_name().unwrap_or_default(), fs::metadata(target).ok());
     let partial = Root::open(folder).and_then(|root| Partial::open(&root, leaf, download.version.sha256.0, replaced));
-    let partial = partial.map_err(|error| RemoteError::Refused(at(folder, error)))?;
+    let partial = partial.map_err(|error| RemoteError::Refused(format!("{}: {error}", folder.display())))?;
     Ok(download.complete(remote, partial).await?.rename_to_path(target)?)
 }

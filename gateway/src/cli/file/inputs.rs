@@ -1,6 +1,6 @@
 //! Which files `send` was given, and their names. A mistake here stops the command before anything is sent.
 
-use crate::cli::Reason;
+use crate::cli::CliError;
 use crate::cli::output::remark;
 use std::ffi::OsStr;
 use std::fs;
@@ -21,17 +21,18 @@ pub(super) fn is_dash(path: &Path) -> bool {
 }
 
 /// In the order of their names.
-pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str) -> Result<Vec<Input>, Reason> {
+pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str) -> Result<Vec<Input>, CliError> {
     if name.is_some() && paths.len() > 1 {
-        return Err("--name is for one file or folder: use --prefix for several".into());
+        return Err(CliError::usage("--name is for one file or folder: use --prefix for several"));
     }
     let mut inputs = Vec::new();
     for path in paths {
-        let found = (!is_dash(path)).then(|| fs::metadata(path).map_err(|error| at(path, error))).transpose()?;
+        let found =
+            (!is_dash(path)).then(|| fs::metadata(path).map_err(|error| CliError::file(path, error))).transpose()?;
         let found = found.filter(|it| it.is_file() || it.is_dir());
         let name = match (name, &found) {
             (Some(name), _) => name,
-            (None, None) => return Err("standard input and pipes need --name".into()),
+            (None, None) => return Err(CliError::usage("standard input and pipes need --name")),
             (None, Some(_)) if path.to_string_lossy().ends_with("/.") => "",
             (None, Some(_)) => text(path, path.file_name().unwrap_or_default())?,
         };
@@ -48,7 +49,7 @@ pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str) -> Resul
         }
     }
     for input in &inputs {
-        manifest::check(&input.name, &Metadata::new()).map_err(|error| at(&input.path, error))?;
+        manifest::check(&input.name, &Metadata::new()).map_err(|error| CliError::file(&input.path, error))?;
         if let Err(error) = check_name(&input.name) {
             remark(&plain(&format!("{}: no sink will take this file, since {error}", input.name)));
         }
@@ -57,33 +58,31 @@ pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str) -> Resul
     inputs.dedup_by(|one, other| (&one.name, &one.path) == (&other.name, &other.path));
     if let Some([one, other]) = inputs.windows(2).find(|pair| pair[0].name == pair[1].name) {
         let (name, one, other) = (&one.name, one.path.display(), other.path.display());
-        return Err(format!("{one} and {other} would both be called {name}: send one of them with --name"));
+        return Err(CliError::Usage(format!(
+            "{one} and {other} would both be called {name}: send one of them with --name"
+        )));
     }
     Ok(inputs)
 }
 
-fn walk(folder: &Path, prefix: &str, inputs: &mut Vec<Input>) -> Result<(), Reason> {
-    for entry in fs::read_dir(folder).map_err(|error| at(folder, error))? {
-        let entry = entry.map_err(|error| at(folder, error))?;
+fn walk(folder: &Path, prefix: &str, inputs: &mut Vec<Input>) -> Result<(), CliError> {
+    for entry in fs::read_dir(folder).map_err(|error| CliError::file(folder, error))? {
+        let entry = entry.map_err(|error| CliError::file(folder, error))?;
         let path = entry.path();
         let name = format!("{prefix}{}", text(&path, &entry.file_name())?);
-        match entry.metadata().map_err(|error| at(&path, error))? {
+        match entry.metadata().map_err(|error| CliError::file(&path, error))? {
             _ if name[prefix.len()..].starts_with(TEMPORARY_PREFIX) => {
-                remark(&plain(&at(&path, "skipped, since it is a temporary file")))
+                remark(&plain(&format!("{}: skipped, since it is a temporary file", path.display())))
             }
             found if found.is_dir() => walk(&path, &format!("{name}/"), inputs)?,
             found if found.is_file() => inputs.push(Input { name, path, size: Some(found.len()) }),
             // A link could send a partner what is not in the folder.
-            _ => remark(&plain(&at(&path, "skipped, since it is a link or a special file"))),
+            _ => remark(&plain(&format!("{}: skipped, since it is a link or a special file", path.display()))),
         }
     }
     Ok(())
 }
 
-fn text<'a>(path: &Path, name: &'a OsStr) -> Result<&'a str, Reason> {
-    name.to_str().ok_or_else(|| at(path, "its name is not UTF-8: rename it"))
-}
-
-pub(super) fn at(path: &Path, reason: impl std::fmt::Display) -> Reason {
-    format!("{}: {reason}", path.display())
+fn text<'a>(path: &Path, name: &'a OsStr) -> Result<&'a str, CliError> {
+    name.to_str().ok_or_else(|| CliError::file(path, "its name is not UTF-8: rename it"))
 }

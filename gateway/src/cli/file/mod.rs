@@ -12,11 +12,11 @@ mod upload;
 
 use super::receipt::content;
 use super::remote::{RemoteError, UserArguments};
-use super::{Reason, runtime};
+use super::{CliError, runtime};
 use std::fs::File;
 use std::io::{self, Read};
 use std::time::Duration;
-use waybill_protocol::text::{grouped, plain};
+use waybill_protocol::text::grouped;
 use waybill_types::digest::Hasher;
 
 #[derive(Debug, clap::Args)]
@@ -44,7 +44,7 @@ enum FileCommand {
     Receipt(content::FileArguments),
 }
 
-pub(super) fn run(FileArguments { command, login, retry_for }: FileArguments) -> Result<(), Reason> {
+pub(super) fn run(FileArguments { command, login, retry_for }: FileArguments) -> Result<(), CliError> {
     let runtime = runtime()?;
     let done = runtime.block_on(async {
         let mut remote = login.connect().await?;
@@ -59,7 +59,7 @@ pub(super) fn run(FileArguments { command, login, retry_for }: FileArguments) ->
     });
     // A thread may still wait for standard input.
     runtime.shutdown_background();
-    done.map_err(|reason| plain(&reason))
+    done.map_err(|error| CliError::Escaped(Box::new(error)))
 }
 
 /// A file on this machine has failed.

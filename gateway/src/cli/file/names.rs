@@ -2,7 +2,7 @@
 
 use super::files;
 use super::progress::Progress;
-use crate::cli::Reason;
+use crate::cli::CliError;
 use crate::cli::output::unwritten;
 use crate::cli::remote::Remote;
 use std::io::{self, BufWriter, Write};
@@ -38,7 +38,7 @@ pub(super) struct RemoveArguments {
 pub(super) async fn list(
     remote: &mut Remote,
     ListArguments { topic, prefix, json }: ListArguments,
-) -> Result<(), Reason> {
+) -> Result<(), CliError> {
     const HEADINGS: [&str; 5] = ["time", "bytes", "sender", "received by", "name"];
     let (mut widths, mut headings) = ([0; 4], Some(HEADINGS.map(str::to_owned)));
     let print = |rows: Vec<Row>| {
@@ -73,7 +73,7 @@ pub(super) async fn each_page(
     topic: &str,
     prefix: &str,
     mut output: impl FnMut(Vec<Row>) -> io::Result<()>,
-) -> Result<(), Reason> {
+) -> Result<(), CliError> {
     let mut next = Some(String::new());
     while let Some(after) = next {
         let page = remote.insist(&List { topic: topic.into(), prefix: prefix.into(), after }).await?;
@@ -86,7 +86,7 @@ pub(super) async fn each_page(
 pub(super) async fn remove(
     remote: &mut Remote,
     RemoveArguments { topic, names, erase, reason }: RemoveArguments,
-) -> Result<(), Reason> {
+) -> Result<(), CliError> {
     let progress = Progress::new(None);
     progress.clear();
     for name in names {

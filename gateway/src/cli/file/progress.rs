@@ -1,7 +1,7 @@
 //! The progress bar, which only a terminal gets, and the files that have failed.
 
 use super::files;
-use crate::cli::Reason;
+use crate::cli::CliError;
 use crate::cli::output::{complain, remark};
 use crate::cli::remote::RemoteError;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -51,11 +51,11 @@ impl Progress {
     }
 
     /// None if this file has failed, and an error if the others would too.
-    pub fn outcome<T>(&self, name: &str, outcome: Result<T, RemoteError>) -> Result<Option<T>, Reason> {
+    pub fn outcome<T>(&self, name: &str, outcome: Result<T, RemoteError>) -> Result<Option<T>, CliError> {
         match outcome {
             Ok(done) => return Ok(Some(done)),
             Err(RemoteError::Refused(reason)) => self.fail(name, &reason),
-            Err(RemoteError::Unavailable(reason)) => return Err(format!("{name}: {reason}")),
+            Err(error @ RemoteError::Unavailable(_)) => return Err(CliError::Transfer(name.to_owned(), error)),
         }
         Ok(None)
     }
@@ -65,8 +65,12 @@ impl Progress {
     }
 
     /// Fails if any file has.
-    pub fn finish(&self) -> Result<(), Reason> {
-        if self.failures.get() == 0 { Ok(()) } else { Err(format!("{} failed", files(self.failures.get()))) }
+    pub fn finish(&self) -> Result<(), CliError> {
+        if self.failures.get() == 0 {
+            Ok(())
+        } else {
+            Err(CliError::Incomplete(format!("{} failed", files(self.failures.get()))))
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use super::files;
 use super::inputs::{self, Input};
 use super::progress::Progress;
 use super::upload::Uploader;
-use crate::cli::Reason;
+use crate::cli::CliError;
 use crate::cli::output::{remark, word};
 use crate::cli::remote::Remote;
 use futures_util::future::try_join_all;
@@ -50,9 +50,9 @@ struct Done<'a> {
     sent: Sent,
 }
 
-pub(super) async fn run(remote: &mut Remote, arguments: &Arguments) -> Result<(), Reason> {
+pub(super) async fn run(remote: &mut Remote, arguments: &Arguments) -> Result<(), CliError> {
     let (topic, metadata) = (&arguments.topic, Metadata::from_iter(arguments.metadata.clone()));
-    manifest::check("-", &metadata).map_err(|error| error.to_string())?;
+    manifest::check("-", &metadata).map_err(CliError::usage)?;
     let inputs = inputs::find(&arguments.paths, arguments.name.as_deref(), &arguments.prefix)?;
     let prepared = remote.insist(&Prepare { topic: topic.clone(), settings: arguments.config.clone() }).await?;
     if prepared.is_created {
@@ -61,9 +61,9 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments) -> Result<()
     if !prepared.differing.is_empty() {
         // The setting may be the one that protects the files.
         let settings = prepared.differing.join(", ");
-        return Err(format!(
+        return Err(CliError::Usage(format!(
             "topic {topic} exists without {settings}: change it with kafka-configs, or leave --config out"
-        ));
+        )));
     }
     let progress = Progress::new(inputs.iter().map(|input| input.size).sum());
     let (uploader, left) = (Uploader { topic, metadata, progress: &progress }, Cell::new(&inputs[..]));
@@ -81,7 +81,7 @@ async fn work<'a>(
     mut remote: Remote,
     uploader: &Uploader<'_>,
     left: &Cell<&'a [Input]>,
-) -> Result<Vec<Done<'a>>, Reason> {
+) -> Result<Vec<Done<'a>>, CliError> {
     let mut done = Vec::new();
     while let inputs @ [first, ..] = left.get() {
         let rooms = inputs
@@ -115,7 +115,7 @@ fn report(topic: &str, done: &[Done]) {
     }
 }
 
-async fn wait(remote: &mut Remote, topic: &str, done: &[Done<'_>], progress: &Progress) -> Result<(), Reason> {
+async fn wait(remote: &mut Remote, topic: &str, done: &[Done<'_>], progress: &Progress) -> Result<(), CliError> {
     let (mut waiting, mut receivers, mut told) = (VecDeque::from_iter(done), BTreeSet::new(), BTreeSet::new());
     while !waiting.is_empty() {
         let asked: Vec<_> = waiting.drain(..waiting.len().min(FILES_AT_ONCE)).collect();
@@ -124,9 +124,9 @@ async fn wait(remote: &mut Remote, topic: &str, done: &[Done<'_>], progress: &Pr
             match fate {
                 Fate::Received(by) if by.is_empty() => {
                     let grant = format!("waybill access grant PARTNER {}", word(topic));
-                    return Err(format!(
+                    return Err(CliError::Usage(format!(
                         "no partner may read {topic}, or none has accepted it, so there is nobody to wait for: see `waybill access` and `{grant}`"
-                    ));
+                    )));
                 }
                 Fate::Received(by) => receivers.extend(by),
                 Fate::Failed(reason) => progress.fail(file.name, &reason),
@@ -144,7 +144,8 @@ async fn wait(remote: &mut Remote, topic: &str, done: &[Done<'_>], progress: &Pr
     Ok(())
 }
 
-fn pair(text: &str) -> Result<(String, String), Reason> {
-    let (key, value) = text.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or("write KEY=VALUE")?;
+fn pair(text: &str) -> Result<(String, String), CliError> {
+    let (key, value) =
+        text.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or_else(|| CliError::usage("write KEY=VALUE"))?;
     Ok((key.to_owned(), value.to_owned()))
 }

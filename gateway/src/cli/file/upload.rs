@@ -3,7 +3,7 @@
 use super::hash;
 use super::inputs::{Input, is_dash};
 use super::progress::{Meter, Progress};
-use crate::cli::Reason;
+use crate::cli::CliError;
 use crate::cli::remote::{Remote, RemoteError, from_json};
 use bytes::Bytes;
 use std::fs::File;
@@ -29,7 +29,11 @@ pub(super) struct Uploader<'a> {
 
 impl Uploader<'_> {
     /// Sends files that fit into one request, and returns those that have not failed.
-    pub async fn small<'a>(&self, remote: &mut Remote, inputs: &'a [Input]) -> Result<Vec<(&'a Input, Sent)>, Reason> {
+    pub async fn small<'a>(
+        &self,
+        remote: &mut Remote,
+        inputs: &'a [Input],
+    ) -> Result<Vec<(&'a Input, Sent)>, CliError> {
         let (mut readable, mut files, mut contents) = (Vec::new(), Vec::new(), Vec::new());
         for input in inputs {
             if let Some(bytes) = self.progress.outcome(&input.name, read_whole(input))? {
@@ -41,7 +45,7 @@ impl Uploader<'_> {
         let body = pack(&Put { topic: self.topic.into(), metadata: self.metadata.clone(), files }, &contents);
         let answer = remote.retrying(async |remote| remote.post(Put::PATH, body.clone()).await).await?;
         self.progress.advance(inputs.iter().filter_map(|input| input.size).sum());
-        let outcomes = readable.into_iter().zip(from_json::<Vec<Result<Sent, Reason>>>(&answer)?);
+        let outcomes = readable.into_iter().zip(from_json::<Vec<Result<Sent, String>>>(&answer)?);
         let sent = outcomes.filter_map(|(input, outcome)| {
             Some((input, outcome.inspect_err(|reason| self.progress.fail(&input.name, reason)).ok()?))
         });

@@ -1,6 +1,6 @@
 //! `--file`: whether a receipt is that of a file on disk.
 
-use super::Reason;
+use super::CliError;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
@@ -22,8 +22,8 @@ pub(super) struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    pub fn read(path: &'a Path) -> Result<Self, Reason> {
-        let (size, sha256) = hash(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    pub fn read(path: &'a Path) -> Result<Self, CliError> {
+        let (size, sha256) = hash(path).map_err(|error| CliError::file(path, error))?;
         Ok(Comparison { path, size, sha256, other: None, found: None })
     }
 

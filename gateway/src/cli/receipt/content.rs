@@ -3,7 +3,7 @@
 use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments};
 use crate::cli::output::{remark, word};
 use crate::cli::remote::{Remote, RemoteError, from_json, malformed, to_json};
-use crate::cli::{Reason, say};
+use crate::cli::{CliError, say};
 use bytes::{Buf, Bytes, BytesMut};
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -29,7 +29,7 @@ pub(in crate::cli) struct FileArguments {
     output: PathBuf,
 }
 
-pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArguments) -> Result<(), Reason> {
+pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArguments) -> Result<(), CliError> {
     let FileArguments { topic, name, receiver, output } = arguments;
     let receiver = receiver.as_ref().map(OrgId::to_string);
     let request = to_json(&OfFile { topic: topic.clone(), name: name.clone(), receiver });
@@ -46,7 +46,7 @@ pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArgument
     Ok(())
 }
 
-pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), Reason> {
+pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), CliError> {
     let ExportArguments { topic, partition, offset, from, to, receiver, output, whole_batches, node, .. } = arguments;
     let bound = |given: &Option<u64>| offset.or(given.map(|given| given.try_into().unwrap_or(Offset::MAX)));
     let request = to_json(&OfRecords {
@@ -104,13 +104,14 @@ async fn download(
     }
 }
 
-fn save(spool: NamedTempFile, output: &Path, what: &str) -> Result<(), Reason> {
+fn save(spool: NamedTempFile, output: &Path, what: &str) -> Result<(), CliError> {
     let (name, is_replaced) = (output.display(), can_be_replaced(output));
     let saving = || match is_replaced {
         true => Ok(spool.persist(output)?.metadata()?.len()),
         false => io::copy(&mut spool.reopen()?, &mut File::create(output)?),
     };
-    let done = format!("receipt for {what}: {} bytes in {name}", saving().map_err(|error| format!("{name}: {error}"))?);
+    let bytes = saving().map_err(|error: io::Error| CliError::file(output, error))?;
+    let done = format!("receipt for {what}: {bytes} bytes in {name}");
     if is_replaced {
         return say(format_args!("{done}"));
     }

@@ -3,7 +3,7 @@
 use super::token::{Credentials, TokenSource};
 use super::trust::Identity;
 use super::{LoginArguments, trust};
-use crate::cli::Reason;
+use crate::cli::CliError;
 use crate::cli::client::{DEV_DATA_DIR, find_dir};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,15 +34,16 @@ pub(super) enum Login {
 struct Properties(BTreeMap<String, String>);
 
 impl Config {
-    pub fn load(arguments: &LoginArguments, dir: Option<&Path>) -> Result<Self, Reason> {
-        let read = |path: &Path| -> Result<_, Reason> {
-            let file = Properties(properties::parse(&text_file::read(path).map_err(|error| error.to_string())?)?);
+    pub fn load(arguments: &LoginArguments, dir: Option<&Path>) -> Result<Self, CliError> {
+        let read = |path: &Path| -> Result<_, CliError> {
+            let text = text_file::read(path).map_err(CliError::System)?;
+            let file = Properties(properties::parse(&text).map_err(CliError::Usage)?);
             let protocol = file.protocol()?;
             let tls = protocol.uses_tls().then(|| file.tls()).transpose()?;
             Ok((tls, protocol.uses_sasl().then(|| file.login()).transpose()?, file))
         };
         let (tls, login, file) = match &arguments.command_config {
-            Some(path) => read(path).map_err(|reason| format!("{}: {reason}", path.display()))?,
+            Some(path) => read(path).map_err(|error| CliError::file(path, error))?,
             None => Default::default(),
         };
         let list = arguments.bootstrap_server.as_deref().or(file.any(&["bootstrap.servers", "metadata.broker.list"]));
@@ -54,17 +55,24 @@ impl Config {
 }
 
 /// Finds the node as other commands do. The usual port may be another organisation's.
-fn default_server(dir: Option<&Path>, uses_tls: bool, uses_sasl: bool) -> Result<String, Reason> {
+fn default_server(dir: Option<&Path>, uses_tls: bool, uses_sasl: bool) -> Result<String, CliError> {
     if let (None, Ok(dev)) = (dir, Endpoints::load(Path::new(DEV_DATA_DIR)))
         && let Some(trader) = dev.organisations.iter().find(|endpoint| endpoint.trades)
     {
         return Ok(trader.kafka.to_string());
     }
     let Some(dir) = find_dir(dir)? else { return Ok(DEFAULT_SERVER.into()) };
-    let listeners = dir.load().map_err(|error| format!("{error}: name a listener with --bootstrap-server"))?.listeners;
+    let listeners = dir
+        .load()
+        .map_err(|error| CliError::Usage(format!("{error}: name a listener with --bootstrap-server")))?
+        .listeners;
     let fitting =
         listeners.iter().find(|it| (it.protocol.uses_tls(), it.protocol.uses_sasl()) == (uses_tls, uses_sasl));
-    Ok(fitting.or(listeners.first()).ok_or("name a listener with --bootstrap-server")?.advertised.to_string())
+    Ok(fitting
+        .or(listeners.first())
+        .ok_or_else(|| CliError::usage("name a listener with --bootstrap-server"))?
+        .advertised
+        .to_string())
 }
 
 impl Properties {
@@ -72,54 +80,61 @@ impl Properties {
         keys.iter().filter_map(|key| self.0.get(*key)).map(String::as_str).find(|value| !value.is_empty())
     }
 
-    fn protocol(&self) -> Result<SecurityProtocol, Reason> {
+    fn protocol(&self) -> Result<SecurityProtocol, CliError> {
         let protocol = match self.any(&["security.protocol"]) {
             Some(name) => SecurityProtocol::named(&name.to_ascii_uppercase()),
             // A mistyped key must not send files in the clear.
             None if self.0.keys().any(|key| key.starts_with("sasl.") || key.starts_with("ssl.")) => None,
             None => Some(SecurityProtocol::Plaintext),
         };
-        protocol.ok_or_else(|| "set security.protocol to SASL_SSL, SASL_PLAINTEXT, SSL or PLAINTEXT".into())
+        protocol.ok_or_else(|| CliError::usage("set security.protocol to SASL_SSL, SASL_PLAINTEXT, SSL or PLAINTEXT"))
     }
 
-    fn login(&self) -> Result<Login, Reason> {
+    fn login(&self) -> Result<Login, CliError> {
         let name = self.any(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or_default();
-        let mechanism = Mechanism::named(&name.to_ascii_uppercase())
-            .ok_or("set sasl.mechanism to SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER: Waybill has no others")?;
+        let mechanism = Mechanism::named(&name.to_ascii_uppercase()).ok_or_else(|| {
+            CliError::usage(
+                "set sasl.mechanism to SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER: Waybill has no others",
+            )
+        })?;
         if mechanism == Mechanism::OAuthBearer {
             return self.token_source().map(Login::Token);
         }
         let (user, password) = match self.any(&["sasl.jaas.config"]) {
             Some(text) => properties::jaas_options(text)
                 .and_then(|mut options| options.remove("username").zip(options.remove("password")))
-                .ok_or("sasl.jaas.config must read `MODULE required username=\"NAME\" password=\"PASSWORD\";`")?,
+                .ok_or_else(|| {
+                    CliError::usage(
+                        "sasl.jaas.config must read `MODULE required username=\"NAME\" password=\"PASSWORD\";`",
+                    )
+                })?,
             None => (self.any(&["sasl.username"]).map(str::to_owned))
                 .zip(self.any(&["sasl.password"]).map(str::to_owned))
-                .ok_or("set sasl.jaas.config, or sasl.username and sasl.password")?,
+                .ok_or_else(|| CliError::usage("set sasl.jaas.config, or sasl.username and sasl.password"))?,
         };
         Ok(Login::Password { mechanism, user, password })
     }
 
-    fn token_source(&self) -> Result<TokenSource, Reason> {
+    fn token_source(&self) -> Result<TokenSource, CliError> {
         const URL: &str = "sasl.oauthbearer.token.endpoint.url";
-        let url =
-            self.any(&[URL]).ok_or(format!("set {URL} to the provider's token endpoint, or to a token's file: URL"))?;
+        let url = self
+            .any(&[URL])
+            .ok_or(CliError::Usage(format!("set {URL} to the provider's token endpoint, or to a token's file: URL")))?;
         if let Some(path) = http::file_path(url) {
             return Ok(TokenSource::File(path));
         }
-        let url = http::endpoint(url).map_err(|what| format!("{URL} is {what}"))?;
+        let url = http::endpoint(url).map_err(|what| CliError::Usage(format!("{URL} is {what}")))?;
         let options = self.any(&["sasl.jaas.config"]).map_or(Some(BTreeMap::new()), properties::jaas_options);
-        let options =
-            options.ok_or("sasl.jaas.config must read `MODULE required clientId=\"ID\" clientSecret=\"SECRET\";`")?;
+        let options = options.ok_or_else(|| {
+            CliError::usage("sasl.jaas.config must read `MODULE required clientId=\"ID\" clientSecret=\"SECRET\";`")
+        })?;
         let setting = |keys: &[&str], option: &str| self.any(keys).or(options.get(option).map(String::as_str));
         let id = setting(&["sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"], "clientId");
         let secret = setting(
             &["sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret"],
             "clientSecret",
         );
-        let (id, secret) = id.zip(secret).ok_or(
-            "set clientId and clientSecret in sasl.jaas.config, or sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret",
-        )?;
+        let (id, secret) = id.zip(secret).ok_or_else(|| CliError::usage("set clientId and clientSecret in sasl.jaas.config, or sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret"))?;
         // Kafka's clients send them as they are, although OAuth wants them encoded.
         let encodes = self.any(&["sasl.oauthbearer.header.urlencode"]) == Some("true");
         let [id, secret] = [id, secret].map(|text| if encodes { http::form_encoded(text) } else { text.to_owned() });
@@ -133,33 +148,36 @@ impl Properties {
     }
 
     /// Our own certificate and its key, if we have one.
-    fn identity(&self) -> Result<Option<Identity>, Reason> {
+    fn identity(&self) -> Result<Option<Identity>, CliError> {
         let file = |key| self.any(&["ssl.keystore.location", key]).map(Path::new);
-        let at = |path: &Path, reason| format!("{}: {reason}", path.display());
         let chain = match (
             self.any(&["ssl.keystore.certificate.chain", "ssl.certificate.pem"]),
             file("ssl.certificate.location"),
         ) {
-            (Some(text), _) => Some(trust::from_pem(text).ok_or("the client's certificate in it is not valid PEM")?),
-            (None, path) => {
-                path.map(|path| keystore::certificates(path).map_err(|reason| at(path, reason))).transpose()?
-            }
+            (Some(text), _) => Some(
+                trust::from_pem(text)
+                    .ok_or_else(|| CliError::usage("the client's certificate in it is not valid PEM"))?,
+            ),
+            (None, path) => path
+                .map(|path| keystore::certificates(path).map_err(|reason| CliError::file(path, reason)))
+                .transpose()?,
         };
         let key = match (self.any(&["ssl.keystore.key", "ssl.key.pem"]), file("ssl.key.location")) {
-            (Some(text), _) => {
-                Some(trust::key_from_pem(text).ok_or("the private key in it is encrypted, or not valid PEM")?)
-            }
-            (None, path) => {
-                path.map(|path| keystore::private_key(path).map_err(|reason| at(path, reason))).transpose()?
-            }
+            (Some(text), _) => Some(
+                trust::key_from_pem(text)
+                    .ok_or_else(|| CliError::usage("the private key in it is encrypted, or not valid PEM"))?,
+            ),
+            (None, path) => path
+                .map(|path| keystore::private_key(path).map_err(|reason| CliError::file(path, reason)))
+                .transpose()?,
         };
         if chain.is_some() != key.is_some() {
-            return Err("it has only one of the client's certificate and its private key: name both".into());
+            return Err(CliError::usage("it has only one of the client's certificate and its private key: name both"));
         }
         Ok(chain.zip(key))
     }
 
-    fn tls(&self) -> Result<TlsConnector, Reason> {
+    fn tls(&self) -> Result<TlsConnector, CliError> {
         let location = self.any(&["ssl.truststore.location", "ssl.ca.location"]);
         let trusted = trust::authorities(self.any(&["ssl.truststore.certificates", "ssl.ca.pem"]), location)?;
         let trusted = trusted.unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);
@@ -169,11 +187,11 @@ impl Properties {
 }
 
 /// As in Kafka's clients, a protocol before the host means nothing.
-fn address(text: &str) -> Result<Address, Reason> {
+fn address(text: &str) -> Result<Address, CliError> {
     let bare = text.split_once("://").map_or(text, |(_, rest)| rest).trim();
     let parts = bare.rsplit_once(':').filter(|(host, _)| !host.is_empty());
     let address = parts.and_then(|(host, port)| {
         Some(Address { host: host.trim_matches(['[', ']']).into(), port: port.parse().ok()? })
     });
-    address.ok_or_else(|| format!("{text:?} is not the address of a Kafka listener: write HOST:PORT"))
+    address.ok_or_else(|| CliError::Usage(format!("{text:?} is not the address of a Kafka listener: write HOST:PORT")))
 }

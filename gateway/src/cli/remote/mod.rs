@@ -6,7 +6,7 @@ mod login;
 mod token;
 mod trust;
 
-use super::Reason;
+use super::CliError;
 use super::output::complain;
 use bytes::Bytes;
 use config::Config;
@@ -50,18 +50,14 @@ pub(super) struct UserArguments {
 }
 
 /// Why a request has failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum RemoteError {
     /// Repeating it may help. It may have taken effect.
-    Unavailable(Reason),
+    #[error("{0}")]
+    Unavailable(String),
     /// Repeating it will not help.
-    Refused(Reason),
-}
-
-impl From<RemoteError> for Reason {
-    fn from((RemoteError::Unavailable(reason) | RemoteError::Refused(reason)): RemoteError) -> Self {
-        reason
-    }
+    #[error("{0}")]
+    Refused(String),
 }
 
 /// One connection at a time, which is made when it is needed.
@@ -88,14 +84,14 @@ impl Drop for Link {
 
 impl LoginArguments {
     /// Logs in at the first server that answers. Where none is named, `dir` says which node is meant.
-    pub async fn connect(&self, dir: Option<&Path>) -> Result<Remote, Reason> {
+    pub async fn connect(&self, dir: Option<&Path>) -> Result<Remote, CliError> {
         let mut remote = self.load(dir)?;
         remote.link = Some(remote.dial().await?);
         Ok(remote)
     }
 
     /// The same, but the first request logs in.
-    pub fn load(&self, dir: Option<&Path>) -> Result<Remote, Reason> {
+    pub fn load(&self, dir: Option<&Path>) -> Result<Remote, CliError> {
         let config = Arc::new(Config::load(self, dir)?);
         Ok(Remote { patience: Duration::ZERO, config, server: 0, link: None, failing_since: None })
     }
@@ -108,7 +104,7 @@ impl LoginArguments {
 
 impl UserArguments {
     /// See [`LoginArguments::connect`].
-    pub async fn connect(&self) -> Result<Remote, Reason> {
+    pub async fn connect(&self) -> Result<Remote, CliError> {
         self.login.connect(self.dir.as_deref()).await
     }
 }

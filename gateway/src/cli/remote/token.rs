@@ -1,6 +1,6 @@
 //! Where a command gets its token for OAUTHBEARER: from a file, or from the provider with client credentials.
 
-use crate::cli::Reason;
+use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -26,11 +26,22 @@ pub(super) struct Credentials {
     pub last: Mutex<Option<(String, Instant)>>,
 }
 
+/// Why there is no token.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TokenError {
+    #[error("{}: {}", .0.display(), .1)]
+    Unreadable(PathBuf, io::Error),
+    #[error("sasl.oauthbearer.token.endpoint.url gives no token: {}{}", .0, remedy(.0))]
+    ProviderFailed(String),
+    #[error("the provider's answer has no access_token")]
+    InvalidAnswer,
+}
+
 impl TokenSource {
-    pub async fn token(&self) -> Result<String, Reason> {
+    pub async fn token(&self) -> Result<String, TokenError> {
         let Credentials { http, url, id, secret, scope, last } = match self {
             Self::File(path) => {
-                let text = text_file::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+                let text = text_file::read(path).map_err(|error| TokenError::Unreadable(path.clone(), error))?;
                 return Ok(text.trim().to_owned());
             }
             Self::Provider(credentials) => &**credentials,
@@ -42,13 +53,13 @@ impl TokenSource {
         let mut fields = vec![("grant_type", "client_credentials")];
         fields.extend(scope.as_deref().map(|scope| ("scope", scope)));
         let answer = http.post(url, Some((id, secret)), &fields).await;
-        let answer = answer.map_err(|reason| {
-            let remedy =
-                if reason.contains("UnknownIssuer") { ". Name its authority in https.ca.location" } else { "" };
-            format!("sasl.oauthbearer.token.endpoint.url gives no token: {reason}{remedy}")
-        })?;
-        let token = answer["access_token"].as_str().ok_or("the provider's answer has no access_token")?;
+        let answer = answer.map_err(TokenError::ProviderFailed)?;
+        let token = answer["access_token"].as_str().ok_or(TokenError::InvalidAnswer)?;
         let reuse = Duration::from_secs((answer["expires_in"].as_u64().unwrap_or(0) / 2).min(REUSE_MAX_S));
         Ok(last.insert((token.to_owned(), Instant::now() + reuse)).0.clone())
     }
+}
+
+fn remedy(reason: &str) -> &'static str {
+    if reason.contains("UnknownIssuer") { ". Name its authority in https.ca.location" } else { "" }
 }

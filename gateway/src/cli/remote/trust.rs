@@ -1,6 +1,6 @@
 //! Which certificates of listeners a command accepts, and which it shows.
 
-use crate::cli::Reason;
+use crate::cli::CliError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -9,7 +9,7 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_t
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 use tokio_rustls::TlsConnector;
@@ -22,22 +22,24 @@ type Certificates = Vec<CertificateDer<'static>>;
 pub(super) type Identity = (Certificates, PrivateKeyDer<'static>);
 
 /// Those of a text in PEM form, or else of a path. `None` means the system's, as librdkafka's `probe` does.
-pub(super) fn authorities(text: Option<&str>, path: Option<&str>) -> Result<Option<Certificates>, Reason> {
+pub(super) fn authorities(text: Option<&str>, path: Option<&str>) -> Result<Option<Certificates>, CliError> {
     Ok(match (text, path.filter(|path| *path != "probe")) {
-        (Some(text), _) => Some(from_pem(text).ok_or("the certificates in it are not valid PEM")?),
-        (None, Some(path)) => Some(from_path(Path::new(path)).map_err(|reason| format!("{path}: {reason}"))?),
+        (Some(text), _) => {
+            Some(from_pem(text).ok_or_else(|| CliError::usage("the certificates in it are not valid PEM"))?)
+        }
+        (None, Some(path)) => Some(from_path(Path::new(path))?),
         (None, None) => None,
     })
 }
 
 /// Those of a PEM file, or of a folder of them.
-fn from_path(path: &Path) -> Result<Certificates, Reason> {
+fn from_path(path: &Path) -> Result<Certificates, CliError> {
     match text_file::read(path) {
         Err(_) if path.is_dir() => Ok(rustls_native_certs::load_certs_from_paths(None, Some(path)).certs),
-        Err(error) if error.kind() != ErrorKind::InvalidData => Err(error.to_string()),
+        Err(error) if error.kind() != ErrorKind::InvalidData => Err(CliError::file(path, error)),
         text => text.ok().and_then(|text| from_pem(&text)).ok_or_else(|| {
-            "it has no certificates in PEM form: convert a JKS or PKCS#12 store with `keytool -list -rfc -keystore FILE > ca.pem`"
-                .into()
+            let problem = "it has no certificates in PEM form: convert a JKS or PKCS#12 store with `keytool -list -rfc -keystore FILE > ca.pem`";
+            CliError::file(path, problem)
         }),
     }
 }
@@ -62,19 +64,19 @@ pub(super) fn connector(
     trusted: Certificates,
     checks_name: bool,
     own: Option<Identity>,
-) -> Result<TlsConnector, Reason> {
+) -> Result<TlsConnector, CliError> {
     let (provider, mut roots) = (tls_provider(), RootCertStore::empty());
     roots.add_parsable_certificates(trusted.iter().cloned());
     let verifier = Verifier { trusted, roots, checks_name, algorithms: provider.signature_verification_algorithms };
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| error.to_string())?.dangerous();
+    let builder = builder.map_err(|error| CliError::System(io::Error::other(error)))?.dangerous();
     let builder = builder.with_custom_certificate_verifier(Arc::new(verifier));
     let config = match own {
         Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| match error.to_string() {
-            error if error.contains("UnsupportedCertVersion") => {
-                "the client's certificate is of X.509 version 1: have it issued with extendedKeyUsage=clientAuth".into()
-            }
-            error => format!("the client's certificate cannot be used with its key: {error}"),
+            error if error.contains("UnsupportedCertVersion") => CliError::usage(
+                "the client's certificate is of X.509 version 1: have it issued with extendedKeyUsage=clientAuth",
+            ),
+            error => CliError::Usage(format!("the client's certificate cannot be used with its key: {error}")),
         })?,
         None => builder.with_no_client_auth(),
     };
