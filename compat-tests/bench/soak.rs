@@ -97,7 +97,7 @@ pub fn run(policy: Policy, gigabytes: usize) -> Soak {
     traders.iter().for_each(|broker| check_what_is_left(broker, policy, count));
     for name in ORGANISATIONS {
         let log = std::fs::read_to_string(organisations.log(name)).expect("a log");
-        assert_eq!(log.lines().find(|line| line.contains("ERROR waybill")), None, "{name}");
+        assert_eq!(log.lines().find(|line| line.contains(" ERROR ") && line.contains(" waybill")), None, "{name}");
     }
     assert!(peaks_mb.iter().zip(policy.bounds_mb()).all(|(peak, bound)| *peak <= bound), "{soak}");
     nodes.into_iter().for_each(Process::terminate);

@@ -87,6 +87,7 @@ use std::time::Duration;
 use storage::Storage;
 use tokio::sync::watch;
 use waybill_identity::Directory;
+use tracing::Instrument;
 use waybill_ledger::findings::Findings;
 use waybill_ledger::fork::Fork;
 use waybill_ledger::global::GlobalLedger;
@@ -483,7 +484,7 @@ impl Node {
     /// Stops replicas, groups and links, and closes the journal: everything that was acknowledged is in it.
     /// Whatever else still runs in [`tasks`](Self::tasks) stops last, so none of those tasks may await this.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
+        let stopping = async {
             let Parts { work, groups, peers, services, storage, tasks, .. } = &*self.0;
             work.shutdown().await;
             groups.organisation.shutdown().await;
@@ -492,6 +493,7 @@ impl Node {
             services.clear();
             storage.close().await;
             tasks.shutdown().await;
-        })
+        };
+        Box::pin(stopping.instrument(self.tasks().span().clone()))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
+use waybill_tasks::span;
 
 static IS_QUIET: AtomicBool = AtomicBool::new(false);
 
@@ -24,22 +25,51 @@ pub fn log(format: LogFormat) {
         // respond, which our links report once.
         EnvFilter::new("info,openraft=error,openraft::replication=off,sled=warn")
     });
-    // At every level it would log files' names.
-    let filter = "s3s=off".parse().into_iter().fold(filter, EnvFilter::add_directive);
+
     // openraft logs an error for each vote that it asks of a node that is not up yet.
     let is_urgent = |line: &Metadata| *line.level() <= Level::WARN && !line.target().starts_with("openraft");
     let writer = std::io::stderr.with_filter(move |line| is_urgent(line) || !IS_QUIET.load(Ordering::Relaxed));
-    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
+    let logs = tracing_subscriber::fmt().with_env_filter(with_fixed_directives(filter)).with_writer(writer);
     // It would report a closed standard error there, and panic.
     let logs = logs.log_internal_errors(false);
     // A second call changes nothing: tests start several networks in one process.
     let _ = match format {
         LogFormat::Human => logs.with_ansi(std::io::stderr().is_terminal()).try_init().map_err(drop),
-        LogFormat::Json => logs.json().flatten_event(true).try_init().map_err(drop),
+        LogFormat::Json => logs.json().flatten_event(true).with_current_span(false).try_init().map_err(drop),
     };
 }
 
 /// While it is quiet, the log has only warnings and errors. `RUST_LOG` takes precedence.
 pub fn set_quiet(is_quiet: bool) {
     IS_QUIET.store(is_quiet && std::env::var_os(EnvFilter::DEFAULT_ENV).is_none(), Ordering::Relaxed);
+}
+
+/// Adds what holds whatever `RUST_LOG` says.
+fn with_fixed_directives(filter: EnvFilter) -> EnvFilter {
+    // s3s would log files' names at every level. A filter by module would hide the spans that name node and partition.
+    let fixed = ["s3s=off".parse(), format!("{}=error", span::TARGET).parse()];
+    fixed.into_iter().flatten().fold(filter, EnvFilter::add_directive)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+    use std::fs;
+
+    #[test]
+    fn a_filter_that_shows_one_module_keeps_the_node_and_the_partition() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let filter = with_fixed_directives(EnvFilter::new(concat!(module_path!(), "=warn")));
+        let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(file.reopen().unwrap());
+
+        tracing::subscriber::with_default(logs.json().finish(), || {
+            let node = span::node(2, "globex");
+            span::partition(&node, "acme.orders", 7).in_scope(|| tracing::warn!("shown"));
+        });
+
+        let line: Value = serde_json::from_str(&fs::read_to_string(file.path()).unwrap()).unwrap();
+        let node = json!({"name": "node", "id": "2", "org": "globex"});
+        assert_eq!(line["spans"], json!([node, {"name": "partition", "topic": "acme.orders", "partition": 7}]));
+    }
 }

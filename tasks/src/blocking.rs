@@ -5,6 +5,7 @@ use crate::set::Job;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinHandle};
+use tracing::Span;
 
 /// Runs `work`, which may block. If this thread is an async worker, another thread takes over its other tasks meanwhile.
 ///
@@ -20,7 +21,9 @@ pub fn off_worker(work: &mut dyn FnMut()) {
 pub fn spawn_blocking<T: Send + 'static>(name: &'static str, work: impl FnOnce() -> T + Send + 'static) -> Job<T> {
     fn start(name: &'static str, work: Box<dyn FnOnce() + Send>) -> JoinHandle<Failed> {
         let failures = FAILURES.try_with(Clone::clone).unwrap_or_default();
+        let span = Span::current();
         tokio::task::spawn_blocking(move || {
+            let _entered = span.enter();
             FAILURES.sync_scope(failures, || contain_now(name, work)).err().unwrap_or(Failed::Cancelled)
         })
     }
@@ -30,7 +33,8 @@ pub fn spawn_blocking<T: Send + 'static>(name: &'static str, work: impl FnOnce()
 
 /// Runs `work` on a thread that may block. A panic in it continues in the calling task, whose kind decides what follows.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await.map_err(JoinError::try_into_panic) {
+    let span = Span::current();
+    match tokio::task::spawn_blocking(move || span.in_scope(work)).await.map_err(JoinError::try_into_panic) {
         Ok(result) => result,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime is ending, and drops the caller too.

@@ -18,6 +18,8 @@
 //! # Invariants
 //! - **A cancelled task is dropped at any `await`.** Work that must not be cut there is graceful, and watches
 //!   [`Tasks::stopping`] itself.
+//! - **A task runs in the [`span`] of its set**, or else in that of its starter, as a blocking job does. So a
+//!   line of the log names its node, whichever task writes it.
 //! - **Futures and closures are boxed before they are spawned**, so the runtime's machinery is compiled once and not per task.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
@@ -29,6 +31,7 @@ mod failure;
 #[doc(hidden)]
 pub mod misbehave;
 mod set;
+pub mod span;
 #[cfg(test)]
 mod tests;
 mod tick;

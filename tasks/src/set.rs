@@ -13,6 +13,7 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tracing::{Instrument, Span};
 
 const RESTART_FIRST: Duration = Duration::from_millis(200);
 const RESTART_MAX: Duration = Duration::from_secs(30);
@@ -31,19 +32,37 @@ struct Set {
     trackers: Vec<TaskTracker>,
     /// Shared by a set and all its groups.
     failures: Failures,
+    span: Span,
 }
 
 impl Default for Tasks {
+    /// A set in the current span.
     fn default() -> Self {
-        Tasks(Arc::new(Set { stop: CancellationToken::new(), trackers: vec![closed()], failures: Arc::default() }))
+        Tasks::in_span(Span::current())
     }
 }
 
 impl Tasks {
+    /// A set whose tasks run in this span.
+    pub fn in_span(span: Span) -> Tasks {
+        let stop = CancellationToken::new();
+        Tasks(Arc::new(Set { stop, trackers: vec![closed()], failures: Arc::default(), span }))
+    }
+
     /// A set within this one. It can be stopped alone, and stops with this one at the latest.
     pub fn group(&self) -> Tasks {
+        self.group_in_span(self.0.span.clone())
+    }
+
+    /// Like [`group`](Self::group), for tasks that run in another span.
+    pub fn group_in_span(&self, span: Span) -> Tasks {
         let trackers = std::iter::once(closed()).chain(self.0.trackers.iter().cloned()).collect();
-        Tasks(Arc::new(Set { stop: self.0.stop.child_token(), trackers, failures: self.0.failures.clone() }))
+        Tasks(Arc::new(Set { stop: self.0.stop.child_token(), trackers, failures: self.0.failures.clone(), span }))
+    }
+
+    /// The span in which the tasks run.
+    pub fn span(&self) -> &Span {
+        &self.0.span
     }
 
     /// Starts a task that the process cannot do without. It is cancelled when the set stops.
@@ -196,6 +215,7 @@ impl Tasks {
     /// The task's output says why a job has no result, should it have none.
     fn spawn(&self, task: BoxFuture<'static, Failed>) -> JoinHandle<Failed> {
         let running: Vec<_> = self.0.trackers.iter().map(TaskTracker::token).collect();
+        let task = task.instrument(self.0.span.clone().or_current());
         tokio::spawn(FAILURES.scope(self.0.failures.clone(), async move {
             let _running = running;
             task.await

@@ -1,4 +1,4 @@
-use crate::{EXIT_CODE, Failed, Tasks};
+use crate::{EXIT_CODE, Failed, Tasks, span};
 use std::future::pending;
 use std::process::Command;
 use std::sync::Arc;
@@ -81,6 +81,39 @@ async fn the_only_worker_runs_other_tasks_while_one_blocks() {
         crate::off_worker(&mut || released.recv_timeout(Duration::from_secs(60)).unwrap());
     });
     assert_eq!(blocked.await, Ok(()));
+}
+
+/// Runs itself as a child process, since blocking threads see only a subscriber of the whole process.
+#[tokio::test]
+async fn a_line_names_the_node_and_the_partition_of_its_task_also_from_a_blocking_job() {
+    const IS_CHILD: &str = "WAYBILL_TEST_TASKS_LOG";
+    if std::env::var_os(IS_CHILD).is_some() {
+        let log = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(std::io::stderr);
+        log.with_ansi(false).with_target(false).without_time().init();
+        let node = Tasks::in_span(span::node(2, "globex"));
+        let replica = node.group_in_span(span::partition(node.span(), "acme.orders", 7));
+        let replicating = replica.job("replica", async move {
+            tracing::warn!("a task");
+            crate::spawn_blocking("disk", || tracing::warn!("a blocking job")).await.unwrap();
+            crate::blocking(|| tracing::warn!("blocking work")).await;
+            Tasks::default().job("inner", async { tracing::warn!("a new set") }).await.unwrap();
+            node.group().job("upkeep", async { tracing::warn!("the node's set") }).await.unwrap();
+        });
+        return replicating.await.unwrap();
+    }
+    let mut child = Command::new(std::env::current_exe().unwrap());
+    let output = child.args(["a_line_names_the_node", "--nocapture"]).env(IS_CHILD, "1").output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(
+        log.lines().map(str::trim).collect::<Vec<_>>(),
+        [
+            "WARN node{id=2 org=globex}:partition{topic=acme.orders partition=7}: a task",
+            "WARN node{id=2 org=globex}:partition{topic=acme.orders partition=7}: a blocking job",
+            "WARN node{id=2 org=globex}:partition{topic=acme.orders partition=7}: blocking work",
+            "WARN node{id=2 org=globex}:partition{topic=acme.orders partition=7}: a new set",
+            "WARN node{id=2 org=globex}: the node's set",
+        ]
+    );
 }
 
 /// Runs itself as a child process, which the variable tells how to fail.

@@ -152,10 +152,13 @@ fn json_logs_are_json_line_by_line() {
     banner.for_each(drop);
     let log = log.join().expect("a reader");
     assert!(!log.is_empty(), "a start is worth a line");
+    let mut named = Vec::new();
     for line in log.lines() {
         let entry: serde_json::Value = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
         assert!(entry["level"].is_string(), "{line}");
+        named.extend(entry["spans"][0]["org"].as_str().map(str::to_owned));
     }
+    assert!(["acme", "globex"].iter().all(|org| named.iter().any(|it| it == org)), "lines name their nodes: {log}");
 }
 
 #[test]

@@ -140,8 +140,15 @@ impl Placer {
         origin: (ClusterId, Membership, Body),
         learners: BTreeSet<NodeId>,
     ) -> Result<Option<ReplicaHandle>, NodeError> {
-        let tasks = self.tasks.group();
-        let Some(replica) = self.starter.start(ledger, origin, learners, tasks.clone())? else { return Ok(None) };
+        let topic = match self.network.system().topic(ledger.topic) {
+            Some(topic) => format!("{}.{}", topic.owner, topic.name),
+            None if ledger == LedgerId::SYSTEM => "__system".to_owned(),
+            None => ledger.topic.to_string(),
+        };
+        let tasks =
+            self.tasks.group_in_span(waybill_tasks::span::partition(self.tasks.span(), topic, ledger.partition));
+        let started = tasks.span().in_scope(|| self.starter.start(ledger, origin, learners, tasks.clone()));
+        let Some(replica) = started? else { return Ok(None) };
         self.replicas.add(replica.clone(), tasks);
         // Blocks that were stable before the restart may not be in the global ledger yet.
         let _ = self.starter.stable.send(ledger);

@@ -28,6 +28,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use waybill_identity::{Directory, Identity};
+use tracing::Instrument;
 use waybill_ledger::findings::Findings;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::organisation::Organisation;
@@ -119,9 +120,9 @@ pub enum NodeError {
 
 /// A start that fails leaves no task behind. `segment_bytes` replaces the journal's default.
 pub(super) async fn start(parts: NodeParts, segment_bytes: Option<u64>) -> Result<Node, NodeError> {
-    let tasks = Tasks::default();
+    let tasks = Tasks::in_span(waybill_tasks::span::node(parts.identity.node, &parts.identity.org));
     let segment_bytes = segment_bytes.unwrap_or(journal::Options::new("").segment_bytes);
-    let started = assemble(parts, segment_bytes, tasks.clone()).await;
+    let started = assemble(parts, segment_bytes, tasks.clone()).instrument(tasks.span().clone()).await;
     if started.is_err() {
         tasks.shutdown().await;
     }

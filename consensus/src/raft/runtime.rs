@@ -1,9 +1,11 @@
-//! Tokio as openraft's runtime, except that a group's tick wakes together with the node's other periodic tasks.
+//! Tokio as openraft's runtime, except that a group's tick wakes together with the node's other periodic tasks, and
+//! that its tasks stay in the node's span.
 
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, TokioRuntime};
 use tokio::time::Instant;
+use tracing::Instrument;
 
 /// The period of most periodic tasks.
 const COMMON_PERIOD: Duration = Duration::from_secs(1);
@@ -33,7 +35,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn spawn<T: Future<Output: Send + 'static> + Send + 'static>(future: T) -> Self::JoinHandle<T::Output> {
-        TokioRuntime::spawn(future)
+        TokioRuntime::spawn(future.in_current_span())
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

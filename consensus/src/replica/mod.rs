@@ -82,6 +82,7 @@ use inbox::Inbox;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
+use tracing::Span;
 use waybill_ledger::partition::Reader;
 use waybill_pbft::{View, primary_of};
 use waybill_types::{ClusterId, Codec, Height, LedgerEntry, LedgerId, Membership, NodeId, Outcome};
@@ -202,9 +203,16 @@ pub struct ReplicaHandle {
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) submissions: mpsc::Sender<Submission>,
     pub(crate) progress: watch::Receiver<Progress>,
+    /// In an `Arc`, since cloning a span asks the subscriber, and handles are cloned for each request.
+    span: Arc<Span>,
 }
 
 impl ReplicaHandle {
+    /// Names the node, the topic and the partition in the log. Work on this partition enters it.
+    pub fn span(&self) -> Span {
+        Span::clone(&self.span)
+    }
+
     /// The replicas of the epoch in force.
     pub fn membership(&self) -> Arc<Membership> {
         self.members.borrow().current.clone()

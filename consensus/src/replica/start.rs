@@ -166,6 +166,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     if has_panicked {
         task.report_halt("its start has panicked");
     }
+    let span = Arc::new(parts.tasks.span().clone());
     let channels = Channels {
         inbox: inbox_in,
         submissions: submissions_in,
@@ -183,6 +184,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         inbox,
         submissions,
         progress: progress_out,
+        span,
     };
     Ok((task, channels, handle))
 }

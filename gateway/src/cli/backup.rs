@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use std::path::PathBuf;
 use std::time::Duration;
 use waybill_admin::http::{BACKUP_PATH, Confirming};
-use waybill_gateway::backup::{Restore, BackupFiles, Updated};
+use waybill_gateway::backup::{BackupFiles, Restore, Updated};
 use waybill_gateway::logging;
 use waybill_gateway::setup::{Listening, NodeDir};
 use waybill_node::backup::Frame;
@@ -64,8 +64,10 @@ pub(super) struct RestoreArguments {
 }
 
 pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
-    let (backup_files, address) =
-        (BackupFiles::new(&arguments.destination).map_err(CliError::Backup)?, arguments.node.address(Preferred::Trader)?);
+    let (backup_files, address) = (
+        BackupFiles::new(&arguments.destination).map_err(CliError::Backup)?,
+        arguments.node.address(Preferred::Trader)?,
+    );
     super::runtime()?.block_on(async {
         let checked = backup_files.check(arguments.verify, arguments.anew).await.map_err(CliError::Backup)?;
         // The node lets no other run begin for as long as this lives.
@@ -73,7 +75,9 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
         backup_files.check_unchanged(&checked).await.map_err(CliError::Backup)?;
         let damaged = checked.request.unusable.len();
         if damaged > 0 {
-            complain(&format!("warning: {damaged} file(s) in {backup_files} are missing or damaged, and are written again"));
+            complain(&format!(
+                "warning: {damaged} file(s) in {backup_files} are missing or damaged, and are written again"
+            ));
         }
         let (mut received, mut written_bytes) = (BytesMut::new(), 0);
         let (index, lacking) = loop {
@@ -86,11 +90,14 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
                 Some(Frame::Progress(index)) => backup_files.note_progress(index).await.map_err(CliError::Backup)?,
                 Some(Frame::Done { index, lacking }) => break (index, lacking),
                 Some(Frame::Failed(reason)) => {
-                    return Err(CliError::Backup(format!("{reason}. An earlier backup in {backup_files} is still intact")));
+                    return Err(CliError::Backup(format!(
+                        "{reason}. An earlier backup in {backup_files} is still intact"
+                    )));
                 }
             }
         };
-        let Updated { time_ms, size_bytes, removed_bytes } = backup_files.complete(index).await.map_err(CliError::Backup)?;
+        let Updated { time_ms, size_bytes, removed_bytes } =
+            backup_files.complete(index).await.map_err(CliError::Backup)?;
         println!(
             "{backup_files} shows the node at {}: {size_bytes} bytes; {written_bytes} written, {removed_bytes} removed",
             utc(time_ms)

@@ -5,7 +5,7 @@ use super::output::word;
 use super::{CliError, NodeArguments, runtime, say};
 use serde_json::json;
 use waybill_admin::partners::Unanswered;
-use waybill_admin::status::{Approval, PendingGrant, Invited, Link, OutgoingName, Request, Status};
+use waybill_admin::status::{Approval, Invited, Link, OutgoingName, PendingGrant, Request, Status};
 use waybill_gateway::credentials::NodeKeys;
 use waybill_gateway::setup::NodeDir;
 use waybill_node::data_dir;
@@ -102,8 +102,9 @@ impl Report {
         for_us.extend(status.unanswered.iter().map(|it| unanswered(it, flags)));
         let mut for_others: Vec<_> = others.into_iter().map(|it| approval(it, flags)).collect();
         for_others.extend(from_us.iter().map(|it| format!("our request for {}.{} waits for {0}", it.owner, it.topics)));
-        for_others
-            .extend(status.grants.iter().map(|PendingGrant { change, waits_for }| format!("{change}: waits for {waits_for}")));
+        for_others.extend(
+            status.grants.iter().map(|PendingGrant { change, waits_for }| format!("{change}: waits for {waits_for}")),
+        );
         for_others.extend(status.upgrade.iter().map(|upgrade| {
             let who = if upgrade.waits_for.is_empty() { "a vote".into() } else { some_of(&upgrade.waits_for) };
             format!("rules {} wait for {who}\n  more: waybill network rules{flags}", upgrade.rules)

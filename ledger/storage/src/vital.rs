@@ -4,9 +4,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread::{self, JoinHandle};
 use std::{io, process};
 
-/// Starts a thread whose panic aborts the process.
+/// Starts a thread whose panic aborts the process. It runs in the caller's span.
 pub(crate) fn spawn(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    thread::Builder::new().name(name).spawn(|| run(work))
+    let span = tracing::Span::current();
+    thread::Builder::new().name(name).spawn(move || span.in_scope(|| run(work)))
 }
 
 /// Runs `work` on this thread. If it panics, logs the thread's name and aborts the process, as a failed sync does.

@@ -28,6 +28,7 @@ use crate::txns::TxnCoordinator;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::net::TcpListener;
+use tracing::Instrument;
 use waybill_connector::{Connector, Entrances, NetworkContext, SeparateConnector};
 use waybill_consensus::node::{Node, NodeError, NodeParts};
 use waybill_consensus::peers::Limits as LinkLimits;
@@ -170,7 +171,8 @@ pub struct Broker {
 impl Broker {
     /// Starts the node: everything but its Kafka and HTTP ports.
     pub fn start(parts: BrokerParts) -> BoxFuture<'static, Result<Arc<Self>, BrokerError>> {
-        Box::pin(Self::assemble(parts))
+        let span = waybill_tasks::span::node(parts.identity.node, &parts.identity.org);
+        Box::pin(Self::assemble(parts).instrument(span))
     }
 
     async fn assemble(parts: BrokerParts) -> Result<Arc<Self>, BrokerError> {
@@ -331,11 +333,12 @@ impl Broker {
 
     /// Stops everything. All acknowledged data is durable.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
+        let stopping = async {
             self.tasks.shutdown().await;
             self.audit.close().await;
             self.exchange.shutdown().await;
             self.ledgers.consensus.shutdown().await;
-        })
+        };
+        Box::pin(stopping.instrument(self.tasks.span().clone()))
     }
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep_until};
+use tracing::Instrument;
 use waybill_connector::store::StoreError;
 use waybill_connector::{Acks, InPlace, KeepError, Keeping, Stored};
 use waybill_consensus::replica::{Executed, Progress, ReplicaHandle};
@@ -81,7 +82,8 @@ impl Publisher {
     ) -> Self {
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
         let progress = replica.progress();
-        tasks.job("publisher", drive(payloads, replica, queued, not_stored));
+        let span = replica.span();
+        tasks.job("publisher", drive(payloads, replica, queued, not_stored).instrument(span));
         Publisher { queue, progress }
     }
 

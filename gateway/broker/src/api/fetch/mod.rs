@@ -24,6 +24,7 @@ use plan::{Plan, PlannedPartition};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tracing::Instrument;
 use waybill_connector::Awaited;
 use waybill_consensus::replica::Progress;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
@@ -224,7 +225,7 @@ async fn read_partition(
     };
     let Some((partition, wanted)) = found.batches.filter(|(_, wanted)| wanted.bytes_max > 0) else { return fetched };
     exchange.ledgers.consensus.load().note_use(partition.replica.ledger, None);
-    match deliver::read(exchange, &partition, wanted, deadline).await {
+    match deliver::read(exchange, &partition, wanted, deadline).instrument(partition.replica.span()).await {
         Ok(batches) => fetched.batches = batches,
         // Not an error for the client: it retries, and meanwhile gets other partitions' data.
         Err(Refusal::PayloadUnreachable) => {}

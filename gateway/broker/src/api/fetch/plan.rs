@@ -191,7 +191,7 @@ fn fitting(
     let erasures = partition.replica.reader.erasures();
     while next < offsets.end {
         let entries = partition.replica.reader.entries(next, ENTRIES_AT_ONCE).map_err(|error| {
-            tracing::error!(%error, "the ledger cannot be read");
+            tracing::error!(parent: &partition.replica.span(), %error, "the ledger cannot be read");
             Refusal::Internal
         })?;
         let Some(last) = entries.last() else { break };

@@ -10,6 +10,7 @@ use kafka_protocol::messages::produce_response::{
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 use tokio::time::Instant;
+use tracing::Instrument;
 use waybill_node::contracts;
 use waybill_node::health::Quorums;
 use waybill_node::ledgers::Partition;
@@ -98,7 +99,10 @@ pub(super) async fn finish(
     for (mut answered, partitions) in answers {
         for (index, taken) in partitions {
             let mut response = match taken {
-                Ok(taken) => acknowledged(context.version, index, *taken, &waiting).await,
+                Ok(taken) => {
+                    let span = taken.partition.replica.span();
+                    acknowledged(context.version, index, *taken, &waiting).instrument(span).await
+                }
                 Err(reason) => refused(context.version, index, reason),
             };
             if response.error_code != 0 {

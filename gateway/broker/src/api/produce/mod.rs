@@ -32,6 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
+use tracing::Instrument;
 use uuid::Uuid;
 use waybill_connector::Acks;
 use waybill_ledger::organisation::{AclOperation, ProducerEpoch};
@@ -96,17 +97,21 @@ pub async fn begin(
             let id = known.as_ref().ok().map(|known| known.topic.id);
             let mut start =
                 header.map_or(Start::Free, |header| exchange.starts.arrive(named_as, id, &header, arrived_at));
-            let taken = match &known {
-                Ok(topic) => {
+            let found =
+                known.as_ref().map_err(Refused::clone).and_then(|topic| Ok((topic, exchange.partition(topic, index)?)));
+            let taken = match found {
+                Ok((topic, partition)) => {
+                    let span = partition.replica.span();
                     let taking = take(
                         &session,
                         (exchange, schemas),
                         &mut txn,
-                        topic,
+                        (topic, partition),
                         request.acks,
                         data,
                         (&mut start, arrived_at),
-                    );
+                    )
+                    .instrument(span);
                     timeout_at(deadline.max(arrived_at + TAKE_TIMEOUT_MIN), taking).await.unwrap_or_else(|_| {
                         Err(Refused::because(
                             Refusal::QuorumUnavailable,
@@ -114,7 +119,7 @@ pub async fn begin(
                         ))
                     })
                 }
-                Err(refused) => Err(refused.clone()),
+                Err(refused) => Err(refused),
             };
             if let (Start::First(fate), Err(refused)) = (start, &taken) {
                 fate.send_replace(Fate::of(&Err::<(), _>(refused.refusal)));
@@ -224,13 +229,12 @@ async fn take(
     session: &Session,
     (exchange, schemas): (&Exchange, &Schemas),
     txn: &mut RequestTxn<'_>,
-    topic: &Authorised<NamedTopic>,
+    (topic, partition): (&Authorised<NamedTopic>, Partition),
     acks: i16,
     data: PartitionProduceData,
     (start, arrived_at): (&mut Start, Instant),
 ) -> Result<Box<Taken>, Refused> {
     let (context, org) = (&session.context, &exchange.ledgers.org);
-    let partition = exchange.partition(topic, data.index)?;
     let config = partition.config()?;
     if !session.trades() {
         return Err(Refused::because(Refusal::TopicDenied, format!("{org} has no connector: it only witnesses")));

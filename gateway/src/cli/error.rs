@@ -1,0 +1,145 @@
+//! Why a command has failed, by who is to blame. The text is one sentence for the operator.
+
+use super::remote::RemoteError;
+use hyper::StatusCode;
+use std::error::Error;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use waybill_admin::commands::InvitationError;
+use waybill_admin::http::StepError;
+use waybill_gateway::config::Mistakes;
+use waybill_gateway::credentials::CredentialsError;
+use waybill_gateway::joining::JoinError;
+use waybill_gateway::setup::SetupError;
+use waybill_ledger::genesis::GenesisError;
+use waybill_protocol::text::plain;
+
+/// `EX_CONFIG` of sysexits.h: starting again would not help.
+const MISCONFIGURED: u8 = 78;
+
+type Cause = Box<dyn Error + Send + Sync>;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CliError {
+    // The operator, and the operator's files.
+    /// What the operator has asked for cannot be done. The text says what to change.
+    #[error("{0}")]
+    Usage(String),
+    /// A file or a directory cannot be used, or has the wrong content.
+    #[error("{}: {problem}", .path.display())]
+    File { path: PathBuf, problem: Cause },
+    #[error("{} cannot be read: {}", .0.display(), .1)]
+    Unreadable(PathBuf, io::Error),
+    #[error("{} cannot be written: {}", .0.display(), .1)]
+    Unwritable(PathBuf, io::Error),
+    #[error(transparent)]
+    Config(#[from] Mistakes),
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    #[error(transparent)]
+    Genesis(#[from] GenesisError),
+    #[error(transparent)]
+    Setup(#[from] SetupError),
+    #[error(transparent)]
+    Invitation(#[from] InvitationError),
+    /// The node cannot run until its configuration or its program is changed.
+    #[error("{0}")]
+    Misconfigured(String),
+
+    // A node, or the way to it.
+    #[error(transparent)]
+    Node(#[from] AskError),
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    /// Sending, fetching or removing the file with this name has failed.
+    #[error("{0}: {1}")]
+    Transfer(String, RemoteError),
+    #[error(transparent)]
+    Step(#[from] StepError),
+    #[error(transparent)]
+    Join(#[from] JoinError),
+    /// The node of a directory does not answer. The text says why, as far as this machine shows it.
+    #[error("{0}")]
+    NodeDown(String),
+    #[error(transparent)]
+    NotStarted(Cause),
+
+    // This machine.
+    #[error(transparent)]
+    System(io::Error),
+    #[error("cannot start the runtime: {0}")]
+    NoRuntime(io::Error),
+    /// Standard input has not given what is named.
+    #[error("{0} cannot be read: {1}")]
+    Input(&'static str, io::Error),
+    #[error("the output cannot be written: {0}")]
+    Output(io::Error),
+    /// Another program has failed: cargo, or the command that prints the keys' secret.
+    #[error("{0}")]
+    Tool(String),
+    /// A backup cannot be written, read or restored.
+    #[error("{0}")]
+    Backup(String),
+
+    // The command has run, and its result is bad.
+    /// A receipt, a proof or a contract has not passed its check.
+    #[error("{0}")]
+    CheckFailed(String),
+    /// Some of the work is done. The text says what is not.
+    #[error("{0}")]
+    Incomplete(String),
+
+    /// Any of these, where the text can have names that a partner has chosen. It is shown without control characters.
+    #[error("{}", plain(&.0.to_string()))]
+    Escaped(Box<CliError>),
+}
+
+/// Why a request to a node has no usable response. Each variant but `Refused` and `InvalidPath` begins with the node's address.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AskError {
+    /// The operator has given a name that cannot stand in this path.
+    #[error("{0}: {1}")]
+    InvalidPath(String, hyper::http::uri::InvalidUri),
+    #[error(
+        "{0} does not answer: {1}. Check that the node runs, and that --node is the host:port of its http.listener"
+    )]
+    Unreachable(String, String),
+    /// The node has answered with this status and reason.
+    #[error("{1}")]
+    Refused(StatusCode, String),
+    #[error("the response from {0} was interrupted: {1}")]
+    Interrupted(String, String),
+    #[error("the response from {0} has ended too early")]
+    EndedEarly(String),
+    #[error("{0} is not a Waybill node of release 0.3 or later")]
+    UnknownRoute(String),
+    #[error("{0} runs release 0.1, which cannot tell: ask a node that is upgraded")]
+    KnowsNoRules(String),
+    #[error("the answer of {0} cannot be read: {1}")]
+    NotJson(String, serde_json::Error),
+    #[error("{0} sends no backup: {1}")]
+    NoBackup(String, Cause),
+    /// The response is not what the route gives.
+    #[error("{0}: {1}")]
+    InvalidResponse(String, Cause),
+}
+
+impl CliError {
+    pub fn usage(text: impl ToString) -> Self {
+        CliError::Usage(text.to_string())
+    }
+
+    pub fn file(path: &Path, problem: impl Into<Cause>) -> Self {
+        CliError::File { path: path.to_owned(), problem: problem.into() }
+    }
+
+    /// Whether a node has answered with this status.
+    pub fn has_status(&self, status: StatusCode) -> bool {
+        matches!(self, CliError::Node(AskError::Refused(answered, _)) if *answered == status)
+    }
+
+    pub fn exit_code(&self) -> ExitCode {
+        if matches!(self, CliError::Misconfigured(_)) { ExitCode::from(MISCONFIGURED) } else { ExitCode::FAILURE }
+    }
+}
