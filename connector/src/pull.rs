@@ -131,9 +131,15 @@ impl Puller {
         mut hand_over: impl FnMut(usize, Result<Pulled, PullError>),
     ) {
         let Some(first) = wanted.first() else { return };
+        debug_assert!(
+            wanted.iter().all(|batch| (batch.ledger, batch.connector) == (first.ledger, first.connector)),
+            "a pull is for one ledger and one connector"
+        );
+        debug_assert!(wanted.is_sorted_by_key(|batch| batch.first), "the batches of a pull are not ascending");
         let pool = self.pools.of(first.connector, &self.options);
         let mut progress = Progress::default();
         let outcome = self.pull_all(&pool, wanted, deadline, &mut progress, &mut hand_over).await;
+        debug_assert!(progress.done <= wanted.len(), "a batch was reported twice");
         if let Err(error) = outcome {
             let node = pool.node.to_string();
             counter!("waybill_connector_pull_failures_total", "kind" => error.kind(), "node" => node).increment(1);

@@ -98,6 +98,10 @@ pub fn root<T: Tiles>(tiles: &T, tree_size: u64) -> Result<Digest, T::Error> {
 /// The root over `size` leaves from `start` on. `start` must be a multiple of a power of two that is at least `size`,
 /// as it is for all subtrees in RFC 6962.
 pub(crate) fn subtree_root<T: Tiles>(tiles: &T, start: u64, size: u64) -> Result<Digest, T::Error> {
+    debug_assert!(
+        size.checked_next_power_of_two().is_none_or(|width| start.is_multiple_of(width)),
+        "{size} leaves from {start} on are no subtree"
+    );
     if size.is_power_of_two() {
         return perfect_root(tiles, start, size.trailing_zeros());
     }

@@ -48,7 +48,8 @@ impl Replicas {
     pub(super) fn add(&self, handle: ReplicaHandle, tasks: Tasks) {
         let ledger = handle.ledger;
         self.by_cluster.insert(handle.cluster, handle.clone());
-        self.by_ledger.insert(ledger, Running { handle, tasks, has_been_level: AtomicBool::new(false) });
+        let earlier = self.by_ledger.insert(ledger, Running { handle, tasks, has_been_level: AtomicBool::new(false) });
+        debug_assert!(earlier.is_none(), "two tasks own the state of {ledger}");
         self.events.replica_changed(ledger);
     }
 

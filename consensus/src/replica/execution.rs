@@ -115,6 +115,7 @@ impl Execution {
 
     /// Writes derived state that a durable certificate covers, on another thread.
     pub(super) fn flush(&mut self) {
+        debug_assert!(self.flushing, "a flush has not waited for its certificates to be durable");
         let Some(flush) = self.partition.take_flush() else {
             self.flushing = false;
             return;
@@ -128,6 +129,7 @@ impl Execution {
 
     /// A flush has finished. Returns whether it succeeded.
     pub(super) fn on_flushed(&mut self, flushed: Result<Flushed, String>) -> bool {
+        debug_assert!(self.flushing, "a flush has ended that had not begun");
         self.flushing = false;
         match flushed {
             Ok(flushed) => {

@@ -47,6 +47,7 @@ impl Waiters {
 
     /// Makes the next envelope of these submissions.
     pub(super) fn envelope(&mut self, submissions: Vec<Submission>, sign: impl FnOnce(&[u8]) -> Signature) -> Envelope {
+        debug_assert!(!submissions.is_empty(), "an empty envelope has no outcome, and would stay outstanding");
         let (entries, waiting) =
             submissions.into_iter().map(|submission| (submission.entry, Some(submission.outcome))).unzip();
         let number = self.next_number;

@@ -45,6 +45,7 @@ pub(super) fn refusal(forgery: &Forgery) -> (Reason, String) {
 impl GlobalLedger {
     /// Applies a decoded command, or rejects one that did not decode (`None`). The caller holds the writer lock.
     pub(super) fn apply_decoded(&self, index: Option<&[u8]>, command: Option<Command>) -> Result<Answer, StoreError> {
+        debug_assert!(self.writer.is_locked(), "a command is applied without the writer lock");
         // Other nodes may accept commands that this build cannot decode, so continuing would make the ledgers diverge.
         check_rules(self.system().rules())?;
         let mut stage = Stage::new(&self.archive);
@@ -79,6 +80,7 @@ impl GlobalLedger {
 
     /// Writes and publishes a change to one ledger that does not come from a command. The caller holds the writer lock.
     pub(super) fn commit_locally(&self, row: LedgerRow, mut stage: Stage<'_>, mut change: Change) {
+        debug_assert!(self.writer.is_locked(), "a ledger is changed without the writer lock");
         stage.put(&Key::Ledger(row.tip.ledger), &row);
         stage.commit();
         change.ledger = Some(row);

@@ -32,6 +32,7 @@ impl<'a> LedgerView<'a> {
         mut leaves: &[u64],
         keep: impl Fn(Excerpt) -> T,
     ) -> Result<Option<Vec<T>>, SourceError> {
+        debug_assert!(leaves.is_sorted(), "the leaves are not ascending");
         let mut kept = Vec::new();
         while let Some(&index) = leaves.first() {
             for excerpt in self.excerpts_around(index)? {
@@ -50,6 +51,8 @@ impl<'a> LedgerView<'a> {
 
     /// One inclusion path for several ascending leaves. There must be no gap between them.
     pub(crate) fn shared_path(&self, leaves: &[u64], tree_size: u64) -> Result<Vec<Digest>, SourceError> {
+        debug_assert!(leaves.is_sorted(), "the leaves are not ascending");
+        debug_assert!(leaves.last().is_none_or(|last| *last < tree_size), "a leaf is beyond the tree");
         let stage = Stage::new(&self.global.archive);
         let tiles = self.tiles(&stage, leaves.first().copied().unwrap_or_default())?;
         let root = |subtree: Range<u64>| Ok(subtree_root(&tiles, subtree.start, subtree.end - subtree.start)?);

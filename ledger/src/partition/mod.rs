@@ -319,6 +319,8 @@ impl Partition {
 
     /// Drops from memory what a flush has written.
     pub fn flushed(&mut self, flushed: Flushed) {
+        debug_assert!(flushed.height >= self.flushed_height, "a flush has overtaken an earlier one");
+        debug_assert!(flushed.height <= self.stable_height, "the archive has rows that no certificate covers");
         self.flushed_height = flushed.height;
         self.flushed_tree_size = flushed.tree_size;
         self.flushed_state_bytes = flushed.state_bytes;
@@ -433,6 +435,10 @@ impl Partition {
             totals: self.totals,
             state_machine: state_machine.snapshot(),
         });
+        debug_assert!(
+            self.pending.back().is_none_or(|last| last.checkpoint.height < header.height),
+            "the pending checkpoints are not ascending"
+        );
         self.pending.push_back(Pending { checkpoint: checkpoint.clone(), applied });
         // PBFT executes at most two intervals beyond its stable checkpoint, so no certificate will arrive for older
         // ones. During journal replay none arrives at all, and the states would otherwise pile up.

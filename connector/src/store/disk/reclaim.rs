@@ -198,6 +198,7 @@ impl Medium {
     }
 
     fn remove_found(self: &Arc<Self>, found: Vec<Indexed>) -> Result<Removed, StoreError> {
+        debug_assert!(self.changing.is_locked(), "payloads are removed while they may be copied");
         let mut removed = Removed::default();
         for group in found.chunks(REMOVALS_PER_RECORD) {
             self.note_removed(group.to_vec())?;
@@ -253,6 +254,7 @@ impl Medium {
     /// Copies a full segment's live records to the end of the journal, and deletes the segment. The caller holds
     /// `changing`.
     fn reclaim_segment(self: &Arc<Self>, segment: u64) -> Result<(), StoreError> {
+        debug_assert!(self.changing.is_locked(), "a copy could bring back what is removed meanwhile");
         if !self.has_segment(segment) {
             return Ok(());
         }

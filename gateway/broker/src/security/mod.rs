@@ -134,6 +134,7 @@ pub struct Authenticated {
 
 impl Authenticated {
     fn with_password(user: &str, mechanism: Mechanism) -> Self {
+        debug_assert!(!is_anonymous(user), "a password has authenticated ANONYMOUS");
         Authenticated { user: user.into(), mechanism, until: None }
     }
 

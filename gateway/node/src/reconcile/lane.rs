@@ -162,6 +162,7 @@ impl Lane {
     }
 
     pub fn note(&mut self, attempt: &Attempt, Outcome { end, open }: Outcome, now: Instant) {
+        debug_assert!(open.is_sorted_by_key(|(offsets, ..)| offsets.start), "the open batches are not ascending");
         let mut before = Vec::new();
         for range in attempt.ranges.iter().filter(|range| range.start < end) {
             before.extend(self.take(range.start..range.end.min(end)));

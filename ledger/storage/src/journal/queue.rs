@@ -157,7 +157,8 @@ impl Queue {
 
     /// Releases the queue space of finished entries.
     pub fn release(&self, bytes: u64) {
-        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        let queued_bytes = self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        debug_assert!(bytes <= queued_bytes, "more space is released than was taken");
     }
 
     /// Refuses further entries. Those already queued are still written.

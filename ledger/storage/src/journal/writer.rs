@@ -150,6 +150,7 @@ impl Writer {
             self.sync();
         }
         self.queue.release(group_bytes);
+        debug_assert!(done.synced.is_empty() || self.synced == self.end, "records are reported before their sync");
         self.report(&mut done.synced);
     }
 
@@ -210,6 +211,7 @@ impl Writer {
         }
         self.group.push_copy(&[0; 8][..padding as usize]);
         self.end += u64::from(draft.length) + padding;
+        debug_assert!(self.end + RECORD_HEADER_BYTES <= self.capacity, "a record has left no room for the end mark");
         position
     }
 
@@ -232,6 +234,7 @@ impl Writer {
         self.flush();
         self.sync();
         self.truncate_unused();
+        debug_assert_eq!(self.synced, self.end, "a segment gets a successor before it is complete");
         let number = self.segment.number + 1;
         let needed = FIRST_RECORD + record_bytes + RECORD_HEADER_BYTES;
         let capacity = needed.next_multiple_of(BLOCK_BYTES).max(self.options.segment_bytes);
@@ -290,6 +293,7 @@ impl Writer {
     }
 
     fn sync(&mut self) {
+        debug_assert!(self.group.is_empty(), "a sync would vouch for records that are not written yet");
         if self.synced == self.end {
             return;
         }

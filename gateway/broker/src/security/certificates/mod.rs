@@ -68,6 +68,7 @@ impl Examination {
     /// The certificate's user. Call this only after the handshake has succeeded: until then the client has not proved its key.
     pub fn user(&self) -> Option<Authenticated> {
         let name = self.examiner.name.lock().clone()?;
+        debug_assert!(!super::is_anonymous(&name), "a certificate has authenticated ANONYMOUS");
         Some(Authenticated { user: name.into(), mechanism: Mechanism::Certificate, until: None })
     }
 
