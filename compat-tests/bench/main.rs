@@ -169,7 +169,7 @@ fn measure(options: &Options) -> Report {
     report
 }
 
-fn measure_sealing(network: &Network<'_>, name: &str, sealing: &str, timing: Timing, report: &mut Report) {
+fn measure_sealing(network: &Network, name: &str, sealing: &str, timing: Timing, report: &mut Report) {
     let (acme, globex, pids) = (network.kafka("acme"), network.kafka("globex"), &[network.pid()]);
     let create = |topic: &str| create_topic(acme, topic, 1, &[("waybill.sealing", sealing)]).expect("a topic");
     for batches in ["1MB", "16KiB"] {

@@ -93,7 +93,7 @@ impl Network {
         for approver in &self.core[1..=self.core.len() / 2] {
             approver.approve(name);
         }
-        joining.ends(true, "Joined");
+        joining.ends(0, "Joined");
         machine.start();
         machine
     }
@@ -168,9 +168,9 @@ impl Network {
         let sample = || {
             let connections = Connections::now();
             let of = |node: &&Machine| Sample {
-                processor: processor_time(node.pid()),
-                links: connections.links(node.pid(), [&node.kafka(), &node.http()]),
-                written_bytes: written_bytes(node.pid()),
+                processor: processor_time(node.node().pid()),
+                links: connections.links(node.node().pid(), [&node.kafka(), &node.http()]),
+                written_bytes: written_bytes(node.node().pid()),
             };
             nodes.iter().map(of).collect::<Vec<_>>()
         };
@@ -179,7 +179,7 @@ impl Network {
             let loading = scope.spawn(load);
             while !loading.is_finished() {
                 for (most, node) in sockets.iter_mut().zip(&nodes) {
-                    *most = socket_count(node.pid()).max(*most);
+                    *most = socket_count(node.node().pid()).max(*most);
                 }
                 thread::sleep(SAMPLE_EVERY);
             }
@@ -192,7 +192,7 @@ impl Network {
                 processor_percent: 100.0 * (after.processor - before.processor).as_secs_f64() / seconds,
                 wire_bytes_per_second: after.links.since(&before.links).wire_bytes() as f64 / seconds,
                 written_bytes_per_second: (after.written_bytes - before.written_bytes) as f64 / seconds,
-                memory_bytes: resident_bytes(nodes[index].pid()),
+                memory_bytes: resident_bytes(nodes[index].node().pid()),
             }
         };
         (0..nodes.len()).map(cost).collect()

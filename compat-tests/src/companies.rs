@@ -1,41 +1,27 @@
 //! Nodes that are set up the easy way, with `waybill init`, `invite` and `join`. Each has a directory that stands for its machine.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use serde_json::Value;
-use tempfile::TempDir;
 use waybill_test_servers::HeldPort;
 
 use crate::command::{self, Finished};
+use crate::harness::{Harness, Running};
 use crate::librdkafka::{produce_texts, read_all, texts, topics};
 use crate::wait::{LIMIT, eventually};
-use crate::{binary, http, process};
+use crate::{binary, http};
 
 /// A machine with at most one node, in its directory `node`. Commands find that node without flags.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Machine {
     node: Option<Running>,
-    home: TempDir,
+    home: Harness,
     /// For other nodes, Kafka clients and operators.
     ports: [HeldPort; 3],
     /// The environment of its commands.
     pub variables: Vec<(&'static str, String)>,
-}
-
-/// A command that goes on in the background. Killed when dropped; its output is shown if the test fails.
-#[derive(Debug)]
-pub struct Running {
-    child: Child,
-    log: PathBuf,
-}
-
-impl Default for Machine {
-    fn default() -> Self {
-        let home = TempDir::new().expect("a directory");
-        Machine { node: None, home, ports: Default::default(), variables: Vec::new() }
-    }
 }
 
 impl Machine {
@@ -64,6 +50,11 @@ impl Machine {
     /// A file on the machine.
     pub fn path(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
+    }
+
+    /// What starts the processes here, and has their logs.
+    pub fn harness(&self) -> &Harness {
+        &self.home
     }
 
     /// Where other nodes connect.
@@ -171,7 +162,7 @@ impl Machine {
     /// Starts a command in the background.
     pub fn spawn(&self, words: &str) -> Running {
         let name = words.split(' ').next().unwrap_or_default();
-        Running::start(&mut self.command(words), self.path(&format!("{name}.log")))
+        self.home.start(&format!("{name}.log"), &mut self.command(words))
     }
 
     /// Starts the node, and waits until it is ready.
@@ -188,7 +179,7 @@ impl Machine {
     /// Starts the node with this program. Commands still use the one under test.
     pub fn launch_release(&mut self, program: &Path) {
         let mut command = self.command_of(program, "node --config node/node.toml");
-        self.node = Some(Running::start(&mut command, self.path("node.log")));
+        self.node = Some(self.home.start("node.log", &mut command));
     }
 
     /// Waits for `/readyz`.
@@ -205,16 +196,20 @@ impl Machine {
         });
     }
 
-    /// The process of the node, which must be running.
-    pub fn pid(&self) -> u32 {
-        self.node.as_ref().expect("a running node").child.id()
+    /// The node's process, which must be running.
+    pub fn node(&self) -> &Running {
+        self.node.as_ref().expect("a running node")
     }
 
     /// SIGHUP for the node. Waits until its log has this text.
     pub fn reload(&self, text: &str) {
-        let node = self.node.as_ref().expect("a running node");
-        process::hang_up(&node.child);
-        node.prints(text);
+        self.node().reload();
+        self.node().prints(text);
+    }
+
+    /// SIGTERM for the node, which must exit with 0.
+    pub fn terminate(&mut self) {
+        self.node.take().expect("a running node").terminate();
     }
 
     /// SIGKILL for the node.
@@ -231,35 +226,6 @@ pub fn at_home(command: &mut Command, home: &Path) {
     }
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"WAYBILL_")) {
         command.env_remove(name);
-    }
-}
-
-impl Running {
-    /// Both output streams go to `log`.
-    pub fn start(command: &mut Command, log: PathBuf) -> Self {
-        let file = File::create(&log).expect("a log file");
-        command.stdin(Stdio::null()).stdout(file.try_clone().expect("a log file")).stderr(file);
-        Running { child: command.spawn().expect("the command starts"), log }
-    }
-
-    /// Waits until it has printed this text, and returns all that it has printed.
-    pub fn prints(&self, text: &str) -> String {
-        let printed = || fs::read_to_string(&self.log).ok().filter(|printed| printed.contains(text));
-        eventually(&format!("{} has {text:?}", self.log.display()), LIMIT, printed)
-    }
-
-    /// Waits for its end, which must come with this text and this success.
-    #[track_caller]
-    pub fn ends(mut self, succeeds: bool, text: &str) {
-        let status = process::wait_for_end(&mut self.child, LIMIT).expect("the command ends");
-        let printed = fs::read_to_string(&self.log).expect("a log file");
-        assert!(status.success() == succeeds && printed.contains(text), "{text}? {status}: {printed}");
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        process::clean_up(&mut self.child, &self.log);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Mounts a small disk on a directory, for a test that runs in its own namespaces (see [`crate::internet`]).
+//! Copies and searches nodes' files, and mounts a small disk for a test that runs in its own namespaces (see [`crate::internet`]).
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -61,6 +61,14 @@ impl Drop for Disk {
 fn mount(options: &str, at: &Path) {
     let mut mount = Command::new("mount");
     command::run(mount.args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(at), b"", LIMIT).expect_success("mount");
+}
+
+/// Copies a file or a directory as `cp -a` does. Runs of zeros, of which segments have hundreds of megabytes, take no room in the copy.
+#[track_caller]
+pub fn copy(from: &Path, to: &Path) {
+    let mut copy = Command::new("cp");
+    copy.args(["--archive", "--sparse=always"]).args([from, to]);
+    command::run(&mut copy, b"", LIMIT).expect_success("cp");
 }
 
 /// The room that a directory takes on its disk, in bytes. Files may come and go meanwhile.

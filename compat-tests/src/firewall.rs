@@ -1,15 +1,14 @@
 //! A company's firewall in an [`Internet`]: nftables lets nothing in, and nothing out but to Debian's squid, which wants a password.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
-use tempfile::TempDir;
-
+use crate::command;
+use crate::harness::{Harness, Running};
 use crate::internet::{self, Internet};
 use crate::wait::{LIMIT, eventually};
-use crate::{command, process};
 
 /// The proxy's password, as it stands in a URL.
 pub const PASSWORD: &str = "p%40ss%2Fw0rd%2042";
@@ -44,19 +43,18 @@ pub fn enclose(_: &Internet, machine: &str, proxy_machine: &str) {
     command::run(nft.args(["-f", "-"]), rules.as_bytes(), LIMIT).expect_success("nft");
 }
 
-/// A running proxy. Killed when dropped; its log is shown if the test fails.
+/// A running proxy. Killed when dropped.
 #[derive(Debug)]
 pub struct Squid {
-    child: Child,
+    running: Running,
     address: String,
-    directory: TempDir,
 }
 
 impl Squid {
     /// Starts it on a machine. It allows CONNECT to these ports only; Debian's own configuration has 443 there.
     pub fn start(_: &Internet, machine: &str, ports: &[u16]) -> Self {
         command::require(&[SQUID, "-v"], "squid");
-        let directory = TempDir::new().expect("a temporary directory");
+        let directory = Harness::new();
         let (dir, address) = (directory.path().display(), format!("{}:{PROXY_PORT}", internet::address(machine)));
         let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
         let config = format!(
@@ -86,9 +84,7 @@ impl Squid {
         // As root it would change to a user that the story's namespace does not have.
         let mut squid = internet::on_machine(machine, Path::new("unshare"));
         squid.args(["--map-user=1000", "--map-group=1000", SQUID, "-N", "-d", "1", "-f", &format!("{dir}/squid.conf")]);
-        let log = File::create(directory.path().join("log.txt")).expect("a log file");
-        let child = squid.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().expect("squid starts");
-        let squid = Squid { child, address, directory };
+        let squid = Squid { running: directory.start("squid.log", &mut squid), address };
         eventually("squid listens", LIMIT, || TcpStream::connect(&squid.address).ok());
         squid
     }
@@ -100,12 +96,6 @@ impl Squid {
 
     /// Suspends it: its connections stay open and acknowledge, but nothing passes.
     pub fn hang(&self) {
-        process::hold(&self.child);
-    }
-}
-
-impl Drop for Squid {
-    fn drop(&mut self) {
-        process::clean_up(&mut self.child, &self.directory.path().join("log.txt"));
+        self.running.hang();
     }
 }

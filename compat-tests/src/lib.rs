@@ -10,13 +10,15 @@
 //! # Layout
 //! - [`binary`] builds and finds `waybill`.
 //! - [`release`] builds earlier releases of it.
+//! - [`harness`] starts every background process, and keeps the logs of a failed story.
 //! - [`network`] runs `waybill dev` on a data directory: start, stop, kill, start again.
 //! - [`organisations`] sets up four organisations with operators' commands, and runs each node as its own process.
 //! - [`companies`] sets nodes up with `waybill init`, `invite` and `join`.
+//! - [`operator`] erases records at any of these nodes.
 //! - [`internet`] gives each of them its own network namespace, and cuts or slows the traffic between them
 //!   ([`detour`]).
 //! - [`firewall`] puts one of these machines behind nftables and squid.
-//! - [`disk`] mounts a small disk, which can be made full or read-only.
+//! - [`disk`] copies and searches nodes' files, and mounts a small disk, which can be made full or read-only.
 //! - [`command`] runs any command to completion; [`wait`] waits for conditions; [`turn`] limits the busy stories.
 //! - [`kcat`] runs kcat; [`librdkafka`] has shared helpers for librdkafka's Rust client.
 //! - [`transactions`] begins and ends Kafka's transactions, and asks for their state.
@@ -48,12 +50,14 @@ pub mod disk;
 pub mod events;
 pub mod firewall;
 pub mod fixture;
+pub mod harness;
 pub mod http;
 pub mod internet;
 pub mod kcat;
 pub mod librdkafka;
 pub mod login;
 pub mod network;
+pub mod operator;
 pub mod organisations;
 pub mod process;
 pub mod prometheus;

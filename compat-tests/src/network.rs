@@ -1,26 +1,23 @@
 //! `waybill dev` as a process under test: a network of four organisations on ports that the system chooses.
 
 use std::env;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
-use tempfile::TempDir;
 use waybill_test_servers::HeldPort;
 
+use crate::harness::{Harness, Running};
 use crate::wait::LIMIT;
-use crate::{binary, clock, command, process};
+use crate::{binary, clock, command};
 
 /// The four organisations of `waybill dev`, those that trade first.
 pub const ORGANISATIONS: [&str; 4] = ["acme", "globex", "notary", "observer"];
-
-/// How long a stop by signal may take.
-pub const STOP_LIMIT: Duration = Duration::from_secs(10);
 
 /// A node's ports, as `ports.json` names them.
 const PORTS: [&str; 8] = ["kafka", "http", "peers", "connector", "ssl", "sasl_plaintext", "sasl_ssl", "web"];
@@ -28,7 +25,7 @@ const PORTS: [&str; 8] = ["kafka", "http", "peers", "connector", "ssl", "sasl_pl
 /// A data directory that outlives the processes that use it, and their logs.
 #[derive(Debug)]
 pub struct Data {
-    directory: TempDir,
+    harness: Harness,
     starts: AtomicUsize,
     ports: OnceLock<[[HeldPort; PORTS.len()]; ORGANISATIONS.len()]>,
     /// The library that shifts the processes' clock. See [`clock`].
@@ -46,8 +43,7 @@ impl Default for Data {
 impl Data {
     /// An empty directory, deleted in the end.
     pub fn new() -> Self {
-        let directory = tempfile::Builder::new().prefix("waybill-test-").tempdir().expect("a temporary directory");
-        Self { directory, starts: AtomicUsize::new(0), ports: OnceLock::new(), clock: None, binary: None }
+        Self { harness: Harness::new(), starts: AtomicUsize::new(0), ports: OnceLock::new(), clock: None, binary: None }
     }
 
     /// An empty directory whose nodes are run by this build of `waybill`.
@@ -79,14 +75,19 @@ impl Data {
         fs::write(self.beside("misdeeds"), misdeeds).expect("a file");
     }
 
+    /// What starts the processes here, and has their logs.
+    pub fn harness(&self) -> &Harness {
+        &self.harness
+    }
+
     /// What is given to `--data-dir`.
     pub fn path(&self) -> PathBuf {
-        self.directory.path().join("data")
+        self.harness.path().join("data")
     }
 
     /// A place beside the data, for files of the test itself.
     pub fn beside(&self, name: &str) -> PathBuf {
-        self.directory.path().join(name)
+        self.harness.path().join(name)
     }
 
     /// The genesis file of the network.
@@ -116,18 +117,18 @@ impl Data {
     }
 
     /// Starts all four organisations and waits until they are ready.
-    pub fn start(&self) -> Network<'_> {
+    pub fn start(&self) -> Network {
         self.start_without(&[])
     }
 
     /// Starts the network without the nodes of some organisations.
-    pub fn start_without(&self, stopped: &[&str]) -> Network<'_> {
+    pub fn start_without(&self, stopped: &[&str]) -> Network {
         let options: Vec<&str> = stopped.iter().flat_map(|organisation| ["--without", organisation]).collect();
         self.start_with(&options)
     }
 
     /// Starts the network with further options of `waybill dev`.
-    pub fn start_with(&self, options: &[&str]) -> Network<'_> {
+    pub fn start_with(&self, options: &[&str]) -> Network {
         let mut network = self.spawn(options);
         network.wait_until_ready();
         network
@@ -135,7 +136,7 @@ impl Data {
 
     /// Starts all four organisations with listeners for TLS and log-in besides the plain ones, and these users:
     /// organisation, name, password.
-    pub fn start_secured(&self, users: &[(&str, &str, &str)]) -> Network<'_> {
+    pub fn start_secured(&self, users: &[(&str, &str, &str)]) -> Network {
         let users: Vec<String> = users.iter().map(|(org, name, password)| format!("{org}:{name}:{password}")).collect();
         let mut options = vec!["--secure"];
         options.extend(users.iter().flat_map(|user| ["--user", user]));
@@ -143,7 +144,7 @@ impl Data {
     }
 
     /// Starts all four organisations, each node as a process of its own, in the order of [`ORGANISATIONS`].
-    pub fn start_apart(&self) -> Vec<Network<'_>> {
+    pub fn start_apart(&self) -> Vec<Network> {
         let mut nodes = Vec::from(ORGANISATIONS.map(|organisation| self.spawn(&["--only", organisation])));
         for node in &mut nodes {
             node.wait_until_ready();
@@ -156,7 +157,7 @@ impl Data {
     }
 
     /// Starts one organisation's node, the others being run by other processes, and waits until it is ready.
-    pub fn start_only(&self, organisation: &str) -> Network<'_> {
+    pub fn start_only(&self, organisation: &str) -> Network {
         let mut node = self.spawn(&["--only", organisation]);
         node.wait_until_ready();
         node
@@ -165,7 +166,7 @@ impl Data {
     /// Starts a network that is expected to refuse, and returns its status and what it wrote.
     pub fn start_refused(&self) -> (ExitStatus, String) {
         let mut network = self.spawn(&[]);
-        let status = process::wait_for_end(&mut network.child, LIMIT).expect("an end: this start must be refused");
+        let status = network.running.wait_for_end();
         (status, network.log())
     }
 
@@ -191,11 +192,9 @@ impl Data {
         });
     }
 
-    fn spawn(&self, options: &[&str]) -> Network<'_> {
+    fn spawn(&self, options: &[&str]) -> Network {
         self.hold_ports();
         let number = self.starts.fetch_add(1, Ordering::Relaxed) + 1;
-        let log_file = self.beside(&format!("log-{number}.txt"));
-        let log = File::create(&log_file).expect("a log file");
         let mut command = self.command();
         command.args(["dev", "--port", "0", "--data-dir"]);
         command.arg(self.path()).args(options);
@@ -209,13 +208,8 @@ impl Data {
         }
         let misdeeds = self.beside("misdeeds");
         command.envs(misdeeds.exists().then_some(("WAYBILL_MISBEHAVE", misdeeds)));
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a second handle"))
-            .stderr(log)
-            .spawn()
-            .expect("the binary `waybill` starts");
-        Network { data: self, child, log_file, organisations: Vec::new() }
+        let running = self.harness.start(&format!("dev-{number}.log"), &mut command);
+        Network { running, data: self.path(), organisations: Vec::new() }
     }
 }
 
@@ -243,7 +237,7 @@ pub struct Secured {
     pub sasl_plaintext: String,
     /// `SASL_SSL`.
     pub sasl_ssl: String,
-    /// The web page over HTTPS; empty for release 0.1, which has none.
+    /// The web page over HTTPS; empty if the node has none.
     pub web: String,
     /// The certificate of the authority that clients are to trust, a PEM file.
     pub ca: PathBuf,
@@ -261,16 +255,15 @@ impl Secured {
     }
 }
 
-/// A running `waybill dev`. Killed when dropped; its log is shown if the test fails.
+/// A running `waybill dev`. Killed when dropped.
 #[derive(Debug)]
-pub struct Network<'data> {
-    data: &'data Data,
-    child: Child,
-    log_file: PathBuf,
+pub struct Network {
+    running: Running,
+    data: PathBuf,
     organisations: Vec<Node>,
 }
 
-impl Network<'_> {
+impl Network {
     /// The Kafka listener of an organisation.
     pub fn kafka(&self, organisation: &str) -> &str {
         &self.node(organisation).kafka
@@ -294,61 +287,46 @@ impl Network<'_> {
 
     /// The process id of the network, or of the node that runs apart.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.running.pid()
     }
 
     /// Everything the process has written so far.
     pub fn log(&self) -> String {
-        fs::read_to_string(&self.log_file).unwrap_or_default()
+        self.running.log()
     }
 
     /// Runs a subcommand of `waybill` that asks this network, and waits for its end.
     pub fn ask(&self, arguments: &[&str]) -> command::Finished {
         let mut asking: Command = binary::command(arguments);
-        asking.arg("--data-dir").arg(self.data.path());
+        asking.arg("--data-dir").arg(&self.data);
         command::run(&mut asking, b"", LIMIT)
     }
 
     /// Sends SIGKILL. Unlike a power cut, this keeps writes that were not synced.
     pub fn kill(mut self) {
-        self.child.kill().expect("a running network");
-        self.child.wait().expect("a child of ours");
+        self.running.kill();
     }
 
-    /// SIGTERM; must end with exit code 0 within [`STOP_LIMIT`].
+    /// SIGTERM; must end with exit code 0.
     pub fn terminate(mut self) {
-        process::terminate(&self.child);
-        process::expect_clean_end(&mut self.child, STOP_LIMIT);
+        self.running.terminate();
     }
 
-    /// SIGINT; must end with exit code 0 within [`STOP_LIMIT`].
+    /// SIGINT; must end with exit code 0.
     pub fn interrupt(mut self) {
-        process::interrupt(&self.child);
-        process::expect_clean_end(&mut self.child, STOP_LIMIT);
+        self.running.interrupt();
     }
 
     fn wait_until_ready(&mut self) {
         // An old dev.json is removed first thing; one that names the ports of an earlier start would be believed here.
-        let started = Instant::now();
-        while !self.log().lines().any(|line| line.starts_with("ready")) {
-            if let Some(status) = self.child.try_wait().expect("a child of ours") {
-                panic!("waybill dev ended before it was ready: {status}");
-            }
-            assert!(started.elapsed() < LIMIT, "waybill dev was not ready after {} s", LIMIT.as_secs());
-            thread::sleep(Duration::from_millis(20));
-        }
-        self.organisations = described(&self.data.path().join("dev.json"));
+        let is_ready = |dev: &Running| dev.log().lines().any(|line| line.starts_with("ready")).then_some(());
+        self.running.wait_for("waybill dev is ready", is_ready);
+        self.organisations = described(&self.data.join("dev.json"));
     }
 
     fn node(&self, organisation: &str) -> &Node {
         let found = self.organisations.iter().find(|node| node.organisation == organisation);
         found.unwrap_or_else(|| panic!("{organisation} has no running node"))
-    }
-}
-
-impl Drop for Network<'_> {
-    fn drop(&mut self) {
-        process::clean_up(&mut self.child, &self.log_file);
     }
 }
 

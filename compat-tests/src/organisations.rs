@@ -2,22 +2,22 @@
 //! process. Their nodes run on this machine, or on separate machines of an [`Internet`].
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tempfile::TempDir;
 use waybill_test_servers::HeldPort;
 pub use waybill_test_servers::free_port;
 
+use crate::harness::{Harness, Running};
 use crate::internet::{self, Internet};
-use crate::network::{ORGANISATIONS, STOP_LIMIT};
+use crate::network::ORGANISATIONS;
 use crate::wait::{LIMIT, eventually};
-use crate::{binary, command, http, process};
+use crate::{binary, command, http};
 
 /// Acme's nodes in [`Organisations::with_three_nodes_at_acme`].
 pub const ACME_NODES: [&str; 3] = ["acme", "acme-2", "acme-3"];
@@ -25,10 +25,13 @@ pub const ACME_NODES: [&str; 3] = ["acme", "acme-2", "acme-3"];
 /// Organisations of these names have no connector, and nobody shares topics with them.
 pub const WITNESSES: [&str; 3] = ["notary", "observer", "registrar"];
 
+/// In each node's directory.
+const LOG: &str = "node.log";
+
 /// The organisations' directories, which outlive their processes.
 #[derive(Debug)]
 pub struct Organisations {
-    directory: TempDir,
+    harness: Harness,
     places: Vec<Place>,
     /// Whether each node has a machine of its own.
     apart: bool,
@@ -177,8 +180,7 @@ impl Organisations {
 
     /// The organisations before they have formed a network.
     fn apart(places: Vec<Place>, apart: bool, program: &Path) -> Self {
-        let directory = tempfile::Builder::new().prefix("waybill-test-").tempdir().expect("a temporary directory");
-        Organisations { directory, places, apart, members: Mutex::default(), program: program.to_owned() }
+        Organisations { harness: Harness::new(), places, apart, members: Mutex::default(), program: program.to_owned() }
     }
 
     /// The first `founders` places create the network.
@@ -397,7 +399,12 @@ impl Organisations {
 
     /// Where the organisations' directories are, and `genesis.json`.
     pub fn path(&self) -> &Path {
-        self.directory.path()
+        self.harness.path()
+    }
+
+    /// What starts the nodes, and has their logs.
+    pub fn harness(&self) -> &Harness {
+        &self.harness
     }
 
     /// An organisation's `node.toml`, or `connector.toml`.
@@ -485,16 +492,16 @@ impl Organisations {
     }
 
     fn run(&self, organisation: &'static str, binary: &Path, environment: &[(&str, &str)]) -> Process<'_> {
-        let log = File::options().create(true).append(true).open(self.log(organisation)).expect("a log file");
         let mut command = if self.apart { internet::on_machine(organisation, binary) } else { Command::new(binary) };
         command.args([self.command(self.place(organisation)), "--config"]).arg(self.config(organisation));
-        command.envs(environment.iter().copied()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        Process { organisations: self, organisation, child: command.spawn().expect("the binary `waybill` starts") }
+        command.envs(environment.iter().copied());
+        let running = self.harness.start(&format!("{organisation}/{LOG}"), &mut command);
+        Process { organisations: self, organisation, running }
     }
 
     /// What an organisation's node writes, over all its starts.
     pub fn log(&self, organisation: &str) -> PathBuf {
-        self.path().join(organisation).join("log.txt")
+        self.path().join(organisation).join(LOG)
     }
 
     fn place(&self, organisation: &str) -> &Place {
@@ -561,13 +568,13 @@ pub fn take<'organisations>(nodes: &mut Vec<Process<'organisations>>, name: &str
     nodes.swap_remove(at.unwrap_or_else(|| panic!("{name} does not run")))
 }
 
-/// A running node. Killed when dropped; its log is shown if the test fails.
+/// A running node. Killed when dropped.
 #[derive(Debug)]
 pub struct Process<'organisations> {
     organisations: &'organisations Organisations,
     /// Whose it is.
     pub organisation: &'static str,
-    child: Child,
+    running: Running,
 }
 
 impl Process<'_> {
@@ -594,22 +601,22 @@ impl Process<'_> {
 
     /// The process's number.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.running.pid()
     }
 
     /// Makes the node reload its certificates.
     pub fn reload(&self) {
-        process::hang_up(&self.child);
+        self.running.reload();
     }
 
     /// Suspends the node: its links stay open, but it does not respond.
     pub fn hang(&self) {
-        process::hold(&self.child);
+        self.running.hang();
     }
 
     /// Resumes the node.
     pub fn wake(&self) {
-        process::release(&self.child);
+        self.running.wake();
     }
 
     /// Slows the node down until told to stop: it runs for about a fifth of the time, and hangs for about 300 ms in between.
@@ -628,25 +635,16 @@ impl Process<'_> {
 
     /// Waits until the node ends by itself, and returns how.
     pub fn wait_for_end(mut self) -> ExitStatus {
-        let ended = process::wait_for_end(&mut self.child, LIMIT);
-        ended.unwrap_or_else(|| panic!("{}'s node still runs", self.organisation))
+        self.running.wait_for_end()
     }
 
     /// SIGKILL.
     pub fn kill(mut self) {
-        self.child.kill().expect("a running node");
-        self.child.wait().expect("a child of ours");
+        self.running.kill();
     }
 
-    /// SIGTERM; must end with exit code 0 within [`STOP_LIMIT`].
+    /// SIGTERM; must end with exit code 0.
     pub fn terminate(mut self) {
-        process::terminate(&self.child);
-        process::expect_clean_end(&mut self.child, STOP_LIMIT);
-    }
-}
-
-impl Drop for Process<'_> {
-    fn drop(&mut self) {
-        process::clean_up(&mut self.child, &self.organisations.log(self.organisation));
+        self.running.terminate();
     }
 }

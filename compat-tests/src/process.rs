@@ -1,85 +1,8 @@
-//! A running process seen from outside: signals, memory, processor time.
+//! A running process seen from outside: ports, memory, processor time.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus};
-use std::thread;
-use std::time::{Duration, Instant};
-
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
-
-/// Sends SIGTERM, as a service manager does.
-pub fn terminate(child: &Child) {
-    signal(child, Signal::TERM);
-}
-
-/// Sends SIGINT, as Ctrl-C does.
-pub fn interrupt(child: &Child) {
-    signal(child, Signal::INT);
-}
-
-/// Sends SIGHUP, by which a service manager has certificates loaded again.
-pub fn hang_up(child: &Child) {
-    signal(child, Signal::HUP);
-}
-
-/// Suspends a process, as if its machine had hung, until it is [released](release).
-pub fn hold(child: &Child) {
-    signal(child, Signal::STOP);
-}
-
-/// Lets a held process go on.
-pub fn release(child: &Child) {
-    signal(child, Signal::CONT);
-}
-
-/// How a process has ended, if it does in this time.
-pub fn wait_for_end(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
-    let started = Instant::now();
-    while started.elapsed() < limit {
-        if let Some(status) = child.try_wait().expect("a child of ours") {
-            return Some(status);
-        }
-        thread::sleep(Duration::from_millis(10));
-    }
-    None
-}
-
-/// Waits for a process that was told to stop: it must end with exit code 0 in this time.
-pub fn expect_clean_end(child: &mut Child, limit: Duration) {
-    let status = wait_for_end(child, limit);
-    let status = status.unwrap_or_else(|| panic!("still running {} s after the signal", limit.as_secs()));
-    assert!(status.success(), "a clean stop exits with 0: {status}");
-}
-
-/// At the end of a test: kills a process that still runs, and shows the end of its log if the test has failed.
-pub fn clean_up(child: &mut Child, log: &Path) {
-    let ended = child.try_wait().ok().flatten();
-    if ended.is_none() {
-        let _ = child.kill();
-        let _ = child.wait();
-    }
-    if thread::panicking() {
-        let text = fs::read_to_string(log).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().collect();
-        eprintln!("--- the last lines of {} (ended before: {ended:?}) ---", log.display());
-        eprintln!("{}\n---", lines[lines.len().saturating_sub(120)..].join("\n"));
-    }
-}
-
-/// Kills whatever is left of a process group that this child was made the leader of.
-pub fn kill_group(leader: &Child) {
-    // The group may already be empty.
-    let _ = kill_process_group(pid_of(leader), Signal::KILL);
-}
-
-fn signal(child: &Child, signal: Signal) {
-    kill_process(pid_of(child), signal).expect("a child of ours that nobody has waited for");
-}
-
-fn pid_of(child: &Child) -> Pid {
-    Pid::from_raw(child.id().cast_signed()).expect("a process id")
-}
+use std::path::PathBuf;
+use std::time::Duration;
 
 /// Whether a process exists and is not a zombie.
 pub fn is_running(pid: u32) -> bool {

@@ -2,16 +2,16 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use crate::command::{self, Finished};
+use crate::harness::{Harness, Running};
 use crate::organisations::free_port;
 use crate::wait::{LIMIT, eventually};
-use crate::{binary, http, process};
+use crate::{binary, http};
 
 /// Runs `promtool`, and expects success.
 #[track_caller]
@@ -20,18 +20,17 @@ pub fn promtool(arguments: &[&str], stdin: &[u8]) -> Finished {
     command::run(Command::new(program("promtool")).args(arguments), stdin, 5 * LIMIT).expect_success("promtool")
 }
 
-/// A running server. Killed when dropped; its log is shown if the test fails.
+/// A running server. Killed when dropped.
 #[derive(Debug)]
 pub struct Prometheus {
     address: String,
-    child: Child,
-    folder: TempDir,
+    running: Running,
 }
 
 impl Prometheus {
     /// Scrapes these instances, each a name and an address, as the job `waybill`, and evaluates these rules. Both happen twice a second.
     pub fn start(instances: &[(&str, String)], rules: &str) -> Self {
-        let folder = tempfile::Builder::new().prefix("waybill-prometheus-").tempdir().expect("a temporary directory");
+        let folder = Harness::new();
         let address = format!("127.0.0.1:{}", free_port());
         let target = |(name, address): &(&str, String)| json!({"targets": [address], "labels": {"instance": name}});
         // JSON is YAML.
@@ -42,11 +41,10 @@ impl Prometheus {
         });
         fs::write(folder.path().join("prometheus.yaml"), config.to_string()).expect("a file of ours");
         fs::write(folder.path().join("rules.yaml"), rules).expect("a file of ours");
-        let log = File::create(folder.path().join("log.txt")).expect("a log file");
         let mut command = Command::new(program("prometheus"));
         command.args(["--config.file=prometheus.yaml", "--storage.tsdb.path=data", "--web.listen-address", &address]);
-        command.current_dir(&folder).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        let prometheus = Prometheus { child: command.spawn().expect("Prometheus starts"), address, folder };
+        let running = folder.start("prometheus.log", command.current_dir(folder.path()));
+        let prometheus = Prometheus { address, running };
         eventually("Prometheus is ready", LIMIT, || {
             http::get(&prometheus.address, "/-/ready").filter(|(status, _)| *status == 200)
         });
@@ -71,13 +69,7 @@ impl Prometheus {
 
     /// What the server has logged, such as rules that it could not evaluate.
     pub fn log(&self) -> String {
-        fs::read_to_string(self.folder.path().join("log.txt")).expect("a log")
-    }
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        process::clean_up(&mut self.child, &self.folder.path().join("log.txt"));
+        self.running.log()
     }
 }
 

@@ -1,18 +1,18 @@
 //! Schemas: Apicurio as a company's registry, and Confluent's serialisers and deserialisers. They need Maven, Java 21, Python and npm.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use crate::client::{Installed, JAVA_OPTIONS, Toolchain};
+use crate::harness::{Harness, Running};
 use crate::organisations::{Organisations, free_port};
 use crate::wait::{LIMIT, eventually};
-use crate::{command, http, process};
+use crate::{command, http};
 
 /// Where Apicurio serves Confluent's API.
 const API: &str = "/apis/ccompat/v7";
@@ -20,20 +20,17 @@ const API: &str = "/apis/ccompat/v7";
 /// Apicurio Registry, with its schemas in memory. It gives out ids from 1, and is killed when dropped.
 #[derive(Debug)]
 pub struct Apicurio {
-    child: Child,
+    running: Running,
     address: String,
-    files: TempDir,
 }
 
 impl Apicurio {
     /// Starts it. Only [`Self::register`] and [`Self::wait_until_ready`] wait for it.
     pub fn spawn() -> Self {
-        let (port, files) = (free_port(), tempfile::tempdir().expect("a temporary directory"));
-        let output = File::create(files.path().join("log")).expect("a log file");
+        let (port, files) = (free_port(), Harness::new());
         let (mut java, jar) = Self::java(port);
         java.arg(format!("-Djava.io.tmpdir={}", files.path().display())).arg("-jar").arg(jar);
-        java.stdin(Stdio::null()).stdout(output.try_clone().expect("a second handle")).stderr(output);
-        Apicurio { child: java.spawn().expect("Java"), address: format!("127.0.0.1:{port}"), files }
+        Apicurio { running: files.start("apicurio.log", &mut java), address: format!("127.0.0.1:{port}") }
     }
 
     /// A JVM with the options for this port, and the jar to give it. Apicurio is installed on first use.
@@ -70,18 +67,12 @@ impl Apicurio {
 
     /// Suspends it: connections are accepted, and get no answer.
     pub fn hang(&self) {
-        process::hold(&self.child);
+        self.running.hang();
     }
 
     /// Resumes it.
     pub fn wake(&self) {
-        process::release(&self.child);
-    }
-}
-
-impl Drop for Apicurio {
-    fn drop(&mut self) {
-        process::clean_up(&mut self.child, &self.files.path().join("log"));
+        self.running.wake();
     }
 }
 

@@ -5,7 +5,8 @@
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::num::NonZeroU32;
-use std::time::Duration;
+
+use crate::wait::LIMIT;
 
 use ring::{pbkdf2, rand};
 
@@ -54,7 +55,7 @@ impl Wire {
     /// Connects to a Kafka listener.
     pub fn connect(broker: &str) -> Self {
         let stream = TcpStream::connect(broker).unwrap_or_else(|error| panic!("{broker}: {error}"));
-        stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a time limit");
+        stream.set_read_timeout(Some(LIMIT)).expect("a time limit");
         stream.set_nodelay(true).expect("no delay");
         Self { stream }
     }

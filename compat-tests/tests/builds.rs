@@ -1,6 +1,6 @@
 //! What the ignored stories download and build below `target/` on first use.
 //!
-//! As tests of their own these can run before the stories, which a build would slow down: `.ci/run` does that.
+//! As tests of their own these can run before the stories, which a build would slow down: `.ci/run` and `.ci/full` do that.
 
 use waybill_compat_tests::client::CLIENTS;
 use waybill_compat_tests::{release, s3, schemas};

@@ -1,14 +1,13 @@
 //! Kafka's Java programs: installed by Maven, and run as Kafka's own scripts run them.
 
-use std::fs;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::OnceLock;
 use std::thread;
 
-use tempfile::NamedTempFile;
 use waybill_compat_tests::client::{Installed, Toolchain};
+use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::internet;
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{internet, process};
 
 use crate::load::Target;
 use crate::report::{Rate, Window};
@@ -46,42 +45,9 @@ pub fn command_on(machine: Option<&str>, options: &[&str]) -> Command {
     command
 }
 
-/// A running Java program. Killed when dropped; its output is shown after a panic.
-pub struct Jvm {
-    child: Child,
-    log: NamedTempFile,
-}
-
-impl Jvm {
-    /// Starts it.
-    pub fn spawn(command: &mut Command) -> Self {
-        let log = NamedTempFile::new().expect("a log file");
-        let handle = || log.as_file().try_clone().expect("a second handle");
-        let child = command.stdin(Stdio::null()).stdout(handle()).stderr(handle()).spawn().expect("java starts");
-        Self { child, log }
-    }
-
-    /// Its process id.
-    pub fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Panics if it has ended.
-    pub fn expect_running(&mut self) {
-        if let Some(status) = self.child.try_wait().expect("a child of ours") {
-            panic!("java has ended, {status}\n{}", self.output());
-        }
-    }
-
-    fn output(&self) -> String {
-        fs::read_to_string(self.log.path()).expect("a log file")
-    }
-}
-
-impl Drop for Jvm {
-    fn drop(&mut self) {
-        process::clean_up(&mut self.child, self.log.path());
-    }
+/// Starts a Java program.
+pub fn spawn(command: &mut Command) -> Running {
+    Harness::new().start("java.log", command)
 }
 
 /// The rate of `kafka-producer-perf-test.sh` with records of 1 KiB and no setting of the producer, by its own periodic reports.
@@ -100,7 +66,7 @@ pub fn producer_performance(target: Target, timing: Timing) -> Rate {
         "--reporting-interval",
         "200",
     ]);
-    let mut producer = Jvm::spawn(&mut command);
+    let mut producer = spawn(&mut command);
     let mut counted = records_at_next_report(&mut producer);
     // From report to report: a producer that stalls reports nothing meanwhile.
     let mut run_for = |time| {
@@ -114,10 +80,10 @@ pub fn producer_performance(target: Target, timing: Timing) -> Rate {
 }
 
 /// Waits for another line like `4000 records sent, ...`, and adds up all of them.
-fn records_at_next_report(producer: &mut Jvm) -> u64 {
+fn records_at_next_report(producer: &mut Running) -> u64 {
     let mut records = || {
         producer.expect_running();
-        producer.output().lines().filter_map(|line| line.split_once(" records sent, ")?.0.parse::<u64>().ok()).sum()
+        producer.log().lines().filter_map(|line| line.split_once(" records sent, ")?.0.parse::<u64>().ok()).sum()
     };
     let known: u64 = records();
     eventually("a report of ProducerPerformance", LIMIT, || Some(records()).filter(|now| *now > known))

@@ -9,11 +9,12 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use tempfile::TempDir;
 use waybill_compat_tests::client::JAVA_OPTIONS;
 use waybill_compat_tests::command;
+use waybill_compat_tests::harness::Running;
 use waybill_compat_tests::librdkafka::config;
 use waybill_compat_tests::organisations::free_port;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use super::java::{self, Jvm};
+use super::java;
 use super::system::System;
 
 /// `KAFKA_HEAP_OPTS` of `kafka-server-start.sh`.
@@ -26,7 +27,7 @@ pub struct Kafka {
     size: usize,
     bootstrap: String,
     /// Each is killed before its directory is removed.
-    brokers: Vec<(Jvm, TempDir)>,
+    brokers: Vec<(Running, TempDir)>,
 }
 
 impl Kafka {
@@ -78,14 +79,14 @@ impl System for Kafka {
 }
 
 /// Starts one broker without any data, on an organisation's machine if one is named.
-pub fn spawn(id: usize, listener: &str, controllers: &[String], machine: Option<&str>) -> (Jvm, TempDir) {
+pub fn spawn(id: usize, listener: &str, controllers: &[String], machine: Option<&str>) -> (Running, TempDir) {
     let directory = TempDir::with_prefix("waybill-bench-kafka-").expect("a temporary directory");
     let file = directory.path().join("server.properties");
     fs::write(&file, properties(id, listener, controllers, &directory.path().join("data"))).expect("a file of ours");
     let mut format = java::command(&JAVA_OPTIONS);
     format.args(["kafka.tools.StorageTool", "format", "--cluster-id", CLUSTER_ID, "--config"]).arg(&file);
     command::run(&mut format, b"", LIMIT).expect_success("formatting Kafka's storage");
-    (Jvm::spawn(java::command_on(machine, &java::PERFORMANCE).args(HEAP).arg("kafka.Kafka").arg(file)), directory)
+    (java::spawn(java::command_on(machine, &java::PERFORMANCE).args(HEAP).arg("kafka.Kafka").arg(file)), directory)
 }
 
 fn properties(id: usize, listener: &str, controllers: &[String], data: &Path) -> String {

@@ -7,12 +7,13 @@ use std::fs;
 use std::time::Duration;
 
 use tempfile::TempDir;
+use waybill_compat_tests::harness::Running;
 use waybill_compat_tests::internet;
 use waybill_compat_tests::librdkafka::{Record, create_topic, produce, topics};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::{RECORD_BYTES, fill_backlog};
-use crate::against::java::{self, Jvm};
+use crate::against::java;
 use crate::against::kafka;
 use crate::load::{Target, Times, latency, one_by_one, read_for};
 use crate::timing::Timing;
@@ -21,13 +22,13 @@ use crate::timing::Timing;
 pub struct Mirror {
     acme: String,
     globex: String,
-    _brokers: [(Jvm, TempDir); 2],
+    _brokers: [(Running, TempDir); 2],
 }
 
 /// A running MirrorMaker, and the name of its copy.
 struct Copying {
     topic: String,
-    _process: (Jvm, TempDir),
+    _process: (Running, TempDir),
 }
 
 impl Mirror {
@@ -99,7 +100,7 @@ globex.plugin.discovery=service_load
         let mut command = java::command_on(Some("globex"), &java::PERFORMANCE);
         // The heap of `connect-mirror-maker.sh`.
         command.args(["-Xms256M", "-Xmx2G", "org.apache.kafka.connect.mirror.MirrorMaker"]).arg(file);
-        let (mut process, copy) = (Jvm::spawn(&mut command), format!("{topic}.{topic}"));
+        let (mut process, copy) = (java::spawn(&mut command), format!("{topic}.{topic}"));
         eventually("MirrorMaker creates its topic", 2 * LIMIT, || {
             process.expect_running();
             std::thread::sleep(Duration::from_millis(200));

@@ -98,11 +98,12 @@ fn document(results: &[Outcome]) -> String {
          `just full` wrote this page on {date} at commit {commit}. Do not edit it. [Differences from Kafka](clients.md) has what \
          applications may notice.\n\n\
          ## Clients\n\
-         Each client produces at one organisation and consumes at another (`compat-tests/tests/matrix/`). A dash means that the client \
+         Each client produces at one organisation and consumes at another (`compat-tests/tests/matrix/`), on `waybill dev` and between two \
+         companies from `init` and `join`. A dash means that the client \
          lacks the feature.\n\n{}\n\
          ## Tools and applications\n{}\n\
          ## The clients' own test suites\n\
-         The tests are unchanged, and a skipped test counts as not passed. A test that is listed as passing gets a second try if it fails.\n\
+         The tests are unchanged, and a skipped test counts as not passed.\n\
          They run against one organisation of `waybill dev`. The rdkafka tests that hard-code an address or broker 0 run against a network\n\
          of one node, and some librdkafka tests have [their own setup](../../compat-tests/librdkafka/README.md#setup-per-test).\n\n{}\n\
          These do not pass:\n\n{}\n\

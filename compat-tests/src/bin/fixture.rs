@@ -124,13 +124,13 @@ fn now_unix_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs()
 }
 
-fn create(network: &Network<'_>, owner: &str, name: &str, partitions: i32, settings: &[(&str, &str)]) -> Topic {
+fn create(network: &Network, owner: &str, name: &str, partitions: i32, settings: &[(&str, &str)]) -> Topic {
     assert_eq!(create_topic(network.kafka(owner), name, partitions, settings), Ok(name.into()));
     Topic { name: name.into(), owner: owner.into(), partitions, for_parties: false }
 }
 
 /// Replicas see a topic too, so this one has a single replica at acme, and the witnesses do not see it.
-fn create_for_parties(network: &Network<'_>, owner: &str, name: &str) -> Topic {
+fn create_for_parties(network: &Network, owner: &str, name: &str) -> Topic {
     let settings = [("waybill.visibility", "parties")];
     assert_eq!(create_topic_on(network.kafka(owner), name, &[1], &settings), Ok(name.into()));
     Topic { name: name.into(), owner: owner.into(), partitions: 1, for_parties: true }

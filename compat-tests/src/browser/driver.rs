@@ -1,17 +1,16 @@
 //! The machine's ChromeDriver, and one WebDriver session with it.
 
-use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use waybill_test_servers::free_port;
 
-use crate::wait::{LIMIT, eventually};
-use crate::{command, process};
+use crate::command;
+use crate::harness::{Harness, Running};
+use crate::wait::LIMIT;
 
 const ARGUMENTS: [&str; 14] = [
     "--headless",
@@ -33,19 +32,16 @@ const ARGUMENTS: [&str; 14] = [
 
 #[derive(Debug)]
 pub(super) struct Driver {
-    child: Child,
+    running: Running,
     port: u16,
     session: String,
-    /// The profile, the log, and Chromium's temporary files.
-    directory: TempDir,
 }
 
 impl Driver {
     pub fn start() -> Self {
         command::require(&["chromedriver", "--version"], "Chromium and ChromeDriver (chromium, chromium-driver)");
-        let directory = tempfile::Builder::new().prefix("waybill-browser-").tempdir().expect("a temporary directory");
-        let log = directory.path().join("log");
-        let output = File::create(&log).expect("a log file");
+        // For the profile, and Chromium's temporary files.
+        let directory = Harness::new();
         let library = directory.path().join("loopback.so");
         let mut cc = Command::new("cc");
         cc.args(["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-x", "c", "-", "-o"]).arg(&library);
@@ -55,13 +51,9 @@ impl Driver {
         let port = free_port();
         command.arg(format!("--port={port}")).env_remove("LD_LIBRARY_PATH").env("LD_PRELOAD", library).process_group(0);
         command.envs(["HOME", "TMPDIR", "XDG_CONFIG_HOME", "XDG_CACHE_HOME"].map(|name| (name, directory.path())));
-        command.stdin(Stdio::null()).stdout(output.try_clone().expect("a second handle")).stderr(output);
-        let child = command.spawn().expect("chromedriver starts");
-        let mut driver = Driver { child, port, session: String::new(), directory };
-        eventually("ChromeDriver listens", LIMIT, || {
-            assert_eq!(driver.child.try_wait().expect("a child of ours"), None, "ChromeDriver has exited");
-            fs::read_to_string(&log).ok()?.contains("started successfully").then_some(())
-        });
+        let mut driver =
+            Driver { running: directory.start("chromedriver.log", &mut command), port, session: String::new() };
+        driver.running.wait_for("ChromeDriver listens", |it| it.log().contains("started successfully").then_some(()));
         // Chromium refuses to start as root with its sandbox.
         let as_root = rustix::process::geteuid().is_root().then_some("--no-sandbox");
         let capabilities = json!({
@@ -108,7 +100,6 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        process::kill_group(&self.child);
-        process::clean_up(&mut self.child, &self.directory.path().join("log"));
+        self.running.kill_group();
     }
 }

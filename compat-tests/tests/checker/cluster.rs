@@ -8,7 +8,7 @@ use std::process::Command;
 use waybill_compat_tests::companies::at_home;
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{binary, command};
+use waybill_compat_tests::{binary, command, disk};
 use waybill_test_servers::postgres::Postgres;
 use waybill_test_servers::s3::{BUCKET, S3};
 
@@ -107,7 +107,9 @@ impl<'round> Cluster<'round> {
         for part in
             ["data/data-keys", "keys/sealing.key"].into_iter().chain(outbox).filter(|part| node.join(part).exists())
         {
-            run(Command::new("cp").args(["-a", "--parents", part]).arg(&backup).current_dir(&node));
+            let copy = backup.join(part);
+            fs::create_dir_all(copy.parent().expect("a folder")).expect("a directory of ours");
+            disk::copy(&node.join(part), &copy);
         }
         backup
     }
@@ -178,7 +180,9 @@ impl<'round> Cluster<'round> {
             }
         }
         if let Some(backup) = backup {
-            run(Command::new("cp").arg("-a").arg(backup.join(".")).arg(organisations.path().join(successor)));
+            for part in fs::read_dir(&backup).expect("a directory of ours") {
+                disk::copy(&part.expect("a directory entry").path(), &organisations.path().join(successor));
+            }
             fs::remove_dir_all(backup).expect("a directory of ours");
         }
         self.nodes[site][slot] = successor;
@@ -237,8 +241,4 @@ pub fn markers_below(path: &Path) -> Vec<(String, String)> {
         .filter_map(|line| line.rsplit_once(':'))
         .map(|(file, marker)| (marker.to_owned(), file.to_owned()))
         .collect()
-}
-
-fn run(command: &mut Command) {
-    command::run(command, b"", LIMIT).expect_success("a copy");
 }

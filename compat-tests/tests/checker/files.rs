@@ -3,14 +3,14 @@
 //! A name must end with its last acknowledged version, whole, or with a change whose outcome is unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::Stdio;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 use std::{fs, path::Path};
 
 use serde_json::Value;
+use waybill_compat_tests::harness::Harness;
 use waybill_compat_tests::wait::LIMIT;
-use waybill_compat_tests::{binary, command, process};
+use waybill_compat_tests::{binary, command};
 
 use super::history::{Finding, Kind, marker};
 use super::plan::{Plan, Random};
@@ -170,9 +170,6 @@ fn file_command(broker: &str, words: &[&str]) -> std::process::Command {
 
 /// Whether the command has succeeded within the limit. It is killed then.
 fn attempt(broker: &str, words: &[&str], limit: Duration) -> bool {
-    let mut child = file_command(broker, words).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("waybill");
-    if process::wait_for_end(&mut child, limit).is_none() {
-        child.kill().expect("a child of ours");
-    }
-    child.wait().expect("a child of ours").success()
+    let mut running = Harness::new().start("file.log", &mut file_command(broker, words));
+    running.status_within(limit).is_some_and(|status| status.success())
 }

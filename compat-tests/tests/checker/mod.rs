@@ -27,9 +27,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
-use std::{env, fs, thread};
+use std::{env, thread};
 
-use waybill_compat_tests::{binary, turn};
+use waybill_compat_tests::turn;
 
 use cluster::Cluster;
 use history::{Finding, Kind};
@@ -70,14 +70,8 @@ impl Report {
             findings.push(Kind::Stuck.at(panic.downcast_ref::<String>().map_or("a panic", String::as_str)));
         }
         if !findings.is_empty() {
-            let logs = binary::target_directory().join("checker").join(seed.to_string());
-            fs::create_dir_all(&logs).expect("a directory of ours");
-            for node in plan.nodes() {
-                // A successor that never started has none.
-                let _ = fs::copy(organisations.log(node), logs.join(format!("{node}.log")));
-            }
+            organisations.harness().keep_logs();
             findings.iter().for_each(|Finding { kind, detail }| println!("round {seed}: {kind:?}: {detail}"));
-            println!("round {seed}: the nodes' logs are in {}", logs.display());
         }
         self.count("rounds".into(), 1);
         self.findings.extend(findings.into_iter().map(|finding| (seed, finding)));

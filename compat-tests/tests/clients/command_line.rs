@@ -1,28 +1,15 @@
 //! `waybill dev` as a command: its words, its exit codes, what it leaves behind.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
+use waybill_compat_tests::harness::Harness;
 use waybill_compat_tests::login::Login;
-use waybill_compat_tests::network::{Data, ORGANISATIONS, STOP_LIMIT};
+use waybill_compat_tests::network::{Data, ORGANISATIONS};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Wire};
-use waybill_compat_tests::{binary, command, disk, http, librdkafka, process};
-
-/// Kills what a failed test would leave.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
+use waybill_compat_tests::{binary, command, disk, http, librdkafka};
 
 #[test]
 fn a_port_in_use_is_one_sentence() {
@@ -39,31 +26,16 @@ fn a_port_in_use_is_one_sentence() {
 
 #[test]
 fn ctrl_c_ends_cleanly_and_an_ephemeral_network_leaves_nothing() {
-    let place = tempfile::tempdir().expect("a temporary directory");
+    let place = Harness::new();
     let (here, temporary) = (place.path().join("here"), place.path().join("temporary"));
     fs::create_dir(&here).expect("a folder");
     fs::create_dir(&temporary).expect("a folder");
     let mut dev = binary::command(&["dev", "--port", "0", "--ephemeral"]);
     dev.current_dir(&here).env("TMPDIR", &temporary);
-    dev.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut running = Running(dev.spawn().expect("the binary `waybill` starts"));
-    let errors = running.0.stderr.take().expect("piped");
-    let log = thread::spawn(move || std::io::read_to_string(errors));
-    let mut banner = BufReader::new(running.0.stdout.take().expect("piped")).lines().map_while(Result::ok);
-    let started = Instant::now();
-    assert!(banner.any(|line| line.starts_with("ready")), "never ready: {:?}", log.join());
-    assert!(started.elapsed() < LIMIT);
+    let mut running = place.start("dev.log", &mut dev);
+    running.prints("\nready\n");
 
-    process::interrupt(&running.0);
-    let interrupted = Instant::now();
-    let status = loop {
-        if let Some(status) = running.0.try_wait().expect("a child of ours") {
-            break status;
-        }
-        assert!(interrupted.elapsed() < STOP_LIMIT, "still running after Ctrl-C");
-        thread::sleep(Duration::from_millis(10));
-    };
-    assert_eq!(status.code(), Some(0));
+    running.interrupt();
     for folder in [here, temporary] {
         let left: Vec<_> = fs::read_dir(&folder).expect("a folder").map(|entry| entry.unwrap().path()).collect();
         assert!(left.is_empty(), "left behind: {left:?}");
@@ -72,19 +44,15 @@ fn ctrl_c_ends_cleanly_and_an_ephemeral_network_leaves_nothing() {
 
 #[test]
 fn a_start_is_quiet_takes_little_disk_and_shows_no_placeholder() {
-    let place = tempfile::tempdir().expect("a temporary directory");
+    let place = Harness::new();
     let waybill = |words: &str| {
         let mut command = binary::command(&words.split(' ').collect::<Vec<_>>());
         command.current_dir(place.path()).env_remove("RUST_LOG");
         command
     };
-    for start in ["first", "second"] {
-        let log = fs::File::create(place.path().join(start)).expect("a file");
-        let dev = waybill("dev --port 0").stdout(log.try_clone().expect("a second handle")).stderr(log).spawn();
-        let _running = Running(dev.expect("the binary `waybill` starts"));
-        let printed = eventually("the banner", LIMIT, || {
-            fs::read_to_string(place.path().join(start)).ok().filter(|text| text.contains("\nready\n"))
-        });
+    for _start in ["first", "second"] {
+        let running = place.start("dev.log", &mut waybill("dev --port 0"));
+        let printed = running.prints("\nready\n");
         assert!(printed.split_once("waybill dev:").is_some_and(|(before, _)| !before.contains("INFO")), "{printed}");
         assert!(disk::used_bytes(place.path()) < 10 << 20);
         for words in ["status", "status --json", "network rules --json", "network show waybill-data/genesis.json"] {
@@ -142,15 +110,11 @@ fn the_operators_port_tells_how_a_node_is() {
 fn json_logs_are_json_line_by_line() {
     let data = Data::new();
     let mut dev = binary::command(&["dev", "--port", "0", "--log-format", "json", "--data-dir"]);
-    dev.arg(data.path()).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut running = Running(dev.spawn().expect("the binary `waybill` starts"));
-    let errors = running.0.stderr.take().expect("piped");
-    let log = thread::spawn(move || std::io::read_to_string(errors).expect("text"));
-    let mut banner = BufReader::new(running.0.stdout.take().expect("piped")).lines().map_while(Result::ok);
-    assert!(banner.any(|line| line.starts_with("ready")), "never ready");
-    process::terminate(&running.0);
-    banner.for_each(drop);
-    let log = log.join().expect("a reader");
+    let banner = fs::File::create(data.beside("banner")).expect("a file");
+    let mut running = data.harness().start_redirected("dev.log", dev.arg(data.path()), |dev| _ = dev.stdout(banner));
+    running.wait_for("the banner", |_| fs::read_to_string(data.beside("banner")).ok()?.find("\nready\n"));
+    running.terminate();
+    let log = running.log();
     assert!(!log.is_empty(), "a start is worth a line");
     let mut named = Vec::new();
     for line in log.lines() {

@@ -17,7 +17,7 @@ fn erase<'a>(offsets: &'a str, reason: &'a str) -> [&'a str; 10] {
     ["payload", "erase", "--topic", "orders", "--partition", "0", "--offsets", offsets, "--reason", reason]
 }
 
-fn only_the_others_are_read(network: &Network<'_>) {
+fn only_the_others_are_read(network: &Network) {
     for reader in READERS {
         let broker = network.kafka(reader);
         eventually("nobody gets what is erased", LIMIT, || {
@@ -34,11 +34,11 @@ fn only_the_others_are_read(network: &Network<'_>) {
 }
 
 /// The erasure's status, once both have said that they have no copies.
-fn confirmed(network: &Network<'_>) -> String {
+fn confirmed(network: &Network) -> String {
     confirmed_by(network, "orders", &READERS)
 }
 
-fn confirmed_by(network: &Network<'_>, topic: &str, organisations: &[&str]) -> String {
+fn confirmed_by(network: &Network, topic: &str, organisations: &[&str]) -> String {
     let status = ["payload", "erase", "--topic", topic, "--status", "--node", network.http("globex")];
     let has_answered = |status: &str, org| status.contains(&format!("{org} has destroyed its copies"));
     eventually("all have answered", LIMIT, || {

@@ -56,7 +56,7 @@ fn all_outlets_tell_the_same_events_and_lose_none_in_a_kill() {
     network.terminate();
 }
 
-fn events_begin_with_their_first_use(network: &Network<'_>) {
+fn events_begin_with_their_first_use(network: &Network) {
     let broker = network.kafka("globex");
     let is_listed = || topics(broker).contains_key(TOPIC);
     assert!(!is_listed() && http::metric(network.http("globex"), "waybill_events_total").is_none());
@@ -64,7 +64,7 @@ fn events_begin_with_their_first_use(network: &Network<'_>) {
     assert!(events.iter().any(|event| event.record.key.as_deref() == Some(b"orders")) && is_listed(), "{events:?}");
 }
 
-fn organisations_see_only_what_concerns_them(network: &Network<'_>) {
+fn organisations_see_only_what_concerns_them(network: &Network) {
     let access = |org, words: &str| {
         let words = ["access"].into_iter().chain(words.split(' ')).chain(["--node", network.http(org)]);
         network.ask(&words.collect::<Vec<_>>()).expect_success("access");
@@ -87,7 +87,7 @@ fn organisations_see_only_what_concerns_them(network: &Network<'_>) {
     assert_eq!([&sent["topic"], &sent["organisation"]], ["globex.other", "globex"]);
 }
 
-fn bad_requests_are_told_why(network: &Network<'_>) {
+fn bad_requests_are_told_why(network: &Network) {
     let address = network.http("observer");
     let refused = |query: &str, status, said| {
         let answer = http::get(address, &format!("/events?{query}")).expect("an answer");
@@ -118,7 +118,7 @@ const CONTRACT: &str = r#"(module
             (then (call $deny (i32.const 0) (i32.const 3)))))
     (func (export "on_deliver") (call $emit (i32.const 0) (i32.const 3) (i32.const 0) (i32.const 2))))"#;
 
-fn what_a_contract_says_is_told(data: &Data, network: &Network<'_>) {
+fn what_a_contract_says_is_told(data: &Data, network: &Network) {
     let module = data.beside("judge.wasm");
     std::fs::write(&module, wat::parse_str(CONTRACT).expect("a module")).expect("a file");
     create_topic(network.kafka("acme"), "judged", 1, &[]).expect("a topic");
@@ -152,12 +152,12 @@ fn what_a_contract_says_is_told(data: &Data, network: &Network<'_>) {
     assert_eq!(first(network.http("globex"), "judged", "contract_failed")["organisation"], "acme");
 }
 
-fn send(network: &Network<'_>, org: &str, topic: &str) {
+fn send(network: &Network, org: &str, topic: &str) {
     produce(network.kafka(org), topic, &[], &[keyed("key", Some("value"))]);
 }
 
 /// The offset that a group reads next, which it then commits.
-fn group_reads_one(network: &Network<'_>) -> i64 {
+fn group_reads_one(network: &Network) -> i64 {
     let consumer = group_consumer(network.kafka("acme"), "audit", TOPIC);
     let message = eventually("a group reads", LIMIT, || consumer.poll(Duration::from_millis(100))?.ok());
     consumer.commit_message(&message, CommitMode::Sync).expect("a commit");

@@ -12,7 +12,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 const SAMPLED_BITS: usize = 300;
 const DELIVERY: [&str; 3] = ["retrieved", "received", "committed"];
 
-fn export(network: &Network<'_>, offset: &str, file: &Path) -> Finished {
+fn export(network: &Network, offset: &str, file: &Path) -> Finished {
     let file = file.to_str().expect("a plain path");
     network.ask(&["receipt", "export", "--topic", "orders", "--partition", "0", "--offset", offset, "-o", file])
 }
@@ -28,7 +28,7 @@ fn says(words: &str, what: &str, who: &str) -> bool {
 }
 
 /// A network in which acme has sent three records and globex's group `audit` has read and committed them.
-fn delivered(network: &Network<'_>) {
+fn delivered(network: &Network) {
     produce_texts(network.kafka("acme"), "orders", &["one", "two", "three"]);
     assert_eq!(texts(&read_in_group(network.kafka("globex"), "audit", "orders", 3, &[])), ["one", "two", "three"]);
 }

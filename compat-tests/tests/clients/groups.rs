@@ -117,7 +117,7 @@ fn offsets_and_their_notes_are_kept_for_a_group_without_members_and_through_a_re
     };
     let consumer: BaseConsumer = config(globex, &[("group.id", "tool")]).create().expect("a consumer");
     consumer.commit(&offsets([3, 7, 0]), CommitMode::Sync).expect("a commit");
-    let told = |network: &Network<'_>| -> Vec<(Option<i64>, String)> {
+    let told = |network: &Network| -> Vec<(Option<i64>, String)> {
         let tool: BaseConsumer = config(network.kafka("globex"), &[("group.id", "tool")]).create().expect("a consumer");
         let committed = tool.committed_offsets(offsets([0; 3]), LIMIT).expect("committed offsets");
         committed.elements().iter().map(|found| (found.offset().to_raw(), found.metadata().to_owned())).collect()

@@ -8,7 +8,7 @@ use waybill_compat_tests::librdkafka::{self, COMPACTED_AT_ONCE, alter_topic, cre
 use waybill_compat_tests::network::{Data, Network};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Wire};
-use waybill_compat_tests::{events, http};
+use waybill_compat_tests::{events, http, operator};
 
 const LAZY: (&str, &str) = ("waybill.pull", "lazy");
 /// What a held partner's Fetch of version 10 gets.
@@ -38,7 +38,7 @@ fn a_lazy_partner_pulls_what_is_asked_for_and_waits_while_it_is_held() {
     network.terminate();
 }
 
-struct Story<'story>(&'story Network<'story>);
+struct Story<'story>(&'story Network);
 
 impl Story<'_> {
     /// A deadline, a contract's `check`, an erasure and the cleaner each make an eager partner pull.
@@ -60,8 +60,7 @@ impl Story<'_> {
         for word in ["kept", "erased"] {
             self.send("acme", "unread", word);
         }
-        self.operate("acme", "payload erase --topic unread --partition 0 --offsets 1 --reason asked")
-            .expect("an erasure");
+        operator::erase(self.0.http("acme"), "unread", 0, "1");
 
         // Globex has a copy of offset 0 alone. Offset 1 replaces it, and globex compacts its own offset 2 away.
         librdkafka::produce(acme, "state", &[], &[keyed("a", Some("old"))]);

@@ -198,7 +198,7 @@ fn each_gateway_names_itself_alone_and_the_cluster_keeps_its_name() {
     let data = Data::new();
     let network = data.start();
     assert!(create_topic(network.kafka("acme"), "orders", 3, &[]).is_ok());
-    let seen = |network: &Network<'_>| -> Vec<(String, i32)> {
+    let seen = |network: &Network| -> Vec<(String, i32)> {
         let one = |organisation: &&str| {
             let address = network.kafka(organisation);
             let client: BaseConsumer = config(address, &[]).create().expect("a client");

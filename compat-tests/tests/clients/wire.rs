@@ -1,6 +1,5 @@
 //! Bytes that no client sends: a node answers as Kafka does or closes the connection, says so, and goes on.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use waybill_compat_tests::http;
@@ -19,6 +18,11 @@ const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const UNSUPPORTED_VERSION: i16 = 35;
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
+
+/// Longer than a [`Wire`] waits for a response, so a fetch with this wait that is answered has ended early.
+const LONG_WAIT_MS: i32 = 300_000;
+/// For this long after its start, a gateway calls no offset out of range.
+const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
 /// Everything that must close the connection: what it is, and the bytes as they go over the wire.
 fn malformed() -> Vec<(&'static str, Vec<u8>)> {
@@ -67,7 +71,7 @@ fn malformed() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 /// Sends bytes on a connection of their own and expects that the node ends it without an answer.
-fn expect_closed(network: &Network<'_>, what: &str, bytes: &[u8]) {
+fn expect_closed(network: &Network, what: &str, bytes: &[u8]) {
     let mut wire = Wire::connect(network.kafka("acme"));
     wire.send_raw(bytes);
     let answer = wire.receive();
@@ -213,7 +217,7 @@ fn a_repeated_batch_gets_its_old_offset_and_a_gap_is_refused() {
     assert_eq!(epoch, 0);
 
     let batch = |sequence, values: &[&str]| record_batch(Producer { id, epoch, sequence }, values);
-    let send = |network: &Network<'_>, batch: &[u8]| produce_batch(network.kafka("acme"), "orders", 0, batch);
+    let send = |network: &Network, batch: &[u8]| produce_batch(network.kafka("acme"), "orders", 0, batch);
     assert_eq!(send(&network, &batch(0, &["a", "b", "c"])), (0, 1));
     assert_eq!(send(&network, &batch(3, &["d"])), (0, 4));
     assert_eq!(send(&network, &batch(4, &["e"])), (0, 5));
@@ -233,6 +237,7 @@ fn a_repeated_batch_gets_its_old_offset_and_a_gap_is_refused() {
 
 #[test]
 fn a_fetch_gives_whole_batches_within_its_limits() {
+    let started = Instant::now();
     let data = Data::new();
     let network = data.start();
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
@@ -250,7 +255,8 @@ fn a_fetch_gives_whole_batches_within_its_limits() {
         });
         let mut wire = Wire::connect(broker);
         let mut fetch = |offset, bytes_max| {
-            wire.send(&limited_fetch_request(1, ("orders", 0, offset), 200, bytes_max));
+            let wait_ms = if offset == 7 { 200 } else { LONG_WAIT_MS };
+            wire.send(&limited_fetch_request(1, ("orders", 0, offset), wait_ms, bytes_max));
             fetched(&wire.receive().expect("a response")).map(|batches| wire::extents(&batches))
         };
         assert_eq!(fetch(2, 50_000), Ok(all[1..].to_vec()), "from the middle of a batch: the batch whole");
@@ -264,7 +270,9 @@ fn a_fetch_gives_whole_batches_within_its_limits() {
     }
     // Beyond the end: a gateway may lag behind the others, and an offset out of range would send the client elsewhere.
     // Clients of Fetch 10 do not know OFFSET_NOT_AVAILABLE.
-    assert_eq!(fetch_batches(acme, "orders", 0, 1_000_000), Err(NOT_LEADER_OR_FOLLOWER));
+    let beyond = fetch_batches(acme, "orders", 0, 1_000_000);
+    let is_settled = beyond == Err(OFFSET_OUT_OF_RANGE) && started.elapsed() > SETTLED_AFTER;
+    assert!(beyond == Err(NOT_LEADER_OR_FOLLOWER) || is_settled, "{beyond:?}");
     network.terminate();
 }
 
@@ -282,29 +290,24 @@ fn a_long_poll_is_never_overtaken_and_holds_nobody_else() {
     let started = Instant::now();
     waiting.send(&fetch_request(1, "orders", 0, end, 2_000));
     waiting.send(&metadata_request(2, "orders"));
-    let mut other = Wire::connect(acme);
-    other.send(&metadata_request(3, "orders"));
-    assert_eq!(other.receive_correlation(), Some(3));
-    assert!(started.elapsed() < Duration::from_millis(1_900), "another connection waited for this one's long poll");
     assert_eq!(waiting.receive_correlation(), Some(1));
     assert!(started.elapsed() >= Duration::from_millis(1_900), "the long poll ended early: {:?}", started.elapsed());
     assert_eq!(waiting.receive_correlation(), Some(2));
 
-    // A record wakes it before its time, at the other organisation too.
+    // Other connections are served meanwhile, and a record wakes it, at the other organisation too.
     for (organisation, offset) in [("acme", end), ("globex", end + 1)] {
         let mut waiting = Wire::connect(network.kafka(organisation));
         eventually("this node serves the partition", LIMIT, || {
             fetch_batches(network.kafka(organisation), "orders", 0, 0).ok().filter(|batches| !batches.is_empty())
         });
-        waiting.send(&fetch_request(5, "orders", 0, offset, 25_000));
+        waiting.send(&fetch_request(5, "orders", 0, offset, LONG_WAIT_MS));
         waiting.send(&metadata_request(6, "orders"));
-        let started = Instant::now();
-        thread::scope(|scope| {
-            scope.spawn(|| produce_texts(acme, "orders", &["news"]));
-            let response = waiting.receive().expect("a response");
-            assert!(response.windows(4).any(|window| window == b"news"), "{organisation}: the record is in it");
-        });
-        assert!(started.elapsed() < Duration::from_secs(20), "{organisation}: not woken");
+        let mut other = Wire::connect(network.kafka(organisation));
+        other.send(&metadata_request(7, "orders"));
+        assert_eq!(other.receive_correlation(), Some(7));
+        produce_texts(acme, "orders", &["news"]);
+        let response = waiting.receive().expect("a response");
+        assert!(response.windows(4).any(|window| window == b"news"), "{organisation}: the record is in it");
         assert_eq!(waiting.receive_correlation(), Some(6));
     }
     network.terminate();

@@ -7,7 +7,7 @@ use waybill_compat_tests::librdkafka::{create_topic, read_all, texts};
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Producer, Wire};
-use waybill_compat_tests::{alerts, events, http, turn};
+use waybill_compat_tests::{alerts, events, http, operator, turn};
 
 use crate::failures::misbehaving::total;
 
@@ -132,8 +132,7 @@ impl Story<'_> {
     /// The borrowed commitment earns no receipt, and its erasure leaves globex's copy, which acme would not serve again now.
     fn deleting_anothers_payload(&self) {
         assert!(!self.receipt("bait", 0, "not-served globex").contains("\nreceived "));
-        self.operate("initech", "payload erase --topic bait --partition 0 --offsets 0 --reason none")
-            .expect("its own topic");
+        operator::erase(&self.0.http("initech"), "bait", 0, "0");
         eventually("globex has carried out the erasure", LIMIT, || {
             self.log(STORE).contains("erased payloads are destroyed").then_some(())
         });

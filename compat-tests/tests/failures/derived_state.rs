@@ -16,7 +16,7 @@ fn records(numbers: std::ops::Range<usize>) -> Vec<Record> {
 }
 
 /// What the group reads next, `count` records, which it then commits.
-fn read_in_group(network: &Network<'_>, count: usize) -> Vec<String> {
+fn read_in_group(network: &Network, count: usize) -> Vec<String> {
     let consumer = group_consumer(network.kafka("globex"), "audit", "orders");
     let mut read = Vec::new();
     eventually("the group reads", LIMIT, || {
@@ -29,7 +29,7 @@ fn read_in_group(network: &Network<'_>, count: usize) -> Vec<String> {
     texts(&read)
 }
 
-fn receipt(network: &Network<'_>, data: &Data) -> Vec<u8> {
+fn receipt(network: &Network, data: &Data) -> Vec<u8> {
     let file = data.beside("orders.receipt");
     let path = file.to_str().expect("a plain path");
     let arguments = ["receipt", "export", "--topic", "orders", "--partition", "0", "--offset", "7", "-o", path];

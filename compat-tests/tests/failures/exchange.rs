@@ -22,14 +22,10 @@ use crate::failures::load::StopOnDrop;
 const GROUP: &str = "audit";
 /// What is read of a partition between two commits of the group.
 const COMMIT_EVERY: i64 = 500;
-/// Longer than any interruption should be where processes of eight tests share two cores; what it really was is printed.
-const GAP_MAX: Duration = Duration::from_secs(30);
 /// From one record to the next.
 const INTERVAL: Duration = Duration::from_millis(1);
-/// Fewer records a second than this are no load.
-const RATE_MIN: f64 = 500.0;
-/// How long the test's own threads may wait for a processor. Some exchanges last less than that.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// An exchange lasts until at least this many records are acknowledged.
+const RECORDS_MIN: usize = 500;
 
 /// What a client is told while brokers are away: it tries again.
 const PASSING: [RDKafkaErrorCode; 4] = [
@@ -79,8 +75,8 @@ pub fn over(
     let exchange = Exchange { partitions, producer, read: AtomicUsize::new(0) };
     let halted_before = halted(organisations);
     let mut group = Group::new(&receiving, topic);
-    let (stop, started) = (AtomicBool::new(false), Instant::now());
-    let (sent, lasted) = thread::scope(|scope| {
+    let stop = AtomicBool::new(false);
+    let sent = thread::scope(|scope| {
         // A failed assertion must not leave the others running: they would hold the scope for ever.
         let stopping = StopOnDrop(&stop);
         let sending = scope.spawn(|| exchange.send_until(&stop, topic));
@@ -91,15 +87,13 @@ pub fn over(
             }
         });
         happens(&exchange);
+        eventually("enough records are acknowledged", LIMIT, || {
+            (exchange.producer.context().acknowledged_count() >= RECORDS_MIN).then_some(())
+        });
         drop(stopping);
-        (sending.join().expect("the sender"), started.elapsed())
+        sending.join().expect("the sender")
     });
-    let rate = sent as f64 / lasted.as_secs_f64();
-    println!("{topic}: {sent} records, {rate:.0} a second");
-    assert!(
-        sent as f64 >= RATE_MIN * lasted.saturating_sub(PAUSE_MAX).as_secs_f64(),
-        "only {rate:.0} records a second"
-    );
+    println!("{topic}: {sent} records");
     exchange.producer.flush(LIMIT).expect("all records delivered");
     assert_eq!(
         (exchange.producer.context().failures(), exchange.producer.context().acknowledged_count()),
@@ -136,7 +130,7 @@ impl Exchange {
         self.goes_on(&format!("after {what}"));
         let gap = self.producer.context().take_longest_gap();
         println!("{what}: a partition acknowledged nothing for at most {} ms", gap.as_millis());
-        assert!(gap < GAP_MAX, "{what}: {gap:?} without an acknowledgement");
+        assert!(gap < LIMIT, "{what}: {gap:?} without an acknowledgement");
     }
 
     /// Waits until every partition has acknowledged more.

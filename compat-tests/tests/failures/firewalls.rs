@@ -11,7 +11,7 @@ use waybill_compat_tests::librdkafka::{
 };
 use waybill_compat_tests::organisations::{Addresses, Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{http, internet, process, transactions, turn, wire};
+use waybill_compat_tests::{http, internet, operator, process, transactions, turn, wire};
 
 use crate::failures::forgetting::Story;
 
@@ -122,9 +122,7 @@ fn transactions_compaction_and_erasure_reach_the_partner(story: &Story) {
     transactions::begin_with(&producer, &["patients"], "committed");
     transactions::commit(&producer);
     story.reads("acme", "patients", "0:p=forget 1:q=keep 2:committed");
-    let erase =
-        ["payload", "erase", "--topic", "patients", "--partition", "0", "--offsets", "0", "--reason", "asked for"];
-    story.organisations.waybill(&[&erase[..], &["--node", &story.organisations.http("globex")]].concat());
+    operator::erase(&story.organisations.http("globex"), "patients", 0, "0");
     story.receipt_says("globex", "patients", 0, "destroyed acme");
     story.reads("acme", "patients", "1:q=keep 2:committed");
 }

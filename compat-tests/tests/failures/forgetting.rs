@@ -5,13 +5,12 @@
 use std::fs;
 use std::process::Command;
 
-use waybill_compat_tests::alerts;
 use waybill_compat_tests::librdkafka::{
     COMPACTED_AT_ONCE, alter_topic, create_shared_topic, keyed, produce_together, read_all,
 };
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{command, http};
+use waybill_compat_tests::{alerts, command, http, operator};
 
 const STORE: &str = "globex-store";
 const NODES: [(&str, &str); 5] =
@@ -65,13 +64,14 @@ impl Story<'_> {
         assert!(self.is_on_disk("acme", "a-private-matter") && self.is_on_disk(STORE, "a-private-matter"));
         // The connector that has to rewrite the batch is away.
         take(&mut self.nodes, STORE).kill();
-        let erase = ["payload", "erase", "--topic", "patients", "--node", &self.organisations.http("globex")];
-        let erased = self
-            .organisations
-            .waybill(&[&erase[..], &["--partition", "0", "--offsets", "1", "--reason", "asked for"]].concat());
+        let globex = self.organisations.http("globex");
+        let erased = operator::erase(&globex, "patients", 0, "1");
         assert!(erased.text().contains("offsets 1 to 1"), "{}", erased.text());
         self.reads("acme", "patients", "0:a=first 2:c=third");
-        let status = self.organisations.waybill(&[&erase[..], &["--status"]].concat()).text();
+        let status = self
+            .organisations
+            .waybill(&["payload", "erase", "--topic", "patients", "--status", "--node", &globex])
+            .text();
         assert!(status.contains("acme has not reported") && status.contains("globex has not reported"), "{status}");
         self.start(STORE);
         for (org, node) in [("acme", "acme"), ("globex", STORE)] {

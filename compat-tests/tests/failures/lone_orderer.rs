@@ -1,13 +1,13 @@
 //! An organisation orders a topic alone. The others countersign, and say so when it signs two histories or leaves them out.
 
-use crate::failures::misbehaving::{copy, total};
+use crate::failures::misbehaving::total;
 use serde_json::Value;
 use std::fs;
 use waybill_compat_tests::librdkafka::{create_topic_on, produce_texts, read_all, texts};
 use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{alerts, http};
+use waybill_compat_tests::{alerts, disk, http};
 
 #[test]
 fn witnesses_countersign_and_a_restored_node_that_writes_on_is_proved_to_have_forked() {
@@ -44,7 +44,7 @@ fn witnesses_countersign_and_a_restored_node_that_writes_on_is_proved_to_have_fo
 
     take(&mut nodes, "acme").terminate();
     let (data, backup) = (organisations.data("acme"), organisations.path().join("backup"));
-    copy(&data, &backup);
+    disk::copy(&data, &backup);
     nodes.push(organisations.spawn("acme"));
     nodes[3].wait_until_open();
     ["orders", "prices"].iter().for_each(|topic| exchange(topic, &["d", "e"], 5));
@@ -52,7 +52,7 @@ fn witnesses_countersign_and_a_restored_node_that_writes_on_is_proved_to_have_fo
     // Nobody is there to tell the restored node what it has lost.
     nodes.drain(..).for_each(Process::kill);
     fs::remove_dir_all(&data).expect("the node's data");
-    copy(&backup, &data);
+    disk::copy(&backup, &data);
     nodes.push(organisations.spawn("acme"));
     nodes[0].wait_until_open();
     produce_texts(&acme, "orders", &["another d"]);

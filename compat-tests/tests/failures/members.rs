@@ -8,7 +8,7 @@ use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{create_topic, create_topic_on, produce_texts, read_all, replicas, texts};
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{disk, http, turn, wire};
+use waybill_compat_tests::{disk, http, operator, turn, wire};
 
 const MAJORITY: [&str; 3] = ["acme", "globex", "notary"];
 const LATER: [&str; 3] = ["initech", "umbrella", "hooli"];
@@ -167,7 +167,7 @@ fn members_have_only_their_own_trade_and_change_nothing_for_the_others() {
     wire::set_read_acl(&acme, "Org:initech", "orders", false);
     wire::set_read_acl(&acme, "Org:umbrella", "orders", true);
     produce_texts(&acme, "orders", &["while they are off"]);
-    waybill(&organisations, "acme", "payload erase --topic orders --partition 0 --offsets 0 --reason asked");
+    operator::erase(&organisations.http("acme"), "orders", 0, "0");
     let (status, health) = http::get(&organisations.http("acme"), "/readyz").expect("an answer");
     assert!(status == 200 && !health.contains("initech"), "{health}");
     let keeps_secret = || !disk::found(&organisations.data("initech"), &[SECRET.into()]).is_empty();
@@ -200,7 +200,7 @@ fn a_former_reader_carries_out_erasures_of_what_it_got_just_before_a_crash() {
     eventually("globex has a copy", LIMIT, || keeps_secret().then_some(()));
     acme.revoke(("globex", &globex), "orders");
     globex.kill();
-    acme.says("payload erase --topic orders --partition 0 --offsets 1 --reason asked");
+    operator::erase(&acme.http(), "orders", 0, "1");
     globex.start();
     eventually("the former reader has carried out the erasure", LIMIT, || (!keeps_secret()).then_some(()));
 }

@@ -2,8 +2,6 @@
 //! believe nothing false, and whoever looks is told who did what.
 
 use std::fs;
-use std::path::Path;
-use std::process::Command;
 
 use rdkafka::error::RDKafkaErrorCode;
 use serde_json::Value;
@@ -12,7 +10,7 @@ use waybill_compat_tests::librdkafka::{Record, create_partitions_on, create_topi
 use waybill_compat_tests::network::ORGANISATIONS;
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{alerts, command, http, turn};
+use waybill_compat_tests::{alerts, disk, http, turn};
 
 use crate::failures::exchange::{Exchange, over, under_load};
 use crate::failures::load::numbered;
@@ -54,7 +52,7 @@ fn a_node_restored_from_an_old_backup_with_its_old_keys_does_not_vote_and_the_ot
     produce(&acme, "orders", &[], &records);
     take(&mut nodes, leader).terminate();
     let (data, backup) = (organisations.data(leader), organisations.path().join("backup"));
-    copy(&data, &backup);
+    disk::copy(&data, &backup);
     let restored = organisations.spawn(leader);
     restored.wait_until_open();
 
@@ -68,7 +66,7 @@ fn a_node_restored_from_an_old_backup_with_its_old_keys_does_not_vote_and_the_ot
 
     // The note beside the keys fits this one.
     let _ = fs::remove_dir_all(&data);
-    copy(&backup, &data);
+    disk::copy(&backup, &data);
     nodes.push(organisations.spawn(leader));
     eventually("the node is shown what it has signed", LIMIT, || {
         (total(&organisations, leader, "waybill_replicas_halted_total") > 0.0).then_some(())
@@ -265,8 +263,4 @@ fn expect_log(organisations: &Organisations, name: &str, parts: &[&str]) {
     let log = fs::read_to_string(organisations.log(name)).expect("a log");
     let told = log.lines().any(|line| parts.iter().all(|part| line.contains(part)));
     assert!(told, "{name} says nothing of {parts:?}");
-}
-
-pub fn copy(from: &Path, to: &Path) {
-    command::run(Command::new("cp").arg("-a").args([from, to]), b"", LIMIT).expect_success("cp");
 }

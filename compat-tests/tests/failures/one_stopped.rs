@@ -1,11 +1,9 @@
 //! Four organisations survive one: each node in turn is left out, the others go on, and in the end all agree.
 
-use std::time::Duration;
-
 use serde_json::Value;
 use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all, texts};
 use waybill_compat_tests::network::{Data, Network, ORGANISATIONS};
-use waybill_compat_tests::wait::eventually;
+use waybill_compat_tests::wait::{LIMIT, eventually};
 
 const TRADERS: [(&str, &str); 2] = [("acme", "orders"), ("globex", "returns")];
 
@@ -14,7 +12,7 @@ fn record(text: &str) -> Record {
 }
 
 /// A topic's story as this organisation's node tells it, one JSON document per line; nothing until it knows the topic.
-fn audit(network: &Network<'_>, organisation: &str, topic: &str) -> Option<Vec<Value>> {
+fn audit(network: &Network, organisation: &str, topic: &str) -> Option<Vec<Value>> {
     let node = network.http(organisation);
     let told = network.ask(&["audit", "--topic", topic, "--json", "--node", node]);
     let parsed = |line: &str| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
@@ -59,7 +57,7 @@ fn each_node_stopped_in_turn_leaves_the_others_working() {
         for (reader, _) in TRADERS {
             assert_eq!(texts(&read_all(network.kafka(reader), topic, &[0], written[index].len())), written[index]);
         }
-        eventually("all four ledgers agree", Duration::from_secs(60), || {
+        eventually("all four ledgers agree", LIMIT, || {
             let told: Vec<Vec<Value>> =
                 ORGANISATIONS.iter().map(|organisation| audit(&network, organisation, topic)).collect::<Option<_>>()?;
             let complete = told[0].len() == written[index].len();

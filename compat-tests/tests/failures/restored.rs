@@ -1,12 +1,11 @@
 //! Payloads come back from a backup that was made by hand.
 
 use std::fs;
-use std::process::Command;
 
-use waybill_compat_tests::command;
 use waybill_compat_tests::librdkafka::{Record, create_topic, produce, read_all, texts};
 use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{disk, operator};
 
 use crate::failures::forgetting::Story;
 
@@ -59,12 +58,10 @@ fn a_rewrite_whose_key_is_lost_is_made_again_although_the_search_for_the_key_is_
 
     let (data, backup) = (organisations.data("acme"), organisations.path().join("backup"));
     take(&mut story.nodes, "acme").terminate();
-    command::run(Command::new("cp").arg("-a").args([&data, &backup]), b"", LIMIT).expect_success("cp");
+    disk::copy(&data, &backup);
     story.nodes.push(organisations.spawn("acme"));
     story.nodes.iter().for_each(|node| node.wait_until_open());
-    let erase =
-        ["payload", "erase", "--topic", "patients", "--partition", "0", "--offsets", "0", "--reason", "asked for"];
-    organisations.waybill(&[&erase[..], &["--node", &organisations.http("acme")]].concat());
+    operator::erase(&organisations.http("acme"), "patients", 0, "0");
     story.receipt_says("acme", "patients", 0, "destroyed globex");
 
     // Globex gives the rewritten payload back, but keeps acme waiting for its key.

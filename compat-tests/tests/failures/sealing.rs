@@ -13,7 +13,7 @@ use waybill_compat_tests::librdkafka::{
 };
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{transactions, turn, wire};
+use waybill_compat_tests::{operator, transactions, turn, wire};
 
 use crate::failures::forgetting::Story;
 
@@ -121,9 +121,7 @@ fn batches_are_compacted_and_deleted(story: &Story) {
 }
 
 fn a_record_is_erased(story: &Story) {
-    let erase =
-        ["payload", "erase", "--topic", "patients", "--partition", "0", "--offsets", "0", "--reason", "asked for"];
-    story.organisations.waybill(&[&erase[..], &["--node", &story.organisations.http("globex")]].concat());
+    operator::erase(&story.organisations.http("globex"), "patients", 0, "0");
     for org in ["acme", "globex"] {
         story.receipt_says("notary", "patients", 0, &format!("destroyed {org}"));
         story.reads(org, "patients", "1:p=hush-hush-20 4:hush-hush-committed");

@@ -13,8 +13,7 @@ use waybill_compat_tests::librdkafka::{self, Record, config, create_topic, produ
 use waybill_compat_tests::login::Login;
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, free_port, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::wire;
-use waybill_compat_tests::{http, turn};
+use waybill_compat_tests::{http, operator, turn, wire};
 
 use crate::failures::load::{PARTITIONS, StopOnDrop, acknowledges_more, assert_all_there, numbered, send_until};
 
@@ -179,8 +178,7 @@ fn answers_for_all_nodes<'o>(organisations: &'o Organisations, nodes: &mut Vec<P
     nodes[NODES.len() - 1].wait_until_open();
     take(nodes, away).terminate();
     let (acme, globex) = (organisations.http("acme"), organisations.http("globex"));
-    let offset = ["--topic", "orders", "--partition", "0", "--offsets", "0", "--reason", "by mistake"];
-    organisations.waybill(&[&["payload", "erase", "--node", &acme], &offset[..]].concat());
+    operator::erase(&acme, "orders", 0, "0");
     let status = |wanted: &str| {
         eventually(wanted, LIMIT, || {
             let status = ["payload", "erase", "--topic", "orders", "--status", "--node", &globex];

@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
 use waybill_compat_tests::command::{self, Finished};
-use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{create_topic, keyed, produce_together, try_produce};
 use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::records::Record;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{set_read_acl, set_write_acl};
+use waybill_compat_tests::{http, operator};
 
 const NODES: [(&str, &str); 5] = [
     ("acme", "acme"),
@@ -92,9 +92,7 @@ impl Story {
 
         for (topic, _) in topics {
             for offsets in ["1-2", "5-6", "9"] {
-                self.operate(&format!(
-                    "payload erase --topic {topic} --partition 0 --offsets {offsets} --reason asked"
-                ));
+                operator::erase(&self.organisations.http("acme"), topic, 0, offsets);
                 if offsets == "1-2" {
                     self.export("acme", topic).expect_success("export");
                     assert!(!String::from_utf8_lossy(&self.receipt()).contains("order 1:"), "also before the rewrite");

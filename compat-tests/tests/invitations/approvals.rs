@@ -3,7 +3,8 @@
 use std::fs;
 
 use waybill_compat_tests::browser::Browser;
-use waybill_compat_tests::companies::{Machine, Running, words_after};
+use waybill_compat_tests::companies::{Machine, words_after};
+use waybill_compat_tests::harness::Running;
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
@@ -48,10 +49,10 @@ fn a_core_of_two_approves_across_restarts_and_absences() {
     assert!(globex.says(&format!("approve initech {words} --root stick")).contains("It is in force."));
     globex.shows("approve hooli");
     assert!(globex.says("approve hooli --root stick").contains("It is in force."));
-    hooli_joins.ends(true, "hooli is a member");
+    hooli_joins.ends(0, "hooli is a member");
     globex.shows("approve umbrella");
     assert!(globex.says("approve umbrella --decline").contains("It will not take effect."));
-    umbrella_joins.ends(false, "globex declined");
+    umbrella_joins.ends(1, "globex declined");
     assert!(initech.says(&format!("join {} {}", codes[0], initech.flags(true))).contains("initech is a member"));
     initech.start();
     assert_eq!(
@@ -69,7 +70,7 @@ fn a_member_invites(acme: &Machine, globex: &Machine, initech: &mut Machine) {
     let (_wayne, withdrawn, _) = apply(&initech.invite("wayne"), false);
     acme.shows("approve wayne");
     assert!(initech.says("invite wayne --withdraw").contains("and so is its request to join"));
-    withdrawn.ends(false, "initech has withdrawn this code");
+    withdrawn.ends(1, "initech has withdrawn this code");
     eventually("acme is no longer asked", LIMIT, || (!acme.says("status").contains("wayne")).then_some(()));
 
     let (mut stark, joining, _) = apply(&initech.invite("stark"), false);
@@ -79,7 +80,7 @@ fn a_member_invites(acme: &Machine, globex: &Machine, initech: &mut Machine) {
     globex.shows("waits for the approval of globex");
     assert!(globex.says("approve stark --root stick").contains("It is in force."));
     initech.start();
-    joining.ends(true, "stark is a member");
+    joining.ends(0, "stark is a member");
     stark.start();
     stark.trade(("initech", initech), "parts");
     stark.refuses("role stark voter", "has no address");
@@ -122,7 +123,7 @@ fn the_page_asks_for_an_approval() {
     }
     acme.says(&format!("approve globex {words} --root stick"));
     browser.wait_until_gone("Waiting for approval");
-    joining.ends(true, "globex is a member");
+    joining.ends(0, "globex is a member");
     browser.follow("Network");
     browser.wait_for("used at");
     assert_eq!(browser.errors(), [""; 0]);

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{create_topic, produce_texts, read_all, texts, topics, try_delete_records};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{alerts, disk, http, turn};
+use waybill_compat_tests::{alerts, disk, http, operator, turn};
 
 #[test]
 fn pulling_ahead_stops_at_the_budget_of_bytes_and_consumers_are_still_served() {
@@ -115,7 +115,7 @@ fn dropping_frees_all_nodes_and_erasures_reach_what_is_kept() {
         listed(node, "the dropped replica has stopped", |it| it["replicas"] == 2);
     }
     assert!(is_anywhere("kept"));
-    globex.says("payload erase --topic kept --partition 0 --offsets 0-0 --reason asked");
+    operator::erase(&globex.http(), "kept", 0, "0-0");
     goes("kept");
 
     acme.says("partner accept globex --topic dropped");

@@ -80,7 +80,7 @@ fn every_command_works_with_encrypted_keys_and_leaves_none_in_the_clear() {
     acme.refuses("approve initech --root root", "root.pk8: it is encrypted under another secret");
     acme.variables = vec![(OF_ROOT, root_command.clone())];
     acme.says("approve initech --root root");
-    joining.ends(true, "Joined");
+    joining.ends(0, "Joined");
 
     // A new key for the certificate.
     let renew = format!("node init --org acme --id 1 --keys node/keys --address {} --new-tls-key", acme.address());

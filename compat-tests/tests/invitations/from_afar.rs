@@ -2,14 +2,13 @@
 //! tries the same, and the audit log has both.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{create_topic, delete_topic, produce_texts};
 use waybill_compat_tests::organisations::free_port;
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{audit_log, command, http, wire};
+use waybill_compat_tests::{audit_log, command, disk, http, wire};
 
 const CONTRACT: &str = r#"(module
     (import "waybill" "hold" (func $hold (param i32 i32 i64)))
@@ -43,9 +42,9 @@ impl Story {
         }
         wire::allow_describing_the_cluster(&kafka, "User:bob");
         wire::set_read_acl(&kafka, "User:bob", "orders", true);
-        let mut copy = Command::new("cp");
-        copy.arg("-a").args([acme.path("node/root"), acme.path("node/genesis.json"), laptop.path("")]);
-        command::run(&mut copy, b"", LIMIT).expect_success("cp");
+        for part in ["node/root", "node/genesis.json"] {
+            disk::copy(&acme.path(part), &laptop.path(""));
+        }
         fs::write(laptop.path("judge.wasm"), wat::parse_str(CONTRACT).expect("a module")).expect("a file of ours");
         Story { acme, laptop }
     }
@@ -94,7 +93,7 @@ impl Story {
         let line =
             self.orders(&format!("approve globex {SIGNING}"), "may not change the network", ("network", "approve"));
         assert_eq!(line["name"], "globex");
-        joining.ends(true, "globex");
+        joining.ends(0, "globex");
         globex.start();
         globex
     }

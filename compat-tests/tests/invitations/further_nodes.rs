@@ -19,7 +19,7 @@ fn an_organisation_grows_to_three_nodes_and_removes_one() {
     first.shows("acme adds node");
     second.refuses("approve acme", "needs the root of acme, which is not here");
     assert!(first.says("approve acme").contains("It is in force."));
-    joining.ends(true, "acme is in the core");
+    joining.ends(0, "acme is in the core");
     third.start();
     assert!(!second.path("node/root").exists() && !third.path("node/root").exists());
     produce_texts(&third.kafka(), "orders", &["two books"]);

@@ -32,7 +32,7 @@ fn whoever_sits_between_learns_no_name_and_the_code_stays_good() {
 
     // A key that means nothing elsewhere, its signature, and "no node yet". Then one byte.
     assert_eq!((hello.len(), greeting.len()), (32 + 64 + 1, 1));
-    joining.ends(false, "is not the node that made this code");
+    joining.ends(1, "is not the node that made this code");
     assert!(!globex.path("node").exists());
     acme.shows("globex: open until");
 }

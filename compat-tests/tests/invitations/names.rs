@@ -1,7 +1,5 @@
 //! Where writes go, and whose grants count, with the settings of `init` and `join`. Acme has founded the network.
 
-use std::fs;
-
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::Producer;
 use serde_json::json;
@@ -41,7 +39,7 @@ fn a_member_takes_no_plain_name(acme: &mut Machine, initech: &Machine) {
     let refused = try_produce(&acme.kafka(), "orders", &[], "secret");
     assert_eq!(refused, Err(KafkaError::MessageProduction(RDKafkaErrorCode::TopicAuthorizationFailed)));
     let alert = alerts::expect(&acme.http(), "name-refused", Some("initech")).to_string();
-    for told in [alert, fs::read_to_string(acme.path("node.log")).unwrap()] {
+    for told in [alert, acme.node().log()] {
         assert!(told.contains("write to initech.orders") && told.contains("waybill access reserve orders"), "{told}");
     }
     acme.refuses("file send orders node/node.toml", "waybill access reserve orders");
@@ -122,7 +120,7 @@ fn members_accept_each_other_by_invitation_by_a_setting_or_by_using_a_full_name(
     let mut initech = Machine::default();
     let joining = initech.spawn(&format!("join {} {}", globex.invite("initech"), initech.flags(true)));
     acme.approve("initech");
-    joining.ends(true, "initech is a member");
+    joining.ends(0, "initech is a member");
     initech.start();
     let mut hooli = Machine::guest(&acme.invite("hooli"), true);
 

@@ -68,7 +68,7 @@ fn found(acme: &mut Machine) {
 
 fn codes_that_do_not_count(acme: &Machine, globex: &Machine) {
     let join = |code: &str| format!("join {code} {}", globex.flags(false));
-    let soon = command::run(Command::new("date").args(["-u", "-d", "+4 seconds", "+%FT%TZ"]), b"", LIMIT).text();
+    let soon = command::run(Command::new("date").args(["-u", "-d", "+20 seconds", "+%FT%TZ"]), b"", LIMIT).text();
     let expiring = acme.invite(&format!("initech --until {soon}"));
     let (replaced, withdrawn) = (acme.invite("globex"), acme.invite("globex"));
     globex.refuses(&join(&replaced), "acme has withdrawn this code, or replaced it");
@@ -109,7 +109,7 @@ fn failures_that_leave_the_code_good(acme: &mut Machine, globex: &Machine, code:
     globex.refuses(&forwarded(closed.address()), "the inviter cannot reach this node");
     let joining = globex.spawn(&forwarded(silent.local_addr().unwrap().to_string()));
     drop(silent.accept().unwrap());
-    joining.ends(false, "something else answers at");
+    joining.ends(1, "something else answers at");
 }
 
 fn exchange(acme: &Machine, globex: &Machine) {

@@ -47,7 +47,7 @@ fn certificates_name_users_until_they_are_withdrawn() {
     }
 
     let mut brief = subject("Carol", 5);
-    brief.not_after = rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(5);
+    brief.not_after = rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(20);
     company.issue("Carol", brief);
     let mut carol = connect(Some("Carol"));
     assert!(carol.principal().is_some());

@@ -1,8 +1,7 @@
 //! Acme, with a certificate authority, an OpenID Connect provider, and a node that has every kind of listener.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DistinguishedName, DnType,
@@ -11,9 +10,10 @@ use rcgen::{
 use serde_json::{Value, json};
 use waybill_compat_tests::client::{Installed, Toolchain};
 use waybill_compat_tests::command::Finished;
+use waybill_compat_tests::harness::Running;
+use waybill_compat_tests::http;
 use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{http, process};
 use waybill_test_servers::HeldPort;
 
 /// Of the provider's clients, which `compat-tests/oidc-provider/client.js` lists.
@@ -149,10 +149,9 @@ impl Company {
             "folder": self.file(""), "keys": keys, "port": self.ports[4].number(), "plain_port": self.ports[5].number(),
             "callback": format!("{}/ui/sign-in/callback", self.page()),
         });
-        let (log, plain) = (self.file("provider.log"), format!("127.0.0.1:{}", self.ports[5].number()));
-        let (mut command, output) = (installed_provider().program(Toolchain::Node), File::create(&log).unwrap());
-        command.arg(task.to_string()).stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output);
-        let provider = Provider { child: command.spawn().unwrap(), log, plain };
+        let mut command = installed_provider().program(Toolchain::Node);
+        let running = self.organisations.harness().start("provider.log", command.arg(task.to_string()));
+        let provider = Provider { running, plain: format!("127.0.0.1:{}", self.ports[5].number()) };
         eventually("the provider answers", LIMIT, || http::get(&provider.plain, "/.well-known/openid-configuration"));
         provider
     }
@@ -175,8 +174,7 @@ pub fn installed_provider() -> Installed {
 /// Killed when dropped.
 #[derive(Debug)]
 pub struct Provider {
-    child: Child,
-    log: PathBuf,
+    running: Running,
     /// Where it answers without TLS.
     pub plain: String,
 }
@@ -190,12 +188,6 @@ impl Provider {
 
     /// How often a path was asked for.
     pub fn requests(&self, path: &str) -> usize {
-        fs::read_to_string(&self.log).unwrap().lines().filter(|line| *line == path).count()
-    }
-}
-
-impl Drop for Provider {
-    fn drop(&mut self) {
-        process::clean_up(&mut self.child, &self.log);
+        self.running.log().lines().filter(|line| *line == path).count()
     }
 }

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use tempfile::TempDir;
 use waybill_compat_tests::command;
-use waybill_compat_tests::companies::Running;
+use waybill_compat_tests::harness::Harness;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 /// A person types more slowly than a link comes up or a delivery is certified, so what only looks may be repeated.
@@ -37,7 +36,7 @@ pub fn steps(page: &str) -> Vec<Step<'_>> {
 
 /// `shell` makes the command that runs a line on a machine. Returns all that was printed.
 pub fn run(page: &str, shell: impl Fn(&str, &str) -> Command) -> String {
-    let (logs, mut servers) = (TempDir::new().unwrap(), BTreeMap::new());
+    let (harness, mut servers) = (Harness::new(), BTreeMap::new());
     let [mut exports, mut code, mut previous, mut all] = <[String; 4]>::default();
     for Step { machine, typed, shown } in steps(page) {
         let line = typed.replace("CODE", &code);
@@ -48,7 +47,7 @@ pub fn run(page: &str, shell: impl Fn(&str, &str) -> Command) -> String {
             // Each machine has one server at a time, and a person waits for it to say that it is up.
             servers.remove(machine);
             let mut server = shell(machine, &format!("{exports}exec {}", line.trim_end_matches(" &")));
-            let server = Running::start(&mut server, logs.path().join(format!("{machine}.log")));
+            let server = harness.start(&format!("{machine}-server.log"), &mut server);
             server.prints(if is_dev { "Ctrl-C" } else { "accepting Kafka clients" });
             servers.insert(machine, server);
         } else {

@@ -5,14 +5,15 @@ use std::fs;
 use serde_json::{Map, Value, json};
 use waybill_compat_tests::client::Client;
 use waybill_compat_tests::librdkafka::{commit, create_topic};
-use waybill_compat_tests::network::Network;
+
+use crate::matrix::shared::Partners;
 
 /// `TOPIC_ALREADY_EXISTS`.
 const ALREADY_EXISTS: i64 = 36;
 
-pub fn admin_calls_do_what_they_say(client: &Client, network: &Network<'_>) {
+pub fn admin_calls_do_what_they_say(client: &Client, partners: &Partners) {
     let (topic, group) = (format!("{}-administered", client.name), format!("{}-idle", client.name));
-    let acme = network.kafka("acme");
+    let acme = partners.kafka("acme");
     let committed_to = format!("{}-committed", client.name);
     create_topic(acme, &committed_to, 2, &[]).expect("a new topic");
     commit(acme, &group, &committed_to, &[0, 0]);
@@ -31,7 +32,7 @@ pub fn admin_calls_do_what_they_say(client: &Client, network: &Network<'_>) {
         ("listed", json!(true)),
         ("partitions", json!(5)),
         // Only the Java client is told about partners' nodes.
-        ("nodes", json!(if client.name.starts_with("java") { 4 } else { 1 })),
+        ("nodes", json!(if client.name.starts_with("java") { partners.node_count() } else { 1 })),
         ("config", config),
         ("earliest", json!([0, 0, 0, 0, 0])),
         ("latest", json!([0, 0, 0, 0, 0])),

@@ -2,19 +2,20 @@
 //!
 //! Whatever runs there has namespaces of its own: what it does to networks, mounts and processes is gone when it is.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use waybill_compat_tests::command::Finished;
+use waybill_compat_tests::harness::{Harness, Running};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{binary, command, kcat, process};
+use waybill_compat_tests::{binary, command, kcat};
 
-/// Debian's mirror may be slow, and `.ci/run` makes the root at the lowest priority.
+/// Debian's mirror may be slow, and the root is made at a low priority.
 const DEBIAN_LIMIT: Duration = Duration::from_secs(1_800);
 
 /// The first process joins a control group of its own, makes the root its own, and becomes systemd, which may change nothing of the
@@ -88,10 +89,10 @@ pub fn apart() -> Command {
 }
 
 /// kcat in the network of another process.
-pub fn kcat_at(process: &Child, arguments: &[&str], stdin: &[u8]) -> Finished {
+pub fn kcat_at(process: &Running, arguments: &[&str], stdin: &[u8]) -> Finished {
     let kcat = kcat::command();
     let mut command = Command::new("nsenter");
-    command.arg(format!("--net=/proc/{}/ns/net", process.id())).arg(kcat.get_program()).args(arguments);
+    command.arg(format!("--net=/proc/{}/ns/net", process.pid())).arg(kcat.get_program()).args(arguments);
     command.env_remove("LD_LIBRARY_PATH");
     command::run(&mut command, stdin, LIMIT)
 }
@@ -108,22 +109,20 @@ pub fn remove_control_groups(name: &str) {
 
 /// A Debian that was just installed, without a network beyond itself. It is gone when dropped.
 pub struct Machine {
-    folder: TempDir,
-    child: Child,
+    folder: Harness,
+    running: Running,
 }
 
 impl Machine {
     /// Starts it, and waits until its services run.
     pub fn start() -> Self {
         let archive = root();
-        let folder = tempfile::Builder::new().prefix("waybill-debian-").tempdir().expect("a temporary directory");
+        let folder = Harness::new();
         let place = folder.path().join("root");
         fs::create_dir(&place).expect("an empty folder");
-        let log = File::create(folder.path().join("log.txt")).expect("a log file");
         let mut command = apart();
         command.args(["--net", "--uts", "--ipc", "sh", "-ec", BOOT, "sh"]).arg(place).arg(archive).arg(name(&folder));
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().expect("unshare");
-        let machine = Machine { folder, child };
+        let machine = Machine { running: folder.start("debian.log", &mut command), folder };
         eventually("systemd has started", LIMIT, || {
             let state = command::run(&mut machine.enter("systemctl is-system-running")?, b"", LIMIT).text();
             // No kernel module can be loaded there, which leaves it degraded.
@@ -145,12 +144,12 @@ impl Machine {
 
     /// kcat in the machine's network.
     pub fn kcat(&self, arguments: &[&str], stdin: &[u8]) -> Finished {
-        kcat_at(&self.child, arguments, stdin)
+        kcat_at(&self.running, arguments, stdin)
     }
 
     /// Nothing, if its first process is not there yet.
     fn enter(&self, script: &str) -> Option<Command> {
-        let id = self.child.id();
+        let id = self.running.pid();
         let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children")).ok()?;
         let first = children.split_whitespace().next()?;
         let mut command = Command::new("nsenter");
@@ -167,12 +166,12 @@ impl Drop for Machine {
         {
             let _ = journal.status();
         }
-        process::clean_up(&mut self.child, &self.folder.path().join("log.txt"));
+        self.running.kill();
         remove_control_groups(name(&self.folder));
     }
 }
 
 /// By which control groups are recognised.
-pub fn name(folder: &TempDir) -> &str {
+pub fn name(folder: &Harness) -> &str {
     folder.path().file_name().and_then(|name| name.to_str()).expect("a folder of ours")
 }

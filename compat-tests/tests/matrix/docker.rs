@@ -4,16 +4,17 @@
 //! the story's own, in namespaces of its own.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::thread;
 
 use serde_json::Value;
 use tempfile::TempDir;
 use waybill_compat_tests::command::Finished;
+use waybill_compat_tests::harness::{Harness, Running};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{command, process, turn};
+use waybill_compat_tests::{command, turn};
 
 use crate::matrix::{debian, package};
 
@@ -51,7 +52,7 @@ fn four_organisations_in_containers_exchange_records() {
         (healthy.lines().count() == SERVICES.len()).then_some(())
     });
     let lines: String = (0..1_000).map(|number| format!("{number}\n")).collect();
-    let sent = debian::kcat_at(&daemon.child, &["-b", "127.0.0.1:9092", "-P", "-t", "orders"], lines.as_bytes());
+    let sent = debian::kcat_at(&daemon.running, &["-b", "127.0.0.1:9092", "-P", "-t", "orders"], lines.as_bytes());
     sent.expect_success("kcat at acme");
     daemon.expect_at_globex(&lines);
 
@@ -107,23 +108,21 @@ fn base_image() -> String {
     base.to_owned()
 }
 
-/// A Docker daemon without a network beyond its own containers. Killed when dropped; its log is shown if the test fails.
+/// A Docker daemon without a network beyond its own containers. Killed when dropped.
 struct Daemon {
-    folder: TempDir,
-    child: Child,
+    folder: Harness,
+    running: Running,
 }
 
 impl Daemon {
     fn start() -> Self {
-        let folder = tempfile::Builder::new().prefix("waybill-docker-").tempdir().expect("a temporary directory");
-        let log = File::create(folder.path().join("log.txt")).expect("a log file");
+        let folder = Harness::new();
         let script = r#"ip link set lo up
             exec dockerd --data-root "$1/data" --exec-root "$1/exec" --pidfile "$1/pid" --host "unix://$1/socket" \
                 --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent "/$(basename "$1")" --log-level warn"#;
         let mut command = debian::apart();
         command.args(["--net", "sh", "-ec", script, "sh"]).arg(folder.path());
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().expect("unshare");
-        let daemon = Daemon { folder, child };
+        let daemon = Daemon { running: folder.start("dockerd.log", &mut command), folder };
         eventually("the Docker daemon answers", LIMIT, || {
             daemon.try_docker(&["version"]).status.success().then_some(())
         });
@@ -137,7 +136,7 @@ impl Daemon {
     fn expect_at_globex(&self, lines: &str) {
         eventually("globex reads what acme wrote", LIMIT, || {
             let read = debian::kcat_at(
-                &self.child,
+                &self.running,
                 &["-b", "127.0.0.1:9192", "-C", "-t", "orders", "-o", "beginning", "-e", "-q"],
                 b"",
             );
@@ -176,7 +175,7 @@ impl Drop for Daemon {
             let mut logs = self.client("timeout");
             let _ = logs.args(["20", "docker-compose", "--file", COMPOSE_FILE, "logs", "--tail", "40"]).status();
         }
-        process::clean_up(&mut self.child, &self.folder.path().join("log.txt"));
+        self.running.kill();
         debian::remove_control_groups(debian::name(&self.folder));
     }
 }

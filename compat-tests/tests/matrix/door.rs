@@ -1,7 +1,8 @@
 //! Where a client comes in to an organisation, and what it shows there.
 
 use serde_json::{Value, json};
-use waybill_compat_tests::network::Network;
+
+use crate::matrix::shared::Partners;
 
 /// A listener, with what it demands.
 #[derive(Clone, Debug)]
@@ -12,13 +13,13 @@ pub struct Door {
 
 impl Door {
     /// The plain listener, which asks nobody.
-    pub fn plain(network: &Network<'_>, organisation: &str) -> Self {
-        Self { bootstrap: network.kafka(organisation).to_owned(), security: None }
+    pub fn plain(partners: &Partners, organisation: &str) -> Self {
+        Self { bootstrap: partners.kafka(organisation).to_owned(), security: None }
     }
 
     /// A listener with TLS, log-in, or both.
-    pub fn secured(network: &Network<'_>, organisation: &str, protocol: &str, log_in: Option<&LogIn<'_>>) -> Self {
-        let secured = network.secured(organisation);
+    pub fn secured(partners: &Partners, organisation: &str, protocol: &str, log_in: Option<&LogIn<'_>>) -> Self {
+        let secured = partners.secured(organisation);
         let mut security = json!({"protocol": protocol});
         if protocol.ends_with("SSL") {
             security["ca"] = json!(secured.ca);

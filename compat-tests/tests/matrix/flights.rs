@@ -71,7 +71,7 @@ fn cross(flights: &[Flight], killed: &str) {
 }
 
 /// The nodes stand in the order of their organisations.
-fn kill_and_restart<'data>(data: &'data Data, nodes: &mut Vec<Network<'data>>, organisation: &str) {
+fn kill_and_restart(data: &Data, nodes: &mut Vec<Network>, organisation: &str) {
     let place = ORGANISATIONS.iter().position(|name| *name == organisation).expect("a node of this organisation");
     nodes.remove(place).kill();
     nodes.insert(place, data.start_only(organisation));
@@ -181,7 +181,7 @@ fn assert_same(sent: &[Flight], read: &BTreeMap<i32, Vec<Flight>>) {
     }
 }
 
-fn export_and_verify_receipt(data: &Data, node: &Network<'_>, partition: i32, offset: usize) {
+fn export_and_verify_receipt(data: &Data, node: &Network, partition: i32, offset: usize) {
     let file = data.beside(&format!("{partition}.receipt"));
     let file = file.to_str().expect("a path in UTF-8");
     let (partition, offset) = (partition.to_string(), offset.to_string());

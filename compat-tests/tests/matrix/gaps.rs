@@ -1,39 +1,33 @@
 //! Consumers pass what compaction and erasure have taken out of a partition.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
-
 use waybill_compat_tests::client::Client;
 use waybill_compat_tests::kcat::{kcat, read_all};
-use waybill_compat_tests::librdkafka::{COMPACTED_AT_ONCE, alter_topic, create_topic};
-use waybill_compat_tests::network::Network;
+use waybill_compat_tests::librdkafka::{COMPACTED_AT_ONCE, alter_topic};
+use waybill_compat_tests::operator;
 use waybill_compat_tests::records::Read;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use crate::matrix::door::Door;
 use crate::matrix::round_trip::{CODECS, consume};
+use crate::matrix::shared::Partners;
 
 /// All clients read the same topic.
 const TOPIC: &str = "gaps";
 
-pub fn gaps_are_passed(client: &Client, network: &Network<'_>) {
-    what_is_left_is_read(network, |count| consume(client, &Door::plain(network, "globex"), TOPIC, count));
+pub fn gaps_are_passed(client: &Client, partners: &Partners) {
+    what_is_left_is_read(partners, |count| consume(client, &Door::plain(partners, "globex"), TOPIC, count));
 }
 
-pub fn kcat_passes_gaps(network: &Network<'_>) {
-    what_is_left_is_read(network, |_| read_all(network.kafka("globex"), TOPIC).expect("the topic"));
+pub fn kcat_passes_gaps(partners: &Partners) {
+    what_is_left_is_read(partners, |_| read_all(partners.kafka("globex"), TOPIC).expect("the topic"));
 }
 
 /// `read` is told how many records there are.
-fn what_is_left_is_read(network: &Network<'_>, read: impl FnOnce(usize) -> Vec<Read>) {
-    /// By the network's process: the shared network is a new one whenever no story has used it for a moment.
-    static LEFT: Mutex<BTreeMap<u32, Arc<Vec<Read>>>> = Mutex::new(BTreeMap::new());
-    let mut made = LEFT.lock().unwrap_or_else(PoisonError::into_inner);
-    let left = made.entry(network.pid()).or_insert_with(|| Arc::new(make_gaps(network))).clone();
-    drop(made);
+fn what_is_left_is_read(partners: &Partners, read: impl FnOnce(usize) -> Vec<Read>) {
+    let left = partners.left_by_gaps.get_or_init(|| make_gaps(partners));
     let mut read = read(left.len());
     read.sort_by_key(|read| read.record.partition);
-    assert_eq!(places(&read), places(&left));
+    assert_eq!(places(&read), places(left));
     assert!(read == *left, "the records are not as they were sent");
 }
 
@@ -42,9 +36,9 @@ fn places(read: &[Read]) -> Vec<(i32, i64)> {
 }
 
 /// Returns the records that are left.
-fn make_gaps(network: &Network<'_>) -> Vec<Read> {
-    let acme = network.kafka("acme");
-    create_topic(acme, TOPIC, 3, &[]).expect("a new topic");
+fn make_gaps(partners: &Partners) -> Vec<Read> {
+    let acme = partners.kafka("acme");
+    partners.share(TOPIC, 3, &[]);
     let send = |partition: i32, codec, keys: &[&str]| {
         let lines: String = keys.iter().map(|key| format!("{key}:{}\n", key.repeat(200))).collect();
         let call = format!("-b {acme} -P -t {TOPIC} -p {partition} -K: -z {codec} -X linger.ms=100");
@@ -65,8 +59,7 @@ fn make_gaps(network: &Network<'_>) -> Vec<Read> {
     let sent = read_all(acme, TOPIC).expect("the topic");
     alter_topic(acme, TOPIC, &COMPACTED_AT_ONCE);
     for (partition, offsets) in [(1, "0-1"), (1, "3-4"), (1, "6"), (2, "1"), (2, "3-4")] {
-        let call = format!("payload erase --topic {TOPIC} --partition {partition} --offsets {offsets} --reason test");
-        network.ask(&call.split(' ').collect::<Vec<_>>()).expect_success("payload erase");
+        operator::erase(partners.http("acme"), TOPIC, partition, offsets);
     }
     let last_old = sent.iter().rfind(|read| read.record.partition == 0).expect("records").offset;
     let is_left = |read: &Read| {
@@ -77,7 +70,7 @@ fn make_gaps(network: &Network<'_>) -> Vec<Read> {
     };
     let left: Vec<_> = sent.into_iter().filter(is_left).collect();
     eventually("the partner has replaced its copies", LIMIT, || {
-        (read_all(network.kafka("globex"), TOPIC)?.len() == left.len()).then_some(())
+        (read_all(partners.kafka("globex"), TOPIC)?.len() == left.len()).then_some(())
     });
     left
 }

@@ -7,18 +7,19 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use serde_json::{Value, json};
 use waybill_compat_tests::client::Client;
 use waybill_compat_tests::librdkafka::{committed, config, create_topic};
-use waybill_compat_tests::network::Network;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{Wire, metadata_request, set_read_acl};
+
+use crate::matrix::shared::Partners;
 
 const PARTITIONS: i64 = 4;
 const COUNT: i64 = 40;
 
-pub fn two_members_share_and_one_takes_over(client: &Client, network: &Network<'_>) {
+pub fn two_members_share_and_one_takes_over(client: &Client, partners: &Partners) {
     let (topic, group) = (format!("{}-shared", client.name), format!("{}-members", client.name));
-    create_topic(network.kafka("acme"), &topic, 4, &[]).expect("a new topic");
+    partners.share(&topic, 4, &[]);
     let told =
-        run_group(client, network, json!({"produce_topic": topic, "topic": topic, "group": group, "alone": false}));
+        run_group(client, partners, json!({"produce_topic": topic, "topic": topic, "group": group, "alone": false}));
 
     let all: BTreeSet<i64> = (0..PARTITIONS).collect();
     assert_eq!(partitions(&told["first"]), all, "the only member has everything: {told}");
@@ -45,13 +46,13 @@ pub fn two_members_share_and_one_takes_over(client: &Client, network: &Network<'
         }
     }
     let end = 3 * COUNT / PARTITIONS;
-    assert_eq!(committed(network.kafka("globex"), &group, &topic, 4), vec![Some(end); 4], "commits of all members");
+    assert_eq!(committed(partners.kafka("globex"), &group, &topic, 4), vec![Some(end); 4], "commits of all members");
 }
 
 /// The placeholder that it sees first has one partition. The topic has four, and another id.
-pub fn a_group_that_starts_before_the_grant_gets_every_record(client: &Client, network: &Network<'_>) {
-    let acme = network.kafka("acme");
-    let globex = network.kafka("globex");
+pub fn a_group_that_starts_before_the_grant_gets_every_record(client: &Client, partners: &Partners) {
+    let acme = partners.kafka("acme");
+    let globex = partners.kafka("globex");
     let observer: BaseConsumer = config(globex, &[]).create().expect("a client");
     let is_stable = |group: &str| {
         let listed = observer.fetch_group_list(Some(group), LIMIT).ok()?;
@@ -59,7 +60,7 @@ pub fn a_group_that_starts_before_the_grant_gets_every_record(client: &Client, n
     };
     thread::scope(|scope| {
         for (kind, prefix) in [("plain", ""), ("full", "acme.")] {
-            // `default.readers` leaves out a name with this ending.
+            // On `waybill dev`, `default.readers` leaves out a name with this ending.
             let topic = format!("{}-{kind}-repartition", client.name);
             let name = format!("{prefix}{topic}");
             create_topic(acme, &topic, 4, &[]).expect("a new topic");
@@ -69,7 +70,7 @@ pub fn a_group_that_starts_before_the_grant_gets_every_record(client: &Client, n
             scope.spawn(move || {
                 let told = run_group(
                     client,
-                    network,
+                    partners,
                     json!({"produce_topic": at_acme, "topic": name, "group": at_acme, "alone": true}),
                 );
                 // It has committed nothing, so it may read the first partition again after the rebalance.
@@ -82,12 +83,12 @@ pub fn a_group_that_starts_before_the_grant_gets_every_record(client: &Client, n
 }
 
 /// Completes the task, and returns what the program wrote.
-fn run_group(client: &Client, network: &Network<'_>, mut task: Value) -> Value {
+fn run_group(client: &Client, partners: &Partners, mut task: Value) -> Value {
     let files = tempfile::tempdir().expect("a temporary directory");
     let out = files.path().join("out");
     task["do"] = json!("group");
-    task["bootstrap"] = json!(network.kafka("globex"));
-    task["produce_bootstrap"] = json!(network.kafka("acme"));
+    task["bootstrap"] = json!(partners.kafka("globex"));
+    task["produce_bootstrap"] = json!(partners.kafka("acme"));
     task["partitions"] = json!(PARTITIONS);
     task["count"] = json!(COUNT);
     task["out"] = json!(out);

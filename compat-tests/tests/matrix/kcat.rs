@@ -4,12 +4,13 @@
 //! What it cannot express: timestamps of its own, keys and headers with bytes that no argument can hold.
 
 use crate::matrix::gaps::kcat_passes_gaps;
+use crate::matrix::shared::Partners;
 use std::fs;
 use std::path::Path;
 
+use waybill_compat_tests::harness::{Harness, Running};
 use waybill_compat_tests::kcat::{kcat, read_all, try_kcat};
 use waybill_compat_tests::librdkafka::{committed, create_topic};
-use waybill_compat_tests::network::Network;
 use waybill_compat_tests::records::{Read, Record};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{codecs, fetch_batches};
@@ -17,16 +18,21 @@ use waybill_compat_tests::wire::{codecs, fetch_batches};
 use crate::matrix::round_trip::CODECS;
 use crate::matrix::security::{USERS, WAYS};
 
-/// Makes a test of each story, by its name in the results.
+/// Makes a test of each story for each kind of network, by its name in the results.
 macro_rules! stories {
     ($($name:ident: $story:ident,)*) => {
-        mod stories {
+        stories!(@on stories, Dev, $($name: $story,)*);
+        stories!(@on stories_joined, Joined, $($name: $story,)*);
+    };
+    (@on $module:ident, $setup:ident, $($name:ident: $story:ident,)*) => {
+        mod $module {
             use crate::matrix::{results, shared};
             $(#[test]
             #[ignore = "needs kcat"]
             fn $name() {
                 let version = waybill_compat_tests::kcat::version();
-                results::record("kcat", version, stringify!($name), || shared::with_network(super::$story));
+                let story = || shared::with_partners(shared::Setup::$setup, super::$story);
+                results::record("kcat", version, stringify!($name), story);
             })*
         }
     };
@@ -41,43 +47,43 @@ stories! {
     log_in_and_tls_let_users_in_and_nobody_else: log_in_and_tls_let_users_in_and_nobody_else,
 }
 
-fn every_codec_crosses_byte_for_byte(network: &Network<'_>) {
+fn every_codec_crosses_byte_for_byte(partners: &Partners) {
     let files = tempfile::tempdir().expect("a temporary directory");
     for (number, codec) in (0..).zip(CODECS) {
         let topic = format!("kcat-{codec}");
-        create_topic(network.kafka("acme"), &topic, 1, &[]).expect("a new topic");
+        partners.share(&topic, 1, &[]);
         let sent = all_kinds();
         for record in &sent {
-            produce(network.kafka("acme"), &topic, codec, record, files.path());
+            produce(partners.kafka("acme"), &topic, codec, record, files.path());
         }
-        let used = codecs(&fetch_batches(network.kafka("acme"), &topic, 0, 0).expect("the batches at the sender"));
+        let used = codecs(&fetch_batches(partners.kafka("acme"), &topic, 0, 0).expect("the batches at the sender"));
         assert!(used.contains(&number), "{codec} was asked for, and the batches carry {used:?}");
-        let read = consume(network.kafka("globex"), &topic, sent.len());
+        let read = consume(partners.kafka("globex"), &topic, sent.len());
         for (read, sent) in read.iter().zip(&sent) {
             assert_eq!(Record { timestamp_ms: 0, ..read.record.clone() }, *sent, "{topic}, offset {}", read.offset);
         }
         let offsets: Vec<i64> = read.iter().map(|read| read.offset).collect();
         assert_eq!(offsets, (0..).take(sent.len()).collect::<Vec<i64>>(), "{topic}");
-        let at_sender = consume(network.kafka("acme"), &topic, sent.len());
+        let at_sender = consume(partners.kafka("acme"), &topic, sent.len());
         assert!(at_sender == read, "{topic}: both organisations see the same, timestamps too");
     }
 }
 
-fn records_of_10_mb_cross(network: &Network<'_>) {
+fn records_of_10_mb_cross(partners: &Partners) {
     let files = tempfile::tempdir().expect("a temporary directory");
-    create_topic(network.kafka("acme"), "kcat-large", 1, &[("max.message.bytes", "12000000")]).expect("a new topic");
+    partners.share("kcat-large", 1, &[("max.message.bytes", "12000000")]);
     // Each number in decimal: no two places are alike.
     let value: Vec<u8> = (0_u32..).flat_map(|number| number.to_string().into_bytes()).take(10_000_000).collect();
     let sent = plain(Some("large"), Some(&value));
-    produce(network.kafka("acme"), "kcat-large", "none", &sent, files.path());
-    let read = consume(network.kafka("globex"), "kcat-large", 1);
+    produce(partners.kafka("acme"), "kcat-large", "none", &sent, files.path());
+    let read = consume(partners.kafka("globex"), "kcat-large", 1);
     assert!(read[0].record.value == sent.value, "10,000,000 bytes came back as others");
 }
 
 /// Two members of a group that live as long as they are not told to stop. kcat says on standard error what it is assigned.
-fn two_members_share_and_one_takes_over(network: &Network<'_>) {
-    let (acme, globex, topic) = (network.kafka("acme"), network.kafka("globex"), "kcat-shared");
-    create_topic(acme, topic, 4, &[]).expect("a new topic");
+fn two_members_share_and_one_takes_over(partners: &Partners) {
+    let (acme, globex, topic) = (partners.kafka("acme"), partners.kafka("globex"), "kcat-shared");
+    partners.share(topic, 4, &[]);
     let produce = |partition: &str, value: &str| {
         kcat(&["-b", acme, "-P", "-t", topic, "-p", partition], format!("{value}\n").as_bytes());
     };
@@ -106,8 +112,8 @@ fn two_members_share_and_one_takes_over(network: &Network<'_>) {
     assert_eq!(committed(globex, "kcat-members", topic, 4), [Some(3); 4], "what both have committed");
 }
 
-fn metadata_and_offsets_are_told(network: &Network<'_>) {
-    let acme = network.kafka("acme");
+fn metadata_and_offsets_are_told(partners: &Partners) {
+    let acme = partners.kafka("acme");
     create_topic(acme, "kcat-told", 3, &[]).expect("a new topic");
     kcat(&["-b", acme, "-P", "-t", "kcat-told", "-p", "1"], b"one\ntwo\n");
     let listing = kcat(&["-b", acme, "-L", "-t", "kcat-told"], b"").text();
@@ -121,10 +127,10 @@ fn metadata_and_offsets_are_told(network: &Network<'_>) {
     }
 }
 
-fn log_in_and_tls_let_users_in_and_nobody_else(network: &Network<'_>) {
-    create_topic(network.kafka("acme"), "kcat-users", 1, &[]).expect("a new topic");
+fn log_in_and_tls_let_users_in_and_nobody_else(partners: &Partners) {
+    partners.share("kcat-users", 1, &[]);
     let call = |organisation: &str, (protocol, mechanism): (&str, &str), (username, password): (&str, &str)| {
-        let secured = network.secured(organisation);
+        let secured = partners.secured(organisation);
         let option = |name: &str, value: &str| ["-X".to_owned(), format!("{name}={value}")];
         let mut call = vec!["-b".to_owned(), secured.listener(protocol).to_owned()];
         call.extend(option("security.protocol", protocol));
@@ -168,29 +174,29 @@ fn log_in_and_tls_let_users_in_and_nobody_else(network: &Network<'_>) {
 
 /// A running `kcat -G`.
 struct Member {
-    child: std::process::Child,
+    running: Running,
     out: std::path::PathBuf,
 }
 
 impl Member {
     fn start(broker: &str, topic: &str, out: &Path) -> Self {
-        let file = |extension| fs::File::create(out.with_extension(extension)).expect("a file");
+        let records = fs::File::create(out).expect("a file");
         let settings = ["-X", "auto.offset.reset=earliest", "-X", "auto.commit.interval.ms=200"];
         let mut command = waybill_compat_tests::kcat::command();
         command.args(["-b", broker, "-u", "-f", "%p:%o\n"]).args(settings).args(["-G", "kcat-members", topic]);
-        let child = command.stdout(file("out")).stderr(file("err")).spawn().expect("kcat");
-        Self { child, out: out.to_path_buf() }
+        let running = Harness::new().start_redirected("kcat.log", &mut command, |kcat| _ = kcat.stdout(records));
+        Self { running, out: out.to_path_buf() }
     }
 
     /// Partition and offset of what it has read.
     fn read(&self) -> Vec<String> {
-        let text = fs::read_to_string(self.out.with_extension("out")).expect("its output");
+        let text = fs::read_to_string(&self.out).expect("its output");
         text.lines().map(str::to_owned).collect()
     }
 
     /// The partitions that it was assigned last: `% Group g rebalanced (memberid m): assigned: t [0], t [1]`.
     fn assigned(&self) -> Vec<String> {
-        let text = fs::read_to_string(self.out.with_extension("err")).expect("its output");
+        let text = self.running.log();
         let last = text.lines().rfind(|line| line.contains("rebalanced"));
         let partitions = last.and_then(|line| line.split_once("assigned: ")).map_or("", |(_, partitions)| partitions);
         partitions.split(", ").filter(|partition| !partition.is_empty()).map(str::to_owned).collect()
@@ -198,16 +204,7 @@ impl Member {
 
     /// As Ctrl-C does: it commits and leaves the group.
     fn stop(mut self) {
-        waybill_compat_tests::process::interrupt(&self.child);
-        let ended = eventually("kcat's end", LIMIT, || self.child.try_wait().expect("a child of ours"));
-        assert!(ended.success(), "kcat: {ended}");
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.running.interrupt();
     }
 }
 

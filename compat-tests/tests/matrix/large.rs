@@ -1,19 +1,18 @@
 //! Records of 10 MB, where the topic allows them.
 
 use waybill_compat_tests::client::Client;
-use waybill_compat_tests::librdkafka::create_topic;
-use waybill_compat_tests::network::Network;
 use waybill_compat_tests::records::Record;
 
 use crate::matrix::door::Door;
 use crate::matrix::round_trip::{assert_same, consume, produce};
+use crate::matrix::shared::Partners;
 
-pub fn records_of_10_mb_cross(client: &Client, network: &Network<'_>) {
+pub fn records_of_10_mb_cross(client: &Client, partners: &Partners) {
     let topic = format!("{}-large", client.name);
-    create_topic(network.kafka("acme"), &topic, 3, &[("max.message.bytes", "12000000")]).expect("a new topic");
+    partners.share(&topic, 3, &[("max.message.bytes", "12000000")]);
     let records: Vec<Record> = (0..3).map(large).collect();
-    produce(client, &Door::plain(network, "acme"), &topic, "none", false, &records);
-    let read = consume(client, &Door::plain(network, "globex"), &topic, records.len());
+    produce(client, &Door::plain(partners, "acme"), &topic, "none", false, &records);
+    let read = consume(client, &Door::plain(partners, "globex"), &topic, records.len());
     assert_same(&read, &records, &format!("{topic} at the other organisation"));
 }
 

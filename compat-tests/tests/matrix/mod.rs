@@ -1,6 +1,9 @@
 //! The client matrix: every mainstream Kafka client, unchanged, from one organisation to the other.
+//!
+//! Each story runs on `waybill dev`, and in the module `joined` between two companies from `init` and `join`.
 
 mod admin;
+mod company;
 pub mod debian;
 mod docker;
 mod door;
@@ -17,29 +20,37 @@ mod shared;
 mod tools;
 
 use waybill_compat_tests::client::{CLIENTS, Client};
-use waybill_compat_tests::network::Network;
 
+use shared::{Partners, Setup};
 pub use tools::installed_tools;
 
-/// Makes a module of tests for each client: the stories that all are asked to do, and those in brackets.
+/// Makes a module of tests for each client and kind of network: the stories that all are asked to do, and those in brackets.
 macro_rules! clients {
     ($($module:ident: $name:literal, $needs:literal, [$($file:ident::$story:ident),*];)*) => {
         const TESTED: &[&str] = &[$($name),*];
-        $(mod $module {
-            clients!(@stories $name, $needs,
+        $(clients!(@module Dev, $module, $name, $needs $(, $file::$story)*);)*
+        // Tests run in the order of their names, so these share one network.
+        mod joined {
+            $(clients!(@module Joined, $module, $name, $needs $(, $file::$story)*);)*
+        }
+    };
+    (@module $setup:ident, $module:ident, $name:literal, $needs:literal $(, $file:ident::$story:ident)*) => {
+        mod $module {
+            clients!(@stories $setup, $name, $needs,
                 round_trip::every_codec_crosses_byte_for_byte,
                 large::records_of_10_mb_cross,
                 gaps::gaps_are_passed,
                 admin::admin_calls_do_what_they_say,
                 security::log_in_and_tls_let_users_in_and_nobody_else
                 $(, $file::$story)*);
-        })*
+        }
     };
-    (@stories $name:literal, $needs:literal, $($file:ident::$story:ident),*) => {
+    (@stories $setup:ident, $name:literal, $needs:literal, $($file:ident::$story:ident),*) => {
         $(#[test]
         #[ignore = $needs]
         fn $story() {
-            super::run($name, stringify!($story), super::$file::$story);
+            use crate::matrix::{self, Setup};
+            matrix::run(Setup::$setup, $name, stringify!($story), matrix::$file::$story);
         })*
     };
 }
@@ -63,10 +74,10 @@ fn every_client_has_its_stories() {
     assert_eq!(Vec::from_iter(CLIENTS.iter().map(|client| client.name)), TESTED);
 }
 
-fn run(client: &str, name: &str, story: fn(&Client, &Network<'_>)) {
+fn run(setup: Setup, client: &str, name: &str, story: fn(&Client, &Partners)) {
     let client = CLIENTS.iter().find(|known| known.name == client).expect("a client of the table");
     results::record(client.name, client.version(), name, || {
         client.installed();
-        shared::with_network(|network| story(client, network));
+        shared::with_partners(setup, |partners| story(client, partners));
     });
 }

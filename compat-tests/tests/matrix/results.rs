@@ -12,7 +12,7 @@ type Stories = BTreeMap<String, Option<String>>;
 /// By client and its version.
 static TOLD: Mutex<BTreeMap<(String, String), Stories>> = Mutex::new(BTreeMap::new());
 
-/// Runs a story, and writes the client's file of results anew with how it ended.
+/// Runs a story, and writes the client's file of results anew with how it ended. It has passed if it has on every network.
 pub fn record(client: &str, version: String, story: &str, run: impl FnOnce()) {
     let panic = catch_unwind(AssertUnwindSafe(run)).err();
     let failure = panic.as_ref().map(|panic| {
@@ -21,7 +21,8 @@ pub fn record(client: &str, version: String, story: &str, run: impl FnOnce()) {
     });
     let mut told = TOLD.lock().expect("no panic under this lock");
     let stories = told.entry((client.to_owned(), version.clone())).or_default();
-    stories.insert(story.to_owned(), failure);
+    let known = stories.entry(story.to_owned()).or_default();
+    *known = known.take().or(failure);
     let expected: Expectations = stories.keys().map(|story| (story.clone(), Expectation::Pass)).collect();
     let passed = stories.iter().filter(|(_, failure)| failure.is_none()).map(|(story, _)| story.clone()).collect();
     let not_passed = stories.iter().filter_map(|(story, failure)| Some((story.clone(), failure.clone()?))).collect();

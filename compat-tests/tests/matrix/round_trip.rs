@@ -4,26 +4,25 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use waybill_compat_tests::client::{Client, Headers};
-use waybill_compat_tests::librdkafka::create_topic;
-use waybill_compat_tests::network::Network;
 use waybill_compat_tests::records::{self, Read, Record};
 use waybill_compat_tests::wire::{codecs, fetch_batches};
 
 use crate::matrix::door::Door;
+use crate::matrix::shared::Partners;
 
 /// Kafka's names, at the numbers that stand in a batch's attributes.
 pub const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 const PARTITIONS: i32 = 3;
 
-pub fn every_codec_crosses_byte_for_byte(client: &Client, network: &Network<'_>) {
+pub fn every_codec_crosses_byte_for_byte(client: &Client, partners: &Partners) {
     let records = all_kinds(client);
     for (number, codec) in CODECS.into_iter().enumerate() {
         let topic = format!("{}-{codec}", client.name);
-        create_topic(network.kafka("acme"), &topic, PARTITIONS, &[]).expect("a new topic");
+        partners.share(&topic, PARTITIONS, &[]);
         let idempotent = codec == "none" && !client.cannot.idempotence;
-        produce(client, &Door::plain(network, "acme"), &topic, codec, idempotent, &records);
-        assert_written_with(u8::try_from(number).expect("a few codecs"), network, &topic);
-        let read = consume(client, &Door::plain(network, "globex"), &topic, records.len());
+        produce(client, &Door::plain(partners, "acme"), &topic, codec, idempotent, &records);
+        assert_written_with(u8::try_from(number).expect("a few codecs"), partners, &topic);
+        let read = consume(client, &Door::plain(partners, "globex"), &topic, records.len());
         let sent: Vec<Record> = records.iter().map(|record| as_read_by(client, record)).collect();
         assert_same(&read, &sent, &format!("{topic} at the other organisation"));
     }
@@ -101,9 +100,9 @@ fn differences(read: &Record, sent: &Record) -> String {
 
 /// The batches on the ledger carry the codec that was asked for: a client that silently sends uncompressed is found here.
 /// A client may leave a batch alone that compression would make larger.
-fn assert_written_with(codec: u8, network: &Network<'_>, topic: &str) {
+fn assert_written_with(codec: u8, partners: &Partners, topic: &str) {
     for partition in 0..PARTITIONS {
-        let batches = fetch_batches(network.kafka("acme"), topic, partition, 0).expect("the batches at the sender");
+        let batches = fetch_batches(partners.kafka("acme"), topic, partition, 0).expect("the batches at the sender");
         let used = codecs(&batches);
         assert!(used.contains(&codec), "{topic}-{partition}: codecs {used:?}, expected {codec}");
         assert!(used.iter().all(|&found| found == codec || found == 0), "{topic}-{partition}: codecs {used:?}");

@@ -3,13 +3,12 @@
 use serde_json::json;
 use waybill_compat_tests::client::Client;
 use waybill_compat_tests::http::metric;
-use waybill_compat_tests::librdkafka::create_topic;
-use waybill_compat_tests::network::Network;
 use waybill_compat_tests::records::{self, Record};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use crate::matrix::door::{Door, LogIn};
 use crate::matrix::round_trip::{assert_same, consume, produce};
+use crate::matrix::shared::Partners;
 
 /// The users of the network: organisation, name, password. One of them has what must be escaped somewhere.
 pub const USERS: [(&str, &str, &str); 2] =
@@ -24,14 +23,14 @@ pub const WAYS: [(&str, Option<&str>); 5] = [
     ("SASL_SSL", Some("SCRAM-SHA-512")),
 ];
 
-pub fn log_in_and_tls_let_users_in_and_nobody_else(client: &Client, network: &Network<'_>) {
+pub fn log_in_and_tls_let_users_in_and_nobody_else(client: &Client, partners: &Partners) {
     let records: Vec<Record> = (0..3).map(record).collect();
     for (protocol, mechanism) in ways(client) {
         let topic = format!("{}-{protocol}-{}", client.name, mechanism.unwrap_or("no-log-in"));
-        create_topic(network.kafka("acme"), &topic, 3, &[]).expect("a new topic");
+        partners.share(&topic, 3, &[]);
         let [sender, receiver] = USERS.map(|(organisation, username, password)| {
             let log_in = mechanism.map(|mechanism| LogIn { mechanism, username, password });
-            Door::secured(network, organisation, protocol, log_in.as_ref())
+            Door::secured(partners, organisation, protocol, log_in.as_ref())
         });
         produce(client, &sender, &topic, "none", false, &records);
         assert_same(&consume(client, &receiver, &topic, records.len()), &records, &topic);
@@ -40,7 +39,7 @@ pub fn log_in_and_tls_let_users_in_and_nobody_else(client: &Client, network: &Ne
         // Every way with a log-in has the same check behind it; clients fail in their own ways.
         if let Some(mechanism) = mechanism {
             let wrong = LogIn { mechanism, username: "alice", password: "a guess" };
-            is_turned_away(client, network, &Door::secured(network, "acme", protocol, Some(&wrong)));
+            is_turned_away(client, partners, &Door::secured(partners, "acme", protocol, Some(&wrong)));
         }
     }
 }
@@ -56,11 +55,11 @@ fn ways(client: &Client) -> impl Iterator<Item = (&'static str, Option<&'static 
 }
 
 /// Clients fail in their own words, some in none; so the gateway is asked as well.
-fn is_turned_away(client: &Client, network: &Network<'_>, door: &Door) {
+fn is_turned_away(client: &Client, partners: &Partners, door: &Door) {
     let files = tempfile::tempdir().expect("a temporary directory");
     let (input, out) = (files.path().join("records"), files.path().join("out"));
     records::write(&input, &[record(0)]);
-    let failures = || metric(network.http("acme"), "authentication_failures").unwrap_or_default();
+    let failures = || metric(partners.http("acme"), "authentication_failures").unwrap_or_default();
     let before = failures();
     let topic = format!("{}-none", client.name);
     let task = door.task(json!({

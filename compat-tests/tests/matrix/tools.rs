@@ -85,7 +85,7 @@ stories! {
     cluster_tools_see_one_cluster: cluster::see_one_cluster,
 }
 
-/// Each of these takes minutes. `just full` runs them, and `.ci/run` does not.
+/// Each of these takes minutes. `just full` runs them, and `.ci/full` does not.
 mod full_run {
     use super::*;
 
@@ -101,10 +101,10 @@ mod full_run {
     }
 }
 
-fn run(name: &str, story: fn(&Tools, &Network<'_>)) {
+fn run(name: &str, story: fn(&Tools, &Network)) {
     results::record(TOOLS, pinned_kafka(TOOLS), name, || {
         let tools = installed_tools();
-        shared::with_network(|network| story(tools, network));
+        shared::with_partners(shared::Setup::Dev, |partners| story(tools, partners.dev()));
     });
 }
 

@@ -62,17 +62,6 @@ fn story(mode: Mode, list: &str) {
     for number in alone {
         verdicts.extend(run_all(&runner, vec![number]));
     }
-    // These tests hold clocks against each other, on a machine with two busy processors: what did not pass has one more
-    // try, alone, on a network of its own.
-    let again: Vec<String> = verdicts
-        .iter()
-        .filter(|(number, verdict)| expected.passes(number) && **verdict != Verdict::Passed)
-        .map(|(number, _)| number.clone())
-        .collect();
-    for number in again {
-        println!("{number} once more");
-        verdicts.extend(run_all(&runner, vec![number]));
-    }
     let (mut passed, mut not_passed) = (BTreeSet::new(), BTreeMap::new());
     for (number, verdict) in verdicts {
         match verdict {
@@ -109,7 +98,11 @@ fn run_all(runner: &Runner<'_>, mut numbers: Vec<String>) -> BTreeMap<String, Ve
             });
         }
     });
-    verdicts.into_inner().expect("no panic under this lock")
+    let verdicts = verdicts.into_inner().expect("no panic under this lock");
+    if verdicts.values().any(|verdict| *verdict != Verdict::Passed) {
+        data.harness().keep_logs();
+    }
+    verdicts
 }
 
 /// What is expected of a number: to pass, if all of its tests are.

@@ -38,7 +38,7 @@ const RDKAFKA: Package = Package { name: "rdkafka", lock: None };
 /// Its lock file names a version of a dependency (rsasl 2.2.0) that Rust has refused since 1.95; ours has a newer one.
 const RSKAFKA: Package = Package { name: "rskafka", lock: Some(include_str!("rust_clients/rskafka.lock")) };
 
-/// Each suite takes minutes to build. `just full` runs them, and `.ci/run` does not.
+/// Each suite takes minutes to build. `just full` runs them, and `.ci/full` does not.
 mod full_run {
     use super::*;
 
@@ -100,7 +100,7 @@ struct Plan {
     /// Of the network.
     options: &'static [&'static str],
     /// What the tests are told of the broker.
-    environment: fn(&Network<'_>) -> Environment,
+    environment: fn(&Network) -> Environment,
     needs_java: fn(&str) -> bool,
     /// Tests with a hard-coded address or broker id.
     on_single_node: &'static [&'static str],
@@ -115,12 +115,7 @@ fn story(plan: &Plan) {
     assert_every_test_is_listed(&suite, &expected);
     let form = Form::asked_for();
     let to_run: Vec<&Test> = expected.to_run(form).iter().map(|name| &suite.tests[name]).collect();
-    let mut verdicts = run(&suite, plan, &to_run);
-    // These tests hold clocks against each other, on a machine that may be busy: what did not pass has one more try, alone.
-    let again = to_run.iter().filter(|test| expected.passes(&test.name) && verdicts[&test.name] != Verdict::Passed);
-    for test in again.copied().collect::<Vec<_>>() {
-        verdicts.extend(run(&suite, plan, &[test]));
-    }
+    let verdicts = run(&suite, plan, &to_run);
     results(&suite, form, verdicts).settle(&expected);
 }
 
@@ -138,6 +133,9 @@ fn run(suite: &Suite, plan: &Plan, tests: &[&Test]) -> Verdicts {
         verdicts.extend(runner.run_all(&others, AT_A_TIME));
         // All of those unpack the same jars: one at a time.
         verdicts.extend(runner.run_all(&with_java, 1));
+        if verdicts.values().any(|verdict| *verdict != Verdict::Passed) {
+            data.harness().keep_logs();
+        }
         assert_no_panic(suite, &network.log());
         network.terminate();
     }

@@ -16,7 +16,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 const PASSWORD: &str = "open-sesame";
 
 /// Runs a command of `waybill` at an organisation's node. Tries again: the node may not have heard of the step before.
-fn run(network: &Network<'_>, organisation: &str, arguments: &[&str]) {
+fn run(network: &Network, organisation: &str, arguments: &[&str]) {
     eventually(&format!("{arguments:?} at {organisation}"), LIMIT, || {
         let output = binary::command(arguments).args(["--node", network.http(organisation)]).output().unwrap();
         assert_ne!(output.status.code(), Some(2), "{output:?}");
@@ -25,7 +25,7 @@ fn run(network: &Network<'_>, organisation: &str, arguments: &[&str]) {
 }
 
 /// Binds a topic to a contract that holds every batch with this reason.
-fn hold_every_batch(data: &Data, network: &Network<'_>, owner: &str, topic: &str, reason: &str) {
+fn hold_every_batch(data: &Data, network: &Network, owner: &str, topic: &str, reason: &str) {
     let contract = format!(
         r#"(module
             (import "waybill" "hold" (func $hold (param i32 i32 i64)))

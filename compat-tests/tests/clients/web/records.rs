@@ -9,7 +9,7 @@ use waybill_compat_tests::librdkafka::{
 };
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{http, transactions, turn, wire};
+use waybill_compat_tests::{http, operator, transactions, turn, wire};
 
 use super::PASSWORD;
 use super::client::{Door, status};
@@ -107,21 +107,15 @@ fn removed_and_uncommitted_records_are_left_out(organisations: &Organisations, b
     transactions::commit(&producer);
     transactions::begin_with(&producer, &["payments"], "open");
     bob.sees("payments", &["erased", "committed"]);
-    let erase = |what: &str| {
-        let line = format!(
-            "payload erase --topic {what} --partition 0 --reason asked --node {}",
-            organisations.http("globex")
-        );
-        organisations.waybill(&Vec::from_iter(line.split(' ')));
-    };
-    erase("payments --offsets 0");
+    let erase = |topic, offsets| operator::erase(&organisations.http("globex"), topic, 0, offsets);
+    erase("payments", "0");
     bob.sees("payments", &["committed"]);
     bob.sees("compacted", &["k", "new"]);
 
     create_shared_topic(globex, "gap", 1, &[]);
     produce_texts(globex, "gap", &["kept"]);
     produce_texts(globex, "gap", &["erased"; 50]);
-    erase("gap --offsets 1-50");
+    erase("gap", "1-50");
     bob.sees("gap", &["kept"]);
 }
 

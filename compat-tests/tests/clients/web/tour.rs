@@ -47,7 +47,7 @@ fn an_operator_clicks_through_the_page() {
     browser.wait_for("Offline");
 }
 
-fn a_delivery_and_its_receipt(network: &Network<'_>, browser: &Browser) {
+fn a_delivery_and_its_receipt(network: &Network, browser: &Browser) {
     browser.follow("Topics");
     browser.follow("orders");
     browser.wait_for("Deliveries in partition 0");
@@ -61,7 +61,7 @@ fn a_delivery_and_its_receipt(network: &Network<'_>, browser: &Browser) {
     browser.wait_for("There is no receipt: offset 7 is not on the ledger");
 }
 
-fn requests_are_approved_and_declined(network: &Network<'_>, browser: &Browser) {
+fn requests_are_approved_and_declined(network: &Network, browser: &Browser) {
     run(network, "acme", &["access", "offer", "lab-*", "--description", "blood counts"]);
     browser.follow("Access");
     browser.wait_for("globex may read orders no end");
@@ -82,7 +82,7 @@ fn requests_are_approved_and_declined(network: &Network<'_>, browser: &Browser) 
     assert!(browser.text().contains("No partner is waiting"));
 }
 
-fn backlogs_show_records_time_and_trend(network: &Network<'_>, browser: &Browser) {
+fn backlogs_show_records_time_and_trend(network: &Network, browser: &Browser) {
     commit(network.kafka("acme"), "billing", "orders", &[0]);
     produce(network.kafka("acme"), "orders", &[], &[keyed("k", Some("two")), keyed("k", Some("three"))]);
     browser.follow("Backlogs");
@@ -109,7 +109,7 @@ fn a_partner_is_held_released_and_revoked(browser: &Browser) {
     assert!(!browser.text().contains("globex may read orders"));
 }
 
-fn an_alert_is_marked_as_expected(data: &Data, network: &Network<'_>, browser: &Browser) {
+fn an_alert_is_marked_as_expected(data: &Data, network: &Network, browser: &Browser) {
     browser.follow("Alerts");
     create_shared_topic(network.kafka("globex"), "prices", 1, &[]);
     data.misbehave("serve-wrong-bytes");
@@ -122,7 +122,7 @@ fn an_alert_is_marked_as_expected(data: &Data, network: &Network<'_>, browser: &
     browser.wait_for("Marked as expected by alice");
 }
 
-fn held_batches_are_released_and_rejected(data: &Data, network: &Network<'_>, browser: &Browser) {
+fn held_batches_are_released_and_rejected(data: &Data, network: &Network, browser: &Browser) {
     create_topic(network.kafka("acme"), "payments", 1, &[]).unwrap();
     hold_every_batch(data, network, "acme", "payments", "needs a second look");
     for value in ["wrong", "right"] {

@@ -63,7 +63,7 @@ fn a_partner_is_invited(acme: &Machine, browser: &Browser) -> Machine {
     let joining = globex.spawn(&format!("join {code} {}", globex.flags(false)));
     browser.wait_for("waybill approve globex");
     acme.approve("globex");
-    joining.ends(true, "Joined");
+    joining.ends(0, "Joined");
     globex.start();
     for log in ["node.log", "node/data/audit/audit.log"].map(|name| fs::read_to_string(acme.path(name)).unwrap()) {
         assert!(log.contains("/ui/network/invite") && !log.contains(code), "{log}");

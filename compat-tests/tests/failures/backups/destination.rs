@@ -1,7 +1,6 @@
 //! What each run does to the folder: little if little has changed, and nothing that leaves it worse.
 
 use std::fs;
-use std::process::Stdio;
 
 use waybill_compat_tests::librdkafka::{Record, delete_topic, produce, read_all, try_delete_records};
 use waybill_compat_tests::organisations::{Organisations, Process, free_port};
@@ -62,11 +61,11 @@ fn a_folder_follows_its_node_and_survives_interruptions_and_damage() {
     send_large(&story, "scans", 40);
     let (index, whole) = (fs::read(backup.join("waybill-backup")).expect("an index"), pieces(&backup));
     let line = format!("backup acme.backup --node {}", organisations.http("acme"));
-    let mut interrupted = story.command(&line).stdout(Stdio::null()).spawn().expect("the command starts");
-    while pieces(&backup).len() == whole.len() && interrupted.try_wait().expect("a child of ours").is_none() {
+    let mut interrupted = organisations.harness().start("backup.log", &mut story.command(&line));
+    while pieces(&backup).len() == whole.len() && interrupted.status().is_none() {
         std::thread::yield_now();
     }
-    interrupted.kill().and_then(|()| interrupted.wait()).expect("a child of ours");
+    interrupted.kill();
     assert_eq!(fs::read(backup.join("waybill-backup")).ok(), Some(index), "the run was over too soon");
 
     story.lose("acme");

@@ -15,7 +15,7 @@ use waybill_compat_tests::command::{self, Finished};
 use waybill_compat_tests::librdkafka::create_topic;
 use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{binary, http, wire};
+use waybill_compat_tests::{binary, http, operator, wire};
 
 use crate::failures::forgetting::Story;
 
@@ -89,8 +89,7 @@ impl Story<'_> {
     }
 
     fn erase(&self, name: &str, topic: &str, offset: i64) {
-        self.at(name, &format!("payload erase --topic {topic} --partition 0 --offsets {offset} --reason asked"))
-            .expect_success("the erasure");
+        operator::erase(&self.organisations.http(name), topic, 0, &offset.to_string());
     }
 
     fn is_ready_with(&self, name: &str, wanted: impl Fn(&str) -> bool) {

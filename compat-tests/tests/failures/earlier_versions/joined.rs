@@ -144,10 +144,7 @@ fn rules(machine: &Machine) -> Value {
 }
 
 fn logs_upgraded_names(globex: &Machine) {
-    eventually("the log lists the names that carry writes", LIMIT, || {
-        let log = fs::read_to_string(globex.path("node.log")).expect("a log");
-        log.contains("waybill access name initech.tickets tickets").then_some(())
-    });
+    globex.node().prints("waybill access name initech.tickets tickets");
 }
 
 /// The plain names under which writes reach a partner, as `waybill status` lists them.

@@ -70,7 +70,7 @@ fn transfers_go_on_where_they_stopped() {
     let acme = take(&mut nodes, "acme");
     acme.kill();
     valve.open();
-    getting.says("trying again");
+    getting.prints("trying again");
     nodes.push(organisations.spawn("acme"));
     getting.ends(0, "Fetched");
     only_the_rest_has_passed();
@@ -86,11 +86,11 @@ fn transfers_go_on_where_they_stopped() {
 
     let mut piped = valve.stall(MIB, || {
         let mut piped = user.start("send drop - --name big");
-        piped.0.stdin.as_mut().unwrap().write_all(&content(4 * MIB, 5)).unwrap();
+        piped.stdin().as_mut().unwrap().write_all(&content(4 * MIB, 5)).unwrap();
         piped
     });
     valve.open();
-    drop(piped.0.stdin.take());
+    drop(piped.stdin().take());
     piped.ends(1, "a pipe cannot be resumed");
     assert!(partner.run("get drop big -o -", &[]).stdout == content(SIZE, 2));
 

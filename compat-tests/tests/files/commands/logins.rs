@@ -73,7 +73,7 @@ fn commands_log_in_as_kafkas_clients_do() {
     user(&misnamed, format!("{java}ssl.endpoint.identification.algorithm=")).fails("ls unknown", "no topic");
 }
 
-fn acls_apply(network: &Network<'_>, writer: &User, reader: &User) {
+fn acls_apply(network: &Network, writer: &User, reader: &User) {
     let (plain, large) = (network.kafka("acme"), content(5 * MIB, 1));
     writer.write("out/small", "small");
     writer.write("out/large", &large);

@@ -7,15 +7,16 @@ mod page;
 mod valve;
 mod waiting;
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::TempDir;
+use waybill_compat_tests::binary;
 use waybill_compat_tests::command::{self, Finished};
-use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{binary, process};
+use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::wait::LIMIT;
 
 const MIB: usize = 1 << 20;
 
@@ -24,9 +25,6 @@ struct User {
     dir: TempDir,
     server: String,
 }
-
-/// A command in the background, with all that it prints.
-struct Running(Child, NamedTempFile);
 
 impl User {
     fn at(server: &str) -> Self {
@@ -93,28 +91,7 @@ impl User {
     }
 
     fn start(&self, line: &str) -> Running {
-        let log = NamedTempFile::new().unwrap();
-        let output = || File::options().append(true).open(&log).unwrap();
-        Running(self.command(line).stdin(Stdio::piped()).stdout(output()).stderr(output()).spawn().unwrap(), log)
-    }
-}
-
-impl Running {
-    fn says(&self, text: &str) -> String {
-        eventually(text, LIMIT, || fs::read_to_string(&self.1).ok().filter(|said| said.contains(text)))
-    }
-
-    #[track_caller]
-    fn ends(mut self, code: i32, saying: &str) {
-        let (status, said) = (process::wait_for_end(&mut self.0, LIMIT), self.says(""));
-        assert!(status.and_then(|it| it.code()) == Some(code) && said.contains(saying), "{status:?}: {said}");
-    }
-}
-
-/// SIGKILL.
-impl Drop for Running {
-    fn drop(&mut self) {
-        process::clean_up(&mut self.0, self.1.path());
+        Harness::new().start_redirected("file.log", &mut self.command(line), |file| _ = file.stdin(Stdio::piped()))
     }
 }
 

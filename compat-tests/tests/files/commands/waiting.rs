@@ -28,8 +28,8 @@ fn waiting_ends_with_a_signature_or_with_the_file() {
 
     let [read, deleted] = ["read", "deleted"]
         .map(|name| acme.start(&format!("send lazy a --name {name} --config waybill.pull=lazy --wait")));
-    read.says("Waiting for a reader at globex");
-    deleted.says("Sent");
+    read.prints("Waiting for a reader at globex");
+    deleted.prints("Sent");
     eventually("the file at globex", LIMIT, || {
         (globex.run("get lazy read -o -", &[]).stdout == b"content").then_some(())
     });
@@ -45,7 +45,7 @@ fn waiting_ends_with_a_signature_or_with_the_file() {
         installed.split([' ', '\n', '`']).find(|word| word.starts_with("waybill.contract=")).expect(&installed);
     for (decision, code, saying) in [("reject", 1, "rejected"), ("release", 0, "Received by globex.")] {
         let sending = acme.start(&format!("send reviewed a --config {setting} --wait"));
-        let said = sending.says("a is quarantined by the topic's contract");
+        let said = sending.prints("a is quarantined by the topic's contract");
         let offset = said.split("at offset ").nth(1).and_then(|rest| rest.split('.').next()).unwrap();
         operator(&format!("contract {decision} --topic reviewed --partition 0 --offsets {offset} --reason seen"));
         sending.ends(code, saying);

@@ -6,7 +6,7 @@ use waybill_compat_tests::librdkafka::{
     COMPACTED_AT_ONCE, create_topic, keyed, produce, produce_texts, read_all, replicas, texts, topics, try_read_all,
 };
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{events, transactions, turn};
+use waybill_compat_tests::{events, operator, transactions, turn};
 
 use super::{assert_no_alerts, await_line, await_receipt, has_receipt, restart_with, stores, three_companies};
 
@@ -44,7 +44,7 @@ fn a_default_reader_gets_nothing_until_it_accepts_and_resumes_after_a_decline() 
     produce(&broker, "stock", &[], &[keyed("bolts", Some("new"))]);
     await_values(&globex, "stock", &["new"]);
     initech.kill();
-    globex.says("payload erase --topic orders --partition 0 --offsets 0 --reason asked");
+    operator::erase(&globex.http(), "orders", 0, "0");
     initech.start();
     eventually("initech carries out the erasure", LIMIT, || (!stores(&initech, "ERASED-MARK")).then_some(()));
     assert!(stores(&initech, "KEPT-MARK") && !stores(&initech, "LATER-MARK"));
@@ -79,7 +79,7 @@ fn a_writer_that_declines_ends_its_transaction_and_still_hears_of_erasures() {
     initech.kill();
     globex.start();
     await_line(&globex, "access", &["initech", "declined"]);
-    globex.says("payload erase --topic notes --partition 0 --offsets 0 --reason asked");
+    operator::erase(&globex.http(), "notes", 0, "0");
     initech.start();
     transactions::commit(&producer);
     assert_eq!(texts(&read_all(&globex.kafka(), "orders", &[0], 1)), ["an order"]);
@@ -97,7 +97,7 @@ fn a_voter_that_declines_stops_pulling_while_the_owner_is_away() {
         let joining =
             machine.spawn(&format!("join {} {}", acme.invite(&format!("{name} --core")), machine.flags(true)));
         globex.approve(name);
-        joining.ends(true, name);
+        joining.ends(0, name);
         machine.start();
         machine
     });

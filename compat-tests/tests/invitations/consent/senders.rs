@@ -29,7 +29,7 @@ fn a_sender_waits_for_a_reader_that_it_has_named_and_sees_it_decline() {
     assert!(globex.path("out/first").exists() && !stores(&initech, "MARK"));
 
     initech.says("partner decline globex --topic plans");
-    waiting.ends(false, "the topic was declined by initech");
+    waiting.ends(1, "the topic was declined by initech");
     let alert = alerts::expect(&globex.http(), "source-declined", Some("globex"));
     assert!(alert.to_string().contains("declined by initech"), "{alert}");
     assert_eq!(events::first(&globex.http(), "plans", "grant_declined")["organisation"], "initech");

@@ -10,7 +10,7 @@ use super::connect::{self, Worker};
 use super::{Tools, streams};
 
 /// `default.readers` shares most of these topics, so they are published when the others are back.
-pub fn streams_and_connect_run(tools: &Tools, _: &Network<'_>) {
+pub fn streams_and_connect_run(tools: &Tools, _: &Network) {
     let mut data = Data::new();
     let network = data.start_with(&["--default-ordering", "owner"]);
     create_topic(network.kafka("acme"), "lines", 1, &[]).expect("a new topic");

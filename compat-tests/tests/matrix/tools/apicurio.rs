@@ -3,17 +3,18 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use waybill_compat_tests::harness::Running;
 use waybill_compat_tests::http;
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::schemas::Apicurio;
 
-use super::service::Service;
+use super::service;
 use super::{Tools, free_port};
 
 /// In the API that Confluent's serializers use.
 const VERSIONS: &str = "/apis/ccompat/v7/subjects/books-value/versions";
 
-pub fn keeps_its_schemas_in_a_topic(_: &Tools, network: &Network<'_>) {
+pub fn keeps_its_schemas_in_a_topic(_: &Tools, network: &Network) {
     let files = tempfile::tempdir().expect("a temporary directory");
     let start = |name| Registry::start(network.kafka("acme"), files.path(), name);
 
@@ -32,7 +33,7 @@ pub fn keeps_its_schemas_in_a_topic(_: &Tools, network: &Network<'_>) {
 }
 
 struct Registry {
-    service: Service,
+    service: Running,
     address: String,
 }
 
@@ -41,7 +42,7 @@ impl Registry {
         let port = free_port();
         let (mut java, jar) = Apicurio::java(port);
         java.arg("-Dapicurio.storage.kind=kafkasql").arg(format!("-Dapicurio.kafkasql.bootstrap.servers={broker}"));
-        let mut service = Service::spawn(java, &["-jar", jar.to_str().expect("a plain path")], folder, name);
+        let mut service = service::spawn(java, &["-jar", jar.to_str().expect("a plain path")], folder, name);
         let address = format!("127.0.0.1:{port}");
         service.wait_for("the registry is ready", |_| {
             http::get(&address, "/apis/ccompat/v7/subjects").filter(|(status, _)| *status == 200)

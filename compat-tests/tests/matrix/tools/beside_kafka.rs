@@ -11,6 +11,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::Producer;
 use serde_json::{Value, json};
 use waybill_compat_tests::companies::{Machine, at_home};
+use waybill_compat_tests::harness::Running;
 use waybill_compat_tests::librdkafka::{
     self, Read, Record, config, create_topic, keyed, produce, produce_texts, read_all, topic_setting, topics,
     try_read_all,
@@ -21,7 +22,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{binary, command, transactions, wire};
 
 use super::mirror::MIRROR_MAKER;
-use super::service::{Service, start_kafka};
+use super::service::{self, start_kafka};
 use super::{MAIN_CLASSES, Tools, free_port};
 use crate::failures::load::StopOnDrop;
 
@@ -37,10 +38,10 @@ struct Site<'a> {
     kafka: String,
     /// The listener with TLS and a login.
     gateway: String,
-    _broker: Service,
+    _broker: Running,
 }
 
-pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network<'_>) {
+pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network) {
     let (registry, schema_listener) = (Apicurio::spawn(), format!("localhost:{}", free_port()));
     let (mut acme, mut globex) = both(|| Site::new(tools), || Site::new(tools));
     let init = format!("init acme {}", acme.machine.flags(true));
@@ -83,7 +84,7 @@ pub fn topics_arrive_exactly_once_across_kills(tools: &Tools, _: &Network<'_>) {
         println!("acme's node is killed in the middle of one, which goes on afterwards");
         hold_in_transaction(&sender, &acme.machine.kafka());
         acme.machine.kill();
-        sender.release();
+        sender.wake();
         acme.machine.start();
         expect_progress(&globex.kafka);
 
@@ -199,10 +200,10 @@ impl<'a> Site<'a> {
         command::run(&mut script, b"", 2 * LIMIT).expect_success(line).text()
     }
 
-    fn mirror(&self, name: &str) -> Service {
+    fn mirror(&self, name: &str) -> Running {
         let mut java = self.tools.java();
         self.environment(&mut java);
-        Service::spawn(java, &[MIRROR_MAKER, &format!("{EXAMPLES}/{name}.properties")], &self.machine.path(""), name)
+        service::spawn(java, &[MIRROR_MAKER, &format!("{EXAMPLES}/{name}.properties")], &self.machine.path(""), name)
     }
 
     /// From what a Kafka knows of a record to the proof that globex has it.
@@ -289,7 +290,7 @@ fn expect_progress(kafka: &str) {
 }
 
 /// Stops a MirrorMaker at a moment when it has written records to this broker, and has not asked to commit them.
-fn hold_in_transaction(mirror: &Service, broker: &str) {
+fn hold_in_transaction(mirror: &Running, broker: &str) {
     let clients: [BaseConsumer; 2] = ["read_committed", "read_uncommitted"]
         .map(|level| config(broker, &[("isolation.level", level)]).create().expect("a client"));
     let is_open = || {
@@ -300,14 +301,14 @@ fn hold_in_transaction(mirror: &Service, broker: &str) {
         })
     };
     eventually("a transaction is open", LIMIT, || {
-        mirror.hold();
+        mirror.hang();
         // A commit that is on its way ends well within a second.
         let stays_open = (0..20).all(|_| {
             thread::sleep(Duration::from_millis(50));
             is_open()
         });
         if !stays_open {
-            mirror.release();
+            mirror.wake();
         }
         stays_open.then_some(())
     });

@@ -4,7 +4,7 @@ use waybill_compat_tests::network::{Network, ORGANISATIONS};
 
 use super::Tools;
 
-pub fn see_one_cluster(tools: &Tools, network: &Network<'_>) {
+pub fn see_one_cluster(tools: &Tools, network: &Network) {
     let ids = ["acme", "globex"].map(|name| tools.run("kafka-cluster", network.kafka(name), "cluster-id"));
     assert!(ids[0].starts_with("Cluster ID: "), "{}", ids[0]);
     assert_eq!(ids[0], ids[1], "one network, whoever is asked");

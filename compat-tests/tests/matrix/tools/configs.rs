@@ -9,7 +9,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::{Tools, logged_in};
 
-pub fn describes_topics_and_brokers(tools: &Tools, network: &Network<'_>) {
+pub fn describes_topics_and_brokers(tools: &Tools, network: &Network) {
     let acme = network.kafka("acme");
     create_topic(acme, "tools-configs", 1, &[("retention.ms", "3600000")]).expect("a new topic");
     let describe = |options: &str| tools.run("kafka-configs", acme, &format!("--describe {options}"));
@@ -42,7 +42,7 @@ pub fn describes_topics_and_brokers(tools: &Tools, network: &Network<'_>) {
     assert!(unknown.contains("'tools-configs-unknown' doesn't exist"), "{unknown}");
 }
 
-pub fn changes_what_a_topic_takes(tools: &Tools, network: &Network<'_>) {
+pub fn changes_what_a_topic_takes(tools: &Tools, network: &Network) {
     const TOPIC: &str = "tools-altered";
     let acme = network.kafka("acme");
     create_topic(acme, TOPIC, 1, &[("retention.ms", "3600000")]).expect("a new topic");
@@ -74,7 +74,7 @@ pub fn changes_what_a_topic_takes(tools: &Tools, network: &Network<'_>) {
     eventually("the default limit holds again", LIMIT, || takes_2_kb().then_some(()));
 }
 
-pub fn makes_users_who_can_log_in(tools: &Tools, network: &Network<'_>) {
+pub fn makes_users_who_can_log_in(tools: &Tools, network: &Network) {
     const USER: &str = "--entity-type users --entity-name tools-alice";
     let acme = network.kafka("acme");
     let configs = |options: &str| tools.run("kafka-configs", acme, &format!("{options} {USER}"));
@@ -103,7 +103,7 @@ fn has_line(described: &str, start: &str) -> bool {
     described.lines().any(|line| line.trim_start().starts_with(start))
 }
 
-pub fn sets_the_session_timeout_of_a_group(tools: &Tools, network: &Network<'_>) {
+pub fn sets_the_session_timeout_of_a_group(tools: &Tools, network: &Network) {
     const GROUP: &str = "--entity-type groups --entity-name tools-configured";
     let acme = network.kafka("acme");
     let set = |timeout_ms: u32| format!("{GROUP} --alter --add-config consumer.session.timeout.ms={timeout_ms}");

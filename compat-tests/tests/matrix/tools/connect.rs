@@ -6,12 +6,13 @@ use std::io::Write;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use waybill_compat_tests::harness::Running;
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{create_topic, read_all, texts};
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use super::service::Service;
+use super::service;
 use super::{Tools, numbers};
 
 /// The topic to which both connectors write, each organisation having its own, and the connectors' own name.
@@ -25,7 +26,7 @@ pub const EXACTLY_ONCE: &str = "exactly.once.source.support=enabled\n";
 
 /// The workers have the same group and the same names of internal topics: those that everybody takes from the manual. Each has
 /// connectors of its own, and their settings, in which passwords stand, stay with it.
-pub fn two_organisations_run_it_with_the_same_names(tools: &Tools, network: &Network<'_>) {
+pub fn two_organisations_run_it_with_the_same_names(tools: &Tools, network: &Network) {
     let files = tempfile::tempdir().expect("a temporary directory");
     let brokers = ["acme", "globex"].map(|organisation| network.kafka(organisation));
     for broker in brokers {
@@ -54,7 +55,7 @@ pub fn two_organisations_run_it_with_the_same_names(tools: &Tools, network: &Net
     assert_eq!(texts(&partners), ["acme 1", "acme 2"], "the lines themselves are shared");
 }
 
-pub fn is_scaled_killed_and_restarted(tools: &Tools, network: &Network<'_>) {
+pub fn is_scaled_killed_and_restarted(tools: &Tools, network: &Network) {
     const TOPIC: &str = "tools-connect-scaled";
     let acme = network.kafka("acme");
     create_topic(acme, TOPIC, 1, &[]).expect("a new topic");
@@ -92,12 +93,12 @@ pub fn is_scaled_killed_and_restarted(tools: &Tools, network: &Network<'_>) {
     copies_more(&mut second, "with two workers");
     drop(first);
     copies_more(&mut second, "after the leader was killed");
-    second.service.terminate();
+    service::stop(second.service);
     copies_more(&mut start("third"), "after a restart");
 }
 
 pub struct Worker {
-    service: Service,
+    service: Running,
 }
 
 impl Worker {
@@ -118,7 +119,7 @@ impl Worker {
              {more_settings}"
         );
         let class = "org.apache.kafka.connect.cli.ConnectDistributed";
-        Self { service: Service::start(tools, class, folder, name, &settings) }
+        Self { service: service::start(tools, class, folder, name, &settings) }
     }
 
     /// Where the worker takes requests, once it does.

@@ -9,7 +9,7 @@ use super::{TIMED_OUT, Tools, sorted_lines};
 /// Kafka's codecs, and their numbers in a batch's attributes.
 const CODECS: [(&str, u8); 5] = [("none", 0), ("gzip", 1), ("snappy", 2), ("lz4", 3), ("zstd", 4)];
 
-pub fn carry_everything_across(tools: &Tools, network: &Network<'_>) {
+pub fn carry_everything_across(tools: &Tools, network: &Network) {
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     create_topic(acme, "tools-console", 3, &[]).expect("a new topic");
     let read =
@@ -53,7 +53,7 @@ pub fn carry_everything_across(tools: &Tools, network: &Network<'_>) {
     assert!(finished.stderr.contains("Processed a total of 0 messages"), "{}", finished.stderr);
 }
 
-pub fn compress_with_every_codec(tools: &Tools, network: &Network<'_>) {
+pub fn compress_with_every_codec(tools: &Tools, network: &Network) {
     const LINES: i64 = 500;
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     create_topic(acme, "tools-codecs", 1, &[]).expect("a new topic");
@@ -71,7 +71,7 @@ pub fn compress_with_every_codec(tools: &Tools, network: &Network<'_>) {
     assert!(read == sent, "{} bytes came of {}", read.len(), sent.len());
 }
 
-pub fn goes_on_where_its_group_committed(tools: &Tools, network: &Network<'_>) {
+pub fn goes_on_where_its_group_committed(tools: &Tools, network: &Network) {
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     create_topic(acme, "tools-going-on", 3, &[]).expect("a new topic");
     let produce = |lines: &str| {

@@ -11,7 +11,7 @@ use super::connect::{EXACTLY_ONCE, Worker, add_connector};
 
 const TOPIC: &str = "shop.public.books";
 
-pub fn streams_a_table_to_a_partner(tools: &Tools, network: &Network<'_>) {
+pub fn streams_a_table_to_a_partner(tools: &Tools, network: &Network) {
     let debezium = Installed::new("debezium", "debezium", Toolchain::Java, None).expect("Debezium is installed");
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     create_topic(acme, TOPIC, 1, &[]).expect("a new topic");

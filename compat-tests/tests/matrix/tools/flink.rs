@@ -6,13 +6,13 @@ use waybill_compat_tests::client::{Installed, JAVA_OPTIONS, Toolchain};
 use waybill_compat_tests::librdkafka::{committed, create_topic, read_all, texts};
 use waybill_compat_tests::network::Network;
 
-use super::service::Service;
+use super::service;
 use super::{Tools, numbers, produce_numbers};
 
 const INPUT: &str = "flink-input";
 const OUTPUT: &str = "flink-output";
 
-pub fn copies_exactly_once_across_a_failure(_: &Tools, network: &Network<'_>) {
+pub fn copies_exactly_once_across_a_failure(_: &Tools, network: &Network) {
     let flink = Installed::new("flink", "flink", Toolchain::Java, None).expect("Flink is installed");
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     for topic in [INPUT, OUTPUT] {
@@ -21,7 +21,7 @@ pub fn copies_exactly_once_across_a_failure(_: &Tools, network: &Network<'_>) {
     let files = tempfile::tempdir().expect("a temporary directory");
     let mut java = Command::new("java");
     java.args(JAVA_OPTIONS).args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp"]).arg(flink.class_path());
-    let mut job = Service::spawn(java, &["Copy", acme, INPUT, OUTPUT, "9999"], files.path(), "flink");
+    let mut job = service::spawn(java, &["Copy", acme, INPUT, OUTPUT, "9999"], files.path(), "flink");
     // Enough for batches to be sent before the failure at the last record.
     for range in [0..100, 100..10_000] {
         produce_numbers(acme, INPUT, 1, range.clone());

@@ -9,7 +9,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::{Tools, rows};
 
-pub fn shows_lag_members_and_state(tools: &Tools, network: &Network<'_>) {
+pub fn shows_lag_members_and_state(tools: &Tools, network: &Network) {
     const GROUP: &str = "tools-watched";
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     create_topic(acme, GROUP, 2, &[]).expect("a new topic");
@@ -61,7 +61,7 @@ pub fn shows_lag_members_and_state(tools: &Tools, network: &Network<'_>) {
     assert_eq!(rows(&tools.run("kafka-groups", globex, "--list"), &[GROUP]), [[GROUP, "Classic", "consumer"]]);
 }
 
-pub fn resets_and_deletes(tools: &Tools, network: &Network<'_>) {
+pub fn resets_and_deletes(tools: &Tools, network: &Network) {
     const GROUP: &str = "tools-reset";
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     create_topic(acme, GROUP, 2, &[]).expect("a new topic");

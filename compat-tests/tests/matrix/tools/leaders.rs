@@ -12,17 +12,17 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 use super::Tools;
 
 const RECORDS_PER_SECOND: usize = 20;
+/// The producer must outlast the start of the tool that moves its leader.
+const RECORDS: usize = 60 * RECORDS_PER_SECOND;
 /// Java's producer logs the refusal that it retries.
 const REDIRECTED: [&str; 2] = ["NOT_LEADER_OR_FOLLOWER", "NotLeaderOrFollower"];
 
-pub fn move_by_hand(tools: &Tools, _: &Network<'_>) {
+pub fn move_by_hand(tools: &Tools, _: &Network) {
     let organisations = Organisations::with_three_nodes_at_acme();
     let mut nodes = organisations.start();
     let acme = &organisations.kafka("acme-3");
-    // On a busy machine the producer can be done before the tool has started.
-    let mut attempts = [("orders", 15), ("payments", 60)].into_iter();
-    let redirected = attempts.find(|(topic, seconds)| reassign_under_clients(tools, &organisations, topic, *seconds));
-    let (topic, _) = redirected.expect("a producer that the old leader has redirected");
+    let topic = "orders";
+    reassign_under_clients(tools, &organisations, topic);
     let election = format!("--election-type preferred --topic {topic} --partition 0");
     assert!(tools.run("kafka-leader-election", acme, &election).contains("Valid replica already elected"));
 
@@ -39,9 +39,9 @@ pub fn move_by_hand(tools: &Tools, _: &Network<'_>) {
     wait_for_leader(tools, acme, topic, "5");
 }
 
-/// Moves a replica from node 1 to node 5 while a transactional producer writes and a consumer reads. True if the producer was redirected.
-fn reassign_under_clients(tools: &Tools, organisations: &Organisations, topic: &str, seconds: usize) -> bool {
-    let (acme, records) = (&organisations.kafka("acme-3"), seconds * RECORDS_PER_SECOND);
+/// Moves a replica from node 1 to node 5 while a transactional producer writes and a consumer reads.
+fn reassign_under_clients(tools: &Tools, organisations: &Organisations, topic: &str) {
+    let (acme, records) = (&organisations.kafka("acme-3"), RECORDS);
     create_topic_on(acme, topic, &[1, 2, 3, 4], &[]).expect("a new topic");
     let plan = organisations.path().join("plan.json");
     let json = format!(r#"{{"version":1,"partitions":[{{"topic":"{topic}","partition":0,"replicas":[5,2,3,4]}}]}}"#);
@@ -70,8 +70,8 @@ fn reassign_under_clients(tools: &Tools, organisations: &Organisations, topic: &
         let producer = producing.join().expect("the producer");
         assert!(producer.text().contains(&format!("{records} records sent")), "{}", producer.text());
         assert_eq!(consuming.join().expect("the consumer").lines().count(), records);
-        producer.stderr.contains(REDIRECTED[0])
-    })
+        assert!(producer.stderr.contains(REDIRECTED[0]), "the old leader has not redirected the producer");
+    });
 }
 
 fn wait_for_leader(tools: &Tools, broker: &str, topic: &str, leader: &str) {

@@ -8,17 +8,18 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use serde_json::Value;
 use tempfile::TempDir;
+use waybill_compat_tests::harness::Running;
 use waybill_compat_tests::librdkafka::{config, create_topic, owned, texts};
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use super::service::Service;
+use super::service;
 use super::{Tools, numbers, produce_numbers, rows};
 
 const PARTITIONS: usize = 4;
 
 /// The two run side by side, since they mostly wait for heartbeats.
-pub fn groups_move_to_the_consumer_protocol_and_back(tools: &Tools, network: &Network<'_>) {
+pub fn groups_move_to_the_consumer_protocol_and_back(tools: &Tools, network: &Network) {
     let globex = network.kafka("globex");
     thread::scope(|scope| {
         scope.spawn(|| {
@@ -31,7 +32,7 @@ pub fn groups_move_to_the_consumer_protocol_and_back(tools: &Tools, network: &Ne
 }
 
 /// `join` is given the group, which is named as its topic, and the broker's assignor: none for a classic member.
-fn migrate<M: Member>(tools: &Tools, network: &Network<'_>, name: &str, join: impl Fn(&str, Option<&str>) -> M) {
+fn migrate<M: Member>(tools: &Tools, network: &Network, name: &str, join: impl Fn(&str, Option<&str>) -> M) {
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     create_topic(acme, name, 4, &[]).expect("a new topic");
     let mut sent = 0;
@@ -141,7 +142,7 @@ impl Member for Librdkafka {
 
 /// `kafka-verifiable-consumer`, which prints its events as JSON.
 struct Java {
-    service: Service,
+    service: Running,
     _files: TempDir,
     events_seen: usize,
     partitions: BTreeSet<i64>,
@@ -157,7 +158,7 @@ impl Java {
         );
         let arguments: Vec<_> = call.split(' ').collect();
         let files = tempfile::tempdir().expect("a temporary directory");
-        let service = Service::spawn(tools.java(), &arguments, files.path(), assignor.unwrap_or("classic"));
+        let service = service::spawn(tools.java(), &arguments, files.path(), assignor.unwrap_or("classic"));
         Self { service, _files: files, events_seen: 0, partitions: BTreeSet::new(), uncommitted: Vec::new() }
     }
 }
@@ -181,6 +182,6 @@ impl Member for Java {
     }
 
     fn leave(self) {
-        self.service.terminate();
+        service::stop(self.service);
     }
 }

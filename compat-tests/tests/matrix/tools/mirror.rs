@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use waybill_compat_tests::harness::Running;
 use waybill_compat_tests::librdkafka::{
     alter_topic, commit, committed, create_topic, produce, read_all, texts, topic_setting,
 };
@@ -10,7 +11,7 @@ use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::records::Record;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use super::service::{Service, start_kafka};
+use super::service::{self, start_kafka};
 use super::{Tools, numbers, produce_numbers};
 
 pub const MIRROR_MAKER: &str = "org.apache.kafka.connect.mirror.MirrorMaker";
@@ -19,7 +20,7 @@ pub const MIRROR_MAKER: &str = "org.apache.kafka.connect.mirror.MirrorMaker";
 /// but without what acme lets its partners do. Who may read globex's copy is for globex to say.
 ///
 /// In `waybill dev` everybody changes what partners may do, so this has nodes that run as they do elsewhere.
-pub fn copies_a_topic_and_opens_it_to_no_partner(tools: &Tools, _: &Network<'_>) {
+pub fn copies_a_topic_and_opens_it_to_no_partner(tools: &Tools, _: &Network) {
     let organisations = Organisations::new();
     let config = organisations.config("acme");
     let settings = fs::read_to_string(&config).expect("a configuration");
@@ -50,7 +51,7 @@ pub fn copies_a_topic_and_opens_it_to_no_partner(tools: &Tools, _: &Network<'_>)
          sync.topic.acls.interval.seconds=1\n\
          globex.plugin.discovery=service_load\n"
     );
-    let mut mirror = Service::start(tools, MIRROR_MAKER, files.path(), "mirror", &settings);
+    let mut mirror = service::start(tools, MIRROR_MAKER, files.path(), "mirror", &settings);
     // It tries again every second.
     eventually("MirrorMaker may not copy what partners may do", LIMIT, || {
         mirror.expect_running();
@@ -65,7 +66,7 @@ pub fn copies_a_topic_and_opens_it_to_no_partner(tools: &Tools, _: &Network<'_>)
 }
 
 /// Records, a group's offsets, a changed setting and a later topic go from Apache Kafka to one network, and from there to another.
-pub fn follows_kafka_through_two_networks(tools: &Tools, network: &Network<'_>) {
+pub fn follows_kafka_through_two_networks(tools: &Tools, network: &Network) {
     const GROUP: &str = "mirrored-readers";
     let (files, data) = (tempfile::tempdir().expect("a temporary directory"), Data::new());
     let other_network = data.start();
@@ -99,9 +100,9 @@ pub fn follows_kafka_through_two_networks(tools: &Tools, network: &Network<'_>) 
             settings += &format!("{cluster}.{setting}\n");
         }
     }
-    let mut mirror = Service::start(tools, MIRROR_MAKER, files.path(), "mirror", &settings);
+    let mut mirror = service::start(tools, MIRROR_MAKER, files.path(), "mirror", &settings);
     let copies = [(near, "kafka.mirrored"), (far, "near.kafka.mirrored")];
-    let has_retention = |mirror: &mut Service, broker, topic: &str, expected: &str| {
+    let has_retention = |mirror: &mut Running, broker, topic: &str, expected: &str| {
         mirror.wait_for(&format!("{topic} has retention.ms={expected}"), |_| {
             topic_setting(broker, topic, "retention.ms").filter(|value| value == expected)
         });

@@ -6,7 +6,7 @@ use waybill_compat_tests::records::Record;
 
 use super::Tools;
 
-pub fn finds_ends_and_timestamps(tools: &Tools, network: &Network<'_>) {
+pub fn finds_ends_and_timestamps(tools: &Tools, network: &Network) {
     const TOPIC: &str = "tools-offsets";
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     create_topic(acme, TOPIC, 3, &[]).expect("a new topic");

@@ -5,7 +5,7 @@ use waybill_compat_tests::network::Network;
 
 use super::Tools;
 
-pub fn move_megabytes_across(tools: &Tools, network: &Network<'_>) {
+pub fn move_megabytes_across(tools: &Tools, network: &Network) {
     const TOPIC: &str = "tools-perf";
     create_topic(network.kafka("acme"), TOPIC, 3, &[]).expect("a new topic");
     let produce =

@@ -16,7 +16,7 @@ const TOPIC: &str = "_tools-lab-results";
 const PREFIX: &str = "--topic _tools-lab- --resource-pattern-type prefixed";
 const REFUSED: &str = "Not authorized to access topics: [_tools-lab-results]";
 
-pub fn users_and_partners_are_let_in_and_out(tools: &Tools, network: &Network<'_>) {
+pub fn users_and_partners_are_let_in_and_out(tools: &Tools, network: &Network) {
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     let files = tempfile::tempdir().expect("a temporary directory");
     let acls = |options: &str| tools.run("kafka-acls", acme, &format!("{options} {PREFIX}"));
@@ -78,7 +78,7 @@ pub fn users_and_partners_are_let_in_and_out(tools: &Tools, network: &Network<'_
 
 /// Runs `waybill access` at an organisation's node.
 #[track_caller]
-fn access(network: &Network<'_>, organisation: &str, arguments: &[&str]) -> String {
+fn access(network: &Network, organisation: &str, arguments: &[&str]) -> String {
     let mut access = binary::command(&["access", "--node", network.http(organisation)]);
     let what = format!("waybill access {arguments:?} at {organisation}");
     command::run(access.args(arguments), b"", LIMIT).expect_success(&what).text()
@@ -86,7 +86,7 @@ fn access(network: &Network<'_>, organisation: &str, arguments: &[&str]) -> Stri
 
 /// What `waybill audit --permissions` tells of the topic.
 #[track_caller]
-fn permissions(network: &Network<'_>, options: &[&str]) -> Vec<Value> {
+fn permissions(network: &Network, options: &[&str]) -> Vec<Value> {
     let arguments = [&["audit", "--permissions", "--json", "--topic", TOPIC], options].concat();
     let told = network.ask(&arguments).expect_success(&arguments.join(" ")).text();
     told.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error} in {line}"))).collect()

@@ -6,17 +6,18 @@ use std::path::Path;
 use std::time::Duration;
 
 use rdkafka::producer::Producer;
+use waybill_compat_tests::harness::Running;
 use waybill_compat_tests::librdkafka::{self, create_topic, produce, read_all, reader, texts};
 use waybill_compat_tests::network::Network;
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations};
 use waybill_compat_tests::records::Record;
 use waybill_compat_tests::wait::LIMIT;
 
-use super::service::Service;
+use super::service;
 use super::{Tools, numbers};
 
 /// One application under one name at two organisations, each with its own words and its own counts.
-pub fn two_organisations_run_it_with_the_same_names(tools: &Tools, network: &Network<'_>) {
+pub fn two_organisations_run_it_with_the_same_names(tools: &Tools, network: &Network) {
     const LINES: &str = "tools-streams-lines";
     const COUNTS: &str = "tools-streams-counts";
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
@@ -33,7 +34,7 @@ pub fn two_organisations_run_it_with_the_same_names(tools: &Tools, network: &Net
     assert_eq!(counts(globex, COUNTS), "as=1 be=2 kind=1 so=1 to=1");
 }
 
-pub fn counts_exactly_through_kills_and_lost_state(tools: &Tools, _: &Network<'_>) {
+pub fn counts_exactly_through_kills_and_lost_state(tools: &Tools, _: &Network) {
     const WORDS: [&str; 4] = ["sent", "retrieved", "received", "committed"];
     /// Streams has work in flight at each kill, and its backlog stays small.
     const LINES_AHEAD_MAX: usize = 20;
@@ -51,12 +52,12 @@ pub fn counts_exactly_through_kills_and_lost_state(tools: &Tools, _: &Network<'_
         state.display()
     );
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/java-tools/ExactWordCount.java");
-    let start = || Service::start(tools, source, organisations.path(), "streams", &settings);
+    let start = || service::start(tools, source, organisations.path(), "streams", &settings);
 
     let producer = librdkafka::producer(&acme, &[("enable.idempotence", "true")]);
     let partner = reader(&globex, "counts", &[0, 1]);
     let (mut sent, mut counts_seen) = (0, 0);
-    let mut counts_on = |streams: &mut Service, when: &str| {
+    let mut counts_on = |streams: &mut Running, when: &str| {
         let before = sent;
         streams.wait_for(&format!("Streams counts new lines {when}"), |_| {
             while let Some(polled) = partner.poll(Duration::from_millis(10)) {

@@ -9,7 +9,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::Tools;
 
-pub fn creates_describes_and_deletes(tools: &Tools, network: &Network<'_>) {
+pub fn creates_describes_and_deletes(tools: &Tools, network: &Network) {
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     let topics = |broker: &str, options: &str| tools.run("kafka-topics", broker, options);
 
@@ -40,7 +40,7 @@ pub fn creates_describes_and_deletes(tools: &Tools, network: &Network<'_>) {
 }
 
 /// On a network of its own, since a node is killed.
-pub fn shows_a_dead_replica(tools: &Tools, _: &Network<'_>) {
+pub fn shows_a_dead_replica(tools: &Tools, _: &Network) {
     let organisations = Organisations::new();
     let mut nodes = organisations.start();
     let acme = organisations.kafka("acme");
@@ -54,7 +54,7 @@ pub fn shows_a_dead_replica(tools: &Tools, _: &Network<'_>) {
     assert_eq!(ailing.lines().count(), 1, "{ailing}");
 }
 
-pub fn adds_partitions(tools: &Tools, network: &Network<'_>) {
+pub fn adds_partitions(tools: &Tools, network: &Network) {
     const TOPIC: &str = "tools-growing";
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     create_topic(acme, TOPIC, 2, &[]).expect("a new topic");
@@ -81,7 +81,7 @@ pub fn adds_partitions(tools: &Tools, network: &Network<'_>) {
 }
 
 /// As the manual says, with the program that it names.
-pub fn move_a_partition(tools: &Tools, network: &Network<'_>) {
+pub fn move_a_partition(tools: &Tools, network: &Network) {
     const TOPIC: &str = "tools-moving";
     let acme = network.kafka("acme");
     create_topic(acme, TOPIC, 1, &[]).expect("a new topic");

@@ -6,7 +6,7 @@ use waybill_compat_tests::transactions::{begin_with, commit, producer};
 
 use super::{Tools, rows};
 
-pub fn shows_and_terminates_an_open_one(tools: &Tools, network: &Network<'_>) {
+pub fn shows_and_terminates_an_open_one(tools: &Tools, network: &Network) {
     const NAME: &str = "tools-transactions";
     let (acme, globex) = (network.kafka("acme"), network.kafka("globex"));
     create_topic(acme, NAME, 1, &[]).expect("a new topic");

@@ -5,13 +5,12 @@ use std::fmt;
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
 use serde_json::Value;
+use waybill_compat_tests::harness::{Harness, Running};
 use waybill_compat_tests::network::Network;
-use waybill_compat_tests::process;
 use waybill_compat_tests::suite::Expectations;
 
 use super::build::Suite;
@@ -107,10 +106,8 @@ impl<'suite> Runner<'suite> {
     }
 
     /// Runs one number to its end or to the limit.
-    pub fn run(&self, number: &str, network: &Network<'_>) -> Verdict {
+    pub fn run(&self, number: &str, network: &Network) -> Verdict {
         let log = self.logs.join(format!("{number}.log"));
-        // If this is the second try, the first one tells more.
-        let _ = fs::rename(&log, self.logs.join(format!("{number}.before.log")));
         let report = self.logs.join(format!("{number}.json"));
         let _ = fs::remove_file(&report);
         let keys = tempfile::tempdir().expect("a temporary directory");
@@ -132,7 +129,7 @@ impl<'suite> Runner<'suite> {
     }
 
     /// In a process group of its own: a test may start others.
-    fn start(&self, number: &str, setup: &Setup, log: &Path, report: &Path) -> Child {
+    fn start(&self, number: &str, setup: &Setup, log: &Path, report: &Path) -> Running {
         let Setup { broker, properties, environment, .. } = setup;
         let configuration = self.logs.join(format!("{number}.conf"));
         let text = format!("metadata.broker.list={broker}\ntest.timeout.multiplier={TIMEOUT_MULTIPLIER}\n{properties}");
@@ -154,12 +151,11 @@ impl<'suite> Runner<'suite> {
             .env("BROKERS", broker)
             .envs(environment.iter().cloned())
             .envs(self.kafka.iter().map(|kafka| ("KAFKA_PATH", kafka)))
-            .stdin(Stdio::null())
-            .stdout(output.try_clone().expect("a second handle"))
-            .stderr(output)
-            .process_group(0)
-            .spawn()
-            .unwrap_or_else(|error| panic!("the suite's test-runner: {error}"))
+            .process_group(0);
+        // Its output is wanted even if it passes.
+        Harness::new().start_redirected("test-runner.log", &mut command, |runner| {
+            runner.stdout(output.try_clone().expect("a second handle")).stderr(output);
+        })
     }
 
     fn judge(&self, number: &str, status: ExitStatus, report: &Path) -> Result<(), String> {
@@ -187,15 +183,8 @@ impl<'suite> Runner<'suite> {
 }
 
 /// Waits for the end; what is left of the process group then is killed.
-fn ended(mut child: Child) -> Option<ExitStatus> {
-    let started = Instant::now();
-    loop {
-        let status = child.try_wait().expect("a child of ours");
-        if status.is_some() || started.elapsed() > LIMIT {
-            process::kill_group(&child);
-            child.wait().expect("a child of ours");
-            return status;
-        }
-        thread::sleep(Duration::from_millis(50));
-    }
+fn ended(mut runner: Running) -> Option<ExitStatus> {
+    let status = runner.status_within(LIMIT);
+    runner.kill_group();
+    status
 }

@@ -25,7 +25,7 @@ pub struct Setup {
 
 /// Its authors' brokers create topics with four partitions, and their groups wait for a second member: Kafka's default
 /// is three seconds, and one is enough here.
-pub fn start(data: &Data) -> Network<'_> {
+pub fn start(data: &Data) -> Network {
     let user = format!("acme:{USER}:{PASSWORD}");
     let secure = ["--secure", "--user", &user];
     data.start_with(&[&["--num-partitions", "4", "--group-initial-rebalance-delay-ms", "1000"][..], &secure].concat())
@@ -33,7 +33,7 @@ pub fn start(data: &Data) -> Network<'_> {
 
 impl Setup {
     /// Writes key files into `folder`, which must outlive the test.
-    pub fn of(number: &str, network: &Network<'_>, folder: &Path) -> Self {
+    pub fn of(number: &str, network: &Network, folder: &Path) -> Self {
         let plain = Self { broker: network.kafka("acme").to_owned(), ..Self::default() };
         match number {
             // It skips itself if `CI` has a value.

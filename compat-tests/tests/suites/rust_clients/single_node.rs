@@ -2,13 +2,12 @@
 //!
 //! It runs in a network namespace with only a loopback device, so its fixed ports cannot collide with the machine's.
 
-use std::fs::{self, File};
-use std::process::{Child, Command, Stdio};
+use std::fs;
+use std::process::Command;
 
-use tempfile::TempDir;
-use waybill_compat_tests::network::STOP_LIMIT;
-use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{binary, command, process};
+use waybill_compat_tests::harness::{Harness, Running};
+use waybill_compat_tests::wait::LIMIT;
+use waybill_compat_tests::{binary, command};
 
 const COMMANDS: [&str; 5] = [
     "org init acme --root root",
@@ -26,66 +25,56 @@ connector.listener = "127.0.0.1:9095"
 num.partitions = 3
 "#;
 
-const LOG: &str = "log.txt";
-
 /// A running `waybill node`. Killed when dropped.
 #[derive(Debug)]
 pub struct SingleNode {
-    child: Child,
-    directory: TempDir,
+    running: Running,
 }
 
 impl SingleNode {
     /// Returns when the node accepts Kafka clients.
     pub fn start() -> Self {
-        let directory = tempfile::Builder::new().prefix("waybill-test-").tempdir().expect("a temporary directory");
+        let directory = Harness::new();
         let waybill = std::path::absolute(binary::waybill()).expect("the binary's path");
         for arguments in COMMANDS {
             let mut command = Command::new(&waybill);
-            command.args(arguments.split(' ')).current_dir(&directory);
+            command.args(arguments.split(' ')).current_dir(directory.path());
             command::run(&mut command, b"", LIMIT).expect_success(&format!("waybill {arguments}"));
         }
         fs::write(directory.path().join("node.toml"), CONFIG).expect("a configuration file");
-        let log = File::create(directory.path().join(LOG)).expect("a log file");
-        let child = Command::new("unshare")
+        let mut command = Command::new("unshare");
+        command
             .args(["--map-root-user", "--net", "sh", "-c", r#"ip link set lo up && exec "$0" node --config node.toml"#])
             .arg(waybill)
             // Readiness is read from the log, which a filter could hide.
             .env_remove("RUST_LOG")
-            .current_dir(&directory)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a second handle"))
-            .stderr(log)
-            .spawn()
-            .expect("unshare");
-        let mut node = Self { child, directory };
-        eventually("the single node is ready", LIMIT, || {
-            assert_eq!(node.child.try_wait().expect("a child of ours"), None, "the node exited before it was ready");
-            node.log().contains("accepting Kafka clients").then_some(())
-        });
-        node
+            .current_dir(directory.path());
+        let mut running = directory.start("node.log", &mut command);
+        running
+            .wait_for("the single node is ready", |node| node.log().contains("accepting Kafka clients").then_some(()));
+        Self { running }
     }
 
     /// A command that runs `program` in the node's namespace.
     pub fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
-        command.args(["--target", &self.child.id().to_string(), "--user", "--net", "--preserve-credentials", program]);
+        command.args([
+            "--target",
+            &self.running.pid().to_string(),
+            "--user",
+            "--net",
+            "--preserve-credentials",
+            program,
+        ]);
         command
     }
 
     pub fn log(&self) -> String {
-        fs::read_to_string(self.directory.path().join(LOG)).unwrap_or_default()
+        self.running.log()
     }
 
     /// Panics unless the node exits with 0.
     pub fn terminate(mut self) {
-        process::terminate(&self.child);
-        process::expect_clean_end(&mut self.child, STOP_LIMIT);
-    }
-}
-
-impl Drop for SingleNode {
-    fn drop(&mut self) {
-        process::clean_up(&mut self.child, &self.directory.path().join(LOG));
+        self.running.terminate();
     }
 }

@@ -24,7 +24,7 @@ use super::service::start_kafka;
 /// How long Kafka's broker may take to learn of what its controller has done.
 const SETTLED_WITHIN: Duration = Duration::from_secs(5);
 
-pub fn kafka_answers_the_same(tools: &Tools, network: &Network<'_>) {
+pub fn kafka_answers_the_same(tools: &Tools, network: &Network) {
     let files = tempfile::tempdir().expect("a temporary directory");
     let other = std::env::var_os("WAYBILL_KAFKA_JARS").map(|jars| Tools::new(Path::new(&jars)));
     let (_broker, kafka) = start_kafka(other.as_ref().unwrap_or(tools), files.path());
