@@ -328,8 +328,15 @@ async fn who_is_refused_for_its_certificate_is_told_why() {
     options.pull.deadline = Duration::from_secs(2);
     let (sender, receiver) = (Site::serve(&acme, &["globex"], quick()), Site::start(&globex, &["globex"], options));
     sender.send(0, 1, bytes(1, 500), &[&receiver]).await;
-    let error = pull_error(receiver.connector.payload(&receiver.permit(0), soon()).await).to_string();
-    assert!(error.contains("it refuses our certificate: no organisation in its network has issued it"), "{error}");
+    // The short deadline may pass first.
+    let deadline = soon();
+    loop {
+        let error = pull_error(receiver.connector.payload(&receiver.permit(0), soon()).await).to_string();
+        if error.contains("it refuses our certificate: no organisation in its network has issued it") {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{error}");
+    }
 }
 
 #[tokio::test]
@@ -343,7 +350,12 @@ async fn a_connector_that_is_away_is_named_and_delays_nobody_else() {
     let sender = Site::serve(&initech, &["globex"], quick());
     sender.send(1, 1, bytes(2, 10), &[&receiver]).await;
     let permits = [receiver.permit(0), receiver.permit(1)];
+    // The short deadline may pass first.
+    let deadline = soon();
     let mut payloads = receiver.connector.payloads(&permits, soon()).await;
+    while payloads[1].is_err() && Instant::now() < deadline {
+        payloads = receiver.connector.payloads(&permits, soon()).await;
+    }
     assert_eq!(payloads.pop().unwrap().unwrap().to_bytes(), bytes(2, 10));
     let error = pull_error(payloads.pop().unwrap());
     assert!(matches!(error, PullError::PeerUnavailable { node: NodeId(1), .. }), "{error}");

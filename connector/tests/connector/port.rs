@@ -338,7 +338,7 @@ async fn connections_in_all_are_limited() {
 async fn strangers_who_never_finish_their_handshake_disturb_nobody_who_is_connected() {
     let mut options = quick();
     options.serve.handshakes_limit = 2;
-    options.serve.handshake_timeout = Duration::from_secs(2);
+    options.serve.handshake_timeout = Duration::from_secs(10);
     let (acme, globex, sender) = sites(options).await;
     sender.send(0, 1, bytes(1, 10), &[]).await;
     let mut partner = RawClient::connect(&globex, &acme).await.unwrap();

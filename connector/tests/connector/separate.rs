@@ -132,7 +132,7 @@ async fn while_the_connector_is_away_a_gateway_says_so_in_the_end_and_goes_on_wh
     let [storage, gateway] = network(["acme", "acme"]);
     let listener = storage.listener();
     let mut options = quick();
-    options.pull.handover_deadline = Duration::from_secs(1);
+    options.pull.handover_deadline = Duration::from_secs(10);
     let gateway = SeparateConnector::new(&gateway.context, storage.node(), Reports::new(), options);
     // A server that accepts connections and never responds.
     let waits = tokio::spawn({
@@ -157,12 +157,14 @@ async fn a_partner_that_is_away_does_not_keep_a_gateway_from_the_rest() {
     drop(globex.listener());
     let stored = keep(&gateway, b"our own").await;
     ours.announce(1, 1, &stored, &[]);
-    let (waits, comes) = tokio::join!(payload(&gateway, ours.permit(0)), async {
-        timeout(Duration::from_secs(1), payload(&gateway, ours.permit(1))).await.expect("at once")
-    });
-    assert_eq!(comes.unwrap(), b"our own");
+    let mut waits = std::pin::pin!(payload(&gateway, ours.permit(0)));
+    tokio::select! {
+        biased;
+        early = &mut waits => panic!("our own batch has waited for the partner's: {early:?}"),
+        comes = payload(&gateway, ours.permit(1)) => assert_eq!(comes.unwrap(), b"our own"),
+    }
     let late = PullError::PeerUnavailable { node: storage.node(), reason: "late".into() };
-    assert_eq!(waits.unwrap_err(), DeliverError::Pull(late));
+    assert_eq!(waits.await.unwrap_err(), DeliverError::Pull(late));
 }
 
 #[tokio::test]

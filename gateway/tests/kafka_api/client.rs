@@ -13,6 +13,9 @@ use std::time::Duration;
 /// No response should take this long.
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// Longer than a client waits for a response, so a fetch with this wait that is answered has ended early.
+pub const LONG_WAIT_MS: i32 = 300_000;
+
 /// One connection.
 pub struct Client {
     stream: Stream,

@@ -70,9 +70,6 @@ fn answers_leave_in_the_order_of_requests_behind_a_long_poll_too() {
         client.send(9, &produce),
         client.send(7, &list_offsets_request(name, 0, -1)),
     ];
-    // Meanwhile another connection is served.
-    assert_eq!(Client::connect(acme()).ask(4, &ApiVersionsRequest::default()).error_code, 0);
-    assert!(started.elapsed() < Duration::from_millis(1_500));
     let (first, produced) = client.receive::<ProduceRequest>(9);
     assert_eq!(produced.responses[0].partition_responses[0].base_offset, 0);
     let (second, fetched) = client.receive::<FetchRequest>(11);

@@ -22,6 +22,7 @@ const QUOTING: &str = r#"(module
 
 #[test]
 fn the_topic_of_events_can_only_be_read() {
+    crate::network::keep_log();
     let dir = tempfile::tempdir().expect("a directory");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
     let dev = runtime.block_on(Dev::start(Options::new(dir.path().into()), telemetry::metrics())).expect("a network");

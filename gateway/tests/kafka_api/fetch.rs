@@ -1,6 +1,6 @@
 //! Fetch beyond its versions: waiting, limits, and what ends a wait.
 
-use crate::client::Client;
+use crate::client::{Client, LONG_WAIT_MS};
 use crate::network::{acme, globex};
 use crate::requests::*;
 use crate::table::zstd;
@@ -10,9 +10,6 @@ use kafka_protocol::messages::{DeleteTopicsRequest, FetchRequest};
 use std::time::{Duration, Instant};
 use waybill_protocol::batch::Codec;
 
-/// Longer than any test.
-const LONG_MS: i32 = 50_000;
-
 #[test]
 fn an_empty_answer_comes_when_the_time_is_up() {
     let name = "fetch-empty";
@@ -20,7 +17,7 @@ fn an_empty_answer_comes_when_the_time_is_up() {
     let wait = fetch_request(name, vec![fetch_partition(0, 0)]).with_max_wait_ms(300);
     let started = Instant::now();
     let answered = fetched(&mut client, 12, &wait);
-    assert!((300..5_000).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
+    assert!(started.elapsed() >= Duration::from_millis(300), "{:?}", started.elapsed());
     assert_eq!((answered.error_code, answered.high_watermark, answered.records), (0, 0, Some(Bytes::new())));
 }
 
@@ -28,13 +25,11 @@ fn an_empty_answer_comes_when_the_time_is_up() {
 fn what_asks_for_nothing_waits_for_nothing() {
     let name = "fetch-nothing";
     let mut client = acme_with_topic(name);
-    let long = fetch_request(name, vec![fetch_partition(0, 0)]).with_max_wait_ms(LONG_MS);
-    let started = Instant::now();
+    let long = fetch_request(name, vec![fetch_partition(0, 0)]).with_max_wait_ms(LONG_WAIT_MS);
     assert_eq!(fetched(&mut client, 12, &long.clone().with_min_bytes(0)).error_code, 0);
     assert_eq!(client.ask(12, &long.clone().with_topics(Vec::new())).responses.len(), 0);
     // Nobody waits for more than fits.
     assert_eq!(fetched(&mut client, 12, &long.with_max_bytes(0)).error_code, 0);
-    assert!(started.elapsed() < Duration::from_secs(5));
 }
 
 #[test]
@@ -45,9 +40,8 @@ fn a_waiting_fetch_is_woken_by_enough_bytes_here_and_at_another_organisation() {
     wait_until_known(&mut readers[1], name);
     let (one, two) = (batch(&["one"]), batch(&["two"]));
     let both: Bytes = [at_offset(0, &one), at_offset(1, &two)].concat().into();
-    let wait = fetch_request(name, vec![fetch_partition(0, 0)]).with_max_wait_ms(LONG_MS);
+    let wait = fetch_request(name, vec![fetch_partition(0, 0)]).with_max_wait_ms(LONG_WAIT_MS);
     let wait = wait.with_min_bytes(both.len() as i32);
-    let started = Instant::now();
     for reader in &mut readers {
         reader.send(12, &wait);
     }
@@ -57,7 +51,6 @@ fn a_waiting_fetch_is_woken_by_enough_bytes_here_and_at_another_organisation() {
         let (_, answer) = reader.receive::<FetchRequest>(12);
         assert_eq!(answer.responses[0].partitions[0].records.as_ref(), Some(&both));
     }
-    assert!(started.elapsed() < Duration::from_millis(LONG_MS as u64));
 }
 
 #[test]
@@ -136,8 +129,7 @@ fn a_fetch_that_waits_is_told_when_its_topic_is_deleted() {
     let look = fetch_request(name, vec![fetch_partition(0, 0)]).with_max_wait_ms(0);
     // Its node may know the topic before the partition's ledger has begun there.
     eventually("globex serves it", || fetched(&mut readers[1], 12, &look).error_code == 0);
-    let wait = look.with_max_wait_ms(LONG_MS);
-    let started = Instant::now();
+    let wait = look.with_max_wait_ms(LONG_WAIT_MS);
     for reader in &mut readers {
         reader.send(12, &wait);
     }
@@ -147,7 +139,6 @@ fn a_fetch_that_waits_is_told_when_its_topic_is_deleted() {
         let (_, answer) = reader.receive::<FetchRequest>(12);
         assert_eq!(answer.responses[0].partitions[0].error_code, code::UNKNOWN_TOPIC_OR_PARTITION);
     }
-    assert!(started.elapsed() < Duration::from_millis(LONG_MS as u64));
 }
 
 #[test]
@@ -182,7 +173,8 @@ fn one_answer_holds_several_topics_and_one_error_spoils_no_other() {
     }
     let part = |name| FetchTopic::default().with_topic(topic(name)).with_partitions(vec![fetch_partition(0, 0)]);
     let topics = vec![part(names[0]), part("fetch-several-unknown"), part(names[1])];
-    let answer = client.ask(12, &fetch_request(names[0], Vec::new()).with_topics(topics).with_max_wait_ms(LONG_MS));
+    let answer =
+        client.ask(12, &fetch_request(names[0], Vec::new()).with_topics(topics).with_max_wait_ms(LONG_WAIT_MS));
     let partition = |index: usize| {
         let partition = &answer.responses[index].partitions[0];
         (partition.error_code, partition.records.clone().unwrap_or_default())

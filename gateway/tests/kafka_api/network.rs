@@ -1,14 +1,16 @@
 //! The network under test: started once, used by every test, ended with the process.
 
+use std::cell::Cell;
+use std::fs::File;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
+use tracing_subscriber::EnvFilter;
 use waybill_admin::telemetry;
 use waybill_broker::audit::Level;
 use waybill_broker::broker::Broker;
 use waybill_gateway::dev::{Dev, Endpoint, Options, Secured};
-use waybill_gateway::logging;
 
 /// Where the organisations' gateways are. acme and globex trade and read each other's topics; notary only witnesses.
 pub struct Network {
@@ -26,13 +28,14 @@ pub const USERS: [(&str, &str); 2] = [("alice", "alice's secret"), ("bob", "bob:
 /// Long enough for log-ins on a busy machine, short enough to wait for.
 pub const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// What every node in this process has logged.
+pub const LOG: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/kafka-api.log");
+
 /// Starts the network when it is first asked for.
 pub fn network() -> &'static Network {
     static NETWORK: OnceLock<Network> = OnceLock::new();
+    keep_log();
     NETWORK.get_or_init(|| {
-        if std::env::var_os("RUST_LOG").is_some() {
-            logging::log(logging::LogFormat::Human);
-        }
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("kafka-api");
         // A remnant of an earlier run, if there is one.
         let _ = std::fs::remove_dir_all(&dir);
@@ -60,6 +63,22 @@ pub fn network() -> &'static Network {
         std::mem::forget(runtime);
         network
     })
+}
+
+/// Opens [`LOG`], and names it in the test's output, which is shown if the test fails.
+pub fn keep_log() {
+    static OPENED: Once = Once::new();
+    thread_local!(static IS_NAMED: Cell<bool> = const { Cell::new(false) });
+    OPENED.call_once(|| {
+        let filter = EnvFilter::try_from_default_env();
+        let filter = filter.unwrap_or_else(|_| "info,openraft=error,openraft::replication=off,sled=warn".into());
+        let file = File::create(LOG).expect("a log file");
+        tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(file).init();
+    });
+    if !IS_NAMED.replace(true) {
+        // `.ci/run` finds the log by these words.
+        eprintln!("--- whole log: {LOG}");
+    }
 }
 
 /// acme's gateway.

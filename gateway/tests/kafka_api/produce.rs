@@ -75,12 +75,13 @@ fn a_compacted_topic_refuses_a_batch_with_a_record_without_a_key_and_names_the_r
 
 #[test]
 fn times_beyond_a_topics_bounds_are_refused_and_the_records_named() {
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64;
+    let clock_ms = || SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64;
     let name = "produce-times";
     let bounds = [("message.timestamp.before.max.ms", "600000"), ("message.timestamp.after.max.ms", "60000")];
     let bounds = bounds.map(|(name, value)| config(name, value)).to_vec();
     let mut client = acme_with(creatable(name).with_configs(bounds.clone()));
     let at = |times: &[i64]| {
+        let now_ms = clock_ms();
         let records =
             times.iter().fold(Builder::new(now_ms), |builder, time| builder.record(now_ms + time, None, None));
         records.build()
@@ -95,7 +96,7 @@ fn times_beyond_a_topics_bounds_are_refused_and_the_records_named() {
     // The default is Kafka's: any age, and an hour ahead.
     let name = "produce-default-times";
     assert_eq!(create(&mut client, creatable(name)).error_code, 0);
-    assert_eq!(append(&mut client, name, at(&[-now_ms, 3_000_000])), 0);
+    assert_eq!(append(&mut client, name, at(&[-clock_ms(), 3_000_000])), 0);
     assert_eq!(produce(&mut client, name, at(&[4_000_000])).error_code, code::INVALID_TIMESTAMP);
     set_config(&mut client, name, "message.timestamp.after.max.ms", &i64::MAX.to_string());
     assert_eq!(append(&mut client, name, at(&[400_000_000_000])), 2);
@@ -103,7 +104,7 @@ fn times_beyond_a_topics_bounds_are_refused_and_the_records_named() {
     let name = "produce-no-times";
     let append_time = [bounds, vec![config("message.timestamp.type", "LogAppendTime")]].concat();
     assert_eq!(create(&mut client, creatable(name).with_configs(append_time)).error_code, 0);
-    assert_eq!(append(&mut client, name, at(&[-now_ms, 4_000_000])), 0);
+    assert_eq!(append(&mut client, name, at(&[-clock_ms(), 4_000_000])), 0);
 }
 
 #[test]

@@ -48,6 +48,7 @@ impl Network {
     }
 
     fn start_in(dir: PathBuf) -> Self {
+        crate::network::keep_log();
         let options = Options::new(dir.clone());
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
         let dev = runtime.block_on(Dev::start(options, telemetry::metrics())).expect("the network starts");

@@ -23,6 +23,7 @@ type Clients = [Client; 2];
 
 #[test]
 fn what_a_topic_does_not_keep_goes_everywhere() {
+    crate::network::keep_log();
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("kafka-api-retention");
     // A remnant of an earlier run, if there is one.
     let _ = std::fs::remove_dir_all(&dir);

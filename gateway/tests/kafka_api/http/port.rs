@@ -122,6 +122,7 @@ fn a_connection_without_a_request_is_closed_after_ten_seconds() {
 /// On a network of its own: the other tests run without offers and events.
 #[test]
 fn orders_events_limits_and_the_stop() {
+    crate::network::keep_log();
     let dir = tempfile::tempdir().expect("a directory");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
     let dev = runtime.block_on(Dev::start(Options::new(dir.path().into()), telemetry::metrics())).expect("a network");

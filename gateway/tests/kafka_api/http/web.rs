@@ -2,7 +2,7 @@
 
 use super::{Response, connect, exchange, is_closed, read_until};
 use crate::audit;
-use crate::network::{USERS, secured};
+use crate::network::{LOG, USERS, secured};
 use crate::requests::eventually;
 use parking_lot::{Mutex, MutexGuard};
 use rustls::pki_types::CertificateDer;
@@ -12,7 +12,6 @@ use serde_json::json;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 use waybill_admin::http::routes;
 use waybill_gateway::dev::Secured;
 
@@ -96,12 +95,14 @@ fn a_user_signs_in_acts_and_signs_out() {
 #[test]
 fn a_panic_closes_the_connection_and_the_listener_goes_on() {
     let page = Page::of_acme();
-    let (mut stream, began) = (page.connect(), Instant::now());
+    let mut stream = page.connect();
     write!(stream, "GET / HTTP/1.1\r\nHost: {}\r\n\r\n", page.address).expect("a request");
     read_until(&mut stream, "See other.\n");
     waybill_tasks::misbehave::panic_in("web-connection");
     assert!(is_closed(&mut stream));
-    assert!(began.elapsed() < Duration::from_secs(10), "it was closed only for being idle");
+    // It would also have been closed for being idle.
+    let is_the_panic = |line: &str| line.contains("a task has failed") && line.contains("web-connection");
+    eventually("the panic is logged", || std::fs::read_to_string(LOG).is_ok_and(|log| log.lines().any(is_the_panic)));
     assert_eq!(page.ask("GET /ui/sign-in", "", "").status, 200);
 }
 

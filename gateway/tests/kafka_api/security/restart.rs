@@ -9,6 +9,7 @@ use waybill_gateway::dev::{Dev, Options, Secured};
 
 /// Runs a network of its own until the visit to acme's listeners is over.
 fn visited(dir: &Path, user: Option<&str>, visit: impl FnOnce(&Secured)) -> Secured {
+    crate::network::keep_log();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
     let users = user.map(|user| user.parse().expect("a user"));
     let options = Options { secure: true, users: users.into_iter().collect(), ..Options::new(PathBuf::from(dir)) };
