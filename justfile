@@ -29,13 +29,14 @@ full:
     #!/usr/bin/env bash
     set -u
     cargo build --release || exit
+    cargo test --workspace --test stories -- --ignored builds:: || exit
     WAYBILL_BIN="$PWD/target/release/waybill" WAYBILL_COMPAT_FULL=1 cargo test --workspace --no-fail-fast -- --include-ignored --skip checker::full_run::
     tested=$?
     cargo run -p waybill-compat-tests --features programs --bin compatibility-results && exit $tested
 
-# One client of the matrix: `just client franz-go`.
+# One client of the matrix, on both networks: `just client franz-go`.
 client name:
-    cargo test --workspace --test stories -- --ignored matrix::{{replace_regex(name, "[-.]", "_")}}::
+    cargo test --workspace --test stories -- --ignored matrix::{{replace_regex(name, "[-.]", "_")}}:: matrix::joined::{{replace_regex(name, "[-.]", "_")}}::
 
 # The tests of one crate whose names contain a word: `just one waybill-storage journal`.
 one crate *words:
