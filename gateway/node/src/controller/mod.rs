@@ -19,10 +19,11 @@ mod supervisor;
 use crate::contracts::payloads::{self, Checker};
 use crate::contracts::upkeep;
 use crate::delivery::claims;
-use crate::reconcile::{self, Reconciler};
+use crate::reconcile::{self, PartitionWorker, Reconciler};
 use std::collections::HashMap;
 use std::sync::Arc;
 use supervisor::{Replica, Supervisor, Worker};
+use tracing::Span;
 use waybill_connector::Connector;
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
@@ -139,14 +140,28 @@ impl Controller {
     /// Wakes the worker that reconciles a partition, and starts it if there is none.
     fn reconcile(&self, ledger: LedgerId) {
         if let Some(worker) = self.reconciler.as_ref().and_then(|reconciler| reconciler.wake(ledger)) {
-            supervisor::spawn(&self.tasks, reconcile::TASK, ledger, move || worker.clone().run());
+            let tasks = self.tasks.group_in_span(self.span_of(ledger));
+            tasks.restarting_job(reconcile::TASK, worker, PartitionWorker::run);
         }
+    }
+
+    /// Names a partition as its replica's span does, also if it has none here. A deleted topic has only its id.
+    fn span_of(&self, ledger: LedgerId) -> Span {
+        let topic = match self.node.global().system().topic(ledger.topic) {
+            Some(topic) => format!("{}.{}", topic.owner, topic.name),
+            None => ledger.topic.to_string(),
+        };
+        waybill_tasks::span::partition(self.tasks.span(), topic, ledger.partition)
     }
 }
 
 impl Replica for ReplicaHandle {
     fn ledger(&self) -> LedgerId {
         self.ledger
+    }
+
+    fn span(&self) -> Span {
+        ReplicaHandle::span(self)
     }
 
     fn is_same(&self, other: &Self) -> bool {

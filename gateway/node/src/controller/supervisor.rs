@@ -5,13 +5,16 @@ use futures_util::{FutureExt, StreamExt};
 use std::collections::HashMap;
 use std::future::pending;
 use std::sync::Arc;
-use tracing::Instrument;
-use waybill_tasks::{BoxFuture, Job, Tasks, contain_now};
+use tracing::Span;
+use waybill_tasks::{BoxFuture, Tasks, contain_now};
 use waybill_types::LedgerId;
 
 /// What the supervisor knows of a replica.
 pub(super) trait Replica: Clone + Send + 'static {
     fn ledger(&self) -> LedgerId;
+
+    /// Names the topic and the partition in the log.
+    fn span(&self) -> Span;
 
     /// False for the successor of a replica that was retired, although it has the same ledger.
     fn is_same(&self, other: &Self) -> bool;
@@ -73,8 +76,9 @@ impl<R: Replica> Supervisor<R> {
             if contain_now(worker.name, || (worker.is_wanted)(replica)) != Ok(true) {
                 continue;
             }
-            let (run, for_runs) = (worker.run.clone(), replica.clone());
-            let job = spawn(&self.tasks, worker.name, ledger, move || run(for_runs.clone()));
+            let run = worker.run.clone();
+            let tasks = self.tasks.group_in_span(replica.span());
+            let job = tasks.restarting_job(worker.name, replica.clone(), move |replica| run(replica));
             let ended = (key, replica.clone());
             self.endings.push(job.map(move |result| result.is_ok().then_some(ended)).boxed());
             self.running.insert(key, replica.clone());
@@ -92,21 +96,6 @@ impl<R: Replica> Supervisor<R> {
         }
         pending().await
     }
-}
-
-/// Starts a worker in its partition's span. After a panic, `run` is called again.
-pub(super) fn spawn<F>(
-    tasks: &Tasks,
-    name: &'static str,
-    ledger: LedgerId,
-    run: impl Fn() -> F + Send + 'static,
-) -> Job<()>
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    // At this level, no filter drops the span and keeps a line inside it.
-    let span = tracing::error_span!("partition", topic = %ledger.topic, partition = ledger.partition);
-    tasks.restarting_job(name, span, move |span| run().instrument(span))
 }
 
 #[cfg(test)]

@@ -114,12 +114,13 @@ async fn a_worker_that_the_stop_cancels_does_not_ask_for_a_successor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_lines_that_a_worker_logs_name_its_topic_and_partition() {
-    let ledger = LedgerId::new(TOPIC, 3);
-    assert_eq!(spawn(&new_tasks(), "stub", ledger, || async { tracing::warn!("a line of the worker") }).await, Ok(()));
+async fn the_report_of_a_panic_names_the_topic_and_partition() {
+    let (mut supervisor, _) = supervisor();
+    supervisor.start_wanted(&Stub::new(42, State::PanicsOnce));
+    assert_eq!(ended(&mut supervisor).await, None);
     let text = String::from_utf8(LOG.0.lock().clone()).unwrap();
-    let line = text.lines().find(|line| line.ends_with("a line of the worker")).unwrap();
-    assert!(line.contains(&format!("topic={TOPIC} partition=3")), "{line}");
+    let is_report = |line: &str| line.contains("topic=acme.orders partition=42") && line.contains("a task has failed");
+    assert!(text.lines().any(is_report), "{text}");
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -162,6 +163,10 @@ impl Stub {
 impl Replica for Stub {
     fn ledger(&self) -> LedgerId {
         self.ledger
+    }
+
+    fn span(&self) -> Span {
+        waybill_tasks::span::partition(&Span::none(), "acme.orders", self.ledger.partition)
     }
 
     fn is_same(&self, other: &Self) -> bool {
