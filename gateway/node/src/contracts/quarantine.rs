@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use waybill_consensus::replica::SubmitError;
 use waybill_ledger::state_machine::{DECISION_REASON_BYTES_MAX, NoticeKind};
 use waybill_types::conditions::{Decide, Ruling};
-use waybill_types::{Height, Offset, OrgId, Outcome, Rejection, LedgerEntry};
+use waybill_types::{Height, LedgerEntry, Offset, OrgId, Outcome, Rejection};
 
 /// Why no decision was submitted.
 #[derive(Debug, thiserror::Error)]

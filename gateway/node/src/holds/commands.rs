@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::state_machine::Topic;
-use waybill_types::access::{AlterAccess, PartnerOperation, Grant, TopicPattern};
+use waybill_types::access::{AlterAccess, Grant, PartnerOperation, TopicPattern};
 use waybill_types::entry::SystemChange;
 use waybill_types::holds::{EndPartnerHold, HOLD_REASON_BYTES_MAX, HoldPartner};
 use waybill_types::{OrgId, Outcome, Rejection, TopicId};

@@ -4,7 +4,7 @@ use super::cluster::{Cluster, Stage, batch};
 use crate::replica::{SubmitError, executed_by};
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_types::{Commitment, Digest, NodeId, LedgerEntry};
+use waybill_types::{Commitment, Digest, LedgerEntry, NodeId};
 
 const SITE: usize = 0;
 

@@ -4,7 +4,7 @@ use crate::ledgers::order;
 use waybill_consensus::replica::{ReplicaHandle, SubmitError};
 use waybill_ledger::partition::ReadError;
 use waybill_types::claims::Answer;
-use waybill_types::{Offset, OrgId, Outcome, LedgerEntry};
+use waybill_types::{LedgerEntry, Offset, OrgId, Outcome};
 
 /// Why an answer is not on the ledger. Its text is for the operator.
 #[derive(Debug, thiserror::Error)]
