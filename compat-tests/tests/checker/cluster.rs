@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use waybill_checker::history::MARKER_PATTERN;
 use waybill_compat_tests::companies::at_home;
 use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
@@ -12,7 +13,6 @@ use waybill_compat_tests::{binary, command, disk};
 use waybill_test_servers::postgres::Postgres;
 use waybill_test_servers::s3::{BUCKET, S3};
 
-use super::history::MARKER_PATTERN;
 use super::plan::{Plan, Store};
 
 pub enum Server {

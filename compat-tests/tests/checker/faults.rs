@@ -3,13 +3,14 @@
 use std::thread::{self, sleep};
 use std::time::Duration;
 
+use waybill_checker::topics::{ACME, GLOBEX, Topic};
 use waybill_compat_tests::librdkafka::{alter_topic, topic_setting};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::set_read_acl;
 use waybill_test_servers::s3;
 
 use super::cluster::{Cluster, Server};
-use super::plan::{ACME, Fault, GLOBEX, Nodes, Store, Topic};
+use super::plan::{Fault, Nodes, Store};
 use super::workload::Workload;
 
 /// The age of a backup when it is needed.

@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 use std::{fs, path::Path};
 
 use serde_json::Value;
+use waybill_checker::Random;
+use waybill_checker::history::{Finding, Kind, marker};
 use waybill_compat_tests::harness::Harness;
 use waybill_compat_tests::wait::LIMIT;
 use waybill_compat_tests::{binary, command};
 
-use super::history::{Finding, Kind, marker};
-use super::plan::{Plan, Random};
+use super::plan::Plan;
 
 /// How long a command may take before it is killed.
 const PATIENCE: Duration = Duration::from_secs(20);

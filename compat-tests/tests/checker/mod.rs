@@ -7,17 +7,17 @@
 //! | `cluster` | the processes and the servers of their stores |
 //! | `faults` | what each fault does to them |
 //! | `workload` | writers and erasures |
-//! | `history` | what they did, and the rules for what a consumer may then read |
-//! | `files` | the same two for topics of files |
+//! | `files` | writers and rules for topics of files |
 //! | `reading` | a consumer that stays with one node |
 //! | `verdict` | the checks at the end |
+//!
+//! The topics, and the rules for what a consumer may read of them, are in `waybill-checker`, which the simulator uses too.
 //!
 //! A seed repeats a round's plan, and not its timing. A plan has only faults after which the manual promises to keep every record.
 
 mod cluster;
 mod faults;
 mod files;
-mod history;
 mod plan;
 mod reading;
 mod verdict;
@@ -29,10 +29,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 use std::{env, thread};
 
+use waybill_checker::history::{Finding, Kind};
 use waybill_compat_tests::turn;
 
 use cluster::Cluster;
-use history::{Finding, Kind};
 use plan::{Orderings, Plan};
 use workload::Workload;
 

@@ -2,34 +2,9 @@
 
 use std::time::Duration;
 
+use waybill_checker::Random;
+use waybill_checker::topics::{self, ACME, BRIEF, GLOBEX, Topic, Writer};
 use waybill_compat_tests::organisations::WITNESSES;
-
-/// Owns most topics.
-pub const ACME: usize = 0;
-/// Reads them, and owns a few.
-pub const GLOBEX: usize = 1;
-/// Topics that are deleted during a round, one in each absence.
-pub const BRIEF: [&str; 2] = ["brief-1", "brief-2"];
-
-/// SplitMix64.
-pub struct Random(pub u64);
-
-impl Random {
-    pub fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) as usize % end
-    }
-
-    pub fn millis(&mut self, from: u64, to: u64) -> Duration {
-        Duration::from_millis(from + self.below((to - from) as usize) as u64)
-    }
-
-    fn shuffle<T>(&mut self, items: &mut [T]) {
-        (1..items.len()).for_each(|at| items.swap(at, self.below(at + 1)));
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Store {
@@ -97,68 +72,6 @@ impl Fault {
     }
 }
 
-/// How a topic is written to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Writer {
-    /// Idempotent, with few keys and some tombstones.
-    Steady,
-    /// Each transaction writes to two partitions, and some are aborted.
-    Transactional,
-    /// A new idempotent producer for each fault, whose first batches meet it.
-    Newcomer,
-    /// A few records before the first fault.
-    Once,
-}
-
-/// What moves a topic's log start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deletion {
-    Never,
-    /// Retention, after a few seconds.
-    ByAge,
-    /// DeleteRecords, to just behind each erased record.
-    BehindErasures,
-}
-
-#[derive(Clone, Debug)]
-pub struct Topic {
-    pub name: &'static str,
-    pub site: usize,
-    pub writer: Writer,
-    pub is_compacted: bool,
-    pub deletion: Deletion,
-    pub sealing: &'static str,
-    pub is_ordered_by_owner: bool,
-}
-
-impl Topic {
-    /// Whether only its owner may read it. `default.readers` leaves such names out.
-    pub fn is_private(&self) -> bool {
-        self.name.starts_with('_')
-    }
-
-    pub fn settings(&self) -> Vec<(&'static str, &'static str)> {
-        let mut settings =
-            vec![("waybill.sealing", self.sealing), ("file.delete.delay.ms", "0"), ("min.insync.replicas", "2")];
-        if self.is_compacted {
-            settings.extend([
-                ("cleanup.policy", "compact"),
-                ("max.compaction.lag.ms", "2000"),
-                ("delete.retention.ms", "1000"),
-            ]);
-        }
-        settings.extend((self.deletion == Deletion::ByAge).then_some(("retention.ms", "5000")));
-        // On other topics it would hide the values from the search of the disks.
-        settings.extend((self.sealing != "none").then_some(("compression.type", "lz4")));
-        settings.extend(self.is_ordered_by_owner.then_some(("waybill.ordering", "owner")));
-        settings
-    }
-
-    pub fn partitions(&self) -> i32 {
-        if self.writer == Writer::Transactional { 2 } else { 1 }
-    }
-}
-
 /// Which topics their owners order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Orderings {
@@ -205,7 +118,7 @@ impl Plan {
         let sites =
             [site(&["acme", "acme-2", "acme-3"], seed), site(&["globex", "globex-2", "globex-3"], seed + 2 + seed / 8)];
         let mut random = Random(seed);
-        let (mut topics, mut faults) = (topics(seed, &mut random), faults(&sites, seed, &mut random));
+        let (mut topics, mut faults) = (topics::all(seed, &mut random), faults(&sites, seed, &mut random));
         random.shuffle(&mut faults);
         let replaced = faults.iter().flat_map(|fault| match fault {
             Fault::LostDisks(Nodes { site, slots }) => slots.iter().map(|slot| (*site, *slot)).collect(),
@@ -255,32 +168,6 @@ impl Plan {
     pub fn nodes(&self) -> impl Iterator<Item = &'static str> {
         self.founders().into_iter().map(|founder| founder.0).chain(self.successors.iter().map(|successor| successor.0))
     }
-}
-
-fn topics(seed: u64, random: &mut Random) -> Vec<Topic> {
-    let plain = |name, site, writer| Topic {
-        name,
-        site,
-        writer,
-        is_compacted: false,
-        deletion: Deletion::Never,
-        sealing: "none",
-        is_ordered_by_owner: false,
-    };
-    let sealing = ["key-on-receipt", "key-on-pull"][seed as usize % 2];
-    let mut topics = vec![
-        plain("orders", ACME, Writer::Steady),
-        plain("payments", ACME, Writer::Transactional),
-        plain("first-orders", ACME, Writer::Newcomer),
-        Topic { deletion: Deletion::BehindErasures, ..plain("trimmed", ACME, Writer::Newcomer) },
-        Topic { is_compacted: true, ..plain("stock", ACME, Writer::Steady) },
-        Topic { sealing, is_compacted: random.below(3) > 0, ..plain("secrets", ACME, Writer::Steady) },
-        Topic { deletion: Deletion::ByAge, ..plain("ticks", ACME, Writer::Steady) },
-        plain("_notes", GLOBEX, Writer::Newcomer),
-        Topic { is_compacted: random.below(2) > 0, ..plain("replies", GLOBEX, Writer::Steady) },
-    ];
-    topics.extend(BRIEF.map(|name| plain(name, ACME, Writer::Once)));
-    topics
 }
 
 fn faults(sites: &[Site; 2], seed: u64, random: &mut Random) -> Vec<Fault> {

@@ -5,11 +5,10 @@ use std::io::Read;
 use std::time::{Duration, Instant};
 
 use lz4_flex::frame::FrameDecoder;
+use waybill_checker::history::Seen;
 use waybill_compat_tests::wire::{
     Fetched, Fields, Wire, api, committed_fetch_request, fetched_partition, request, split,
 };
-
-use super::history::Seen;
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const CODEC: i16 = 7;

@@ -1,17 +1,17 @@
 //! The checks at the end of a round, when all nodes run and nothing is written any more.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use waybill_checker::history::{Confirmations, Finding, History, Kind, Log};
 use waybill_compat_tests::wait::LIMIT;
 use waybill_compat_tests::{alerts, http};
 
 use super::cluster::{Cluster, markers_below};
 use super::files::Folder;
-use super::history::{Erasure, Finding, History, Kind, Log, Outcome, marker};
 use super::plan::Fault;
 use super::reading::read;
 
@@ -57,9 +57,7 @@ fn patiently(mut check: impl FnMut() -> Vec<Finding>) -> Vec<Finding> {
 fn consume(node: &str, broker: &str, log: &Log) -> Vec<Finding> {
     let (name, mut seen, mut log_start) = (log.topic.name, Vec::new(), 0);
     for partition in 0..log.topic.partitions() {
-        let kept = log.writes.iter().filter(|write| write.partition == partition && write.outcome == Outcome::Kept);
-        let end = kept.filter_map(|write| write.offset).max().map_or(0, |last| last + 1);
-        match read(broker, name, partition, end, Instant::now() + LIMIT) {
+        match read(broker, name, partition, log.end_of(partition), Instant::now() + LIMIT) {
             Ok((more, start)) => {
                 seen.extend(more);
                 log_start = start;
@@ -69,44 +67,21 @@ fn consume(node: &str, broker: &str, log: &Log) -> Vec<Finding> {
             }
         }
     }
-    let describe = |(kind, numbers): (Kind, BTreeSet<usize>)| {
-        let first: Vec<_> = numbers.iter().take(3).map(|number| (number, log.writes.get(*number))).collect();
-        kind.at(format!("{} records of {name} at {node}, first {first:?}", numbers.len()))
-    };
-    log.judge(&seen, log_start).into_iter().map(describe).collect()
+    log.findings(&seen, log_start, node)
 }
 
 /// Waits until no organisation owes an answer. Returns each organisation with the markers that it has signed for.
 fn confirmations(cluster: &Cluster<'_>, history: &History, findings: &mut Vec<Finding>) -> BTreeSet<(String, String)> {
     let mut signed = BTreeSet::new();
     findings.extend(patiently(|| {
-        let mut owed = BTreeMap::<(&str, String), Vec<i64>>::new();
+        let mut confirmations = Confirmations::default();
         for log in history.0.iter().filter(|log| !log.is_deleted) {
             let (name, node) = (log.topic.name, cluster.organisations.http(cluster.nodes[log.topic.site][0]));
             let listed = http::get(&node, &format!("/v1/erasures/{name}?format=json"));
-            let listed: Vec<Value> = listed.and_then(|(_, json)| serde_json::from_str(&json).ok()).unwrap_or_default();
-            for (number, write) in log.writes.iter().enumerate().filter(|(_, write)| write.erasure == Erasure::Ordered)
-            {
-                let offset = write.offset.expect("erased by its offset");
-                let erasure = listed.iter().find(|it| it["partition"] == write.partition && it["first"] == offset);
-                let answers =
-                    erasure.and_then(|erasure| erasure["copies"].as_array()).filter(|answers| !answers.is_empty());
-                if answers.is_none() {
-                    owed.entry((name, "the list of erasures".into())).or_default().push(offset);
-                }
-                for answer in answers.into_iter().flatten() {
-                    let organisation = answer["organisation"].as_str().expect("a name").to_owned();
-                    if answer["copies"] == "destroyed" {
-                        signed.insert((organisation, marker(name, number)));
-                    } else {
-                        owed.entry((name, organisation)).or_default().push(offset);
-                    }
-                }
-            }
+            confirmations.add(log, &listed.map(|(_, json)| json).unwrap_or_default());
         }
-        owed.into_iter()
-            .map(|((topic, who), offsets)| Kind::Unconfirmed.at(format!("{who}: {topic} at {offsets:?}")))
-            .collect()
+        signed.extend(confirmations.signed);
+        confirmations.owed
     }));
     signed
 }
@@ -122,15 +97,8 @@ fn search_stores(
     if findings.iter().any(|finding| finding.kind == Kind::ErasedButStored) {
         return;
     }
-    let markers_of = |is_meant: fn(&Log, Erasure) -> bool| -> BTreeSet<_> {
-        let writes = history.0.iter().flat_map(|log| log.writes.iter().enumerate().map(move |write| (log, write)));
-        writes
-            .filter(|(log, (_, it))| is_meant(log, it.erasure))
-            .map(|(log, (number, _))| marker(log.topic.name, number))
-            .collect()
-    };
-    let mut erased = markers_of(|_, erasure| erasure == Erasure::Ordered);
-    let mut sealed = markers_of(|log, _| log.topic.sealing != "none");
+    let mut erased: BTreeSet<_> = history.0.iter().flat_map(Log::erased_markers).collect();
+    let mut sealed: BTreeSet<_> = history.0.iter().flat_map(Log::sealed_markers).collect();
     erased.extend(folders.iter().flat_map(Folder::erased));
     sealed.extend(folders.iter().flat_map(Folder::sealed));
     let among = |kind: Kind, found: &BTreeSet<(String, String)>, is_meant: &dyn Fn(&String) -> bool| {

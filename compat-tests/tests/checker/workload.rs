@@ -11,6 +11,9 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::types::RDKafkaErrorCode;
 use serde_json::json;
+use waybill_checker::Random;
+use waybill_checker::history::{Erasure, History, Log, Outcome, Write, marker};
+use waybill_checker::topics::{Deletion, Topic, Writer};
 use waybill_compat_tests::http;
 use waybill_compat_tests::librdkafka::{self, Deliveries, create_topic, try_delete_records, try_delete_topics};
 use waybill_compat_tests::organisations::Organisations;
@@ -19,8 +22,7 @@ use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::set_read_acl;
 
 use super::files::Folder;
-use super::history::{Erasure, History, Log, Outcome, Write, marker};
-use super::plan::{Deletion, Plan, Random, Topic, Writer};
+use super::plan::Plan;
 use crate::failures::load::StopOnDrop;
 
 const KEYS: usize = 12;

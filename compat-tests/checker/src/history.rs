@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::plan::{Deletion, Topic};
+use serde_json::Value;
+
+use crate::topics::{Deletion, Topic};
 
 /// For grep. Every value is one marker.
 pub const MARKER_PATTERN: &str = "marker-[a-z0-9_-]*-end";
 
+/// The value of a topic's record of this number.
 pub fn marker(topic: &str, number: usize) -> String {
     format!("marker-{topic}-{number}-end")
 }
@@ -36,6 +39,8 @@ pub enum Kind {
     Unsigned,
     /// A store has a sealed record in the clear.
     Unsealed,
+    /// Two parties tell different stories of a topic.
+    Diverged,
     /// An alert, although all are honest.
     Accused,
     /// A node has panicked.
@@ -44,68 +49,91 @@ pub enum Kind {
     Stuck,
 }
 
+/// One case of a broken promise.
 #[derive(Debug)]
 pub struct Finding {
+    /// The promise.
     pub kind: Kind,
+    /// Where it is broken, and how.
     pub detail: String,
 }
 
 impl Kind {
+    /// A finding of this kind.
     pub fn at(self, detail: impl ToString) -> Finding {
         Finding { kind: self, detail: detail.to_string() }
     }
 }
 
+/// What a producer knows of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Acknowledged and, in a transaction, committed.
     Kept,
     /// The producer has got an error, which leaves both open.
     Unknown,
+    /// Its transaction was never committed.
     Aborted,
 }
 
+/// Whether an operator has erased a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Erasure {
+    /// Nobody has tried.
     None,
-    /// The order has got no answer, or a refusal.
+    /// The command has got no answer, or a refusal.
     Tried,
+    /// A node has confirmed the command.
     Ordered,
 }
 
 /// One record. Its number is its place among the topic's.
 #[derive(Clone, Debug)]
 pub struct Write {
+    /// Where it was sent.
     pub partition: i32,
+    /// Its key.
     pub key: String,
+    /// Whether it has no value.
     pub is_tombstone: bool,
     /// The number of its transaction's first record.
     pub transaction: Option<usize>,
+    /// What its producer knows.
     pub outcome: Outcome,
+    /// The offset in its acknowledgement.
     pub offset: Option<i64>,
+    /// Whether it was erased.
     pub erasure: Erasure,
 }
 
 /// A record that a consumer has got, by the number that it carries.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen {
+    /// Where it was read.
     pub partition: i32,
+    /// Its offset there.
     pub offset: i64,
+    /// Its place among the topic's writes.
     pub number: usize,
 }
 
 /// One topic's history.
 pub struct Log {
+    /// The topic.
     pub topic: Topic,
+    /// In the order in which they were sent.
     pub writes: Vec<Write>,
+    /// Whether the topic was deleted.
     pub is_deleted: bool,
     /// Whether its writer has given up.
     pub is_stuck: bool,
 }
 
+/// The histories of all topics.
 pub struct History(pub Vec<Log>);
 
 impl History {
+    /// What the workload has achieved.
     pub fn counts(&self) -> [(&'static str, usize); 5] {
         let writes = || self.0.iter().flat_map(|log| log.writes.iter().enumerate());
         let ended =
@@ -120,9 +148,74 @@ impl History {
     }
 }
 
+/// What organisations have answered to erasures.
+#[derive(Default)]
+pub struct Confirmations {
+    /// Each organisation with the markers that it has signed for.
+    pub signed: BTreeSet<(String, String)>,
+    /// The answers that are missing.
+    pub owed: Vec<Finding>,
+}
+
+impl Confirmations {
+    /// Adds a topic, with the JSON that its owner serves at `/v1/erasures`.
+    pub fn add(&mut self, log: &Log, listed: &str) {
+        let (name, listed) = (log.topic.name, serde_json::from_str::<Vec<Value>>(listed).unwrap_or_default());
+        let mut owed = BTreeMap::<&str, Vec<i64>>::new();
+        for (number, write) in log.writes.iter().enumerate().filter(|(_, write)| write.erasure == Erasure::Ordered) {
+            let offset = write.offset.expect("erased by its offset");
+            let erasure = listed.iter().find(|it| it["partition"] == write.partition && it["first"] == offset);
+            let answers = erasure.and_then(|erasure| erasure["copies"].as_array()).filter(|all| !all.is_empty());
+            if answers.is_none() {
+                owed.entry("the list of erasures").or_default().push(offset);
+            }
+            for answer in answers.into_iter().flatten() {
+                let organisation = answer["organisation"].as_str().expect("a name");
+                if answer["copies"] == "destroyed" {
+                    self.signed.insert((organisation.to_owned(), marker(name, number)));
+                } else {
+                    owed.entry(organisation).or_default().push(offset);
+                }
+            }
+        }
+        self.owed
+            .extend(owed.iter().map(|(who, offsets)| Kind::Unconfirmed.at(format!("{who}: {name} at {offsets:?}"))));
+    }
+}
+
 impl Log {
-    /// The numbers of the records that break each promise. `seen` is the whole topic, and `log_start` its first offset.
-    pub fn judge(&self, seen: &[Seen], log_start: i64) -> BTreeMap<Kind, BTreeSet<usize>> {
+    /// The offset that a consumer of a partition must at least get to.
+    pub fn end_of(&self, partition: i32) -> i64 {
+        let kept = self.writes.iter().filter(|write| write.partition == partition && write.outcome == Outcome::Kept);
+        kept.filter_map(|write| write.offset).max().map_or(0, |last| last + 1)
+    }
+
+    /// The values that no store may have any more.
+    pub fn erased_markers(&self) -> Vec<String> {
+        self.markers(|write| write.erasure == Erasure::Ordered)
+    }
+
+    /// The values that no store may have in the clear.
+    pub fn sealed_markers(&self) -> Vec<String> {
+        self.markers(|_| self.topic.sealing != "none")
+    }
+
+    /// What is wrong with the records that a consumer has got at a node. `seen` is the whole topic, and `log_start` its first offset.
+    pub fn findings(&self, seen: &[Seen], log_start: i64, node: &str) -> Vec<Finding> {
+        let describe = |(kind, numbers): (Kind, BTreeSet<usize>)| {
+            let first: Vec<_> = numbers.iter().take(3).map(|number| (number, self.writes.get(*number))).collect();
+            kind.at(format!("{} records of {} at {node}, first {first:?}", numbers.len(), self.topic.name))
+        };
+        self.judge(seen, log_start).into_iter().map(describe).collect()
+    }
+
+    fn markers(&self, is_meant: impl Fn(&Write) -> bool) -> Vec<String> {
+        let meant = self.writes.iter().enumerate().filter(|(_, write)| is_meant(write));
+        meant.map(|(number, _)| marker(self.topic.name, number)).collect()
+    }
+
+    /// The numbers of the records that break each promise.
+    fn judge(&self, seen: &[Seen], log_start: i64) -> BTreeMap<Kind, BTreeSet<usize>> {
         let mut broken = BTreeMap::<Kind, BTreeSet<usize>>::new();
         let mut blame = |kind, number| _ = broken.entry(kind).or_default().insert(number);
         let (mut numbers, mut last_kept, mut last_of_key) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
@@ -172,7 +265,7 @@ impl Log {
 
 #[test]
 fn each_broken_promise_is_found_and_nothing_else() {
-    use super::plan::Writer;
+    use crate::topics::Writer;
     let write = |offset, key: &str| Write {
         partition: 0,
         key: key.into(),
@@ -206,15 +299,7 @@ fn each_broken_promise_is_found_and_nothing_else() {
         (false, &[0, 1, 2, 4], Some((Kind::Uncommitted, 4))),
         (false, &[0, 1, 2, 5], Some((Kind::Uncommitted, 6))),
     ] {
-        let topic = Topic {
-            is_ordered_by_owner: false,
-            name: "t",
-            site: 0,
-            writer: Writer::Steady,
-            is_compacted,
-            deletion: Deletion::Never,
-            sealing: "none",
-        };
+        let topic = Topic { is_compacted, ..Topic::plain("t", 0, Writer::Steady) };
         let seen: Vec<_> = numbers.iter().map(|&number| Seen { partition: 0, offset: number as i64, number }).collect();
         let expected = expected.map(|(kind, number)| (kind, [number].into())).into_iter().collect();
         assert_eq!(
