@@ -16,6 +16,8 @@ pub(crate) mod nowhere;
 pub mod object;
 pub mod postgres;
 mod progress;
+#[cfg(feature = "simulation")]
+pub mod simulation;
 #[cfg(test)]
 mod suite;
 

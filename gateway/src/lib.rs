@@ -1,7 +1,8 @@
-//! The program `waybill`: its configuration, its keys, and the processes that it runs. The commands are in the binary.
+//! The program `waybill`: its commands, its configuration, its keys, and the processes that it runs.
 //!
 //! | module | holds |
 //! |---|---|
+//! | [`cli`] | the commands |
 //! | [`config`], [`node`] | `waybill node` and `waybill connector`: one process of an organisation from its configuration file |
 //! | [`setup`], [`joining`] | a node's directory, as `waybill init` and `waybill join` make it; both sides of an invitation |
 //! | [`backup`] | `waybill backup` and `waybill restore`, and how the network lets a successor in |
@@ -14,6 +15,7 @@
 extern crate alloc;
 
 pub mod backup;
+pub mod cli;
 pub mod config;
 pub mod credentials;
 pub mod dev;

@@ -1,13 +1,11 @@
 //! The `waybill` binary, with a subcommand for each task.
 
-mod cli;
-
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     #[cfg(target_env = "gnu")]
     limit_arenas();
-    cli::run()
+    waybill_gateway::cli::run(std::env::args_os())
 }
 
 /// glibc gives threads up to eight arenas for each processor, and each arena keeps what it has once used. Tasks move between many

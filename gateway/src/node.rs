@@ -1,4 +1,4 @@
-//! `waybill node` and `waybill connector`: starts one of an organisation's processes from its configuration.
+//! Assembles a node: for `waybill node` and `waybill connector` from a configuration, and for `waybill dev` and the simulator.
 //!
 //! ```text
 //! sockets bound -> consensus and connector start -> HTTP answers -> the node can serve reads -> Kafka clients are let in
@@ -15,17 +15,18 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use waybill_admin::web::WebListener;
 use waybill_admin::{http, remote, web};
 use waybill_broker::broker::{Broker, BrokerError, BrokerParts};
+use waybill_broker::security::certificates::Trust;
+use waybill_broker::security::tls::Keystore;
 use waybill_broker::server::{self, BoundListener, NoCertificate};
 use waybill_broker::settings::Settings;
 use waybill_node::listener::{Address, Listener};
 use waybill_s3::S3Listener;
 use waybill_schemas::SchemaListener;
-use waybill_tasks::Tasks;
-use waybill_transport::Port;
+use waybill_tasks::{BoxFuture, Tasks};
+use waybill_transport::{Port, TcpListener};
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
@@ -54,71 +55,102 @@ pub enum NodeError {
     Broker(#[from] BrokerError),
 }
 
+/// Everything that a node is assembled from.
+pub struct Parts {
+    /// Its keys, its network and its settings.
+    pub broker: BrokerParts,
+    /// Where it serves its own organisation.
+    pub listeners: Listeners,
+    /// The authorities of clients' certificates, if it is configured with any.
+    pub trust: Option<Trust>,
+    /// The metrics of its process.
+    pub metrics: PrometheusHandle,
+}
+
+/// A node's bound sockets for clients and operators.
+#[derive(Default)]
+pub struct Listeners {
+    /// The HTTP port.
+    pub http: Vec<TcpListener>,
+    /// The names under which browsers may ask there, in lower case.
+    pub http_hosts: Vec<String>,
+    /// The web page over HTTPS.
+    pub web: Option<WebListener>,
+    /// Those that accept nobody until the node is [open](Node::open).
+    pub clients: ClientListeners,
+}
+
+/// The sockets through which records are read and written.
+#[derive(Default)]
+pub struct ClientListeners {
+    /// Kafka's protocol.
+    pub kafka: Vec<BoundListener>,
+    /// The S3 endpoint.
+    pub s3: Option<S3Listener>,
+    /// The schema registry's API.
+    pub schemas: Option<SchemaListener>,
+}
+
 /// A running node.
 pub struct Node {
     broker: Arc<Broker>,
-    doors: Vec<BoundListener>,
-    s3: Option<S3Listener>,
-    schemas: Option<SchemaListener>,
-    certificates: Arc<Certificates>,
+    /// Until it is open.
+    clients: ClientListeners,
+    /// `None` without a configuration file, as in `waybill dev`.
+    certificates: Option<Arc<Certificates>>,
     /// Read again for clients' certificates. A connector has no clients.
     config_file: Option<PathBuf>,
     serving: Tasks,
 }
 
 impl Node {
-    /// Starts the node. The Kafka listeners are bound, but accept no clients yet.
+    /// Starts a node, however its parts were found. It answers operators at once, and clients when it is [open](Self::open).
+    pub fn assemble(
+        Parts { broker, listeners, trust, metrics }: Parts,
+    ) -> BoxFuture<'static, Result<Self, BrokerError>> {
+        Box::pin(async move {
+            let broker = Broker::start(broker).await?;
+            let (serving, Listeners { http, http_hosts, web, clients }) = (broker.tasks(), listeners);
+            if let Some(trust) = trust {
+                broker.logins.replace_trust(Arc::new(trust));
+            }
+            // Serve health checks before the node has joined. `/readyz` reports that it has not.
+            for socket in http {
+                http::serve(broker.clone(), metrics.clone(), socket, http_hosts.clone(), &serving);
+            }
+            if let Some(listener) = web {
+                web::serve(broker.clone(), listener, &serving);
+            }
+            Ok(Node { broker, clients, certificates: None, config_file: None, serving })
+        })
+    }
+
+    /// Starts the node of a configuration.
     pub async fn start(config: &NodeConfig, metrics: PrometheusHandle) -> Result<Self, NodeError> {
         config.process.check_data_dir().map_err(NodeError::Unwritable)?;
         let (prepared, trust) = (config.prepare()?, config.trust()?);
-        let mut doors = Vec::new();
-        for listener in &config.listeners {
-            let socket = bind("listeners", &listener.bind).await?;
-            let tls = prepared.tls.as_ref().map(|keystore| keystore.config.clone());
-            let told = Listener::new(listener.protocol, listener.advertised.clone());
-            doors.push(BoundListener::new(socket, Arc::new(told), tls)?);
+        let listeners = bind_for_clients(config, prepared.tls.as_ref()).await?;
+        let settings = config.settings(listeners.clients.kafka.iter().map(|bound| bound.listener().clone()).collect());
+        let page = config.web.listener.as_ref().filter(|_| listeners.web.is_some());
+        let node = Self::start_process(&config.process, prepared, settings, (listeners, Some(trust)), metrics).await?;
+        if let Some(address) = page {
+            node.serving.span().in_scope(|| tracing::info!(%address, "the web page is served over HTTPS"));
         }
-        let settings = config.settings(doors.iter().map(|door| door.listener().clone()).collect());
-        let mut page = None;
-        if let (Some(address), Some(keystore)) = (&config.web.listener, prepared.tls.clone()) {
-            let socket = bind("web.listener", address).await?;
-            let (hosts, client) = (config.process.web_hosts.clone(), config.web.client.clone());
-            page = Some((address, WebListener { socket, keystore, hosts, client }));
-        }
-        let mut s3 = None;
-        if let Some(address) = &config.s3.listener {
-            let settings =
-                waybill_s3::Settings { hosts: config.process.web_hosts.clone(), ..config.s3.settings.clone() };
-            let keystore = prepared.tls.clone().filter(|_| config.s3.uses_tls);
-            s3 = Some(S3Listener { sockets: vec![bind("s3.listener", address).await?], keystore, settings });
-        }
-        let mut schemas = None;
-        if let Some(address) = &config.schemas.listener {
-            let (hosts, sockets) = (config.process.web_hosts.clone(), vec![bind("schema.listener", address).await?]);
-            let settings = waybill_schemas::Settings { hosts, ..config.schemas.settings.clone() };
-            let keystore = prepared.tls.clone().filter(|_| config.schemas.uses_tls);
-            schemas = Some(SchemaListener { sockets, keystore, settings });
-        }
-        let node = Self::start_process(&config.process, prepared, settings, doors, metrics).await?;
-        node.broker.logins.replace_trust(Arc::new(trust));
-        if let Some((address, listener)) = page {
-            tracing::info!(%address, "the web page is served over HTTPS");
-            web::serve(node.broker.clone(), listener, &node.serving);
-        }
-        Ok(Node { s3, schemas, config_file: Some(config.process.file.clone()), ..node })
+        Ok(Node { config_file: Some(config.process.file.clone()), ..node })
     }
 
     /// Starts a separate connector process.
     pub async fn start_connector(config: &ConnectorConfig, metrics: PrometheusHandle) -> Result<Self, NodeError> {
         config.process.check_data_dir().map_err(NodeError::Unwritable)?;
-        Self::start_process(&config.process, config.prepare()?, config.settings(), Vec::new(), metrics).await
+        Self::start_process(&config.process, config.prepare()?, config.settings(), Default::default(), metrics).await
     }
 
+    /// Assembles a node, and adds what needs the files of its configuration.
     async fn start_process(
         config: &ProcessConfig,
         prepared: Prepared,
         settings: Settings,
-        doors: Vec<BoundListener>,
+        (mut listeners, trust): (Listeners, Option<Trust>),
         metrics: PrometheusHandle,
     ) -> Result<Self, NodeError> {
         let Prepared { identity, genesis, agreement, roster, directory, tls, ports, warnings, .. } = prepared;
@@ -126,7 +158,8 @@ impl Node {
             tracing::warn!("{warning}");
         }
         let identity = Arc::new(identity);
-        let http_listener = bind("http.listener", &config.http_listener).await?;
+        listeners.http = vec![bind("http.listener", &config.http_listener).await?];
+        listeners.http_hosts = [&config.web_hosts[..], &[config.http_listener.host.to_ascii_lowercase()]].concat();
         let peer_listener = match ports.peer {
             true => Some(bind("peer.listener", &config.peer_listener).await?),
             false => None,
@@ -136,7 +169,7 @@ impl Node {
             true => Some(bind("connector.listener", &config.connector_listener).await?),
             false => None,
         };
-        let broker = Broker::start(BrokerParts {
+        let broker = BrokerParts {
             directory: directory.clone(),
             identity: identity.clone(),
             genesis: Arc::new(genesis),
@@ -145,19 +178,16 @@ impl Node {
             port: port.clone(),
             connector_listener,
             settings,
-        })
-        .await?;
+        };
+        let node = Self::assemble(Parts { broker, listeners, trust, metrics }).await?;
+        let Node { broker, serving, .. } = &node;
         let (file, consensus) = (config.genesis.clone(), broker.ledgers.consensus.clone());
         let certificates = Arc::new(Certificates::new(file, consensus, identity.clone(), directory, tls));
-        let serving = broker.tasks();
-        // Serve health checks before the node has joined. `/readyz` reports that it has not.
-        let hosts = config.web_hosts.iter().cloned().chain([config.http_listener.host.to_ascii_lowercase()]).collect();
-        http::serve(broker.clone(), metrics, http_listener, hosts, &serving);
-        waybill_folders::start(&broker, &config.folders, &serving);
-        crate::backup::start(broker.ledgers.clone(), identity.clone(), &port, &serving);
-        crate::joining::start(config, &agreement, (broker.clone(), identity), &serving);
+        waybill_folders::start(broker, &config.folders, serving);
+        crate::backup::start(broker.ledgers.clone(), identity.clone(), &port, serving);
+        crate::joining::start(config, &agreement, (broker.clone(), identity), serving);
         serving.restarting("certificates", certificates.clone(), Certificates::watch);
-        Ok(Node { broker, doors, s3: None, schemas: None, certificates, config_file: None, serving })
+        Ok(Node { certificates: Some(certificates), ..node })
     }
 
     /// The node's broker.
@@ -177,27 +207,32 @@ impl Node {
     /// Waits until the node can serve reads, and lets Kafka clients in, if it has listeners for them.
     pub async fn open(&mut self) {
         self.broker.health.serves_reads().await;
-        if let Some(listener) = self.s3.take() {
+        let ClientListeners { kafka, s3, schemas } = std::mem::take(&mut self.clients);
+        let _entered = self.serving.span().enter();
+        if let Some(listener) = s3 {
             tracing::info!("accepting S3 clients");
             waybill_s3::serve(self.broker.clone(), listener, &self.serving);
         }
-        if let Some(listener) = self.schemas.take() {
+        if let Some(listener) = schemas {
             tracing::info!("accepting schema registry clients");
             waybill_schemas::serve(self.broker.clone(), listener, &self.serving);
         }
-        let doors = std::mem::take(&mut self.doors);
-        for door in &doors {
-            let listener = door.listener();
+        for listener in kafka.iter().map(BoundListener::listener) {
             tracing::info!(listener = %listener.protocol, address = %listener.address, "accepting Kafka clients");
         }
-        if !doors.is_empty() {
-            server::serve(&self.broker, doors, &remote::handler(self.broker.clone()), &self.serving);
+        if !kafka.is_empty() {
+            server::serve(&self.broker, kafka, &remote::handler(self.broker.clone()), &self.serving);
         }
     }
 
-    /// Stops serving, answers what is in flight, flushes.
-    pub async fn shutdown(self) {
+    /// Stops serving, and answers what is in flight. The node still votes.
+    pub async fn close(&self) {
         self.serving.shutdown().await;
+    }
+
+    /// Closes, flushes and stops.
+    pub async fn shutdown(self) {
+        self.close().await;
         self.broker.shutdown().await;
     }
 }
@@ -205,14 +240,16 @@ impl Node {
 /// Reloads the keys and certificates that an operator has renewed.
 pub struct Renewal {
     config_file: Option<PathBuf>,
-    certificates: Arc<Certificates>,
+    certificates: Option<Arc<Certificates>>,
     broker: Arc<Broker>,
 }
 
 impl Renewal {
     /// Reloads the certificates and the provider's keys, and generates a new key for group names if the old key's file was deleted.
     pub fn start(&self) {
-        self.certificates.reload();
+        if let Some(certificates) = &self.certificates {
+            certificates.reload();
+        }
         if let Some(file) = &self.config_file {
             reload_trust(file, &self.broker.logins);
         }
@@ -221,6 +258,32 @@ impl Renewal {
         // In the background, since the organisation's other nodes may be down.
         self.broker.tasks().job("group-key", async move { broker.renew_group_key().await });
     }
+}
+
+/// Binds all but the HTTP port, which connectors have too.
+async fn bind_for_clients(config: &NodeConfig, tls: Option<&Keystore>) -> Result<Listeners, NodeError> {
+    let (mut listeners, hosts) = (Listeners::default(), || config.process.web_hosts.clone());
+    for listener in &config.listeners {
+        let socket = bind("listeners", &listener.bind).await?;
+        let told = Arc::new(Listener::new(listener.protocol, listener.advertised.clone()));
+        listeners.clients.kafka.push(BoundListener::new(socket, told, tls.map(|keystore| keystore.config.clone()))?);
+    }
+    if let (Some(address), Some(keystore)) = (&config.web.listener, tls.cloned()) {
+        let socket = bind("web.listener", address).await?;
+        listeners.web = Some(WebListener { socket, keystore, hosts: hosts(), client: config.web.client.clone() });
+    }
+    if let Some(address) = &config.s3.listener {
+        let settings = waybill_s3::Settings { hosts: hosts(), ..config.s3.settings.clone() };
+        let (sockets, keystore) = (vec![bind("s3.listener", address).await?], tls.filter(|_| config.s3.uses_tls));
+        listeners.clients.s3 = Some(S3Listener { sockets, keystore: keystore.cloned(), settings });
+    }
+    if let Some(address) = &config.schemas.listener {
+        let settings = waybill_schemas::Settings { hosts: hosts(), ..config.schemas.settings.clone() };
+        let (sockets, keystore) =
+            (vec![bind("schema.listener", address).await?], tls.filter(|_| config.schemas.uses_tls));
+        listeners.clients.schemas = Some(SchemaListener { sockets, keystore: keystore.cloned(), settings });
+    }
+    Ok(listeners)
 }
 
 fn listen_remedy(error: &io::Error) -> &'static str {
@@ -234,6 +297,6 @@ fn listen_remedy(error: &io::Error) -> &'static str {
 }
 
 async fn bind(setting: &'static str, address: &Address) -> Result<TcpListener, NodeError> {
-    let bound = TcpListener::bind((address.host.as_str(), address.port)).await;
+    let bound = TcpListener::bind(&address.host, address.port).await;
     bound.map_err(|source| NodeError::Listen { setting, address: address.clone(), source })
 }

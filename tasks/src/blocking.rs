@@ -22,7 +22,7 @@ pub fn spawn_blocking<T: Send + 'static>(name: &'static str, work: impl FnOnce()
     fn start(name: &'static str, work: Box<dyn FnOnce() + Send>) -> JoinHandle<Failed> {
         let failures = FAILURES.try_with(Clone::clone).unwrap_or_default();
         let span = Span::current();
-        tokio::task::spawn_blocking(move || {
+        start_thread(move || {
             let _entered = span.enter();
             FAILURES.sync_scope(failures, || contain_now(name, work)).err().unwrap_or(Failed::Cancelled)
         })
@@ -34,10 +34,27 @@ pub fn spawn_blocking<T: Send + 'static>(name: &'static str, work: impl FnOnce()
 /// Runs `work` on a thread that may block. A panic in it continues in the calling task, whose kind decides what follows.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let span = Span::current();
-    match tokio::task::spawn_blocking(move || span.in_scope(work)).await.map_err(JoinError::try_into_panic) {
+    match start_thread(move || span.in_scope(work)).await.map_err(JoinError::try_into_panic) {
         Ok(result) => result,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime is ending, and drops the caller too.
         Err(Err(_)) => std::future::pending().await,
     }
+}
+
+/// Waits for a future in a blocking job. That is the only way for a job to wait for a task: the simulator knows no other.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+    #[cfg(feature = "simulation")]
+    if let Some(scheduler) = crate::simulation::scheduler() {
+        return crate::simulation::block_on(scheduler, std::pin::pin!(future));
+    }
+    Handle::current().block_on(future)
+}
+
+fn start_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    #[cfg(feature = "simulation")]
+    if let Some(scheduler) = crate::simulation::scheduler() {
+        return crate::simulation::spawn_blocking(scheduler, work);
+    }
+    tokio::task::spawn_blocking(work)
 }

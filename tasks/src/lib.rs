@@ -30,15 +30,19 @@ mod failure;
 #[cfg(feature = "misbehave")]
 #[doc(hidden)]
 pub mod misbehave;
+mod runtime;
 mod set;
+#[cfg(feature = "simulation")]
+pub mod simulation;
 pub mod span;
 #[cfg(test)]
 mod tests;
 mod tick;
 
 pub use backoff::Backoff;
-pub use blocking::{blocking, off_worker, spawn_blocking};
+pub use blocking::{block_on, blocking, off_worker, spawn_blocking};
 pub use failure::{EXIT_CODE, Failed, contain, contain_now};
 pub use futures_util::future::BoxFuture;
+pub use runtime::Runtime;
 pub use set::{Job, Tasks};
 pub use tick::{next_tick, tick};

@@ -1,5 +1,6 @@
 //! A connection that a port has accepted, while nobody knows who has made it.
 
+use crate::socket::TcpStream;
 use rustls::ServerConfig;
 use rustls::server::Acceptor;
 use std::io;
@@ -7,7 +8,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::LazyConfigAcceptor;

@@ -2,6 +2,7 @@
 
 use crate::error::DialError;
 use crate::proxy::Proxy;
+use crate::socket;
 use futures_util::future::BoxFuture;
 use std::io;
 use std::time::Duration;
@@ -18,13 +19,18 @@ pub enum Route {
 }
 
 /// Connects to `host:port` within `limit`. The connection has `TCP_NODELAY` set.
-pub fn dial(address: &str, route: Route, limit: Duration) -> BoxFuture<'_, Result<TcpStream, DialError>> {
+pub fn dial(address: &str, route: Route, limit: Duration) -> BoxFuture<'_, Result<socket::TcpStream, DialError>> {
     Box::pin(async move {
+        #[cfg(feature = "simulation")]
+        if crate::simulation::network().is_some() {
+            let connected = tokio::time::timeout(limit, socket::TcpStream::connect(address)).await;
+            return connected.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|source| failure(address, source));
+        }
         let proxy = match route {
             Route::Direct => None,
             Route::Environment => Proxy::for_address(address, |name| std::env::var(name).ok())?,
         };
-        dial_through(proxy, address, Instant::now() + limit).await
+        dial_through(proxy, address, Instant::now() + limit).await.map(Into::into)
     })
 }
 
@@ -50,7 +56,7 @@ async fn connect(address: &str, deadline: Instant) -> Result<TcpStream, DialErro
         Ok(Ok(sockets)) => sockets.collect(),
         Ok(Err(_)) | Err(_) => Vec::new(),
     };
-    let mut failure = DialError::UnknownName { address: address.to_owned() };
+    let mut last = DialError::UnknownName { address: address.to_owned() };
     for (socket, left) in sockets.iter().zip((1..=sockets.len() as u32).rev()) {
         let now = Instant::now();
         let connected = timeout_at(now + deadline.saturating_duration_since(now) / left, TcpStream::connect(socket));
@@ -59,16 +65,24 @@ async fn connect(address: &str, deadline: Instant) -> Result<TcpStream, DialErro
             Ok(stream) => return Ok(stream),
             Err(source) => source,
         };
-        let address = address.to_owned();
-        failure = match (source.kind(), failure) {
-            (io::ErrorKind::ConnectionRefused, _) => DialError::ClosedPort { address },
-            (io::ErrorKind::TimedOut, _) => DialError::NoAnswer { address },
+        last = match (failure(address, source), last) {
             // That a machine lacks IPv6 says less than what happened to an earlier address.
-            (_, earlier @ (DialError::ClosedPort { .. } | DialError::NoAnswer { .. })) => earlier,
-            _ => DialError::Unreachable { address, source },
+            (DialError::Unreachable { .. }, earlier @ (DialError::ClosedPort { .. } | DialError::NoAnswer { .. })) => {
+                earlier
+            }
+            (newest, _) => newest,
         };
     }
-    Err(failure)
+    Err(last)
+}
+
+fn failure(address: &str, source: io::Error) -> DialError {
+    let address = address.to_owned();
+    match source.kind() {
+        io::ErrorKind::ConnectionRefused => DialError::ClosedPort { address },
+        io::ErrorKind::TimedOut => DialError::NoAnswer { address },
+        _ => DialError::Unreachable { address, source },
+    }
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@
 //! | module | holds |
 //! |---|---|
 //! | `error` | why there is no connection, and what to do about it |
+//! | `socket` | the sockets of all listeners and connections of a node |
+//! | `simulation` | the seam at which the simulator stands in for them |
 //! | `proxy` | `HTTPS_PROXY` and `NO_PROXY`, and the tunnel through a proxy |
 //! | `dial` | a connection to `host:port` |
 //! | `arrival` | an accepted connection, until its handshake is over |
@@ -24,8 +26,12 @@ mod dial;
 mod error;
 mod port;
 mod proxy;
+#[cfg(feature = "simulation")]
+pub mod simulation;
+mod socket;
 
 pub use arrival::{Arrival, linger};
 pub use dial::{Route, dial};
 pub use error::DialError;
 pub use port::{Arrivals, Asks, Port};
+pub use socket::{ReadHalf, TcpListener, TcpStream, WriteHalf};

@@ -2,13 +2,13 @@
 
 use crate::arrival::Arrival;
 use crate::dial::Route;
+use crate::socket::{TcpListener, TcpStream};
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_rustls::server::TlsStream;
@@ -184,7 +184,7 @@ mod tests {
 
     impl World {
         async fn start() -> Self {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let listener = TcpListener::bind("127.0.0.1", 0).await.unwrap();
             let (address, port, tasks) = (listener.local_addr().unwrap(), Port::from(listener), Tasks::default());
             port.start(&tasks);
             let made = rcgen::generate_simple_self_signed(["node".to_owned()]).unwrap();
@@ -216,7 +216,7 @@ mod tests {
         async fn connect(&self, names: &[&str]) -> io::Result<client::TlsStream<TcpStream>> {
             let mut config = self.client.clone();
             config.alpn_protocols = names.iter().map(|name| name.as_bytes().to_vec()).collect();
-            let socket = TcpStream::connect(self.address).await?;
+            let socket = TcpStream::connect(&self.address.to_string()).await?;
             TlsConnector::from(Arc::new(config)).connect("node".try_into().unwrap(), socket).await
         }
 
@@ -239,7 +239,7 @@ mod tests {
         world.expect(&["join", "pull"], &mut joins).await;
         world.expect(&["later"], &mut links).await;
 
-        let mut plain = TcpStream::connect(world.address).await.unwrap();
+        let mut plain = TcpStream::connect(&world.address.to_string()).await.unwrap();
         plain.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
         assert!(links.next().await.accept(world.server.clone()).await.is_err());
         drop(joins);

@@ -9,12 +9,11 @@ use rustls::{ClientConfig, ServerConfig};
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, TlsStream};
 use waybill_tasks::BoxFuture;
-use waybill_transport::{Arrival, Asks, Port, Route};
+use waybill_transport::{Arrival, Asks, Port, Route, TcpStream};
 use waybill_types::NodeId;
 use waybill_types::address::to_dial;
 

@@ -6,12 +6,11 @@ use crate::wire::PULL_ALPN;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 use waybill_identity::{Admitted, Peer};
-use waybill_transport::{Arrival, Arrivals, Asks, Port, linger};
+use waybill_transport::{Arrival, Arrivals, Asks, Port, TcpListener, TcpStream, linger};
 
 /// Where a connector accepts connections.
 #[derive(Debug)]

@@ -2,7 +2,9 @@
 
 use super::{StoreError, unavailable};
 use bytes::Bytes;
+use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use waybill_storage::derived;
 use waybill_tasks::spawn_blocking;
 use waybill_types::LedgerId;
@@ -39,12 +41,29 @@ pub struct Progress {
 }
 
 /// One value for each ledger. A crash may lose the newest.
-#[derive(Clone, Debug)]
-pub struct Notes(sled::Tree);
+#[derive(Clone, derive_more::Debug)]
+pub struct Notes(#[debug(skip)] Arc<dyn Tree>);
+
+/// A sorted map that outlives the process.
+pub trait Tree: Send + Sync {
+    /// The value of a key.
+    fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
+    /// The keys with their values, as far as they can be read.
+    fn rows(&self) -> Vec<(Vec<u8>, Vec<u8>)>;
+    /// Replaces a key's value, or removes the key.
+    fn set(&self, key: &[u8], value: Option<&[u8]>) -> io::Result<()>;
+    /// Writes all changes to the tree's file. It may block.
+    fn flush(&self) -> io::Result<()>;
+}
 
 impl Progress {
     /// Opens the notes in `dir`. Damaged ones are moved aside and the ledgers are walked again, which is harmless.
     pub fn open(dir: &Path) -> Result<Self, sled::Error> {
+        #[cfg(feature = "simulation")]
+        if let Some(database) = super::simulation::database() {
+            let flush_every = std::time::Duration::from_millis(FLUSH_EVERY_MS);
+            return Self::of(|name| Ok(database.open_tree(dir, name, flush_every)?));
+        }
         let config = sled::Config::new().path(dir).cache_capacity(1 << 20).flush_every_ms(Some(FLUSH_EVERY_MS));
         let open = || Self::trees(&config.open()?);
         match derived::open(open) {
@@ -63,7 +82,11 @@ impl Progress {
     }
 
     fn trees(notes: &sled::Db) -> Result<Self, sled::Error> {
-        let open = |name| notes.open_tree(name).map(Notes);
+        Self::of(|name| Ok(Arc::new(notes.open_tree(name)?)))
+    }
+
+    fn of(open_tree: impl Fn(&str) -> Result<Arc<dyn Tree>, sled::Error>) -> Result<Self, sled::Error> {
+        let open = |name| open_tree(name).map(Notes);
         Ok(Progress {
             removed: open("removed")?,
             dropped: open("dropped")?,
@@ -83,30 +106,52 @@ impl Progress {
 impl Notes {
     /// A note that cannot be decoded counts as absent, so its work is repeated.
     pub fn read<T: Codec>(&self, ledger: LedgerId) -> Result<Option<T>, StoreError> {
-        let noted = self.0.get(ledger.to_bytes()).map_err(unavailable)?;
-        Ok(noted.and_then(|noted| T::from_bytes(&Bytes::copy_from_slice(&noted)).ok()))
+        let noted = self.0.get(&ledger.to_bytes()).map_err(unavailable)?;
+        Ok(noted.and_then(|noted| T::from_bytes(&Bytes::from(noted)).ok()))
     }
 
     /// The notes that can be read.
     pub(crate) fn all<T: Codec>(&self) -> impl Iterator<Item = (LedgerId, T)> {
-        let rows = self.0.iter().map_while(Result::ok);
+        let rows = self.0.rows().into_iter();
         rows.flat_map(|(ledger, note)| Codec::from_bytes(&[&ledger[..], &note[..]].concat().into()))
     }
 
     /// Replaces a ledger's note.
     pub fn write(&self, ledger: LedgerId, note: &impl Codec) -> Result<(), StoreError> {
-        self.0.insert(ledger.to_bytes(), note.to_bytes().to_vec()).map(drop).map_err(unavailable)
+        self.0.set(&ledger.to_bytes(), Some(&note.to_bytes())).map_err(unavailable)
     }
 
     pub(crate) fn remove(&self, ledger: LedgerId) -> Result<(), StoreError> {
-        self.0.remove(ledger.to_bytes()).map(drop).map_err(unavailable)
+        self.0.set(&ledger.to_bytes(), None).map_err(unavailable)
     }
 
     /// Makes the notes survive the end of the process.
     pub async fn flush(&self) -> Result<(), StoreError> {
         let tree = self.0.clone();
         let flushed = spawn_blocking("payload-store", move || tree.flush()).await;
-        flushed.map_err(unavailable)?.map(drop).map_err(unavailable)
+        flushed.map_err(unavailable)?.map_err(unavailable)
+    }
+}
+
+impl Tree for sled::Tree {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        Ok(sled::Tree::get(self, key)?.map(|value| value.to_vec()))
+    }
+
+    fn rows(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
+        self.iter().map_while(Result::ok).map(|(key, value)| (key.to_vec(), value.to_vec())).collect()
+    }
+
+    fn set(&self, key: &[u8], value: Option<&[u8]>) -> io::Result<()> {
+        match value {
+            Some(value) => self.insert(key, value)?,
+            None => self.remove(key)?,
+        };
+        Ok(())
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        Ok(sled::Tree::flush(self).map(drop)?)
     }
 }
 

@@ -20,7 +20,6 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::partition::applied_heights;
@@ -351,7 +350,7 @@ impl Beginning {
         while self.replicas.len() >= BEGINNING_MAX
             && let Some((started, mut progress)) = self.replicas.pop_front()
         {
-            Handle::current().block_on(async {
+            waybill_tasks::block_on(async {
                 let begun = progress.wait_for(|progress| progress.executed > 0 || progress.halted);
                 let deadline = (started + BEGINNING_WAIT).into();
                 tokio::select! {

@@ -9,13 +9,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::{TlsConnector, TlsStream};
 use waybill_identity::{Admitted, HandshakeError, LinkTarget};
 use waybill_tasks::Backoff;
-use waybill_transport::{DialError, Route, linger};
+use waybill_transport::{DialError, Route, TcpStream, linger};
 use waybill_types::{NodeId, OrgId};
 
 /// For the connection, and again for the handshake.
@@ -27,7 +26,7 @@ const REDIAL_REFUSED: Duration = Duration::from_secs(10);
 /// The link is closed if sent data stays unacknowledged for this long. TCP's own backoff would leave a machine that was
 /// cut off for a minute waiting for another minute. A peer that is too busy to read also triggers this, so it cannot be
 /// much shorter.
-const UNACKNOWLEDGED_MAX_MS: u32 = 5_000;
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 /// On a two-way link: the longest pause between frames that we make, and that we accept. TCP alone cannot tell that such a
 /// link is dead, since a proxy acknowledges what it cannot pass on.
 const HEARTBEAT: Duration = Duration::from_secs(6);
@@ -112,7 +111,7 @@ impl Dialler {
     /// Carries frames until the link breaks, and returns the reason.
     async fn run(&self, Link { stream, writer: peer }: Link, queue: &mut Queue) -> String {
         let (socket, session) = stream.get_ref();
-        if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(socket, UNACKNOWLEDGED_MAX_MS) {
+        if let Err(error) = socket.set_user_timeout(UNACKNOWLEDGED_MAX) {
             return error.to_string();
         }
         let (protocol, replaced) = (Protocol::agreed(session.alpn_protocol()), queue.offered());

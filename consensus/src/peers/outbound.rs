@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_rustls::server::TlsStream;
 use waybill_identity::Admitted;
+use waybill_transport::TcpStream;
 use waybill_types::NodeId;
 
 /// The approximate size limit of one write.

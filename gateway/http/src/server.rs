@@ -9,7 +9,6 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -18,6 +17,7 @@ use waybill_broker::security::host_of;
 use waybill_broker::server::client_descriptor;
 use waybill_broker::server::handover::Socket;
 use waybill_tasks::{BoxFuture, Job, Tasks};
+use waybill_transport::{TcpListener, TcpStream};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a failed accept. File descriptors have most likely run out, and others need time to close.
@@ -160,7 +160,7 @@ impl Server {
     ) -> io::Result<()> {
         stream.set_nodelay(true)?;
         if let Some(limit) = self.tcp_user_timeout {
-            socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(limit))?;
+            stream.set_user_timeout(limit)?;
         }
         // Boxed, so that hyper's connection is compiled once, with or without TLS.
         let socket: Box<dyn Socket + '_> = match self.tls.clone().map(TlsAcceptor::from) {

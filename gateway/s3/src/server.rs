@@ -5,11 +5,11 @@ use crate::front::Front;
 use crate::operations::is_served;
 use futures_util::FutureExt;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
 use waybill_http::Server;
 use waybill_tasks::Tasks;
+use waybill_transport::TcpListener;
 
 /// A bound `s3.listener`.
 pub struct S3Listener {

@@ -14,13 +14,13 @@ use hyper::{Request, Response, StatusCode};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
 use waybill_http::read_body;
 use waybill_tasks::Tasks;
+use waybill_transport::TcpListener;
 
 /// Longer than clients keep a connection in their pools, so that none sends into one that is closing.
 const IDLE_MAX: Duration = Duration::from_secs(120);

@@ -11,7 +11,6 @@ use crate::setup::{free_number, key_command};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use tokio::net::TcpListener;
 use waybill_broker::settings::Settings;
 use waybill_consensus::node::Seeding;
 use waybill_identity::key_file;
@@ -20,6 +19,7 @@ use waybill_node::backup::{RestoreState, S3_KEY_FILE};
 use waybill_node::data_dir;
 use waybill_storage::files::{self, Readers};
 use waybill_storage::text_file;
+use waybill_transport::TcpListener;
 use waybill_types::{LedgerId, Membership, NodeEntry};
 
 /// Where the files go that the configuration names.
@@ -181,7 +181,7 @@ impl Directory {
     /// Binds the port for other nodes.
     pub async fn listen(&self) -> Result<TcpListener, Failure> {
         let (address, file) = (&self.process().peer_listener, self.file.display());
-        let bound = TcpListener::bind((address.host.as_str(), address.port)).await;
+        let bound = TcpListener::bind(&address.host, address.port).await;
         let remedy = format!("Stop the lost node if it still runs here, or change peer.listener in {file}");
         bound.map_err(|error| format!("cannot listen on {address}: {error}. {remedy}").into())
     }

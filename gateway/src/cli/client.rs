@@ -4,29 +4,32 @@ use super::error::AskError;
 use super::output::word;
 use super::remote::Remote;
 use super::{CliError, NodeArguments};
+use crate::config::NodeConfig;
+use crate::dev::{Endpoint, Endpoints};
+use crate::setup::NodeDir;
 use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
+use hyper::client::conn::http1::handshake;
+use hyper::header::HOST;
 use hyper::http::uri::PathAndQuery;
-use reqwest::header::HOST;
-use reqwest::{Client, Method, Response, StatusCode, redirect};
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::error::Error;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::Duration;
-use waybill_gateway::config::NodeConfig;
-use waybill_gateway::dev::{Endpoint, Endpoints};
-use waybill_gateway::setup::NodeDir;
+use waybill_tasks::Tasks;
+use waybill_transport::TcpStream;
 
 pub(super) const DEV_DATA_DIR: &str = "./waybill-data";
 /// Where the Debian package has its node.
 const SYSTEM_DIR: &str = "/etc/waybill";
 /// Until the response's headers have come. Its body may take any time.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Stands for the node in URLs. `--node` is a socket address, which a URL would read differently: without a port, as port 80.
-const NODE: &str = "node.invalid";
 
 /// Which node of a `waybill dev` network is asked when none is named.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,7 +193,7 @@ pub(super) struct Stream {
 }
 
 enum Source {
-    Port(Response),
+    Port(Incoming),
     User(Remote, Incoming),
 }
 
@@ -202,7 +205,10 @@ impl Stream {
 
     async fn chunk(&mut self) -> Result<Option<Bytes>, CliError> {
         match &mut self.body {
-            Source::Port(response) => response.chunk().await.map_err(|error| interrupted(&self.address, &error)),
+            Source::Port(response) => match response.frame().await.transpose() {
+                Ok(frame) => Ok(frame.and_then(|frame| frame.into_data().ok())),
+                Err(error) => Err(AskError::Interrupted(self.address.clone(), error.to_string()).into()),
+            },
             Source::User(remote, response) => Ok(remote.next(response).await?),
         }
     }
@@ -219,7 +225,7 @@ impl Stream {
 async fn ask(target: &Target, method: Method, path: &str, body: Bytes) -> Result<Stream, CliError> {
     let (status, body) = match target {
         Target::Port(address) => {
-            ask_port(address, method, path, body).await.map(|it| (it.status(), Source::Port(it)))?
+            ask_port(address, method, path, body).await.map(|it| (it.status(), Source::Port(it.into_body())))?
         }
         Target::User(login) => {
             // A connection belongs to a runtime, and some commands have one for each request.
@@ -232,31 +238,19 @@ async fn ask(target: &Target, method: Method, path: &str, body: Bytes) -> Result
     if status.is_success() { Ok(response) } else { Err(AskError::Refused(status, response.text().await?).into()) }
 }
 
-async fn ask_port(address: &str, method: Method, path: &str, body: Bytes) -> Result<Response, AskError> {
+/// Commands may carry a password, and are executed because they come from this machine. So they go through no proxy, and follow no
+/// redirection.
+async fn ask_port(address: &str, method: Method, path: &str, body: Bytes) -> Result<Response<Incoming>, AskError> {
     let path = PathAndQuery::try_from(path).map_err(|error| AskError::InvalidPath(path.to_owned(), error))?;
     let asked = async {
-        let sockets: Vec<_> = tokio::net::lookup_host(address).await.map_err(|error| error.to_string())?.collect();
-        let url = format!("http://{NODE}:{}{path}", sockets.first().map_or(0, SocketAddr::port));
-        // reqwest sets up TLS even for plain HTTP.
-        waybill_identity::install_tls_provider();
-        // Commands may carry a password, and are executed because they come from this machine: they go to the node and nowhere else.
-        let client = Client::builder().no_proxy().redirect(redirect::Policy::none()).resolve_to_addrs(NODE, &sockets);
-        // Plain HTTP must work on a system that has no certificate authorities.
-        let client = client.tls_certs_only([]).build().map_err(|error| cause(&error))?;
-        client.request(method, url).header(HOST, address).body(body).send().await.map_err(|error| cause(&error))
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
+        // It ends with the response.
+        Tasks::default().job("command-connection", connection);
+        let request = Request::builder().method(method).uri(path).header(HOST, address).body(Full::new(body))?;
+        Ok::<_, Box<dyn Error + Send + Sync>>(sender.send_request(request).await?)
     };
-    let answered = tokio::time::timeout(TIMEOUT, asked).await.unwrap_or_else(|_| Err("no answer in time".to_owned()));
-    answered.map_err(|cause| AskError::Unreachable(address.to_owned(), cause))
-}
-
-fn interrupted(address: &str, error: &reqwest::Error) -> CliError {
-    AskError::Interrupted(address.to_owned(), cause(error)).into()
-}
-
-/// What HTTP or the socket reported. reqwest's own message says only that the request failed.
-fn cause(error: &(dyn Error + 'static)) -> String {
-    match error.source() {
-        Some(source) if !error.is::<hyper::Error>() => cause(source),
-        _ => error.to_string(),
-    }
+    let answered = tokio::time::timeout(TIMEOUT, asked).await.unwrap_or_else(|_| Err("no answer in time".into()));
+    answered.map_err(|cause| AskError::Unreachable(address.to_owned(), cause.to_string()))
 }

@@ -1,10 +1,10 @@
 //! `waybill dev`.
 
 use super::{CliError, DevArguments};
+use crate::dev::{Dev, Options, User};
+use crate::logging;
 use tokio::signal::unix::{SignalKind, signal};
 use waybill_admin::telemetry;
-use waybill_gateway::dev::{Dev, Options, User};
-use waybill_gateway::logging;
 
 /// Runs until Ctrl-C or SIGTERM.
 pub(super) fn run(arguments: DevArguments) -> Result<(), CliError> {

@@ -1,6 +1,10 @@
 //! Why a command has failed, by who is to blame. The text is one sentence for the operator.
 
 use super::remote::RemoteError;
+use crate::config::Mistakes;
+use crate::credentials::CredentialsError;
+use crate::joining::JoinError;
+use crate::setup::SetupError;
 use hyper::StatusCode;
 use std::error::Error;
 use std::io;
@@ -8,10 +12,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use waybill_admin::commands::InvitationError;
 use waybill_admin::http::StepError;
-use waybill_gateway::config::Mistakes;
-use waybill_gateway::credentials::CredentialsError;
-use waybill_gateway::joining::JoinError;
-use waybill_gateway::setup::SetupError;
 use waybill_ledger::genesis::GenesisError;
 use waybill_protocol::text::plain;
 

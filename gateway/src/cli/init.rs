@@ -3,11 +3,11 @@
 use super::node::organisation;
 use super::output::word;
 use super::{CliError, runtime};
+use crate::joining::{Guest, Joined, Progress};
+use crate::setup::{Listening, NodeDir, Ports};
 use std::io::Read;
 use std::path::PathBuf;
 use waybill_consensus::wall_ms;
-use waybill_gateway::joining::{Guest, Joined, Progress};
-use waybill_gateway::setup::{Listening, NodeDir, Ports};
 use waybill_identity::invitation::Code;
 use waybill_types::address::split_address;
 use waybill_types::network::Role;

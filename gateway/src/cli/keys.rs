@@ -2,12 +2,12 @@
 
 use super::CliError;
 use super::client::find_dir;
+use crate::config::{KEY_COMMAND, KeyFiles, with_settings};
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{env, fs, io};
-use waybill_gateway::config::{KEY_COMMAND, KeyFiles, with_settings};
 use waybill_identity::key_file::{self, Conversion, KeyCommand, ROOT_VARIABLE, TIMEOUT_MS_DEFAULT, VARIABLE};
 use waybill_storage::files::{self, Readers};
 use waybill_storage::text_file;

@@ -40,14 +40,16 @@ mod s3;
 mod status;
 mod take_over;
 
+use crate::config::Example;
+use crate::logging::LogFormat;
 use clap::{Parser, Subcommand};
 use error::CliError;
 use node::Kind;
 use output::{say, unwritten};
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use waybill_gateway::config::Example;
-use waybill_gateway::logging::LogFormat;
+use waybill_tasks::Runtime;
 use waybill_types::Rules;
 use waybill_types::address::check_node_address;
 
@@ -464,8 +466,19 @@ struct AuditArguments {
 }
 
 /// Parses the command line, runs the command, and reports any failure in one sentence.
-pub fn run() -> ExitCode {
-    let done = match Cli::parse().command {
+pub fn run(words: impl IntoIterator<Item = impl Into<OsString>>) -> ExitCode {
+    match Cli::try_parse_from(words.into_iter().map(Into::into)) {
+        Ok(cli) => execute(cli.command),
+        // Also the help and the version.
+        Err(error) => {
+            let _ = error.print();
+            ExitCode::from(error.exit_code() as u8)
+        }
+    }
+}
+
+fn execute(command: Command) -> ExitCode {
+    let done = match command {
         Command::Node { run: Some(arguments), .. } => return end(node::run(Kind::Node, &arguments)),
         Command::Connector(arguments) => return end(node::run(Kind::Connector, &arguments)),
         Command::Config(ConfigCommand::Check { connector, file }) => {
@@ -532,15 +545,13 @@ fn node_address(text: &str) -> Result<String, CliError> {
 }
 
 /// For commands that ask a node.
-fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(CliError::NoRuntime)
+fn runtime() -> Result<Runtime, CliError> {
+    Runtime::single_threaded().map_err(CliError::NoRuntime)
 }
 
 /// For commands that run a node.
-fn node_runtime() -> Result<tokio::runtime::Runtime, CliError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    runtime.map_err(CliError::NoRuntime)
+fn node_runtime() -> Result<Runtime, CliError> {
+    Runtime::multi_threaded().map_err(CliError::NoRuntime)
 }
 
 fn end(done: Result<(), CliError>) -> ExitCode {

@@ -1,16 +1,16 @@
 //! `waybill node`, `waybill connector`, `waybill org` and `waybill config`: an organisation's processes, keys and configuration.
 
 use super::CliError;
+use crate::config::{ConnectorConfig, NodeConfig};
+use crate::credentials::{NodeKeys, Request, Root};
+use crate::logging;
+use crate::node::{Node, NodeError};
 use std::path::Path;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use waybill_admin::telemetry;
 use waybill_broker::broker::BrokerError;
 use waybill_consensus::node as consensus;
-use waybill_gateway::config::{ConnectorConfig, NodeConfig};
-use waybill_gateway::credentials::{NodeKeys, Request, Root};
-use waybill_gateway::logging;
-use waybill_gateway::node::{Node, NodeError};
 use waybill_identity::key_file;
 use waybill_storage::files::{self, Readers};
 use waybill_tasks::Tasks;

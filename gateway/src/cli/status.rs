@@ -3,11 +3,11 @@
 use super::client::{Preferred, Target, get_json};
 use super::output::word;
 use super::{CliError, NodeArguments, runtime, say};
+use crate::credentials::NodeKeys;
+use crate::setup::NodeDir;
 use serde_json::json;
 use waybill_admin::partners::Unanswered;
 use waybill_admin::status::{Approval, Invited, Link, OutgoingName, PendingGrant, Request, Status};
-use waybill_gateway::credentials::NodeKeys;
-use waybill_gateway::setup::NodeDir;
 use waybill_node::data_dir;
 
 /// A longer list is cut. `--json` has all of it.

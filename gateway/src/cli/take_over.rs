@@ -4,9 +4,9 @@ use super::client::{Preferred, get_text, post_json};
 use super::error::AskError;
 use super::node::organisation;
 use super::{CliError, NodeArguments};
+use crate::credentials::Root;
 use std::path::PathBuf;
 use waybill_admin::http::Planned;
-use waybill_gateway::credentials::Root;
 use waybill_types::{Codec, Takeover, hex};
 
 #[derive(Debug, clap::Args)]

@@ -5,17 +5,18 @@
 //! network, because all nodes' ports are chosen once and saved there ([`ports`]).
 
 mod certificates;
-mod doors;
 mod endpoints;
+mod listeners;
 pub mod network;
 mod ports;
 mod users;
 mod webhooks;
 
-use doors::Doors;
+use crate::node::{ClientListeners, Listeners, Node, Parts};
 pub use endpoints::{Endpoint, Endpoints, Secured};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use listeners::KafkaListeners;
 use metrics_exporter_prometheus::PrometheusHandle;
 use network::{DevNetwork, DevOrg, NetworkError, ORGANISATIONS};
 use ports::{NodePorts, Ports, Sockets};
@@ -26,16 +27,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
-use waybill_admin::web::WebListener;
-use waybill_admin::{http, web};
 use waybill_broker::access::Permissions;
 use waybill_broker::audit;
 use waybill_broker::broker::{Broker, BrokerError, BrokerParts};
 use waybill_broker::observe::events::{self, Webhook};
 use waybill_broker::schemas::{Source, SourceSettings};
 use waybill_broker::security::tls::TlsError;
-use waybill_broker::server::{self, BoundListener, NoCertificate};
+use waybill_broker::server::NoCertificate;
 use waybill_broker::settings::Settings;
 use waybill_consensus::wall_ms;
 use waybill_groups::group;
@@ -45,6 +43,7 @@ use waybill_node::names::PlainNames;
 use waybill_s3::{ANONYMOUS_KEY, S3Listener};
 use waybill_schemas::SchemaListener;
 use waybill_tasks::Tasks;
+use waybill_transport::TcpListener;
 use waybill_types::OrgId;
 
 pub use users::{NotAUser, User};
@@ -251,14 +250,14 @@ pub struct Dev {
     hosts: Hosts,
     endpoints: Endpoints,
     brokers: Vec<Arc<Broker>>,
-    serving: Tasks,
+    nodes: Vec<Node>,
     _claims: Vec<fs::File>,
 }
 
 /// An organisation whose sockets are bound.
 struct Bound {
     org: DevOrg,
-    doors: Doors,
+    kafka: KafkaListeners,
     http: TcpListener,
     s3: Option<TcpListener>,
     schemas: Option<TcpListener>,
@@ -305,9 +304,9 @@ impl Dev {
             if hosts.run(org.id.as_str()) {
                 let sockets = ports.bind(index, hosts.alone(), secure).await?;
                 let Sockets { kafka, http, peers, connector, secured, web, s3, schemas } = sockets;
-                let doors = Doors::new(&org, kafka, secured, web)?;
+                let kafka = KafkaListeners::new(&org, kafka, secured, web)?;
                 let (s3, connector) = (s3.filter(|_| trades), trades.then_some(connector));
-                bound.push(Bound { doors, http, s3, schemas: schemas.filter(|_| trades), peers, connector, org });
+                bound.push(Bound { kafka, http, s3, schemas: schemas.filter(|_| trades), peers, connector, org });
             } else {
                 ports.reserve(index).await?;
             }
@@ -317,7 +316,7 @@ impl Dev {
         }
         ports.save(&data_dir)?;
         drop(lock);
-        let (serving, mut starting) = (Tasks::default(), FuturesUnordered::new());
+        let (tasks, mut starting) = (Tasks::default(), FuturesUnordered::new());
         for bound in bound {
             let directory = Directory::from_genesis(&genesis);
             directory.accept_expired();
@@ -326,48 +325,25 @@ impl Dev {
             }
             let webhook = urls.remove(bound.org.id.as_str()).map(|url| webhooks::open(&bound.org, url)).transpose()?;
             let own = (webhook, registries.remove(bound.org.id.as_str()));
-            starting.push(serving.job("start", start_node(bound, genesis.clone(), directory, shared, own)));
+            starting
+                .push(tasks.job("start", start_node(bound, genesis.clone(), directory, shared, own, metrics.clone())));
         }
-        let mut nodes = Vec::new();
-        while let Some(started) = starting.next().await {
-            nodes.push(started.map_err(|error| file_error(&data_dir, io::Error::other(error)))??);
+        let mut started = Vec::new();
+        while let Some(node) = starting.next().await {
+            started.push(node.map_err(|error| file_error(&data_dir, io::Error::other(error)))??);
         }
-        nodes.sort_by_key(|node| node.broker.ledgers.node);
-        // Serve health checks before the network has formed. `/readyz` reports that it has not.
-        for node in &mut nodes {
-            for listener in node.http.take().into_iter().flat_map(ports::with_ipv6) {
-                http::serve(node.broker.clone(), metrics.clone(), listener, Vec::new(), &serving);
-            }
-        }
-        wait_until_ready(&nodes, shared.default_ordering).await?;
+        started.sort_by_key(|(_, endpoint)| endpoint.node);
+        wait_until_ready(&started, shared.default_ordering).await?;
+        let (mut nodes, organisations): (Vec<_>, Vec<_>) = started.into_iter().unzip();
+        let brokers: Vec<_> = nodes.iter().map(|node| node.broker().clone()).collect();
         if secure {
-            for node in &nodes {
-                users::write(&node.broker.ledgers, &users).await?;
+            for broker in &brokers {
+                users::write(&broker.ledgers, &users).await?;
             }
         }
-        let (mut brokers, mut organisations) = (Vec::new(), Vec::new());
-        for node in nodes {
-            organisations.push(node.endpoint);
-            brokers.push(node.broker.clone());
-            if let Some(sockets) = node.s3.map(ports::with_ipv6) {
-                let settings = waybill_s3::Settings { admits_anonymous: true, ..Default::default() };
-                waybill_s3::serve(node.broker.clone(), S3Listener { sockets, keystore: None, settings }, &serving);
-            }
-            if let Some(sockets) = node.schemas.map(ports::with_ipv6) {
-                let settings = waybill_schemas::Settings { admits_anonymous: true, ..Default::default() };
-                waybill_schemas::serve(
-                    node.broker.clone(),
-                    SchemaListener { sockets, keystore: None, settings },
-                    &serving,
-                );
-            }
-            if let Some(listener) = node.web {
-                web::serve(node.broker.clone(), listener, &serving);
-            }
-            server::serve(&node.broker, node.doors, &waybill_admin::remote::handler(node.broker.clone()), &serving);
-        }
+        join_all(nodes.iter_mut().map(Node::open)).await;
         let endpoints = Endpoints::announce(organisations, &data_dir, &hosts)?;
-        Ok(Dev { data_dir, hosts, endpoints, brokers, serving, _claims: claims })
+        Ok(Dev { data_dir, hosts, endpoints, brokers, nodes, _claims: claims })
     }
 
     /// The addresses of all nodes.
@@ -469,19 +445,10 @@ impl Dev {
         if let Err(error) = Endpoints::withdraw(&self.data_dir, &self.hosts) {
             tracing::warn!(%error, "dev.json still names the nodes that stop now");
         }
-        self.serving.shutdown().await;
-        join_all(self.brokers.iter().map(|broker| broker.shutdown())).await;
+        // What is in flight at one node needs the votes of the others.
+        join_all(self.nodes.iter().map(Node::close)).await;
+        join_all(self.nodes.into_iter().map(Node::shutdown)).await;
     }
-}
-
-struct Started {
-    broker: Arc<Broker>,
-    endpoint: Endpoint,
-    doors: Vec<BoundListener>,
-    http: Option<TcpListener>,
-    s3: Option<TcpListener>,
-    schemas: Option<TcpListener>,
-    web: Option<WebListener>,
 }
 
 /// The settings that all nodes of this process share.
@@ -502,18 +469,19 @@ async fn start_node(
     directory: Arc<Directory>,
     shared: SharedSettings,
     (webhook, schema_registry): (Option<Webhook>, Option<Source>),
-) -> Result<Started, DevError> {
-    let Bound { org, doors, http, s3, schemas, peers, connector } = bound;
+    metrics: PrometheusHandle,
+) -> Result<(Node, Endpoint), DevError> {
+    let Bound { org, kafka, http, s3, schemas, peers, connector } = bound;
     let address = |listener: &TcpListener| listener.local_addr().map_err(|source| file_error(&org.dir, source));
     let endpoint = Endpoint {
         name: org.id.to_string(),
         node: org.identity.node.0,
         trades: org.trades,
-        kafka: doors.plain,
+        kafka: kafka.plain,
         http: address(&http)?,
         s3: s3.as_ref().map(address).transpose()?,
         schemas: schemas.as_ref().map(address).transpose()?,
-        secured: doors.secured,
+        secured: kafka.secured,
     };
     let traders = ORGANISATIONS.iter().filter(|(_, trades)| *trades);
     let mut settings = Settings {
@@ -531,12 +499,12 @@ async fn start_node(
         audit: audit::Settings { level: shared.audit_level, ..audit::Settings::default() },
         events: events::Settings { webhooks: Vec::from_iter(webhook), ..events::Settings::default() },
         schema_registry,
-        ..Settings::new(doors.listeners)
+        ..Settings::new(kafka.listeners)
     };
     // Reserving space against a full disk would take half a gigabyte before the first record.
     settings.payloads.disk.preallocate = false;
     let id = org.id.clone();
-    let parts = BrokerParts {
+    let broker = BrokerParts {
         identity: Arc::new(org.identity),
         roster: Arc::new(genesis.roster()),
         genesis,
@@ -546,23 +514,36 @@ async fn start_node(
         connector_listener: connector,
         settings,
     };
-    let broker = Broker::start(parts).await.map_err(|source| DevError::Node { org: id, source })?;
-    Ok(Started { broker, endpoint, doors: doors.all, http: Some(http), s3, schemas, web: doors.web })
+    let s3 = s3.map(ports::with_ipv6).map(|sockets| {
+        let settings = waybill_s3::Settings { admits_anonymous: true, ..Default::default() };
+        S3Listener { sockets, keystore: None, settings }
+    });
+    let schemas = schemas.map(ports::with_ipv6).map(|sockets| {
+        let settings = waybill_schemas::Settings { admits_anonymous: true, ..Default::default() };
+        SchemaListener { sockets, keystore: None, settings }
+    });
+    let clients = ClientListeners { kafka: kafka.all, s3, schemas };
+    let listeners = Listeners { http: ports::with_ipv6(http), http_hosts: Vec::new(), web: kafka.web, clients };
+    let node = Node::assemble(Parts { broker, listeners, trust: None, metrics }).await;
+    Ok((node.map_err(|source| DevError::Node { org: id, source })?, endpoint))
 }
 
-async fn wait_until_ready(nodes: &[Started], ordering: Ordering) -> Result<(), DevError> {
-    let all = join_all(nodes.iter().map(|node| async move {
-        let health = &node.broker.health;
+async fn wait_until_ready(nodes: &[(Node, Endpoint)], ordering: Ordering) -> Result<(), DevError> {
+    let all = join_all(nodes.iter().map(|(node, _)| async move {
+        let health = &node.broker().health;
         if ordering == Ordering::Network {
-            return health.joined().await;
+            health.joined().await;
+            return health.serves_reads().await;
         }
         // An organisation that orders its own topics works without the others.
         health.serves_reads().await;
         let _ = tokio::time::timeout(OTHERS_TIMEOUT, health.joined()).await;
     }));
     tokio::time::timeout(READY_TIMEOUT, all).await.map(drop).map_err(|_| {
-        let missing =
-            nodes.iter().filter(|node| !node.broker.health.has_joined()).map(|node| node.endpoint.name.as_str());
+        let missing = nodes
+            .iter()
+            .filter(|(node, _)| !node.broker().health.has_joined())
+            .map(|(_, endpoint)| endpoint.name.as_str());
         DevError::NotReady { missing: missing.collect::<Vec<_>>().join(", ") }
     })
 }

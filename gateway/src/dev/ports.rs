@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::{fs, io};
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpSocket;
 use waybill_node::listener::SecurityProtocol;
+use waybill_transport::TcpListener;
 
 /// The distance between consecutive organisations' Kafka ports.
 const PORT_STEP: u16 = 100;
@@ -178,13 +179,13 @@ pub(super) fn with_ipv6(socket: TcpListener) -> Vec<TcpListener> {
                 address.port()
             );
         }
-        listening
+        listening.map(TcpListener::from)
     });
     std::iter::once(socket).chain(twin).collect()
 }
 
 async fn bind(port: u16) -> Result<TcpListener, DevError> {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(|source| DevError::Port { port, source })
+    TcpListener::bind(&Ipv4Addr::LOCALHOST.to_string(), port).await.map_err(|source| DevError::Port { port, source })
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use std::convert::Infallible;
 use std::time::Duration;
 use std::{env, io};
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::client::TlsStream;
 use waybill_consensus::wall_ms;
@@ -20,7 +19,7 @@ use waybill_identity::proposal;
 use waybill_ledger::genesis::Agreement;
 use waybill_node::health::CLOCK_OFFSET_MS_MAX;
 use waybill_protocol::text::plain;
-use waybill_transport::{DialError, Route, dial};
+use waybill_transport::{DialError, Route, TcpListener, TcpStream, dial};
 use waybill_types::address::{split_address, to_dial};
 use waybill_types::network::Role;
 use waybill_types::{Digest, NetworkId, NodeEntry, OrganisationNodes};
@@ -164,7 +163,7 @@ impl Guest {
             return Ok(None);
         }
         let listener = match self.listening.peer_listener().filter(|_| listens) {
-            Some(address) => Some(TcpListener::bind(&address).await.map_err(|error| {
+            Some(address) => Some(listen(&address).await.map_err(|error| {
                 SetupError::Ports(format!(
                     "cannot listen on {address}: {error}. Choose another port in --address, or --listen"
                 ))
@@ -292,6 +291,11 @@ impl Guest {
     fn failed(&self, error: io::Error) -> JoinError {
         JoinError::Talk(self.inviter().into(), error)
     }
+}
+
+async fn listen(address: &str) -> io::Result<TcpListener> {
+    let (host, port) = split_address(address).map_err(io::Error::other)?;
+    TcpListener::bind(host, port).await
 }
 
 fn check_clock(inviter_ms: u64) -> Result<(), JoinError> {

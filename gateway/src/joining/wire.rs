@@ -12,10 +12,10 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, PeerIncompatible, Serve
 use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use waybill_identity::tls_provider;
+use waybill_transport::TcpStream;
 use waybill_types::Codec;
 
 /// The longest message of a guest.

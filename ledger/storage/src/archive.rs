@@ -5,13 +5,13 @@
 //! keep what the archive lacks. If the archive is lost, other nodes still have the blocks, unless they have cut them.
 
 use crate::table::{Change, Resources, Row, Table, TableError};
+use crate::vital::{Signal, Thread};
 use lsm_tree::Slice;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use std::cell::LazyCell;
 use std::ops::{Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// The size of the read cache.
@@ -52,7 +52,7 @@ struct Shared {
     table: Arc<Table>,
     flushing: Arc<Flushing>,
     /// `None` in a temporary archive, whose rows stay in memory.
-    flusher: Option<JoinHandle<()>>,
+    flusher: Option<Thread>,
     #[cfg(feature = "fuzzing")]
     _dir: Option<tempfile::TempDir>,
 }
@@ -61,7 +61,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Flushing {
     state: Mutex<State>,
-    changed: Condvar,
+    changed: Signal,
 }
 
 #[derive(Debug, Default)]
@@ -81,7 +81,7 @@ impl Archive {
         let table = Arc::new(Table::open(dir, &Resources::new(CACHE_BYTES))?);
         let flushing = Arc::new(Flushing::default());
         let (flushed, shared) = (table.clone(), flushing.clone());
-        let flusher = crate::vital::spawn("archive".into(), move || shared.drive(&flushed, gather));
+        let flusher = Thread::spawn("archive".into(), move || shared.drive(&flushed, gather));
         let flusher = flusher.map_err(|source| TableError::Io { dir: dir.to_owned(), source })?;
         Ok(Archive(
             Arc::new(Shared {
@@ -146,10 +146,10 @@ impl Archive {
         let begins = state.waiting.is_none();
         state.waiting.get_or_insert_with(Instant::now);
         if begins || bytes >= FULL_BYTES {
-            flushing.changed.notify_all();
+            flushing.changed.notify();
         }
         while self.0.flusher.is_some() && !state.stopped && table.memory_bytes() > MEMORY_BYTES_MAX {
-            flushing.changed.wait(&mut state);
+            flushing.changed.wait(&mut state, None);
         }
     }
 
@@ -212,23 +212,23 @@ impl Flushing {
         let mut state = self.state.lock();
         while !state.stopped {
             let Some(since) = state.waiting else {
-                self.changed.wait(&mut state);
+                self.changed.wait(&mut state, None);
                 continue;
             };
             if table.memory_bytes() < FULL_BYTES && since.elapsed() < gather {
-                self.changed.wait_until(&mut state, since + gather);
+                self.changed.wait(&mut state, Some(since + gather));
                 continue;
             }
             state.waiting = None;
             drop(state);
             table.seal([]);
-            self.changed.notify_all();
+            self.changed.notify();
             let flushed = table.flush();
             state = self.state.lock();
             if let Err(error) = flushed {
                 tracing::error!(%error, "cannot write the ledger archive; after a crash it will be rebuilt");
                 state.waiting.get_or_insert_with(Instant::now);
-                self.changed.wait_for(&mut state, PAUSE);
+                self.changed.wait(&mut state, Some(Instant::now() + PAUSE));
             }
         }
     }
@@ -237,10 +237,9 @@ impl Flushing {
 impl Drop for Shared {
     fn drop(&mut self) {
         self.flushing.state.lock().stopped = true;
-        self.flushing.changed.notify_all();
-        if let Some(flusher) = self.flusher.take() {
-            // The thread has already logged any error, and a panic in it has aborted the process.
-            let _ = flusher.join();
+        self.flushing.changed.notify();
+        if let Some(flusher) = &self.flusher {
+            flusher.join();
         }
     }
 }

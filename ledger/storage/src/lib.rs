@@ -20,7 +20,8 @@
 //! | [`derived`] | handling of damaged databases that can be rebuilt |
 //! | [`files`] | atomic replacement of small files |
 //! | [`text_file`] | text files that people edit or send, however an editor saved them |
-//! | `vital` | threads whose panic aborts the process |
+//! | `vital` | threads whose panic aborts the process, and how they wait |
+//! | `simulation` | the seam at which the simulator stands in for them |
 //!
 //! # Deliberately absent
 //! The archive's keys and rows (`waybill-ledger`), the journal's records (`waybill-consensus`), payloads
@@ -32,6 +33,8 @@ pub mod archive;
 pub mod derived;
 pub mod files;
 pub mod journal;
+#[cfg(feature = "simulation")]
+pub mod simulation;
 pub mod table;
 pub mod text_file;
 mod vital;

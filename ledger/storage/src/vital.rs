@@ -1,13 +1,91 @@
 //! Work that the node cannot go on without. Whoever waits for the journal or the archive would otherwise wait forever.
 
+#[cfg(feature = "simulation")]
+use crate::simulation::{Scheduler, scheduler};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::thread::{self, JoinHandle};
+use std::sync::mpsc::{Receiver, RecvError};
+use std::thread::{self, JoinHandle, ThreadId};
+use std::time::Instant;
 use std::{io, process};
 
-/// Starts a thread whose panic aborts the process. It runs in the caller's span.
-pub(crate) fn spawn(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    let span = tracing::Span::current();
-    thread::Builder::new().name(name).spawn(move || span.in_scope(|| run(work)))
+/// A thread whose panic aborts the process.
+#[derive(derive_more::Debug)]
+pub(crate) enum Thread {
+    Real(ThreadId, Mutex<Option<JoinHandle<()>>>),
+    #[cfg(feature = "simulation")]
+    Simulated(u64, #[debug(skip)] &'static dyn Scheduler),
+}
+
+impl Thread {
+    /// Starts one, in the caller's span.
+    pub fn spawn(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<Self> {
+        #[cfg(feature = "simulation")]
+        if let Some(scheduler) = scheduler() {
+            return Ok(Thread::Simulated(scheduler.spawn(Box::new(work)), scheduler));
+        }
+        let span = tracing::Span::current();
+        let handle = thread::Builder::new().name(name).spawn(move || span.in_scope(|| run(work)))?;
+        Ok(Thread::Real(handle.thread().id(), Mutex::new(Some(handle))))
+    }
+
+    /// Waits until it has ended, unless it is the caller.
+    pub fn join(&self) {
+        match self {
+            Thread::Real(id, _) if *id == thread::current().id() => {}
+            Thread::Real(_, handle) => {
+                // The lock is held while waiting, so that a second caller waits as well.
+                if let Some(handle) = handle.lock().take() {
+                    // A panic in it has aborted the process.
+                    let _ = handle.join();
+                }
+            }
+            #[cfg(feature = "simulation")]
+            Thread::Simulated(number, scheduler) => while scheduler.run(*number) {},
+        }
+    }
+
+    /// Waits for a message that this thread is going to send.
+    pub fn receive<T>(&self, messages: &Receiver<T>) -> Result<T, RecvError> {
+        match self {
+            Thread::Real(..) => messages.recv(),
+            #[cfg(feature = "simulation")]
+            Thread::Simulated(number, scheduler) => loop {
+                match messages.try_recv() {
+                    Err(std::sync::mpsc::TryRecvError::Empty) if scheduler.run(*number) => {}
+                    received => return received.map_err(|_| RecvError),
+                }
+            },
+        }
+    }
+}
+
+/// A condition variable for such threads. As with any, a wait may end without a reason.
+#[derive(Debug, Default)]
+pub(crate) struct Signal(Condvar);
+
+impl Signal {
+    /// Releases the lock until the signal is given, or the deadline has come.
+    pub fn wait<T>(&self, lock: &mut MutexGuard<'_, T>, deadline: Option<Instant>) {
+        #[cfg(feature = "simulation")]
+        if let Some(scheduler) = scheduler() {
+            let timeout = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            return MutexGuard::unlocked(lock, || scheduler.wait(std::ptr::from_ref(self).addr(), timeout));
+        }
+        match deadline {
+            Some(deadline) => _ = self.0.wait_until(lock, deadline),
+            None => self.0.wait(lock),
+        }
+    }
+
+    /// Wakes all who wait.
+    pub fn notify(&self) {
+        #[cfg(feature = "simulation")]
+        if let Some(scheduler) = scheduler() {
+            return scheduler.notify(std::ptr::from_ref(self).addr());
+        }
+        self.0.notify_all();
+    }
 }
 
 /// Runs `work` on this thread. If it panics, logs the thread's name and aborts the process, as a failed sync does.

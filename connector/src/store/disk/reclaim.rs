@@ -219,7 +219,7 @@ impl Medium {
             let _ = durable.send(());
         });
         appended.map_err(unavailable)?;
-        is_durable.recv().map_err(|_| closed())
+        self.journal.receive(&is_durable).map_err(|_| closed())
     }
 
     /// Returns true if there are segments to reclaim and no one has claimed the work. The caller must then reclaim.
@@ -398,7 +398,7 @@ impl<'a> Copies<'a> {
     }
 
     fn wait_for_one(&mut self) -> Result<(), StoreError> {
-        let bytes = self.are_durable.recv().map_err(|_| closed())?;
+        let bytes = self.medium.journal.receive(&self.are_durable).map_err(|_| closed())?;
         self.under_way -= 1;
         self.under_way_bytes -= bytes;
         Ok(())

@@ -16,7 +16,7 @@ use waybill_ledger::audit::{self, AuditError, EvidenceQuery, Query};
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::{AclOperation, CommittedOffset};
 use waybill_node::ledgers::Ledgers;
-use waybill_tasks::spawn_blocking;
+use waybill_tasks::{block_on, spawn_blocking};
 use waybill_types::LedgerId;
 
 const CHUNK_BYTES: usize = 32 << 10;
@@ -161,7 +161,7 @@ async fn rows(ledgers: &Ledgers, mut asked: Asked) -> Reply {
         let written = asked.write(&global, &mut out);
         if let Err(error) = written.and_then(|_| out.flush()) {
             // Abort the response, so that the reader notices. The send fails if the reader has already gone.
-            let _ = chunks.blocking_send(Err(error));
+            let _ = block_on(chunks.send(Err(error)));
         }
     });
     typed(content_type, Body::from_stream(stream::poll_fn(move |context| sent.poll_recv(context))))
@@ -172,7 +172,7 @@ struct Chunks(mpsc::Sender<io::Result<Bytes>>);
 impl Write for Chunks {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let chunk = Bytes::copy_from_slice(bytes);
-        self.0.blocking_send(Ok(chunk)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        block_on(self.0.send(Ok(chunk))).map_err(|_| io::ErrorKind::BrokenPipe)?;
         Ok(bytes.len())
     }
     fn flush(&mut self) -> io::Result<()> {

@@ -58,13 +58,13 @@ use call::Call;
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tower_service::Service;
 use waybill_broker::access::Session;
 use waybill_broker::broker::Broker;
 use waybill_http::{Admission, Closing, Connection, Protocol, Server, may_be_rebound};
 use waybill_tasks::{BoxFuture, Tasks};
+use waybill_transport::TcpListener;
 
 /// Operators and scrapers are few.
 const CONNECTIONS_MAX: usize = 64;

@@ -11,7 +11,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::sync::mpsc;
 use waybill_ledger::receipt::{self, ExportError, Selection};
 use waybill_node::ledgers::Ledgers;
-use waybill_tasks::spawn_blocking;
+use waybill_tasks::{block_on, spawn_blocking};
 use waybill_types::{LedgerId, Offset, OrgId, Rules};
 
 /// Sections that wait for a slow reader.
@@ -97,9 +97,9 @@ async fn bundle(ledgers: &Ledgers, selection: Selection) -> Reply {
     }
     let (sender, mut pieces) = mpsc::channel(SECTIONS_WAITING);
     spawn_blocking("http-request", move || {
-        let send = |piece| sender.blocking_send(Ok(Bytes::from(piece))).map_err(|_| "the client disconnected".into());
+        let send = |piece| block_on(sender.send(Ok(Bytes::from(piece)))).map_err(|_| "the client disconnected".into());
         if let Err(error) = receipt::export_bundle(&global, &selection, send) {
-            let _ = sender.blocking_send(Err(error));
+            let _ = block_on(sender.send(Err(error)));
         }
     });
     let first = pieces.recv().await.ok_or_else(|| Refused::internal("the export has failed: see the node's log"))?;

@@ -24,7 +24,7 @@ use waybill_ledger::receipt::{ContentIo, Exported, Extent, Opening, Selection, S
 use waybill_node::lookup;
 use waybill_protocol::batch::read_for_receipt;
 use waybill_protocol::error::{Failure, Refusal};
-use waybill_tasks::spawn_blocking;
+use waybill_tasks::{block_on, spawn_blocking};
 use waybill_types::{Offset, OrgId, TopicId};
 
 const BINARY: &str = "application/octet-stream";
@@ -122,7 +122,7 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
         let extent = if whole_batches { Extent::WholeBatches } else { Extent::Exact };
         let exported = export_content(&global, (id, &selection), extent, read_for_receipt, &mut io);
         let done = exported.map(|exported| Ending::Done { exported, dropped: None });
-        let _ = io.0.blocking_send(Step::Send(ending(done.map_err(unexported))));
+        let _ = block_on(io.0.send(Step::Send(ending(done.map_err(unexported)))));
     });
     let export = Export { broker, session, topic, id, steps };
     let pieces = stream::unfold(export, |mut export| async move { Some((export.next().await?, export)) });
@@ -173,11 +173,11 @@ struct Relay(mpsc::Sender<Step>);
 impl ContentIo for Relay {
     fn open(&mut self, partition: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError> {
         let (answer, opened) = oneshot::channel();
-        self.0.blocking_send(Step::Open(partition, offsets.to_vec(), answer))?;
-        Ok(opened.blocking_recv()??)
+        block_on(self.0.send(Step::Open(partition, offsets.to_vec(), answer)))?;
+        Ok(block_on(opened)??)
     }
     fn write(&mut self, bytes: Vec<u8>) -> Result<(), SourceError> {
-        Ok(self.0.blocking_send(Step::Send(piece(&bytes)))?)
+        Ok(block_on(self.0.send(Step::Send(piece(&bytes))))?)
     }
 }
 

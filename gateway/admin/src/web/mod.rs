@@ -53,13 +53,13 @@ use request::Fields;
 use sessions::Notice;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use viewer::Viewer;
 use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
 use waybill_http::{Admission, Closing, Protocol, Server};
 use waybill_tasks::{Tasks, spawn_blocking};
+use waybill_transport::TcpListener;
 
 /// Further requests wait, so that browsers cannot take many cores from the exchange.
 const RENDERING_MAX: usize = 2;

@@ -27,7 +27,6 @@ use crate::topics::Topics;
 use crate::txns::TxnCoordinator;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use tracing::Instrument;
 use waybill_connector::{Connector, Entrances, NetworkContext, SeparateConnector};
 use waybill_consensus::node::{Node, NodeError, NodeParts};
@@ -50,7 +49,7 @@ use waybill_node::siblings::CopyRule;
 use waybill_node::{data_dir, introduction};
 use waybill_protocol::wire::frame::Budget;
 use waybill_tasks::{BoxFuture, Tasks};
-use waybill_transport::Port;
+use waybill_transport::{Port, TcpListener};
 
 /// The minimum interval between certificates while blocks keep coming. Each costs signatures at every replica and a
 /// copy into the global ledger. A lone block is certified at once. Ledgers without learners wait longer, and those with a

@@ -5,9 +5,9 @@ pub use descriptors::client_descriptor;
 use rustls::ServerConfig;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use waybill_tasks::Tasks;
+use waybill_transport::TcpListener;
 
 use crate::broker::Broker;
 use handover::Handler;

@@ -13,13 +13,12 @@ use crate::joining::wire::{self, receive, send};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use waybill_ledger::roster::Roster;
 use waybill_protocol::text::plain;
 use waybill_tasks::{BoxFuture, Tasks};
-use waybill_transport::{Port, Route, dial};
+use waybill_transport::{Port, Route, TcpStream, dial};
 use waybill_types::address::split_address;
 use waybill_types::{Membership, NetworkChange, NodeId, OrgId, PublicKey, Signature, codec_struct};
 

@@ -58,7 +58,7 @@ pub(super) fn run(FileArguments { command, login, retry_for }: FileArguments) ->
         }
     });
     // A thread may still wait for standard input.
-    runtime.shutdown_background();
+    runtime.shutdown_timeout(Duration::ZERO);
     done.map_err(|error| CliError::Escaped(Box::new(error)))
 }
 

@@ -4,18 +4,17 @@
 use super::RemoteError::{self, Refused, Unavailable};
 use super::config::{Config, Login};
 use bytes::{Buf, BufMut, Bytes};
-use rustix::net::sockopt;
 use rustls::pki_types::ServerName;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use waybill_broker::security::{Mechanism, ScramClient};
 use waybill_broker::server::handover::{self, Socket};
 use waybill_node::listener::Address;
 use waybill_protocol::login::bearer::Greeting;
 use waybill_protocol::wire::versions::Api;
+use waybill_transport::TcpStream;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const RESPONSE_BYTES_MAX: u32 = 64 << 10;
@@ -59,12 +58,12 @@ pub(super) async fn is_silent(config: &Config, server: &Address) -> bool {
 }
 
 async fn greet(config: &Config, server: &Address) -> Result<Box<dyn Socket>, RemoteError> {
-    let stream = TcpStream::connect((server.host.as_str(), server.port)).await.map_err(|error| {
+    let stream = TcpStream::connect(&server.to_string()).await.map_err(|error| {
         Unavailable(format!("cannot be reached ({error}): start the node, or name another with --bootstrap-server"))
     })?;
     let _ = stream.set_nodelay(true);
     // A machine that has started again says only when it is asked that it has lost the connection.
-    let _ = sockopt::set_socket_keepalive(&stream, true).and(sockopt::set_tcp_keepidle(&stream, TIMEOUT));
+    let _ = stream.set_keepalive(TIMEOUT);
     let mut socket: Box<dyn Socket> = match &config.tls {
         None => Box::new(stream),
         Some(tls) => {

@@ -22,7 +22,12 @@ pub(super) struct Memory(PathBuf);
 
 impl Memory {
     pub fn of(journal: JournalId) -> Self {
-        Self(Path::new(MEMORY).join(format!("waybill-journal-{journal}")))
+        let name = format!("waybill-journal-{journal}");
+        #[cfg(feature = "simulation")]
+        if let Some(scheduler) = crate::simulation::scheduler() {
+            return Self(scheduler.memory_dir().join(name));
+        }
+        Self(Path::new(MEMORY).join(name))
     }
 
     /// The name of the current period. If the file cannot be used, every call returns a different name.

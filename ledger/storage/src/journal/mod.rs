@@ -93,8 +93,8 @@ mod writer;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
+use std::sync::mpsc::{Receiver, RecvError};
 use std::sync::{Arc, OnceLock};
-use std::thread::{JoinHandle, ThreadId};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -107,6 +107,7 @@ pub use queue::Plug;
 pub use read::{Image, Listed, payload_in};
 pub use scan::Visited;
 
+use crate::vital::Thread;
 use directory::DirectoryLock;
 use memory::Memory;
 use queue::{Draft, Entry, Queue};
@@ -203,8 +204,7 @@ pub struct Journal {
     queue: Arc<Queue>,
     segments: Arc<Segments>,
     writer: Arc<Mutex<Writer>>,
-    thread: Mutex<Option<JoinHandle<()>>>,
-    writer_thread: ThreadId,
+    thread: Thread,
     _lock: Arc<DirectoryLock>,
 }
 
@@ -233,23 +233,12 @@ impl Journal {
         let writer = Writer::new(Arc::clone(&segments), Arc::clone(&queue), options, tail, memory.clone());
         let writer = Arc::new(Mutex::new(writer));
         let (held, driven, waiting) = (Arc::clone(&lock), Arc::clone(&writer), Arc::clone(&queue));
-        let spawned = crate::vital::spawn(name, move || {
+        let spawned = Thread::spawn(name, move || {
             Writer::drive(&driven, &waiting);
             drop(held);
         });
         let thread = spawned.map_err(OpenError::io("start the writer thread of", dir))?;
-        let writer_thread = thread.thread().id();
-        Ok(Self {
-            id,
-            memory,
-            memory_name: OnceLock::new(),
-            queue,
-            segments,
-            writer,
-            thread: Mutex::new(Some(thread)),
-            writer_thread,
-            _lock: lock,
-        })
+        Ok(Self { id, memory, memory_name: OnceLock::new(), queue, segments, writer, thread, _lock: lock })
     }
 
     /// The journal's id, which is unique and never changes.
@@ -342,6 +331,11 @@ impl Journal {
         self.queue.push(Entry::Seal { done: Box::new(done) })
     }
 
+    /// Blocks until one of this journal's callbacks has sent a message.
+    pub fn receive<T>(&self, messages: &Receiver<T>) -> Result<T, RecvError> {
+        self.thread.receive(messages)
+    }
+
     /// Reads the payload of the record at `position` and verifies its checksum. A record is readable once its callback
     /// has run.
     pub fn read(&self, position: Position) -> Result<Bytes, ReadError> {
@@ -428,16 +422,8 @@ impl Journal {
     /// thread. Reading still works. The directory stays locked until the journal is dropped, which also closes it.
     pub fn close(&self) {
         self.queue.close();
-        if std::thread::current().id() == self.writer_thread {
-            // A callback may drop the last reference. The writer then finishes the queue, exits and unlocks the
-            // directory.
-            return;
-        }
-        // The lock is held while waiting, so that a second caller waits as well.
-        if let Some(thread) = self.thread.lock().take() {
-            // A panic in it has aborted the process.
-            let _ = thread.join();
-        }
+        // A callback may drop the last reference. The writer then finishes the queue, exits and unlocks the directory.
+        self.thread.join();
     }
 }
 

@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 use super::error::AppendError;
 use super::format::{self, Position, RECORD_BYTES_MAX, RECORD_HEADER_BYTES, StreamId};
+use crate::vital::Signal;
 
 /// A record on its way to the disk.
 pub(super) struct Draft {
@@ -61,7 +62,7 @@ impl Entry {
 #[debug("Queue({} of {bytes_limit} bytes)", self.bytes())]
 pub(super) struct Queue {
     state: Mutex<State>,
-    filled: Condvar,
+    filled: Signal,
     /// The size of the entries that are queued or being written. Only increased under the lock, so the limit is exact.
     bytes: AtomicU64,
     bytes_limit: u64,
@@ -81,7 +82,7 @@ impl Plug<'_> {
 impl Drop for Plug<'_> {
     fn drop(&mut self) {
         if let Some(queue) = self.0.filter(|queue| std::mem::take(&mut queue.state.lock().writer_waits)) {
-            queue.filled.notify_one();
+            queue.filled.notify();
         }
     }
 }
@@ -95,7 +96,7 @@ struct State {
 
 impl Queue {
     pub fn new(bytes_limit: u64) -> Self {
-        Self { state: Mutex::default(), filled: Condvar::new(), bytes: AtomicU64::new(0), bytes_limit }
+        Self { state: Mutex::default(), filled: Signal::default(), bytes: AtomicU64::new(0), bytes_limit }
     }
 
     pub fn bytes(&self) -> u64 {
@@ -132,7 +133,7 @@ impl Queue {
                 return false;
             }
             state.writer_waits = true;
-            self.filled.wait(&mut state);
+            self.filled.wait(&mut state, None);
         }
         true
     }
@@ -164,6 +165,6 @@ impl Queue {
     /// Refuses further entries. Those already queued are still written.
     pub fn close(&self) {
         self.state.lock().closed = true;
-        self.filled.notify_one();
+        self.filled.notify();
     }
 }

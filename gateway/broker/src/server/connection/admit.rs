@@ -14,11 +14,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use waybill_protocol::wire::frame::{Budget, Share};
 use waybill_tasks::Tasks;
+use waybill_transport::TcpStream;
 
 /// How long a graceful close may take.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);

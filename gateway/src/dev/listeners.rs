@@ -7,13 +7,13 @@ use super::ports::with_ipv6;
 use super::{DevError, file_error};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use waybill_admin::web::WebListener;
 use waybill_broker::server::BoundListener;
 use waybill_node::listener::{Address, Listener, SecurityProtocol};
+use waybill_transport::TcpListener;
 
 /// The bound listeners of one node.
-pub(super) struct Doors {
+pub(super) struct KafkaListeners {
     pub(super) all: Vec<BoundListener>,
     /// Each listener once: it has a socket for IPv4, and may have one for IPv6.
     pub(super) listeners: Vec<Arc<Listener>>,
@@ -24,7 +24,7 @@ pub(super) struct Doors {
     pub(super) web: Option<WebListener>,
 }
 
-impl Doors {
+impl KafkaListeners {
     /// The certificate is created on first use, and kept.
     pub(super) fn new(
         org: &DevOrg,
@@ -59,6 +59,6 @@ impl Doors {
         }
         let web =
             web.zip(tls).map(|(socket, keystore)| WebListener { socket, keystore, hosts: Vec::new(), client: None });
-        Ok(Doors { all, listeners, plain: plain_address, secured: described, web })
+        Ok(KafkaListeners { all, listeners, plain: plain_address, secured: described, web })
     }
 }

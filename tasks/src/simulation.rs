@@ -1,0 +1,46 @@
+//! The seam at which the simulator stands in for threads that may block.
+
+use std::pin::{Pin, pin};
+use std::sync::OnceLock;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+static SCHEDULER: OnceLock<&'static dyn Scheduler> = OnceLock::new();
+
+/// Runs code that may block, on the thread of the async tasks.
+pub trait Scheduler: Sync {
+    /// Starts `work`. A panic in it ends the simulation.
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
+    /// Lets other tasks run until the future is ready.
+    fn block_on(&self, future: Pin<&mut dyn Future<Output = ()>>);
+}
+
+/// From now on, this process starts no thread for blocking work, and no runtime.
+pub fn install(scheduler: &'static dyn Scheduler) {
+    SCHEDULER.get_or_init(|| scheduler);
+}
+
+pub(crate) fn scheduler() -> Option<&'static dyn Scheduler> {
+    SCHEDULER.get().copied()
+}
+
+pub(crate) fn spawn_blocking<T: Send + 'static>(
+    scheduler: &dyn Scheduler,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    let (done, result) = oneshot::channel();
+    scheduler.spawn_blocking(Box::new(move || drop(done.send(work()))));
+    tokio::spawn(async {
+        match result.await {
+            Ok(output) => output,
+            // The machine has crashed, and drops the caller too.
+            Err(_) => std::future::pending().await,
+        }
+    })
+}
+
+pub(crate) fn block_on<T>(scheduler: &dyn Scheduler, future: Pin<&mut dyn Future<Output = T>>) -> T {
+    let mut output = None;
+    scheduler.block_on(pin!(async { output = Some(future.await) }));
+    output.unwrap_or_else(|| unreachable!("a scheduler returns only when the future is ready"))
+}
