@@ -1,0 +1,188 @@
+//! A small Kafka client. It has one request under way at a time, and repeats requests as real clients do.
+
+mod admin;
+mod consumer;
+mod producer;
+
+pub use admin::NewTopic;
+pub use consumer::{Consumed, Fetched};
+pub use producer::{Batch, Producer};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{
+    FindCoordinatorRequest, MetadataRequest, MetadataResponse, RequestHeader, ResponseHeader, TopicName,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{Instant, sleep, timeout};
+use waybill_transport::TcpStream;
+
+pub const PORT: u16 = 9092;
+/// How long a request is repeated. Longer than any fault.
+const RETRY_FOR: Duration = Duration::from_secs(300);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// What a request allows the broker.
+const BROKER_TIMEOUT_MS: i32 = 10_000;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Why a request has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KafkaError {
+    /// The broker could not be reached, or did not answer.
+    #[error("{0} does not answer: {1}")]
+    NoAnswer(String, io::ErrorKind),
+    /// The broker's error code.
+    #[error("{0:?}")]
+    Refused(ResponseError),
+}
+
+impl KafkaError {
+    /// Whether a client repeats the request.
+    pub fn is_retriable(&self) -> bool {
+        match self {
+            KafkaError::NoAnswer(..) | KafkaError::Refused(ResponseError::ConcurrentTransactions) => true,
+            KafkaError::Refused(error) => error.is_retriable(),
+        }
+    }
+}
+
+/// Connections to one organisation's brokers.
+pub struct Client {
+    brokers: Vec<String>,
+    /// The one that is asked where any will do. It changes after each failure.
+    turn: usize,
+    connections: BTreeMap<String, TcpStream>,
+    /// By topic and partition.
+    leaders: BTreeMap<(String, i32), String>,
+}
+
+/// The pauses between the attempts of one request.
+struct Retries {
+    deadline: Instant,
+    pause: Duration,
+}
+
+impl Client {
+    /// For the nodes on these machines.
+    pub fn new<'a>(machines: impl IntoIterator<Item = &'a str>) -> Self {
+        let brokers = machines.into_iter().map(|machine| format!("{machine}:{PORT}")).collect();
+        Client { brokers, turn: 0, connections: BTreeMap::new(), leaders: BTreeMap::new() }
+    }
+
+    /// Asks the next broker for one topic's metadata, or for all that it shows.
+    pub async fn metadata(&mut self, topic: Option<&str>) -> Result<MetadataResponse, KafkaError> {
+        let topics = topic.map(|topic| vec![MetadataRequestTopic::default().with_name(Some(topic_name(topic)))]);
+        self.ask_any(9, &MetadataRequest::default().with_topics(topics).with_allow_auto_topic_creation(false)).await
+    }
+
+    async fn leader(&mut self, topic: &str, partition: i32) -> Result<String, KafkaError> {
+        let key = (topic.to_owned(), partition);
+        if let Some(leader) = self.leaders.get(&key) {
+            return Ok(leader.clone());
+        }
+        let MetadataResponse { brokers, topics, .. } = self.metadata(Some(topic)).await?;
+        check(topics[0].error_code)?;
+        let found = topics[0].partitions.iter().find(|found| found.partition_index == partition);
+        let leader = brokers.iter().find(|broker| found.is_some_and(|found| found.leader_id == broker.node_id));
+        let leader = leader.ok_or(KafkaError::Refused(ResponseError::LeaderNotAvailable))?;
+        Ok(self.leaders.entry(key).or_insert(format!("{}:{}", leader.host, leader.port)).clone())
+    }
+
+    /// `key_type` is 0 for a group, and 1 for a transactional id.
+    async fn coordinator(&mut self, key: &str, key_type: i8) -> Result<String, KafkaError> {
+        let request = FindCoordinatorRequest::default().with_key(text(key)).with_key_type(key_type);
+        let found = self.ask_any(3, &request).await?;
+        check(found.error_code).map(|()| format!("{}:{}", found.host, found.port))
+    }
+
+    async fn ask_any<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, KafkaError> {
+        let broker = self.brokers[self.turn % self.brokers.len()].clone();
+        self.ask(&broker, version, request).await
+    }
+
+    async fn ask<R: Request>(&mut self, broker: &str, version: i16, request: &R) -> Result<R::Response, KafkaError> {
+        let header = RequestHeader::default()
+            .with_request_api_key(R::KEY)
+            .with_request_api_version(version)
+            .with_client_id(Some(text("sim")));
+        let mut body = BytesMut::new();
+        header.encode(&mut body, R::header_version(version)).expect("a header");
+        request.encode(&mut body, version).expect("a request of this version");
+        let exchanged = self.exchange(broker, &body).await;
+        let mut response = exchanged.map_err(|error| KafkaError::NoAnswer(broker.into(), error.kind()))?;
+        ResponseHeader::decode(&mut response, R::Response::header_version(version)).expect("a response's header");
+        Ok(R::Response::decode(&mut response, version).expect("a response of this version"))
+    }
+
+    /// A connection is kept only after a whole response, so none is mistaken for a later request's.
+    async fn exchange(&mut self, broker: &str, request: &[u8]) -> io::Result<Bytes> {
+        let mut stream = match self.connections.remove(broker) {
+            Some(stream) => stream,
+            None => timeout(CONNECT_TIMEOUT, TcpStream::connect(broker)).await??,
+        };
+        let mut frame = BytesMut::new();
+        frame.put_u32(request.len() as u32);
+        frame.put_slice(request);
+        let exchanging = async {
+            stream.write_all(&frame).await?;
+            let mut response = vec![0; stream.read_u32().await? as usize];
+            stream.read_exact(&mut response).await.map(|_| response)
+        };
+        let response = timeout(RESPONSE_TIMEOUT, exchanging).await??;
+        self.connections.insert(broker.to_owned(), stream);
+        Ok(response.into())
+    }
+}
+
+impl Retries {
+    fn new() -> Self {
+        Retries { deadline: Instant::now() + RETRY_FOR, pause: Duration::from_millis(100) }
+    }
+
+    /// Returns an attempt's result if it is final. Otherwise pauses, and has the client start over with another broker.
+    async fn is_over<T>(
+        &mut self,
+        client: &mut Client,
+        attempt: Result<T, KafkaError>,
+    ) -> Option<Result<T, KafkaError>> {
+        if !attempt.as_ref().is_err_and(KafkaError::is_retriable) || Instant::now() >= self.deadline {
+            return Some(attempt);
+        }
+        client.leaders.clear();
+        client.turn += 1;
+        sleep(self.pause).await;
+        self.pause = Duration::from_secs(1).min(2 * self.pause);
+        None
+    }
+}
+
+/// Evaluates an async block until its result is final.
+macro_rules! retrying {
+    ($client:expr, $attempt:expr) => {{
+        let mut retries = $crate::kafka::Retries::new();
+        loop {
+            let attempt: Result<_, $crate::kafka::KafkaError> = $attempt.await;
+            if let Some(result) = retries.is_over($client, attempt).await {
+                break result;
+            }
+        }
+    }};
+}
+use retrying;
+
+fn check(error_code: i16) -> Result<(), KafkaError> {
+    ResponseError::try_from_code(error_code).map_or(Ok(()), |error| Err(KafkaError::Refused(error)))
+}
+
+fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
+}
+
+fn topic_name(name: &str) -> TopicName {
+    TopicName(text(name))
+}

@@ -1,0 +1,255 @@
+//! What a seed decides, and what each fault does. A plan has only faults after which the manual promises to keep every record.
+
+use crate::{Joining, Sim};
+use std::time::Duration;
+use waybill_checker::Random;
+use waybill_checker::topics::{self, BRIEF, Topic, Writer};
+
+/// Those that own topics, in the order of [`Topic::site`].
+const TRADERS: [&str; 2] = ["acme", "globex"];
+/// How many of the checker's topics with a writer a run has, and how many faults.
+const TOPICS: usize = 4;
+const FAULTS: usize = 6;
+
+/// A network, a workload and faults.
+#[derive(Debug)]
+pub struct Plan {
+    network: Network,
+    /// Whether each trader has three nodes.
+    has_three_nodes: [bool; 2],
+    topics: Vec<Topic>,
+    /// Each with the quiet time before it.
+    faults: Vec<(Duration, Fault)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Network {
+    /// acme, and globex as its member.
+    TwoCompanies,
+    /// The same with two further members, initech and umbrella. They read acme's topics too.
+    Hub,
+    /// acme, globex, notary and observer.
+    CoreOfFour,
+}
+
+#[derive(Clone, Debug)]
+enum Fault {
+    /// Every message takes up to the first time, for the second.
+    Delays(Duration, Duration),
+    /// These machines reach no others.
+    Partition(Vec<&'static str>, Duration),
+    /// SIGKILL, and a start after this time.
+    Kill(Vec<&'static str>, Duration),
+    /// The same, and unsynced writes are lost.
+    PowerCut(Vec<&'static str>, Duration),
+    FullDisk(&'static str, Duration),
+    /// An orderly stop, until tombstones and retention have expired. A topic is erased from and deleted meanwhile.
+    Absence(Vec<&'static str>, Duration),
+    /// One of three nodes is replaced by an empty one.
+    LostDisk(&'static str),
+    /// A trader's only node is replaced from a backup. Erasures and compaction have gone on since that was taken.
+    Restore(&'static str),
+    /// globex may not read acme's topics for a while.
+    Revocation(Duration),
+    /// globex declines acme for a while.
+    Decline(Duration),
+}
+
+impl Plan {
+    /// Twelve consecutive seeds have every network with every number of nodes.
+    pub fn new(seed: u64) -> Self {
+        let mut random = Random(seed);
+        let network = [Network::TwoCompanies, Network::Hub, Network::CoreOfFour][(seed % 3) as usize];
+        let has_three_nodes = [seed / 3 % 2 == 1, seed / 6 % 2 == 1];
+        let (mut topics, brief): (Vec<_>, Vec<_>) =
+            topics::all(seed / 12, &mut random).into_iter().partition(|topic| topic.writer != Writer::Once);
+        random.shuffle(&mut topics);
+        topics.truncate(TOPICS);
+        topics.extend(brief.into_iter().filter(|topic| topic.name == BRIEF[0]));
+        topics.iter_mut().for_each(|topic| topic.is_ordered_by_owner = random.below(3) == 0);
+        let mut plan = Plan { network, has_three_nodes, topics, faults: Vec::new() };
+        for _ in 0..FAULTS {
+            plan.faults.push((random.millis(0, 4_000), plan.draw_fault(&mut random)));
+        }
+        plan
+    }
+
+    /// Makes the network, inflicts the faults under the workload, and checks the promises.
+    pub fn run(&self, sim: &mut Sim) {
+        sim.note(format_args!("{:?}, with three nodes at {:?}", self.network, self.organisations_of_three()));
+        self.make_network(sim);
+        for topic in &self.topics {
+            let (owner, readers) = (TRADERS[topic.site], self.readers_of(topic));
+            sim.create_with_partitions(owner, topic.name, topic.partitions(), &topic.settings());
+            readers.iter().for_each(|reader| sim.grant(owner, reader, topic.name));
+            sim.add_flow(owner, topic.clone(), &readers);
+        }
+        sim.keep_erasing();
+        let mut doomed = Some(BRIEF[0]);
+        for (pause, fault) in &self.faults {
+            sim.sleep(*pause);
+            sim.note(format_args!("FAULT {fault:?}"));
+            self.inflict(sim, fault, &mut doomed);
+        }
+        sim.settle();
+    }
+
+    fn make_network(&self, sim: &mut Sim) {
+        sim.configure("*", "log.cleaner.backoff.ms", "1000");
+        sim.configure("*", "log.retention.check.interval.ms", "2000");
+        if self.network == Network::CoreOfFour {
+            sim.core_of_four();
+        } else {
+            sim.found("acme");
+            sim.join("globex", if self.has_three_nodes[1] { Joining::AsMember } else { Joining::BehindFirewall });
+        }
+        if self.network == Network::Hub {
+            sim.join("initech", Joining::BehindFirewall);
+            sim.join("umbrella", Joining::AsMember);
+        }
+        self.organisations_of_three().into_iter().for_each(|organisation| sim.grow_to_three(organisation));
+    }
+
+    fn inflict(&self, sim: &mut Sim, fault: &Fault, doomed: &mut Option<&'static str>) {
+        let restart_after = |sim: &mut Sim, machines: &[&str], time: Duration| {
+            sim.sleep(time);
+            machines.iter().for_each(|name| sim.spawn(name));
+        };
+        match *fault {
+            Fault::Delays(latency_max, time) => {
+                sim.slow_down(latency_max);
+                sim.sleep(time);
+                sim.heal();
+            }
+            Fault::Partition(ref machines, time) => {
+                sim.cut_off(machines);
+                sim.sleep(time);
+                sim.heal();
+            }
+            Fault::Kill(ref machines, time) => {
+                machines.iter().for_each(|name| sim.kill(name));
+                restart_after(sim, machines, time);
+            }
+            Fault::PowerCut(ref machines, time) => {
+                machines.iter().for_each(|name| sim.power_cut(name));
+                restart_after(sim, machines, time);
+            }
+            Fault::FullDisk(name, time) => {
+                // A reader says so when it has no room for a partner's batches.
+                sim.allow_alert("over-budget");
+                sim.set_disk_full(name, true);
+                sim.sleep(time);
+                sim.set_disk_full(name, false);
+                // A node that has aborted is started again, as by systemd.
+                restart_after(sim, &[name], Duration::from_secs(1));
+            }
+            Fault::Absence(ref machines, time) => {
+                wait_until_all_are_ready(sim);
+                machines.iter().for_each(|name| sim.stop(name));
+                doomed.take().into_iter().for_each(|topic| sim.doom(topic));
+                restart_after(sim, machines, time);
+            }
+            Fault::LostDisk(name) => {
+                wait_until_all_are_ready(sim);
+                sim.replace(name);
+            }
+            Fault::Restore(name) => restore(sim, name),
+            Fault::Revocation(time) => {
+                self.suspend_access(sim, time, "acme", ["access revoke globex", "access grant globex"])
+            }
+            Fault::Decline(time) => {
+                self.suspend_access(
+                    sim,
+                    time,
+                    "globex",
+                    ["partner decline acme --topic", "partner accept acme --topic"],
+                );
+            }
+        }
+    }
+
+    /// Runs one command for each of acme's shared topics, and after a while the other.
+    fn suspend_access(&self, sim: &mut Sim, time: Duration, machine: &str, commands: [&str; 2]) {
+        wait_until_all_are_ready(sim);
+        // The manual announces this alert for a pull that is under way when access ends.
+        sim.allow_alert("denied-pull");
+        let is_meant = |topic: &&Topic| TRADERS[topic.site] == "acme" && topic.writer != Writer::Once;
+        for (command, pause) in commands.into_iter().zip([time, Duration::ZERO]) {
+            for topic in self.topics.iter().filter(is_meant) {
+                let line = format!("{command} {}", topic.name);
+                sim.eventually(&line, |sim| sim.try_waybill(machine, &line).result());
+            }
+            sim.sleep(pause);
+        }
+    }
+
+    fn draw_fault(&self, random: &mut Random) -> Fault {
+        let (machines, trader) = (self.machines(), random.below(TRADERS.len()));
+        let some = |random: &mut Random| {
+            let mut chosen = machines.clone();
+            random.shuffle(&mut chosen);
+            let count = if random.below(2) == 0 { 1 } else { 1 + random.below(machines.len()) };
+            chosen.truncate(count);
+            chosen
+        };
+        match random.below(12) {
+            0 => Fault::Delays(random.millis(200, 2_000), random.millis(3_000, 12_000)),
+            1 | 2 => Fault::Partition(some(random), random.millis(1_000, 20_000)),
+            3 => Fault::Kill(some(random), random.millis(0, 3_000)),
+            4 | 5 => Fault::PowerCut(some(random), random.millis(0, 5_000)),
+            6 => Fault::FullDisk(machines[random.below(machines.len())], random.millis(2_000, 12_000)),
+            7 => Fault::Absence(some(random), random.millis(10_000, 45_000)),
+            8 | 9 if self.has_three_nodes[trader] => Fault::LostDisk(nodes_of(TRADERS[trader])[random.below(3)]),
+            8 | 9 => Fault::Restore(TRADERS[trader]),
+            10 => Fault::Revocation(random.millis(2_000, 8_000)),
+            _ => Fault::Decline(random.millis(2_000, 8_000)),
+        }
+    }
+
+    fn organisations_of_three(&self) -> Vec<&'static str> {
+        TRADERS
+            .into_iter()
+            .zip(self.has_three_nodes)
+            .filter_map(|(name, has_three)| has_three.then_some(name))
+            .collect()
+    }
+
+    fn machines(&self) -> Vec<&'static str> {
+        let others: &[&str] = match self.network {
+            Network::TwoCompanies => &[],
+            Network::Hub => &["initech", "umbrella"],
+            Network::CoreOfFour => &["notary", "observer"],
+        };
+        let further = self.organisations_of_three().into_iter().flat_map(|name| nodes_of(name).into_iter().skip(1));
+        TRADERS.into_iter().chain(others.iter().copied()).chain(further).collect()
+    }
+
+    fn readers_of(&self, topic: &Topic) -> Vec<&'static str> {
+        match (TRADERS[topic.site], self.network) {
+            _ if topic.is_private() => Vec::new(),
+            ("acme", Network::Hub) => vec!["globex", "initech", "umbrella"],
+            _ => vec![TRADERS[1 - topic.site]],
+        }
+    }
+}
+
+/// What only the lost node knows is lost with it. So writers wait from the backup on, and so do erasures in private topics. Other
+/// erasures go on for a while, and then get the time to reach a partner.
+fn restore(sim: &mut Sim, name: &str) {
+    wait_until_all_are_ready(sim);
+    let _writes = sim.pause_writes(|flow| flow.owner() == name);
+    let _private = sim.pause_erasures(|flow| flow.owner() == name && flow.topic.is_private());
+    sim.eventually("a complete backup", |sim| sim.try_waybill(name, &format!("backup {name}.backup")).result());
+    sim.sleep(Duration::from_secs(6));
+    let _shared = sim.pause_erasures(|flow| flow.owner() == name && !flow.topic.is_private());
+    sim.sleep(Duration::from_secs(5));
+    sim.restore(name);
+}
+
+fn wait_until_all_are_ready(sim: &mut Sim) {
+    sim.start(&sim.machines());
+}
+
+fn nodes_of(trader: &str) -> [&'static str; 3] {
+    if trader == "acme" { ["acme", "acme-2", "acme-3"] } else { ["globex", "globex-2", "globex-3"] }
+}

@@ -1,0 +1,105 @@
+//! The process of a run.
+
+use crate::Sim;
+use crate::system::{self, trace};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use std::{env, fs, thread};
+
+/// Chooses another seed for scenarios, and has them print their traces.
+const SEED: &str = "WAYBILL_SIM_SEED";
+/// Keeps the machines' files after a run.
+const KEEP: &str = "WAYBILL_SIM_KEEP";
+const IS_CHILD: &str = "WAYBILL_SIM_CHILD";
+/// How much of its trace a failed scenario prints.
+const LAST_LINES: usize = 60;
+/// The real time that one step may take before the run counts as deadlocked.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+const STACK_BYTES: usize = 64 << 20;
+
+/// Runs the calling test's story in a process of its own. If it fails, its trace stays in `target/sim`.
+#[track_caller]
+pub fn scenario(story: impl FnOnce(&mut Sim) + Send + 'static) {
+    let chosen_seed = env::var(SEED).ok().map(|seed| seed.parse().expect("a seed is a whole number"));
+    if env::var_os(IS_CHILD).is_some() {
+        run(chosen_seed.unwrap_or(0), story);
+    }
+    // The test harness names each thread after its test.
+    let name = thread::current().name().expect("a test's thread").to_owned();
+    let program = env::current_exe().expect("the path of this program");
+    let mut child = Command::new(&program);
+    child.args(["--exact", &name, "--include-ignored", "--nocapture", "--quiet"]).env(IS_CHILD, "1");
+    let output = child.output().expect("this program starts");
+    let trace = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    if chosen_seed.is_some() {
+        println!("{trace}");
+    }
+    if output.status.success() && trace.contains(trace::PASSED) {
+        return;
+    }
+    let dir = program.ancestors().nth(3).expect("target/PROFILE/deps").join("sim");
+    let file = dir.join(format!("{}.log", name.replace("::", "-")));
+    fs::create_dir_all(dir).and_then(|()| fs::write(&file, &*trace)).expect("the trace can be saved");
+    let lines: Vec<_> = trace.lines().collect();
+    let last = lines[lines.len().saturating_sub(LAST_LINES)..].join("\n");
+    panic!("{}\n{last}\nThe whole trace is in {}", output.status, file.display());
+}
+
+/// Runs a story in this process, prints its trace, and exits: with 0 unless anything has panicked.
+pub fn run(seed: u64, story: impl FnOnce(&mut Sim) + Send + 'static) -> ! {
+    let dir = tempfile::Builder::new().prefix("waybill-sim-").tempdir().expect("a temporary directory").keep();
+    // Paths are relative, so that the directory's name is in no trace.
+    env::set_current_dir(&dir).expect("the temporary directory");
+    forget_environment();
+    let files = dir.clone();
+    std::panic::set_hook(Box::new(move |panic| {
+        trace::note(format_args!("FAILED: {panic}"));
+        let backtrace = std::backtrace::Backtrace::capture();
+        if backtrace.status() == std::backtrace::BacktraceStatus::Captured {
+            eprintln!("{backtrace}");
+        }
+        end(&files, 101);
+    }));
+    let threads_before = thread_count();
+    system::prepare();
+    let simulating = thread::Builder::new().name("simulator".into()).stack_size(STACK_BYTES).spawn(move || {
+        system::install(seed);
+        let mut sim = Sim::new(seed);
+        story(&mut sim);
+        assert_eq!(thread_count(), threads_before + 1, "a thread runs outside the simulator");
+        trace::note(format_args!("{} {:016x}", trace::PASSED, system::network::traffic_digest()));
+        end(&dir, 0);
+    });
+    simulating.expect("a thread starts");
+    loop {
+        let before = system::elapsed();
+        thread::sleep(STEP_TIMEOUT);
+        assert_ne!(before, system::elapsed(), "virtual time stands still: a deadlock, or a loop that never waits");
+    }
+}
+
+/// Nodes and commands read settings, proxies and the user's directories from the environment.
+#[expect(unsafe_code, reason = "the standard library has no safe way to change the environment")]
+fn forget_environment() {
+    let is_ours = |name: &str| ["RUST_LOG", "RUST_BACKTRACE", KEEP].contains(&name);
+    for (name, _) in env::vars_os().filter(|(name, _)| !name.to_str().is_some_and(is_ours)) {
+        // SAFETY: the only other thread is the test harness's, which waits for this one.
+        unsafe { env::remove_var(name) };
+    }
+}
+
+fn thread_count() -> usize {
+    fs::read_dir("/proc/self/task").expect("the threads of this process").count()
+}
+
+fn end(dir: &Path, code: i32) -> ! {
+    system::uninstall();
+    trace::flush();
+    if env::var_os(KEEP).is_some() {
+        eprintln!("The machines' files are in {}", dir.display());
+    } else if let Err(error) = fs::remove_dir_all(dir) {
+        eprintln!("{} cannot be removed: {error}", dir.display());
+    }
+    system::exit(code)
+}

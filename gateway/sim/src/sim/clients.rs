@@ -1,0 +1,177 @@
+//! Topics and records. Writers and admin clients use all nodes of an organisation, and a reader stays with one machine.
+
+use super::Sim;
+use crate::kafka::{Batch, Client, Consumed, Fetched, KafkaError, NewTopic, Producer};
+
+type Settings<'a> = &'a [(&'a str, &'a str)];
+
+impl Sim {
+    /// Creates a topic of one partition, and lets these organisations read it.
+    #[track_caller]
+    pub fn share(&mut self, owner: &str, topic: &str, settings: Settings<'_>, readers: &[&str]) {
+        self.create(owner, topic, settings);
+        readers.iter().for_each(|reader| self.grant(owner, reader, topic));
+    }
+
+    /// Creates a topic of one partition.
+    #[track_caller]
+    pub fn create(&mut self, owner: &str, topic: &str, settings: Settings<'_>) {
+        self.create_with_partitions(owner, topic, 1, settings);
+    }
+
+    /// Creates a topic.
+    #[track_caller]
+    pub fn create_with_partitions(&mut self, owner: &str, topic: &str, partitions: i32, settings: Settings<'_>) {
+        self.note(format_args!("{owner} creates {topic} with {settings:?}"));
+        let (mut client, topic) = (self.client(owner), NewTopic::new(topic, partitions, settings));
+        self.run(async move { client.create_topic(topic).await }).expect("a new topic");
+    }
+
+    /// Creates a topic, with the machines that order each partition.
+    pub fn create_on(
+        &mut self,
+        owner: &str,
+        topic: &str,
+        replicas: &[&[&str]],
+        settings: Settings<'_>,
+    ) -> Result<(), KafkaError> {
+        self.note(format_args!("{owner} creates {topic} on {replicas:?}"));
+        let numbers = replicas.iter().map(|machines| machines.iter().map(|name| self.number(name)).collect()).collect();
+        let (mut client, topic) = (self.client(owner), NewTopic::new(topic, -1, settings).on(numbers));
+        self.run(async move { client.create_topic(topic).await })
+    }
+
+    /// Changes some of a topic's settings.
+    pub fn alter(&mut self, owner: &str, topic: &str, settings: Settings<'_>) -> Result<(), KafkaError> {
+        self.note(format_args!("{owner} sets {settings:?} for {topic}"));
+        let settings: Vec<_> = settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        let (mut client, topic) = (self.client(owner), topic.to_owned());
+        self.run(async move { client.alter_topic(&topic, &settings).await })
+    }
+
+    /// `waybill access grant`, for reading.
+    #[track_caller]
+    pub fn grant(&mut self, owner: &str, reader: &str, topic: &str) {
+        self.waybill(owner, &format!("access grant {reader} {topic}"));
+    }
+
+    /// `waybill access revoke`. Returns when the reader's clients no longer see the topic, if its node runs.
+    #[track_caller]
+    pub fn revoke(&mut self, owner: &str, reader: &str, topic: &str) {
+        self.waybill(owner, &format!("access revoke {reader} {topic}"));
+        if self.is_running(reader) {
+            self.eventually(&format!("{reader} no longer sees {topic}"), |sim| match sim.topics(reader) {
+                topics if topics.iter().any(|name| name.ends_with(topic)) => Err(format!("{topics:?}")),
+                _ => Ok(()),
+            });
+        }
+    }
+
+    /// The topics that a node shows.
+    #[track_caller]
+    pub fn topics(&mut self, name: &str) -> Vec<String> {
+        let mut client = Client::new([name]);
+        let metadata = self.run(async move { client.metadata(None).await }).expect("the node answers");
+        metadata.topics.into_iter().filter_map(|topic| Some(topic.name?.to_string())).collect()
+    }
+
+    /// The leader of a topic's first partition as a node shows it, and its replicas and those that are in sync.
+    pub fn placement(&mut self, name: &str, topic: &str) -> Option<(i32, Vec<i32>, Vec<i32>)> {
+        let (mut client, topic) = (Client::new([name]), topic.to_owned());
+        let metadata = self.run(async move { client.metadata(Some(&topic)).await }).ok()?;
+        let partition = metadata.topics.first()?.partitions.first()?;
+        let [replicas, in_sync] =
+            [&partition.replica_nodes, &partition.isr_nodes].map(|all| all.iter().map(|id| id.0).collect());
+        Some((partition.leader_id.0, replicas, in_sync))
+    }
+
+    /// Waits until a topic's first partition is ordered by the nodes on exactly these machines.
+    #[track_caller]
+    pub fn is_ordered_by(&mut self, name: &str, topic: &str, machines: &[&str]) {
+        let mut wanted: Vec<_> = machines.iter().map(|machine| self.number(machine)).collect();
+        wanted.sort_unstable();
+        self.eventually(&format!("{topic} is on {machines:?}"), |sim| {
+            let (_, mut replicas, _) = sim.placement(name, topic).ok_or("the topic is unknown")?;
+            replicas.sort_unstable();
+            if replicas == wanted { Ok(()) } else { Err(format!("{replicas:?} are not {wanted:?}")) }
+        });
+    }
+
+    /// Sends [one batch](Batch::parse) with a new idempotent producer, and waits for the acknowledgement.
+    #[track_caller]
+    pub fn send(&mut self, sender: &str, topic: &str, records: &str) {
+        let producer = self.producer(sender, None);
+        self.send_with(producer, topic, records);
+    }
+
+    /// One attempt, without idempotence. Returns the first offset.
+    pub fn try_send(&mut self, sender: &str, batch: Batch, acks: i16) -> Result<i64, KafkaError> {
+        let mut client = self.client(sender);
+        let sent = self.run(async move { client.try_send(&batch, acks).await });
+        self.note(format_args!("{sender} tries to send: {sent:?}"));
+        sent
+    }
+
+    /// A new producer, with a transactional id or without.
+    #[track_caller]
+    pub fn producer(&mut self, sender: &str, transactional_id: Option<&'static str>) -> Producer {
+        let client = self.client(sender);
+        self.run(Producer::new(client, transactional_id)).expect("a producer id")
+    }
+
+    /// Sends one batch. For a transactional producer, that begins or continues a transaction.
+    #[track_caller]
+    pub fn send_with(&mut self, mut producer: Producer, topic: &str, records: &str) -> Producer {
+        let batch = Batch::parse(topic, records);
+        let (sent, producer) = self.run(async move { (producer.send(&batch).await, producer) });
+        self.note(format_args!("{records} is sent to {topic}: {sent:?}"));
+        sent.expect("an acknowledgement");
+        producer
+    }
+
+    /// Commits a producer's transaction, or aborts it.
+    pub fn end_transaction(&mut self, mut producer: Producer, commits: bool) -> Result<Producer, KafkaError> {
+        self.note(if commits { "a transaction is committed" } else { "a transaction is aborted" });
+        self.run(async move { producer.end_transaction(commits).await.map(|()| producer) })
+    }
+
+    /// What a consumer gets of partition 0 at this moment, like `0:tea=1 2:rye`: each committed record behind its offset.
+    pub fn read(&mut self, name: &str, topic: &str) -> Result<String, KafkaError> {
+        let (mut client, topic, mut fetched) = (Client::new([name]), topic.to_owned(), Fetched::default());
+        let records = self.run(async move { client.read(&topic, 0, &mut fetched).await.map(|()| fetched.records) })?;
+        let text = |Consumed { offset, key, value, .. }| match value {
+            Some(value) => format!("{offset}:{key}={value}"),
+            None => format!("{offset}:{key}"),
+        };
+        Ok(records.into_iter().map(text).collect::<Vec<_>>().join(" "))
+    }
+
+    /// Waits until that is exactly this.
+    #[track_caller]
+    pub fn reads(&mut self, name: &str, topic: &str, expected: &str) {
+        self.eventually(&format!("{name} reads {expected:?} in {topic}"), |sim| match sim.read(name, topic) {
+            Ok(read) if read == expected => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+        self.note(format_args!("{name} reads {expected:?} in {topic}"));
+    }
+
+    /// Commits a group's offset of partition 0.
+    #[track_caller]
+    pub fn commit(&mut self, organisation: &str, group: &'static str, topic: &'static str, offset: i64) {
+        let mut client = self.client(organisation);
+        self.run(async move { client.commit(group, topic, offset).await }).expect("a commit");
+    }
+
+    /// What a group has committed there.
+    #[track_caller]
+    pub fn committed(&mut self, organisation: &str, group: &'static str, topic: &'static str) -> Option<i64> {
+        let mut client = self.client(organisation);
+        self.run(async move { client.committed(group, topic).await }).expect("a coordinator")
+    }
+
+    /// For all machines of an organisation, or for one further machine alone.
+    fn client(&self, name: &str) -> Client {
+        Client::new(if name.contains('-') { vec![name] } else { self.machines_of(name) })
+    }
+}

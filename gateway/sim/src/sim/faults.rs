@@ -1,0 +1,104 @@
+//! What happens to power, disks and links.
+
+use super::{LATENCY_MAX, Sim};
+use crate::system::disk;
+use std::fs;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+impl Sim {
+    /// The machine loses its memory, and some or all of its unsynced writes. Others hear nothing until it starts again.
+    pub fn power_cut(&mut self, name: &str) {
+        self.host(name).has_power = false;
+        self.update_links();
+        self.end_process(name);
+        let machine = self.machine(name);
+        let lost_blocks = machine.disk.lock().lose_unsynced_writes();
+        fs::remove_dir_all(machine.memory_dir())
+            .and_then(|()| fs::create_dir(machine.memory_dir()))
+            .expect("its memory");
+        self.note(format_args!("{name} loses its power, and {lost_blocks} unsynced block(s)"));
+    }
+
+    /// The node is killed, and its directory is gone. The organisation's root is kept elsewhere.
+    pub fn lose_disk(&mut self, name: &str) {
+        self.kill(name);
+        self.delete(name, "");
+    }
+
+    /// Deletes a directory of a node that does not run, such as `data/outbox`.
+    pub fn delete(&mut self, name: &str, dir: &str) {
+        assert!(!self.is_running(name), "{name} runs");
+        self.note(format_args!("{name}/{dir} is deleted"));
+        fs::remove_dir_all(Path::new(name).join(dir)).expect("a directory of the node");
+    }
+
+    /// Copies a directory as it is at this moment, in the place of an earlier one: `acme/data` to `snapshot`, or back.
+    pub fn copy(&mut self, from: &str, to: &str) {
+        self.note(format_args!("{from} is copied to {to}"));
+        if Path::new(to).exists() {
+            fs::remove_dir_all(to).expect("a directory of the run");
+        }
+        disk::copy(from.as_ref(), to.as_ref());
+    }
+
+    /// Whether any of a node's files has this text.
+    pub fn is_on_disk(&self, name: &str, text: &str) -> bool {
+        let has_it = |(_, bytes): &(u64, Vec<u8>)| memchr::memmem::find(bytes, text.as_bytes()).is_some();
+        disk::files_below(name.as_ref()).iter().any(|file| disk::extents(file).iter().any(has_it))
+    }
+
+    /// A full disk refuses every write that needs a new block.
+    pub fn set_disk_full(&mut self, name: &str, is_full: bool) {
+        self.note(format_args!("the disk of {name} {}", if is_full { "is full" } else { "has room again" }));
+        self.machine(name).disk.lock().is_full = is_full;
+    }
+
+    /// Sets how far a machine's wall clock is ahead.
+    pub fn set_clock(&mut self, name: &str, offset_ms: i64) {
+        self.note(format_args!("the clock of {name} is {offset_ms} ms ahead"));
+        self.machine(name).clock_offset_ms.store(offset_ms, Ordering::Relaxed);
+    }
+
+    /// These machines reach each other and their clients, and no other machine. Packets wait, as TCP repeats them.
+    pub fn cut_off(&mut self, machines: &[&str]) {
+        self.note(format_args!("{machines:?} are cut off"));
+        self.hosts.iter_mut().for_each(|host| host.is_cut_off = machines.contains(&host.machine.name));
+        self.update_links();
+    }
+
+    /// Each segment takes up to this long, and a fifth of it on average.
+    pub fn slow_down(&mut self, latency_max: Duration) {
+        self.note(format_args!("messages take up to {latency_max:?}"));
+        self.world.set_max_message_latency(latency_max);
+    }
+
+    /// Ends partitions and delays.
+    pub fn heal(&mut self) {
+        self.note("the links are healthy");
+        self.hosts.iter_mut().for_each(|host| host.is_cut_off = false);
+        self.world.set_max_message_latency(LATENCY_MAX);
+        self.update_links();
+    }
+
+    pub(super) fn switch_on(&mut self, name: &str) {
+        self.host(name).has_power = true;
+        self.update_links();
+    }
+
+    fn update_links(&mut self) {
+        let mut held = std::collections::BTreeSet::new();
+        for (index, host) in self.hosts.iter().enumerate() {
+            held.extend((!host.has_power).then_some((host.machine.name, self.clients.name)));
+            let is_apart =
+                |other: &&super::Host| !host.has_power || !other.has_power || host.is_cut_off != other.is_cut_off;
+            held.extend(
+                self.hosts[..index].iter().filter(is_apart).map(|other| (host.machine.name, other.machine.name)),
+            );
+        }
+        held.difference(&self.held).for_each(|(a, b)| self.world.hold(*a, *b));
+        self.held.difference(&held).for_each(|(a, b)| self.world.release(*a, *b));
+        self.held = held;
+    }
+}

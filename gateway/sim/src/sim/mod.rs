@@ -1,0 +1,171 @@
+//! What a scenario can do. Each call lets virtual time pass until it is done, and panics if it cannot be done.
+//!
+//! Machines have names such as `acme` and `acme-2`. What comes before the hyphen is the organisation.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `nodes` | starting and stopping nodes |
+//! | `faults` | power, disks and links |
+//! | `operator` | commands, and what a node tells its operator |
+//! | `clients` | topics and records |
+//! | `traffic` | writers in the background, and [`Sim::settle`] |
+
+mod clients;
+mod faults;
+mod nodes;
+mod operator;
+mod traffic;
+
+pub use operator::{Finished, Joining};
+
+use crate::system::{self, Machine, trace};
+use crate::workload::Workload;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+/// One step of all machines, and the shortest time that a message takes.
+const TICK: Duration = Duration::from_millis(10);
+/// Messages take a fifth of this on average.
+const LATENCY_MAX: Duration = Duration::from_millis(60);
+/// How long [`Sim::eventually`] waits.
+const LIMIT: Duration = Duration::from_secs(180);
+/// How long a client or a command may take. They give up earlier by themselves.
+const TASK_LIMIT: Duration = Duration::from_secs(1200);
+/// In segments. It is also a listener's backlog, which gets all attempts at once when a link is back.
+const SOCKET_CAPACITY: usize = 4096;
+
+/// A simulated network. It begins without any machine.
+pub struct Sim {
+    world: turmoil::Sim<'static>,
+    hosts: Vec<Host>,
+    /// Runs the Kafka clients of all organisations, and reaches every machine that has power.
+    clients: &'static Machine,
+    /// The pairs of machines between which nothing moves.
+    held: BTreeSet<(&'static str, &'static str)>,
+    /// Settings for `node.toml`, each for a machine, an organisation or `*`.
+    settings: Vec<(String, String, String)>,
+    workload: Arc<Workload>,
+}
+
+/// A machine of an organisation.
+struct Host {
+    machine: &'static Machine,
+    node: Option<nodes::Process>,
+    is_core: bool,
+    has_address: bool,
+    has_power: bool,
+    /// Machines reach each other if they are on the same side of a partition.
+    is_cut_off: bool,
+}
+
+impl Sim {
+    pub(crate) fn new(seed: u64) -> Self {
+        let mut world = turmoil::Builder::new()
+            .rng_seed(seed)
+            .tick_duration(TICK)
+            .min_message_latency(Duration::ZERO)
+            .max_message_latency(LATENCY_MAX)
+            .tcp_capacity(SOCKET_CAPACITY)
+            .build();
+        let clients = add_machine(&mut world, "clients");
+        Sim { world, hosts: Vec::new(), clients, held: BTreeSet::new(), settings: Vec::new(), workload: Arc::default() }
+    }
+
+    /// Lets virtual time pass.
+    pub fn sleep(&mut self, time: Duration) {
+        let end = self.world.elapsed() + time;
+        while self.world.elapsed() < end {
+            self.step();
+        }
+    }
+
+    /// The virtual time since the run began.
+    pub fn now(&self) -> Duration {
+        self.world.elapsed()
+    }
+
+    /// Repeats a check until it succeeds. Its last error says why it has not, after three minutes.
+    #[track_caller]
+    pub fn eventually<T>(&mut self, what: &str, mut check: impl FnMut(&mut Sim) -> Result<T, String>) -> T {
+        let (deadline, mut pause) = (self.now() + LIMIT, Duration::from_millis(100));
+        loop {
+            match check(self) {
+                Ok(found) => return found,
+                Err(reason) => assert!(self.now() < deadline, "waited in vain until {what}: {reason}"),
+            }
+            self.sleep(pause);
+            pause = Duration::from_secs(3).min(pause * 3 / 2);
+        }
+    }
+
+    /// Adds a line to the trace.
+    pub fn note(&self, text: impl std::fmt::Display) {
+        trace::note(format_args!("* {text}"));
+    }
+
+    /// The machines of an organisation.
+    pub fn machines_of(&self, organisation: &str) -> Vec<&'static str> {
+        self.machines().into_iter().filter(|name| organisation_of(name) == organisation).collect()
+    }
+
+    /// All machines, in the order in which they joined.
+    pub fn machines(&self) -> Vec<&'static str> {
+        self.hosts.iter().map(|host| host.machine.name).collect()
+    }
+
+    fn step(&mut self) {
+        self.world.step().expect("no machine's software ends");
+        system::set_elapsed(self.world.elapsed());
+        self.reap_nodes();
+        trace::flush();
+    }
+
+    /// Runs a task on the clients' machine.
+    #[track_caller]
+    fn run<T: Send + 'static>(&mut self, task: impl Future<Output = T> + Send + 'static) -> T {
+        let task = self.clients.spawn(task);
+        self.wait_for(task)
+    }
+
+    #[track_caller]
+    fn wait_for<T>(&mut self, task: JoinHandle<T>) -> T {
+        let deadline = self.now() + TASK_LIMIT;
+        while !task.is_finished() {
+            assert!(self.now() < deadline, "a client or a command never ends");
+            self.step();
+        }
+        match std::pin::pin!(task).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Ok(output)) => output,
+            _ => panic!("the machine has crashed during a command"),
+        }
+    }
+
+    #[track_caller]
+    fn host(&mut self, name: &str) -> &mut Host {
+        let found = self.hosts.iter_mut().find(|host| host.machine.name == name);
+        found.unwrap_or_else(|| panic!("there is no machine {name}"))
+    }
+
+    #[track_caller]
+    fn machine(&mut self, name: &str) -> &'static Machine {
+        self.host(name).machine
+    }
+}
+
+/// Its only software is its runtime, on which nodes, commands and clients are spawned.
+fn add_machine(world: &mut turmoil::Sim<'static>, name: &'static str) -> &'static Machine {
+    let machine = Machine::new(name);
+    std::fs::create_dir(machine.memory_dir()).expect("each machine has a name of its own");
+    world.host(name, move || {
+        machine.boot();
+        std::future::pending()
+    });
+    machine
+}
+
+pub(crate) fn organisation_of(machine: &str) -> &str {
+    machine.split_once('-').map_or(machine, |(organisation, _)| organisation)
+}

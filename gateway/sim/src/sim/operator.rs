@@ -1,0 +1,330 @@
+//! The commands of `waybill`, and what a node tells its operator.
+
+use super::{Host, Sim, add_machine, organisation_of};
+use crate::system::coroutine::{self, Coroutine, Kind};
+use crate::system::{Machine, trace};
+use crate::{http, kafka};
+use serde_json::Value;
+use std::fs;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use waybill_gateway::credentials::NodeKeys;
+
+const PEER_PORT: u16 = 9094;
+
+/// How an organisation joins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Joining {
+    /// As a member without an address, which only dials out.
+    BehindFirewall,
+    /// As a member with an address.
+    AsMember,
+    /// Into the core.
+    IntoCore,
+}
+
+/// A command that has ended.
+#[derive(Clone, Debug)]
+pub struct Finished {
+    /// Whether its exit code is 0.
+    pub is_success: bool,
+    /// Its standard output.
+    pub stdout: String,
+    /// Its standard error.
+    pub stderr: String,
+}
+
+impl Finished {
+    /// Standard output after a success, and otherwise all that it has said.
+    pub fn result(self) -> Result<String, String> {
+        if self.is_success { Ok(self.stdout) } else { Err(self.stdout + &self.stderr) }
+    }
+}
+
+impl Sim {
+    /// acme founds a network, and globex joins it from behind a firewall.
+    pub fn two_companies(&mut self) {
+        self.found("acme");
+        self.join("globex", Joining::BehindFirewall);
+    }
+
+    /// A core of acme, globex, notary and observer.
+    pub fn core_of_four(&mut self) {
+        self.core(&["acme", "globex", "notary", "observer"]);
+    }
+
+    /// The first founds a network, and the others join its core. Returns when the system ledger has followed.
+    pub fn core(&mut self, organisations: &[&'static str]) {
+        self.found(organisations[0]);
+        organisations[1..].iter().for_each(|name| self.join(name, Joining::IntoCore));
+        let replicas = [7, 4, 1].into_iter().find(|count| *count <= organisations.len()).unwrap_or_default();
+        self.wait_for_system_replicas(organisations[0], replicas);
+    }
+
+    /// Waits until a node says that this many nodes order the system ledger.
+    #[track_caller]
+    pub fn wait_for_system_replicas(&mut self, name: &str, count: usize) {
+        self.eventually(&format!("the system ledger has {count} replica(s)"), |sim| {
+            let rules = sim.get(name, "/v1/rules?format=json");
+            let parsed: Value = serde_json::from_str(&rules).map_err(|_| rules.clone())?;
+            let nodes = parsed["nodes"].as_array().into_iter().flatten();
+            if nodes.filter(|node| node["orders_system_ledger"] == true).count() == count { Ok(()) } else { Err(rules) }
+        });
+    }
+
+    /// `waybill init`, and the node's start. The root is moved to `ORGANISATION.root`, and the genesis is copied to `genesis.json`.
+    pub fn found(&mut self, name: &'static str) {
+        self.add_host(name, Joining::IntoCore);
+        let listening = self.listening(name);
+        self.waybill(name, &format!("init {name} {listening}"));
+        fs::copy(Path::new(name).join("genesis.json"), "genesis.json").expect("the genesis");
+        self.begin(name);
+    }
+
+    /// The founder invites an organisation, which joins with the approvals that it needs, and starts its node.
+    pub fn join(&mut self, name: &'static str, joining: Joining) {
+        let inviter = self.hosts.iter().find(|host| host.is_core && host.node.is_some());
+        let inviter = inviter.expect("a node of the core runs").machine.name;
+        self.add_host(name, joining);
+        self.invite_and_join(inviter, name, if joining == Joining::IntoCore { "--core" } else { "" });
+    }
+
+    /// Gives an organisation two further nodes, `NAME-2` and `NAME-3`.
+    pub fn grow_to_three(&mut self, organisation: &'static str) {
+        let is_core = self.host(organisation).is_core;
+        for number in [2, 3] {
+            let name = format!("{organisation}-{number}").leak();
+            self.add_host(name, if is_core { Joining::IntoCore } else { Joining::AsMember });
+            self.invite_and_join(organisation, name, "");
+        }
+    }
+
+    /// A node loses its disk. Another node of its organisation dismisses it, and invites a new one to the same machine.
+    pub fn replace(&mut self, name: &'static str) {
+        let (organisation, number) = (organisation_of(name), self.number(name));
+        self.lose_disk(name);
+        let sibling = self.machines_of(organisation).into_iter().find(|sibling| self.is_running(sibling));
+        let sibling = sibling.expect("another node of the organisation runs");
+        self.waybill(sibling, &format!("remove {organisation} {number}"));
+        self.invite_and_join(sibling, name, "");
+    }
+
+    /// `waybill backup`, into `NAME.backup`.
+    #[track_caller]
+    pub fn back_up(&mut self, name: &str) -> String {
+        self.waybill(name, &format!("backup {name}.backup"))
+    }
+
+    /// A node loses its disk, and its successor is restored from `NAME.backup` and started. Returns what the restore has said.
+    #[track_caller]
+    pub fn restore(&mut self, name: &str) -> String {
+        self.lose_disk(name);
+        let said = self.try_restore(name, "").result().unwrap_or_else(|said| panic!("the restore has failed: {said}"));
+        self.start(&[name]);
+        said
+    }
+
+    /// `waybill restore` alone.
+    pub fn try_restore(&mut self, name: &str, options: &str) -> Finished {
+        self.try_waybill(name, &format!("restore {name}.backup --root {}.root {options}", organisation_of(name)))
+    }
+
+    /// The number of the node on a machine.
+    pub fn number(&self, name: &str) -> i32 {
+        NodeKeys::owner(&Path::new(name).join("keys")).expect("a node's keys").1.0 as i32
+    }
+
+    /// Runs a command on a machine, with the `--dir` of its node. Returns its output, and panics if it fails.
+    #[track_caller]
+    pub fn waybill(&mut self, name: &str, line: &str) -> String {
+        match self.try_waybill(name, line).result() {
+            Ok(output) => output,
+            Err(said) => panic!("`waybill {line}` has failed at {name}: {said}"),
+        }
+    }
+
+    /// The same for a command that may fail.
+    pub fn try_waybill(&mut self, name: &str, line: &str) -> Finished {
+        self.switch_on(name);
+        let command = spawn_command(self.machine(name), &format!("{line} --dir {name}"));
+        let finished = self.wait_for(command);
+        if !self.is_running(name) {
+            // What the command has left running ends with its process.
+            self.end_process(name);
+        }
+        finished
+    }
+
+    /// Runs a command that must fail with this reason.
+    #[track_caller]
+    pub fn refuses(&mut self, name: &str, line: &str, reason: &str) {
+        let finished = self.try_waybill(name, line);
+        assert!(!finished.is_success && finished.stderr.contains(reason), "not refused with {reason:?}: {finished:?}");
+    }
+
+    /// Repeats a command until it prints this text, and returns all of its output.
+    #[track_caller]
+    pub fn says(&mut self, name: &str, line: &str, text: &str) -> String {
+        self.eventually(&format!("`waybill {line}` at {name} says {text:?}"), |sim| {
+            let Finished { stdout, stderr, .. } = sim.try_waybill(name, line);
+            containing(stdout + &stderr, text)
+        })
+    }
+
+    /// Runs a command that needs no node, such as `receipt verify`. Panics if it fails.
+    #[track_caller]
+    pub fn offline(&mut self, line: &str) -> String {
+        let command = spawn_command(self.clients, line);
+        self.wait_for(command).result().unwrap_or_else(|said| panic!("`waybill {line}` has failed: {said}"))
+    }
+
+    /// Exports the receipt of an offset of partition 0 to `r.receipt`, until `waybill receipt verify` says this of it.
+    #[track_caller]
+    pub fn receipt_says(&mut self, name: &str, topic: &str, offset: i64, text: &str) -> String {
+        let export = format!("receipt export --topic {topic} --partition 0 --offset {offset} -o r.receipt");
+        self.eventually(&format!("{name}'s receipt of {topic} says {text:?}"), |sim| {
+            sim.try_waybill(name, &export).result()?;
+            containing(sim.offline("receipt verify r.receipt --genesis genesis.json"), text)
+        })
+    }
+
+    /// Waits until a node's receipt of an offset of partition 0 has a line such as `received globex`, and returns the receipt.
+    #[track_caller]
+    pub fn has_signed(&mut self, name: &str, topic: &str, offset: i64, line: &str) -> String {
+        self.shows(name, &format!("/v1/receipts/{topic}/0/{offset}"), &format!("\n{line}\n"))
+    }
+
+    /// `waybill payload erase`, for an offset of partition 0.
+    #[track_caller]
+    pub fn erase(&mut self, name: &str, topic: &str, offset: i64) -> String {
+        self.waybill(name, &format!("payload erase --topic {topic} --partition 0 --offsets {offset} --reason asked"))
+    }
+
+    /// The status and the body of a page of a node's HTTP port. `None` if the node does not answer.
+    pub fn try_get(&mut self, name: &str, path: &str) -> Option<(u16, String)> {
+        let machine = self.machine(name);
+        self.run(http::get(machine, path.to_owned()))
+    }
+
+    /// The body alone, whatever its status. It is empty if the node does not answer.
+    pub fn get(&mut self, name: &str, path: &str) -> String {
+        self.try_get(name, path).map(|(_, body)| body).unwrap_or_default()
+    }
+
+    /// Waits until a page has this text, and returns the page.
+    #[track_caller]
+    pub fn shows(&mut self, name: &str, path: &str, text: &str) -> String {
+        self.eventually(&format!("{path} at {name} shows {text:?}"), |sim| containing(sim.get(name, path), text))
+    }
+
+    /// The sum of a node's counters or gauges whose names and labels begin with this.
+    pub fn metric(&mut self, name: &str, prefix: &str) -> f64 {
+        let page = self.get(name, "/metrics");
+        let values = page.lines().filter(|line| line.starts_with(prefix)).filter_map(|line| line.rsplit_once(' '));
+        values.map(|(_, value)| value.parse::<f64>().expect("a sample's value")).sum()
+    }
+
+    /// Waits until that sum is above zero.
+    #[track_caller]
+    pub fn counts(&mut self, name: &str, prefix: &str) {
+        self.eventually(&format!("{name} counts {prefix}"), |sim| match sim.metric(name, prefix) {
+            0.0 => Err("it is zero".into()),
+            _ => Ok(()),
+        });
+    }
+
+    /// A node's alerts, the oldest first.
+    pub fn alerts(&mut self, name: &str) -> Vec<Value> {
+        let page = self.get(name, "/v1/alerts?format=json");
+        page.lines().map(|line| serde_json::from_str(line).expect("an alert on each line")).collect()
+    }
+
+    /// Waits for an alert of this kind.
+    #[track_caller]
+    pub fn alert(&mut self, name: &str, kind: &str) -> Value {
+        self.eventually(&format!("{name} raises {kind}"), |sim| {
+            let alerts = sim.alerts(name);
+            alerts.iter().find(|alert| alert["kind"] == kind).cloned().ok_or_else(|| format!("{alerts:?}"))
+        })
+    }
+
+    /// All that the nodes on a machine have logged.
+    pub fn log(&self, name: &str) -> String {
+        trace::log_of(name)
+    }
+
+    /// Waits until a machine's log has this text.
+    #[track_caller]
+    pub fn logs(&mut self, name: &str, text: &str) {
+        self.eventually(&format!("{name} logs {text:?}"), |sim| {
+            containing(sim.log(name), text).map_err(|_| String::new())
+        });
+    }
+
+    fn add_host(&mut self, name: &'static str, joining: Joining) {
+        let (is_core, has_address) = (joining == Joining::IntoCore, joining != Joining::BehindFirewall);
+        let machine = add_machine(&mut self.world, name);
+        self.hosts.push(Host { machine, node: None, is_core, has_address, has_power: true, is_cut_off: false });
+    }
+
+    fn listening(&mut self, name: &str) -> String {
+        let address = if self.host(name).has_address { format!("--address {name}:{PEER_PORT}") } else { String::new() };
+        format!("{address} --kafka-port {} --http-port {}", kafka::PORT, http::PORT)
+    }
+
+    fn invite_and_join(&mut self, inviter: &str, name: &'static str, options: &str) {
+        let organisation = organisation_of(name);
+        let code = self.waybill(inviter, &format!("invite {organisation} {options}"));
+        self.switch_on(name);
+        let line = format!("join {} {} --dir {name}", code.trim(), self.listening(name));
+        let joining = spawn_command(self.machine(name), &line);
+        let is_other =
+            |host: &&Host| ![organisation, organisation_of(inviter)].contains(&organisation_of(host.machine.name));
+        let approvers = self.hosts.iter().filter(|host| host.is_core && host.node.is_some()).filter(is_other);
+        let mut approvers: Vec<_> = approvers.map(|host| host.machine.name).collect();
+        self.eventually(&format!("{name} has joined"), |sim| {
+            sim.sleep(Duration::from_secs(1));
+            if joining.is_finished() {
+                return Ok(());
+            }
+            approvers.retain(|approver| !sim.try_waybill(approver, &format!("approve {organisation}")).is_success);
+            Err(format!("{approvers:?} have not approved"))
+        });
+        self.wait_for(joining).result().unwrap_or_else(|said| panic!("{name} cannot join: {said}"));
+        self.end_process(name);
+        self.begin(name);
+    }
+
+    /// The first start of a node.
+    fn begin(&mut self, name: &str) {
+        let root = Path::new(name).join("root");
+        if root.exists() {
+            fs::rename(root, format!("{name}.root")).expect("a new organisation's root");
+        }
+        self.start(&[name]);
+    }
+}
+
+fn spawn_command(machine: &Machine, line: &str) -> JoinHandle<Finished> {
+    let line = line.to_owned();
+    machine.spawn(async move {
+        let words: Vec<_> = ["waybill"].into_iter().chain(line.split_whitespace()).map(str::to_owned).collect();
+        trace::note(format_args!("$ {}", words.join(" ")));
+        let (done, finished) = oneshot::channel();
+        let command = Coroutine::new(Kind::Command, move || {
+            let is_success = waybill_gateway::cli::run(words) == ExitCode::SUCCESS;
+            let [stdout, stderr] = coroutine::take_output();
+            stdout.lines().chain(stderr.lines()).for_each(|line| trace::note(format_args!("> {line}")));
+            drop(done.send(Finished { is_success, stdout, stderr }));
+        });
+        command.drive().await;
+        finished.await.expect("a command that has ended has reported")
+    })
+}
+
+fn containing(whole: String, text: &str) -> Result<String, String> {
+    if whole.contains(text) { Ok(whole) } else { Err(whole) }
+}

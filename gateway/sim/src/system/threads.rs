@@ -1,0 +1,110 @@
+//! Blocking jobs, and the threads of journals and archives. Each is a coroutine, and the seed says how long it takes.
+
+use super::coroutine::{self, Coroutine, Kind};
+use super::{System, has_aborted, is_crashing, random, this_machine};
+use std::path::PathBuf;
+use std::pin::{Pin, pin};
+use std::task::{Context, Waker};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The threads of one process.
+#[derive(Default)]
+pub(super) struct Threads {
+    all: Vec<Coroutine>,
+    /// Those that wait, each with its signal.
+    waiting: Vec<(usize, Waker)>,
+}
+
+impl waybill_tasks::simulation::Scheduler for System {
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        let (job, delay) = (Coroutine::new(Kind::Job, work), delay());
+        tokio::spawn(async move {
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
+            job.drive().await;
+        });
+    }
+
+    fn block_on(&self, future: Pin<&mut dyn Future<Output = ()>>) {
+        coroutine::block_on(future);
+    }
+}
+
+impl waybill_storage::simulation::Scheduler for System {
+    fn spawn(&self, work: Box<dyn FnOnce() + Send>) -> u64 {
+        let thread = Coroutine::new(Kind::Thread, work);
+        this_machine().with_process(|process| process.threads.all.push(thread));
+        tokio::spawn(thread.drive());
+        thread.0
+    }
+
+    fn run(&self, thread: u64) -> bool {
+        if is_crashing() {
+            return false;
+        }
+        // The caller waits for a thread that may never go on, and must not see that as an error.
+        if has_aborted() && coroutine::current_kind().is_some() {
+            coroutine::halt();
+        }
+        let can_run = !has_aborted() && Coroutine(thread).is_suspended();
+        if can_run {
+            Coroutine(thread).resume();
+        }
+        can_run
+    }
+
+    fn wait(&self, signal: usize, timeout: Option<Duration>) {
+        if coroutine::current_kind() != Some(Kind::Thread) {
+            // The caller cannot be suspended, so the threads work at once.
+            let threads = this_machine().with_process(|process| process.threads.all.clone());
+            return threads.into_iter().for_each(Coroutine::resume);
+        }
+        let waker = coroutine::waker();
+        this_machine().with_process(|process| {
+            process.threads.waiting.retain(|(_, known)| !known.will_wake(&waker));
+            process.threads.waiting.push((signal, waker));
+        });
+        match timeout {
+            Some(timeout) => suspend_for(timeout),
+            None => coroutine::suspend(),
+        }
+    }
+
+    fn notify(&self, signal: usize) {
+        this_machine().with_process(|process| {
+            process
+                .threads
+                .waiting
+                .extract_if(.., |(awaited, _)| *awaited == signal)
+                .for_each(|(_, waker)| waker.wake());
+        });
+    }
+
+    fn memory_dir(&self) -> PathBuf {
+        this_machine().memory_dir()
+    }
+}
+
+/// Suspends the running thread for the time of a sync.
+pub(super) fn wait_for_disk() {
+    suspend_for(Duration::from_millis(1) + delay());
+}
+
+/// Anything that resumes the thread ends this early.
+fn suspend_for(time: Duration) {
+    let mut timer = pin!(sleep(time));
+    if timer.as_mut().poll(&mut Context::from_waker(&coroutine::waker())).is_pending() {
+        coroutine::suspend();
+    }
+}
+
+/// Mostly none, and now and then long enough for messages to overtake the work.
+fn delay() -> Duration {
+    random(|random| match random.below(100) {
+        0 => random.millis(10, 80),
+        1..20 => random.millis(1, 5),
+        _ => Duration::ZERO,
+    })
+}

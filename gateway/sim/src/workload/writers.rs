@@ -1,0 +1,104 @@
+//! The writer of one topic.
+
+use super::{Flow, Workload};
+use crate::kafka::{Batch, KafkaError, Producer};
+use crate::system::{random, trace};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::time::sleep;
+use waybill_checker::history::{Erasure, Outcome, Write, marker};
+use waybill_checker::topics::Writer;
+
+const KEYS: usize = 6;
+const TRANSACTIONAL_ID: &str = "till";
+/// How many producers in a row may fail before a topic counts as stuck.
+const FAILURES_MAX: usize = 5;
+
+/// Writes until the workload is over.
+pub(super) async fn write(workload: Arc<Workload>, flow: Arc<Flow>) {
+    let (writer, mut producer, mut failures) = (flow.topic.writer, None, 0);
+    let transactional_id = (writer == Writer::Transactional).then_some(TRANSACTIONAL_ID);
+    while workload.goes_on() && failures < FAILURES_MAX {
+        let writing = flow.writing.lock().await;
+        let written = async {
+            let mut producer = match producer.take() {
+                Some(producer) => producer,
+                None => Producer::new(flow.client(), transactional_id).await?,
+            };
+            match writer {
+                Writer::Transactional => transact(&flow, &mut producer).await?,
+                _ => send(&flow, &mut producer, 0, None).await?,
+            }
+            Ok::<_, KafkaError>(producer)
+        };
+        match written.await {
+            Ok(_) if writer == Writer::Once => return,
+            Ok(used) => {
+                let is_replaced = writer == Writer::Newcomer || random(|random| random.below(16) == 0);
+                (producer, failures) = ((!is_replaced).then_some(used), 0);
+            }
+            Err(error) => {
+                trace::note(format_args!("the producer of {} has failed: {error}", flow.topic.name));
+                // A retriable error has been retried for minutes already.
+                failures += if error.is_retriable() { FAILURES_MAX } else { 1 };
+            }
+        }
+        drop(writing);
+        sleep(random(|random| random.millis(100, 2_500))).await;
+    }
+    // A new producer ends the transaction that an error may have left open.
+    let is_left_open = transactional_id.is_some() && Producer::new(flow.client(), transactional_id).await.is_err();
+    flow.log.lock().is_stuck = failures >= FAILURES_MAX || is_left_open;
+}
+
+/// Writes to two partitions, and aborts one time in four.
+async fn transact(flow: &Flow, producer: &mut Producer) -> Result<(), KafkaError> {
+    let first = flow.log.lock().writes.len();
+    for partition in 0..flow.topic.partitions() {
+        send(flow, producer, partition, Some(first)).await?;
+        sleep(random(|random| random.millis(0, 600))).await;
+    }
+    let (numbers, commits) = (first..flow.log.lock().writes.len(), random(|random| random.below(4) > 0));
+    if commits {
+        set_outcome(flow, numbers.clone(), Outcome::Unknown);
+    }
+    producer.end_transaction(commits).await?;
+    trace::note(format_args!("{} {numbers:?} {}", flow.topic.name, if commits { "committed" } else { "aborted" }));
+    set_outcome(flow, numbers, if commits { Outcome::Kept } else { Outcome::Aborted });
+    Ok(())
+}
+
+/// The records of a transaction count as aborted until its commit is sent.
+async fn send(
+    flow: &Flow,
+    producer: &mut Producer,
+    partition: i32,
+    transaction: Option<usize>,
+) -> Result<(), KafkaError> {
+    let (name, first) = (flow.topic.name, flow.log.lock().writes.len());
+    let numbers = first..first + 1 + random(|random| random.below(4));
+    let mut records = Vec::new();
+    for number in numbers.clone() {
+        let key = format!("key-{}", random(|random| random.below(KEYS)));
+        let is_tombstone = flow.topic.is_compacted && random(|random| random.below(3) == 0);
+        records.push((key.clone(), (!is_tombstone).then(|| marker(name, number)), number));
+        let outcome = if transaction.is_some() { Outcome::Aborted } else { Outcome::Unknown };
+        let write = Write { partition, key, is_tombstone, transaction, outcome, offset: None, erasure: Erasure::None };
+        flow.log.lock().writes.push(write);
+    }
+    let first_offset = producer.send(&Batch { topic: name.into(), partition, records }).await?;
+    trace::note(format_args!("{name}/{partition} {numbers:?} acknowledged at {first_offset:?}"));
+    for (write, delta) in flow.log.lock().writes[numbers.clone()].iter_mut().zip(0..) {
+        write.offset = first_offset.filter(|offset| *offset >= 0).map(|offset| offset + delta);
+    }
+    if transaction.is_none() {
+        set_outcome(flow, numbers, Outcome::Kept);
+    }
+    flow.acknowledged_batches.fetch_add(1, Ordering::Relaxed);
+    Ok(())
+}
+
+fn set_outcome(flow: &Flow, numbers: Range<usize>, outcome: Outcome) {
+    flow.log.lock().writes[numbers].iter_mut().for_each(|write| write.outcome = outcome);
+}

@@ -1,0 +1,3 @@
+//! Stories of failures, each on a simulated network of its own.
+
+mod power;
