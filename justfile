@@ -46,6 +46,14 @@ one crate *words:
 story *words:
     cargo test --workspace --test stories -- --include-ignored --nocapture {{words}}
 
+# Replay one seed of the simulator of whole networks, and print its trace: `just sim 42`.
+sim seed:
+    cargo run --profile sim -p waybill-sim -- {{seed}}
+
+# One seed after another, for an hour: `just sim-search`, or `just sim-search --from 0 --to 20 --twice`.
+sim-search *options:
+    cargo run --profile sim -p waybill-sim -- search {{options}}
+
 # The checker's workload under faults, round after round, from a seed: `just torture 10 42`. WAYBILL_BIN names another binary.
 torture minutes="60" seed="100":
     [ -n "${WAYBILL_BIN:-}" ] || cargo build --release

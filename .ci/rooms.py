@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Fails if top-level modules of a crate import each other in a circle, or if a task is spawned past `waybill-tasks`.
+"""Fails if top-level modules of a crate import each other in a circle, or if code goes round the simulator's seams.
 
 Reads product code only: no comments, tests or `#[cfg(test)]` items. Arguments narrow it to some crates' folders, and
 `--lines` prints how many lines of product code each has.
@@ -13,11 +13,21 @@ from pathlib import Path
 import tomllib
 
 ROOT = Path(__file__).resolve().parent.parent
-NOT_PRODUCT = {"compat-tests", "compat-tests/servers"}
+NOT_PRODUCT = {"compat-tests", "compat-tests/checker", "compat-tests/servers", "gateway/sim"}
 NOISE = re.compile(r"""//[^\n]*|\br(\#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""", re.DOTALL)
 TEST_ONLY = re.compile(r"#\[cfg\((test|all\(test, [^)]*\))\)\]")
 MODULE = re.compile(r"\bmod (\w+);")
-SPAWN = re.compile(r"\btokio::(?:task::)?spawn(?:_blocking)?\b|\bJoinSet\b")
+# What product code may not use, what it uses instead, and the places that implement that or that the simulator does not run.
+SEAMS = [
+    (r"\btokio::(?:task::)?spawn(?:_blocking)?\b|\bJoinSet\b", "a task of `waybill_tasks`", ("tasks/",)),
+    (
+        r"\bblocking_(?:send|recv|lock)\b|\bHandle::current\b|\bruntime::Builder\b",
+        "`waybill_tasks::block_on` or `Runtime`",
+        ("tasks/", "connector/src/store/object/", "connector/src/serve/fuzzing.rs", "gateway/folders/"),
+    ),
+    (r"\bthread::(?:spawn|scope|Builder)\b|\bCondvar\b", "a blocking job", ("ledger/storage/src/vital.rs",)),
+    (r"\btokio::net::(?:\{[^}]*)?\bTcp(?:Listener|Stream)\b", "a socket of `waybill_transport`", ("transport/",)),
+]
 
 # For each module, the modules that it names, and one file that does.
 Imports = dict[str, dict[str, Path]]
@@ -98,8 +108,10 @@ def faults(folder: str, crate: list[tuple[Path, tuple[str, ...], str]]) -> Itera
         steps = zip(circle, [*circle[1:], circle[0]])
         yield f"{folder}: a circle: " + ", ".join(f"{a} uses {b} ({graph[a][b].relative_to(ROOT)})" for a, b in steps)
     for file, _, code in crate:
-        if folder != "tasks" and SPAWN.search(code):
-            yield f"{file.relative_to(ROOT)}: nobody watches a task that tokio starts directly; use `waybill_tasks`"
+        path = file.relative_to(ROOT).as_posix()
+        for pattern, remedy, exempt in SEAMS:
+            if not path.startswith(exempt) and (found := re.search(pattern, code)):
+                yield f"{path}: the simulator cannot run `{found[0]}`; use {remedy}"
 
 
 def main() -> int:

@@ -57,9 +57,9 @@ impl Arrivals {
     }
 }
 
-impl From<TcpListener> for Port {
-    fn from(listener: TcpListener) -> Self {
-        Port::new(Some(listener), Route::Direct)
+impl<Listener: Into<TcpListener>> From<Listener> for Port {
+    fn from(listener: Listener) -> Self {
+        Port::new(Some(listener.into()), Route::Direct)
     }
 }
 

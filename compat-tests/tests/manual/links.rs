@@ -6,7 +6,15 @@ use super::{read, repository};
 
 #[test]
 fn every_link_leads_to_a_file_and_a_heading() {
-    let others = ["README.md", "SECURITY.md", ".github/CONTRIBUTING.md", "compat-tests/README.md"];
+    let others = [
+        "README.md",
+        "SECURITY.md",
+        ".github/CONTRIBUTING.md",
+        ".github/design-decisions.md",
+        "consensus/pbft/README.md",
+        "gateway/sim/README.md",
+        "compat-tests/README.md",
+    ];
     let mut broken = Vec::new();
     for page in pages(&repository().join("docs")).into_iter().chain(others.map(|it| repository().join(it))) {
         let text = read(&page);

@@ -54,9 +54,9 @@ impl Entrances {
     }
 }
 
-impl From<TcpListener> for Entrances {
-    fn from(own: TcpListener) -> Self {
-        Entrances { own: Some(own), shared: None }
+impl<Listener: Into<TcpListener>> From<Listener> for Entrances {
+    fn from(own: Listener) -> Self {
+        Entrances { own: Some(own.into()), shared: None }
     }
 }
 

@@ -15,7 +15,7 @@ fn start(member: &Member, listens: bool, readers: &[&str]) -> (Site, Port) {
     let address = if listens { member.address.clone() } else { String::new() };
     member.context.directory.set_addresses(member.node(), address.clone(), Some(address));
     let (site, port) =
-        (Site::start(member, readers, quick()), Port::new(listens.then(|| member.listener()), Route::Direct));
+        (Site::start(member, readers, quick()), Port::new(listens.then(|| member.listener().into()), Route::Direct));
     site.connector.serve(Entrances::new(&port, None), site.view.clone());
     port.start(&member.context.tasks);
     (site, port)

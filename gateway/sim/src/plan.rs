@@ -1,5 +1,6 @@
 //! What a seed decides, and what each fault does. A plan has only faults after which the manual promises to keep every record.
 
+use crate::sim::organisation_of;
 use crate::{Joining, Sim};
 use std::time::Duration;
 use waybill_checker::Random;
@@ -69,7 +70,8 @@ impl Plan {
         topics.iter_mut().for_each(|topic| topic.is_ordered_by_owner = random.below(3) == 0);
         let mut plan = Plan { network, has_three_nodes, topics, faults: Vec::new() };
         for _ in 0..FAULTS {
-            plan.faults.push((random.millis(0, 4_000), plan.draw_fault(&mut random)));
+            let (pause, fault) = (random.millis(0, 4_000), plan.draw_fault(&mut random));
+            plan.faults.push((pause, plan.survivable(fault)));
         }
         plan
     }
@@ -203,6 +205,19 @@ impl Plan {
             8 | 9 => Fault::Restore(TRADERS[trader]),
             10 => Fault::Revocation(random.millis(2_000, 8_000)),
             _ => Fault::Decline(random.millis(2_000, 8_000)),
+        }
+    }
+
+    /// While an organisation has two nodes, the partitions that it orders alone move to one replica, and stay there when the third
+    /// is back. So it survives only one lost disk, and a second becomes a power cut.
+    fn survivable(&self, fault: Fault) -> Fault {
+        let has_lost_one = |name: &str| {
+            let is_sibling = |earlier: &Fault| matches!(earlier, Fault::LostDisk(lost) if organisation_of(lost) == organisation_of(name));
+            self.faults.iter().any(|(_, earlier)| is_sibling(earlier))
+        };
+        match fault {
+            Fault::LostDisk(name) if has_lost_one(name) => Fault::PowerCut(vec![name], Duration::ZERO),
+            fault => fault,
         }
     }
 

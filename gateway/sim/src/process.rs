@@ -18,7 +18,7 @@ const LAST_LINES: usize = 60;
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 const STACK_BYTES: usize = 64 << 20;
 
-/// Runs the calling test's story in a process of its own. If it fails, its trace stays in `target/sim`.
+/// Runs the calling test's story in a process of its own. If it fails, its trace stays in `target/logs/sim`.
 #[track_caller]
 pub fn scenario(story: impl FnOnce(&mut Sim) + Send + 'static) {
     let chosen_seed = env::var(SEED).ok().map(|seed| seed.parse().expect("a seed is a whole number"));
@@ -27,8 +27,7 @@ pub fn scenario(story: impl FnOnce(&mut Sim) + Send + 'static) {
     }
     // The test harness names each thread after its test.
     let name = thread::current().name().expect("a test's thread").to_owned();
-    let program = env::current_exe().expect("the path of this program");
-    let mut child = Command::new(&program);
+    let mut child = Command::new(env::current_exe().expect("the path of this program"));
     child.args(["--exact", &name, "--include-ignored", "--nocapture", "--quiet"]).env(IS_CHILD, "1");
     let output = child.output().expect("this program starts");
     let trace = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
@@ -38,12 +37,22 @@ pub fn scenario(story: impl FnOnce(&mut Sim) + Send + 'static) {
     if output.status.success() && trace.contains(trace::PASSED) {
         return;
     }
-    let dir = program.ancestors().nth(3).expect("target/PROFILE/deps").join("sim");
-    let file = dir.join(format!("{}.log", name.replace("::", "-")));
-    fs::create_dir_all(dir).and_then(|()| fs::write(&file, &*trace)).expect("the trace can be saved");
     let lines: Vec<_> = trace.lines().collect();
     let last = lines[lines.len().saturating_sub(LAST_LINES)..].join("\n");
-    panic!("{}\n{last}\nThe whole trace is in {}", output.status, file.display());
+    println!("{last}\n{}", keep_trace(&name.replace("::", "-"), &trace));
+    let reason = trace.split_once("FAILED: ").map(|(_, reason)| format!("{reason:.1500}"));
+    panic!("{}", reason.unwrap_or_else(|| output.status.to_string()));
+}
+
+/// Saves the trace of a failed run beside the stories' logs. Returns the line that tells people and CI where it is.
+pub fn keep_trace(name: &str, trace: &str) -> String {
+    let program = env::current_exe().expect("the path of this program");
+    // Programs are in `target/PROFILE`, and tests in its `deps`.
+    let mut dirs = program.ancestors().skip(1).filter(|dir| !dir.ends_with("deps"));
+    let dir = dirs.nth(1).expect("a program below target").join("logs/sim");
+    let file = dir.join(format!("{name}.log"));
+    fs::create_dir_all(dir).and_then(|()| fs::write(&file, trace)).expect("the trace can be saved");
+    format!("--- whole log: {}", file.display())
 }
 
 /// Runs a story in this process, prints its trace, and exits: with 0 unless anything has panicked.

@@ -78,6 +78,7 @@ pub fn split_address(text: &str) -> Result<(&str, u16), String> {
 mod tests {
     use super::*;
     use crate::{NodeId, OrgId, PublicKey};
+    use alloc::vec::Vec;
 
     #[test]
     fn an_address_is_a_host_and_a_port_and_nothing_that_a_terminal_obeys() {

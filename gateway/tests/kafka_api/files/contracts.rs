@@ -4,7 +4,7 @@ use super::*;
 use std::time::Duration;
 use waybill_broker::topics::install::install;
 use waybill_connector::{Permissions, Refusal};
-use waybill_node::contracts::holds::decide;
+use waybill_node::contracts::quarantine::decide;
 use waybill_node::delivery::permissions::OwnLedgers;
 use waybill_types::conditions::Ruling;
 

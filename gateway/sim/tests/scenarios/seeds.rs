@@ -1,0 +1,36 @@
+//! The fixed seeds. Together they have every network with every number of nodes.
+
+use std::process::Command;
+
+macro_rules! seeds {
+    ($($name:ident: $seed:literal $($option:literal)?,)*) => {$(
+        #[test]
+        fn $name() {
+            search($seed, &[$($option)?]);
+        }
+    )*};
+}
+
+seeds! {
+    two_companies_keep_the_promises_and_replay: 0 "--twice",
+    a_hub_keeps_the_promises_and_replays: 1 "--twice",
+    a_core_of_four_keeps_the_promises_and_replays: 2 "--twice",
+    two_companies_with_three_nodes_at_acme: 3,
+    a_hub_with_three_nodes_at_acme: 4,
+    a_core_of_four_with_three_nodes_at_acme: 5,
+    two_companies_with_three_nodes_at_globex: 6,
+    a_hub_with_three_nodes_at_globex: 7,
+    a_core_of_four_with_three_nodes_at_globex: 8,
+    two_companies_with_three_nodes_each: 9,
+    a_hub_with_three_nodes_at_both: 10,
+    a_core_of_four_with_three_nodes_at_both: 11,
+}
+
+#[track_caller]
+fn search(seed: u64, options: &[&str]) {
+    let range = ["search", "--from", &seed.to_string(), "--to", &(seed + 1).to_string()];
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_sim")).args(range).args(options).output().expect("the simulator starts");
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && said.contains(", passed"), "{said}{}", String::from_utf8_lossy(&output.stderr));
+}
