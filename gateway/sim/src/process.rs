@@ -23,7 +23,11 @@ const STACK_BYTES: usize = 64 << 20;
 pub fn scenario(story: impl FnOnce(&mut Sim) + Send + 'static) {
     let chosen_seed = env::var(SEED).ok().map(|seed| seed.parse().expect("a seed is a whole number"));
     if env::var_os(IS_CHILD).is_some() {
-        run(chosen_seed.unwrap_or(0), story);
+        run(chosen_seed.unwrap_or(0), |sim| {
+            story(sim);
+            // Whatever state the story leaves them in, nodes must stop in time.
+            sim.stop_all();
+        });
     }
     // The test harness names each thread after its test.
     let name = thread::current().name().expect("a test's thread").to_owned();

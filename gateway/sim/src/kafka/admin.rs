@@ -6,9 +6,11 @@ use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
+    BrokerId, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
+    IncrementalAlterConfigsRequest,
 };
 
 const TOPIC_RESOURCE: i8 = 2;
@@ -73,6 +75,16 @@ impl Client {
         let resource = resource.with_configs(settings.iter().map(setting).collect());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         retrying!(self, async { check(self.ask_any(1, &request).await?.responses[0].error_code) })
+    }
+
+    /// One attempt to learn a topic's setting.
+    pub async fn try_describe_setting(&mut self, topic: &str, name: &str) -> Result<Option<String>, KafkaError> {
+        let resource =
+            DescribeConfigsResource::default().with_resource_type(TOPIC_RESOURCE).with_resource_name(text(topic));
+        let resource = resource.with_configuration_keys(Some(vec![text(name)]));
+        let response = self.ask_any(4, &DescribeConfigsRequest::default().with_resources(vec![resource])).await?;
+        let answer = &response.results[0];
+        check(answer.error_code).map(|()| answer.configs.first().and_then(|it| Some(it.value.as_ref()?.to_string())))
     }
 
     /// One attempt to move the log start of partition 0.

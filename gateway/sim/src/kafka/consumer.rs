@@ -14,7 +14,12 @@ use lz4_flex::frame::FrameDecoder;
 use std::collections::BTreeSet;
 use std::io::Read;
 
-const READ_COMMITTED: i8 = 1;
+/// A version of Fetch, and an isolation level.
+type Dialect = (i16, i8);
+
+const READ_COMMITTED: Dialect = (12, 1);
+/// As a consumer of Kafka 2.2 fetches, which knows fewer error codes.
+const OLD_READ_UNCOMMITTED: Dialect = (10, 0);
 const EARLIEST: i64 = -2;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
@@ -41,10 +46,11 @@ impl Client {
     /// Fetches until the end of the partition, or until the node gives no more.
     pub async fn read(&mut self, topic: &str, partition: i32, fetched: &mut Fetched) -> Result<(), KafkaError> {
         loop {
-            let (before, answer) = (fetched.next_offset, self.fetch(topic, partition, fetched.next_offset).await?);
+            let before = fetched.next_offset;
+            let answer = self.fetch(topic, partition, before, READ_COMMITTED).await?;
             match check(answer.error_code) {
                 Err(error @ KafkaError::Refused(ResponseError::OffsetOutOfRange)) => {
-                    let log_start = self.log_start(topic, partition).await?;
+                    let log_start = self.offset_at(topic, partition, EARLIEST).await?;
                     fetched.next_offset = Some(log_start).filter(|start| *start > before).ok_or(error)?;
                 }
                 Err(error) => return Err(error),
@@ -56,6 +62,12 @@ impl Client {
                 }
             }
         }
+    }
+
+    /// One fetch of partition 0, in version 10 and with `read_uncommitted`. Returns the size of the batches.
+    pub async fn try_fetch(&mut self, topic: &str, offset: i64) -> Result<usize, KafkaError> {
+        let answer = self.fetch(topic, 0, offset, OLD_READ_UNCOMMITTED).await?;
+        check(answer.error_code).map(|()| answer.records.map_or(0, |batches| batches.len()))
     }
 
     /// Commits an offset of partition 0, as a consumer that assigns partitions itself does.
@@ -82,7 +94,13 @@ impl Client {
         })
     }
 
-    async fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> Result<PartitionData, KafkaError> {
+    async fn fetch(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+        (version, isolation): Dialect,
+    ) -> Result<PartitionData, KafkaError> {
         let partition = FetchPartition::default()
             .with_partition(partition)
             .with_fetch_offset(offset)
@@ -90,14 +108,15 @@ impl Client {
         let request = FetchRequest::default()
             .with_max_wait_ms(500)
             .with_min_bytes(1)
-            .with_isolation_level(READ_COMMITTED)
+            .with_isolation_level(isolation)
             .with_topics(vec![FetchTopic::default().with_topic(topic_name(topic)).with_partitions(vec![partition])]);
-        let mut response = self.ask_any(12, &request).await?;
+        let mut response = self.ask_any(version, &request).await?;
         check(response.error_code).map(|()| response.responses.remove(0).partitions.remove(0))
     }
 
-    async fn log_start(&mut self, topic: &str, partition: i32) -> Result<i64, KafkaError> {
-        let partition = ListOffsetsPartition::default().with_partition_index(partition).with_timestamp(EARLIEST);
+    /// The first offset whose record has this timestamp or a later one.
+    pub async fn offset_at(&mut self, topic: &str, partition: i32, timestamp_ms: i64) -> Result<i64, KafkaError> {
+        let partition = ListOffsetsPartition::default().with_partition_index(partition).with_timestamp(timestamp_ms);
         let topic = ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(vec![partition]);
         let request = ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![topic]);
         let response = self.ask_any(6, &request).await?;

@@ -6,7 +6,8 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, ProduceRequest, ProducerId, TransactionalId,
+    AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest, InitProducerIdRequest, ProduceRequest,
+    ProducerId, TransactionalId,
 };
 use kafka_protocol::records::{Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType};
 use std::collections::BTreeMap;
@@ -14,6 +15,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Longer than any fault, so that only a producer ends its transaction.
 const TRANSACTION_TIMEOUT_MS: i32 = 600_000;
+/// What real producers allow a broker. This client gives up sooner, so a broker must refuse a batch before its time is up.
+const USUAL_TIMEOUT_MS: i32 = 30_000;
+
+/// A batch's producer id, producer epoch and first sequence number.
+type Numbering = (i64, i16, i32);
 
 /// Records for one partition.
 #[derive(Clone, Debug)]
@@ -34,6 +40,11 @@ impl Batch {
             None => (text.to_owned(), None, 0),
         };
         Batch { topic: topic.to_owned(), partition: 0, records: records.split(' ').map(record).collect() }
+    }
+
+    /// The same records for another partition.
+    pub fn to_partition(self, partition: i32) -> Self {
+        Batch { partition, ..self }
     }
 }
 
@@ -71,6 +82,10 @@ impl Producer {
         self.id.0
     }
 
+    pub(crate) fn numbering(&self, first_sequence: i32) -> Numbering {
+        (self.id.0, self.epoch, first_sequence)
+    }
+
     /// Returns the first offset, unless the broker only knows that it has the batch already.
     pub(crate) async fn send(&mut self, batch: &Batch) -> Result<Option<i64>, KafkaError> {
         if self.transactional_id.is_some() {
@@ -78,7 +93,7 @@ impl Producer {
         }
         let sequence = self.sequences.entry((batch.topic.clone(), batch.partition)).or_default();
         let first_sequence = std::mem::replace(sequence, *sequence + batch.records.len() as i32);
-        let records = encode(batch, (self.id.0, self.epoch, first_sequence), self.transactional_id.is_some());
+        let records = encode(batch, self.numbering(first_sequence), self.transactional_id.is_some());
         let request = request(batch, records, -1).with_transactional_id(self.transactional_id.clone());
         match retrying!(&mut self.client, self.client.produce(batch, &request)) {
             Err(KafkaError::Refused(ResponseError::DuplicateSequenceNumber)) => Ok(None),
@@ -88,16 +103,19 @@ impl Producer {
 
     /// Commits or aborts.
     pub(crate) async fn end_transaction(&mut self, commits: bool) -> Result<(), KafkaError> {
+        retrying!(&mut self.client, self.try_end_transaction(commits))
+    }
+
+    /// One attempt at that.
+    pub(crate) async fn try_end_transaction(&mut self, commits: bool) -> Result<(), KafkaError> {
         let id = self.transactional_id.clone().expect("a transactional producer");
         let request = EndTxnRequest::default()
             .with_transactional_id(id.clone())
             .with_producer_id(self.id)
             .with_producer_epoch(self.epoch)
             .with_committed(commits);
-        retrying!(&mut self.client, async {
-            let coordinator = self.client.coordinator(&id, 1).await?;
-            check(self.client.ask(&coordinator, 3, &request).await?.error_code)
-        })
+        let coordinator = self.client.coordinator(&id, 1).await?;
+        check(self.client.ask(&coordinator, 3, &request).await?.error_code)
     }
 
     async fn add_to_transaction(&mut self, batch: &Batch) -> Result<(), KafkaError> {
@@ -119,9 +137,26 @@ impl Producer {
 }
 
 impl Client {
-    /// One attempt without a producer id. Returns the first offset.
-    pub async fn try_send(&mut self, batch: &Batch, acks: i16) -> Result<i64, KafkaError> {
-        self.produce(batch, &request(batch, encode(batch, (-1, -1, -1), false), acks)).await
+    /// One attempt at the next broker, whether it is the leader or not. Returns the first offset.
+    pub async fn try_send(
+        &mut self,
+        batch: &Batch,
+        acks: i16,
+        numbering: Option<Numbering>,
+    ) -> Result<i64, KafkaError> {
+        let records = encode(batch, numbering.unwrap_or((-1, -1, -1)), false);
+        let response = self.ask_any(9, &request(batch, records, acks).with_timeout_ms(USUAL_TIMEOUT_MS)).await?;
+        let answer = &response.responses[0].partition_responses[0];
+        check(answer.error_code).map(|()| answer.base_offset)
+    }
+
+    /// One attempt to learn the address of a transaction's coordinator, and the state that it has there.
+    pub async fn try_describe_transaction(&mut self, id: &str) -> Result<(String, String), KafkaError> {
+        let coordinator = self.coordinator(id, 1).await?;
+        let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId(text(id))]);
+        let response = self.ask(&coordinator, 0, &request).await?;
+        let answer = &response.transaction_states[0];
+        check(answer.error_code).map(|()| (coordinator, answer.transaction_state.to_string()))
     }
 
     async fn produce(&mut self, batch: &Batch, request: &ProduceRequest) -> Result<i64, KafkaError> {
@@ -138,7 +173,7 @@ fn request(batch: &Batch, records: Bytes, acks: i16) -> ProduceRequest {
     ProduceRequest::default().with_acks(acks).with_timeout_ms(BROKER_TIMEOUT_MS).with_topic_data(vec![topic])
 }
 
-fn encode(batch: &Batch, (producer_id, producer_epoch, first_sequence): (i64, i16, i32), transactional: bool) -> Bytes {
+fn encode(batch: &Batch, (producer_id, producer_epoch, first_sequence): Numbering, transactional: bool) -> Bytes {
     let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").as_millis() as i64;
     let record = |(index, (key, value, number)): (i32, &(String, Option<String>, usize))| Record {
         transactional,
@@ -150,7 +185,8 @@ fn encode(batch: &Batch, (producer_id, producer_epoch, first_sequence): (i64, i1
         timestamp_type: TimestampType::Creation,
         offset: index.into(),
         sequence: first_sequence + index,
-        timestamp,
+        // Each differs, so that a search by time can end within a batch.
+        timestamp: timestamp + i64::from(index),
         key: Some(key.clone().into()),
         value: value.clone().map(Bytes::from),
         headers: [(text("number"), Some(number.to_string().into()))].into_iter().collect(),

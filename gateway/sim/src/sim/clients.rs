@@ -49,6 +49,18 @@ impl Sim {
         self.run(async move { client.alter_topic(&topic, &settings).await })
     }
 
+    /// Waits until a node describes a topic with this setting.
+    #[track_caller]
+    pub fn has_setting(&mut self, name: &str, topic: &'static str, (setting, value): (&'static str, &str)) {
+        self.eventually(&format!("{name} knows that {setting} of {topic} is {value}"), |sim| {
+            let mut client = Client::new([name]);
+            match sim.run(async move { client.try_describe_setting(topic, setting).await }) {
+                Ok(Some(found)) if found == value => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+    }
+
     /// `waybill access grant`, for reading.
     #[track_caller]
     pub fn grant(&mut self, owner: &str, reader: &str, topic: &str) {
@@ -104,11 +116,34 @@ impl Sim {
         self.send_with(producer, topic, records);
     }
 
-    /// One attempt, without idempotence. Returns the first offset.
-    pub fn try_send(&mut self, sender: &str, batch: Batch, acks: i16) -> Result<i64, KafkaError> {
-        let mut client = self.client(sender);
-        let sent = self.run(async move { client.try_send(&batch, acks).await });
-        self.note(format_args!("{sender} tries to send: {sent:?}"));
+    /// Sends a batch for any partition with a new idempotent producer, and waits for the acknowledgement.
+    #[track_caller]
+    pub fn send_batch(&mut self, sender: &str, batch: Batch) {
+        let (mut producer, place) = (self.producer(sender, None), format!("{}/{}", batch.topic, batch.partition));
+        let sent = self.run(async move { producer.send(&batch).await });
+        self.note(format_args!("a batch is sent to {place}: {sent:?}"));
+        sent.expect("an acknowledgement");
+    }
+
+    /// One attempt at one machine, without idempotence. Returns the first offset.
+    pub fn try_send(&mut self, name: &str, batch: Batch, acks: i16) -> Result<i64, KafkaError> {
+        let mut client = Client::new([name]);
+        let sent = self.run(async move { client.try_send(&batch, acks, None).await });
+        self.note(format_args!("a batch is offered to {name}: {sent:?}"));
+        sent
+    }
+
+    /// The same with `acks=all`, and with a producer's id and this sequence number.
+    pub fn try_send_as(
+        &mut self,
+        name: &str,
+        producer: &Producer,
+        sequence: i32,
+        batch: Batch,
+    ) -> Result<i64, KafkaError> {
+        let (mut client, numbering) = (Client::new([name]), producer.numbering(sequence));
+        let sent = self.run(async move { client.try_send(&batch, -1, Some(numbering)).await });
+        self.note(format_args!("batch {sequence} is offered to {name}: {sent:?}"));
         sent
     }
 
@@ -135,10 +170,42 @@ impl Sim {
         self.run(async move { producer.end_transaction(commits).await.map(|()| producer) })
     }
 
+    /// Asks once for a commit, and drops the producer whatever the answer, so that no retry can finish the transaction.
+    pub fn commit_and_vanish(&mut self, mut producer: Producer) {
+        let answer = self.run(async move { producer.try_end_transaction(true).await });
+        self.note(format_args!("a producer asks for a commit, and vanishes: {answer:?}"));
+    }
+
+    /// Waits until a transaction is in a state such as `Ongoing`, and returns the machine of its coordinator.
+    #[track_caller]
+    pub fn coordinator_in(&mut self, organisation: &str, transactional_id: &'static str, state: &str) -> &'static str {
+        self.eventually(&format!("{transactional_id} is in state {state}"), |sim| {
+            let running: Vec<_> =
+                sim.machines_of(organisation).into_iter().filter(|name| sim.is_running(name)).collect();
+            let mut client = Client::new(running.iter().copied());
+            let found = sim.run(async move { client.try_describe_transaction(transactional_id).await });
+            let (address, found) = found.map_err(|error| error.to_string())?;
+            let coordinator = running.into_iter().find(|name| address.starts_with(&format!("{name}:")));
+            coordinator.filter(|_| found == state).ok_or(format!("{found} at {address}"))
+        })
+    }
+
+    /// One fetch of partition 0 at one machine, in version 10 and with `read_uncommitted`. Returns how many bytes of batches it has got.
+    pub fn try_fetch(&mut self, name: &str, topic: &str, offset: i64) -> Result<usize, KafkaError> {
+        let (mut client, topic) = (Client::new([name]), topic.to_owned());
+        self.run(async move { client.try_fetch(&topic, offset).await })
+    }
+
     /// What a consumer gets of partition 0 at this moment, like `0:tea=1 2:rye`: each committed record behind its offset.
     pub fn read(&mut self, name: &str, topic: &str) -> Result<String, KafkaError> {
+        self.read_partition(name, topic, 0)
+    }
+
+    /// The same for any partition.
+    pub fn read_partition(&mut self, name: &str, topic: &str, partition: i32) -> Result<String, KafkaError> {
         let (mut client, topic, mut fetched) = (Client::new([name]), topic.to_owned(), Fetched::default());
-        let records = self.run(async move { client.read(&topic, 0, &mut fetched).await.map(|()| fetched.records) })?;
+        let records =
+            self.run(async move { client.read(&topic, partition, &mut fetched).await.map(|()| fetched.records) })?;
         let text = |Consumed { offset, key, value, .. }| match value {
             Some(value) => format!("{offset}:{key}={value}"),
             None => format!("{offset}:{key}"),
@@ -149,11 +216,24 @@ impl Sim {
     /// Waits until that is exactly this.
     #[track_caller]
     pub fn reads(&mut self, name: &str, topic: &str, expected: &str) {
-        self.eventually(&format!("{name} reads {expected:?} in {topic}"), |sim| match sim.read(name, topic) {
+        self.reads_partition(name, topic, 0, expected);
+    }
+
+    /// The same for any partition.
+    #[track_caller]
+    pub fn reads_partition(&mut self, name: &str, topic: &str, partition: i32, expected: &str) {
+        let what = format!("{name} reads {expected:?} in {topic}/{partition}");
+        self.eventually(&what, |sim| match sim.read_partition(name, topic, partition) {
             Ok(read) if read == expected => Ok(()),
             other => Err(format!("{other:?}")),
         });
-        self.note(format_args!("{name} reads {expected:?} in {topic}"));
+        self.note(what);
+    }
+
+    /// The first offset of partition 0 whose record has this timestamp or a later one.
+    pub fn offset_at(&mut self, name: &str, topic: &str, timestamp_ms: i64) -> Result<i64, KafkaError> {
+        let (mut client, topic) = (Client::new([name]), topic.to_owned());
+        self.run(async move { client.offset_at(&topic, 0, timestamp_ms).await })
     }
 
     /// Commits a group's offset of partition 0.

@@ -3,7 +3,8 @@
 use super::{LATENCY_MAX, Sim};
 use crate::system::disk;
 use std::fs;
-use std::path::Path;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -49,6 +50,42 @@ impl Sim {
         disk::files_below(name.as_ref()).iter().any(|file| disk::extents(file).iter().any(has_it))
     }
 
+    /// The files below a directory of a node, such as `data/archive`, in the order of their names.
+    pub fn files(&self, name: &str, dir: &str) -> Vec<PathBuf> {
+        let mut files = disk::files_below(&Path::new(name).join(dir));
+        files.sort();
+        files
+    }
+
+    /// Changes one bit of this text, in the first file below a node's directory that has it. Returns the file's name.
+    #[track_caller]
+    pub fn corrupt(&mut self, name: &str, dir: &str, text: &str) -> String {
+        let place_in = |file: &Path| {
+            let mut extents = disk::extents(file).into_iter();
+            extents.find_map(|(start, bytes)| Some(start + memchr::memmem::find(&bytes, text.as_bytes())? as u64))
+        };
+        let found = self.files(name, dir).into_iter().find_map(|file| Some((place_in(&file)?, file)));
+        let (offset, file) = found.unwrap_or_else(|| panic!("{name}/{dir} does not have {text:?}"));
+        self.overwrite(&file, offset, &[text.as_bytes()[0] ^ 0x10]);
+        file.file_name().expect("a file").to_string_lossy().into_owned()
+    }
+
+    /// Writes half a record behind the last whole one of a node's journal.
+    pub fn tear_journal(&mut self, name: &str) {
+        const MAGIC: &[u8] = b"WBJR";
+        const LENGTH_AT: usize = 32;
+        const HEADER_BYTES: usize = 48;
+        let last_record = |file: PathBuf| {
+            let mut extents = disk::extents(&file).into_iter().rev();
+            extents.find_map(|(start, bytes)| Some((file.clone(), start, memchr::memmem::rfind(&bytes, MAGIC)?, bytes)))
+        };
+        let (file, start, at, bytes) =
+            self.files(name, "data/journal").into_iter().rev().find_map(last_record).expect("a record");
+        let length = u32::from_le_bytes(*bytes[at + LENGTH_AT..].first_chunk().expect("a whole header"));
+        let end = (at + HEADER_BYTES + length as usize).next_multiple_of(8);
+        self.overwrite(&file, start + end as u64, &[&bytes[at..at + 40], &[0x5a; 20]].concat());
+    }
+
     /// A full disk refuses every write that needs a new block.
     pub fn set_disk_full(&mut self, name: &str, is_full: bool) {
         self.note(format_args!("the disk of {name} {}", if is_full { "is full" } else { "has room again" }));
@@ -85,6 +122,12 @@ impl Sim {
     pub(super) fn switch_on(&mut self, name: &str) {
         self.host(name).has_power = true;
         self.update_links();
+    }
+
+    fn overwrite(&self, file: &Path, offset: u64, bytes: &[u8]) {
+        self.note(format_args!("{} is damaged at byte {offset}", file.display()));
+        let opened = fs::File::options().write(true).open(file);
+        opened.and_then(|file| file.write_all_at(bytes, offset)).expect("a file of the node");
     }
 
     fn update_links(&mut self) {

@@ -7,6 +7,7 @@
 //! | `nodes` | starting and stopping nodes |
 //! | `faults` | power, disks and links |
 //! | `operator` | commands, and what a node tells its operator |
+//! | `roots` | changes that roots sign offline |
 //! | `clients` | topics and records |
 //! | `traffic` | writers in the background, and [`Sim::settle`] |
 
@@ -14,6 +15,7 @@ mod clients;
 mod faults;
 mod nodes;
 mod operator;
+mod roots;
 mod traffic;
 
 pub use operator::{Finished, Joining};
@@ -55,6 +57,8 @@ struct Host {
     machine: &'static Machine,
     node: Option<nodes::Process>,
     is_core: bool,
+    /// Whether it runs `waybill connector`.
+    is_connector: bool,
     has_address: bool,
     has_power: bool,
     /// Machines reach each other if they are on the same side of a partition.

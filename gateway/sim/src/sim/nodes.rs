@@ -6,20 +6,23 @@ use crate::system::Machine;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use waybill_gateway::config::{NodeConfig, with_settings};
+use waybill_gateway::config::{ConnectorConfig, NodeConfig, with_settings};
 use waybill_gateway::node::{Node, NodeError};
 
 /// The time that `waybill node` takes to stop, at most.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(8);
+const NOT_STARTED: &str = "the node does not start";
+const CONNECTOR_CONFIG: &str = "connector.toml";
 
 /// A node that has been started.
 pub(super) struct Process {
-    /// Dropping it is SIGTERM.
-    stop: Option<oneshot::Sender<()>>,
+    /// A message is SIGHUP, and dropping it is SIGTERM.
+    signals: Option<mpsc::UnboundedSender<()>>,
     task: JoinHandle<()>,
 }
 
@@ -44,13 +47,28 @@ impl Sim {
         }
         self.note(format_args!("{name} starts"));
         self.switch_on(name);
-        let (config, machine, (stop, stopped)) = (self.write_config(name), self.machine(name), oneshot::channel());
+        let (config, machine) = (self.write_config(name), self.machine(name));
+        let (signals, received) = mpsc::unbounded_channel();
         let task = machine.spawn(async move {
-            if let Err(error) = run_node(machine, config, stopped).await {
-                tracing::error!(%error, "the node does not start");
+            if let Err(error) = run_node(machine, config, received).await {
+                tracing::error!(%error, "{NOT_STARTED}");
             }
         });
-        self.host(name).node = Some(Process { stop: Some(stop), task });
+        self.host(name).node = Some(Process { signals: Some(signals), task });
+    }
+
+    /// Starts a node that must end by itself, and give this reason. Returns the line of its log that does.
+    #[track_caller]
+    pub fn fails_to_start(&mut self, name: &str, reason: &str) -> String {
+        let before = self.log(name).len();
+        self.spawn(name);
+        self.eventually(
+            &format!("{name} ends"),
+            |sim| if sim.is_running(name) { Err("it runs".into()) } else { Ok(()) },
+        );
+        let log = self.log(name).split_off(before);
+        let line = log.lines().find(|line| line.contains(NOT_STARTED) && line.contains(reason));
+        line.unwrap_or_else(|| panic!("not {reason:?}: {log}")).to_owned()
     }
 
     /// Waits until `/readyz` answers 200.
@@ -70,16 +88,41 @@ impl Sim {
         self.host(name).node.is_some()
     }
 
+    /// SIGHUP, which has a node read its keys and certificates again.
+    #[track_caller]
+    pub fn reload(&mut self, name: &str) {
+        self.note(format_args!("{name} reloads"));
+        let signals = self.host(name).node.as_ref().and_then(|node| node.signals.as_ref());
+        signals.and_then(|signals| signals.send(()).ok()).unwrap_or_else(|| panic!("{name} does not run"));
+    }
+
     /// SIGTERM.
     #[track_caller]
     pub fn stop(&mut self, name: &str) {
         self.note(format_args!("{name} stops"));
-        self.host(name).node.as_mut().unwrap_or_else(|| panic!("{name} does not run")).stop = None;
+        self.host(name).node.as_mut().unwrap_or_else(|| panic!("{name} does not run")).signals = None;
         let deadline = self.now() + SHUTDOWN_MAX;
         while self.is_running(name) {
             assert!(self.now() < deadline, "{name} does not stop in time");
             self.step();
         }
+    }
+
+    /// Stops every node that runs, one after the other.
+    #[track_caller]
+    pub fn stop_all(&mut self) {
+        for name in self.machines() {
+            if self.is_running(name) {
+                self.stop(name);
+            }
+        }
+    }
+
+    /// Kills these nodes together, starts them again, and waits until they are ready.
+    #[track_caller]
+    pub fn kill_and_restart(&mut self, machines: &[&str]) {
+        machines.iter().for_each(|name| self.kill(name));
+        self.start(machines);
     }
 
     /// SIGKILL. What the node has written stays, synced or not.
@@ -108,28 +151,48 @@ impl Sim {
     }
 
     /// Opens the Kafka port to the clients' machine, and adds the scenario's settings.
-    fn write_config(&self, name: &str) -> PathBuf {
-        let organisation = organisation_of(name);
-        let mut wanted = BTreeMap::from([
-            ("listeners".to_owned(), format!("PLAINTEXT://0.0.0.0:{}", kafka::PORT)),
-            ("advertised.listeners".to_owned(), format!("PLAINTEXT://{name}:{}", kafka::PORT)),
-            ("root.dir".to_owned(), format!("../{organisation}.root")),
-        ]);
+    fn write_config(&mut self, name: &str) -> PathBuf {
+        let (organisation, is_connector) = (organisation_of(name), self.host(name).is_connector);
+        let mut path = PathBuf::from(name).join("node.toml");
+        let mut text = fs::read_to_string(&path).expect("a node's directory");
+        let mut wanted = BTreeMap::new();
+        if is_connector {
+            path.set_file_name(CONNECTOR_CONFIG);
+            let is_for_both = |line: &&str| line.starts_with("peer.") || line.starts_with("http.");
+            text = text.split_inclusive('\n').filter(is_for_both).collect();
+        } else {
+            wanted.extend([
+                ("listeners".to_owned(), format!("PLAINTEXT://0.0.0.0:{}", kafka::PORT)),
+                ("advertised.listeners".to_owned(), format!("PLAINTEXT://{name}:{}", kafka::PORT)),
+                ("root.dir".to_owned(), format!("../{organisation}.root")),
+            ]);
+        }
         let own = self.settings.iter().filter(|(whose, ..)| ["*", name, organisation].contains(&whose.as_str()));
         wanted.extend(own.map(|(_, name, value)| (name.clone(), value.clone())));
-        let path = PathBuf::from(name).join("node.toml");
-        let text = fs::read_to_string(&path).expect("a node's directory");
         fs::write(&path, with_settings(&text, &wanted, |_| true)).expect("a node's directory");
         path
     }
 }
 
-/// What `waybill node` does, without signals.
-async fn run_node(machine: &Machine, config: PathBuf, mut stopped: oneshot::Receiver<()>) -> Result<(), NodeError> {
-    let mut node = Node::start(&NodeConfig::load(&config)?, machine.metrics()).await?;
+/// What `waybill node` and `waybill connector` do.
+async fn run_node(
+    machine: &Machine,
+    config: PathBuf,
+    mut signals: mpsc::UnboundedReceiver<()>,
+) -> Result<(), NodeError> {
+    let mut node = match config.ends_with(CONNECTOR_CONFIG) {
+        true => Node::start_connector(&ConnectorConfig::load(&config)?, machine.metrics()).await?,
+        false => Node::start(&NodeConfig::load(&config)?, machine.metrics()).await?,
+    };
+    let renewal = node.renewal();
+    let mut stopped = pin!(async {
+        while signals.recv().await.is_some() {
+            renewal.start();
+        }
+    });
     tokio::select! {
-        () = node.open() => drop(stopped.await),
-        _ = &mut stopped => {}
+        () = node.open() => stopped.await,
+        () = &mut stopped => {}
     }
     node.shutdown().await;
     Ok(())

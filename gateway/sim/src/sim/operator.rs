@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use waybill_gateway::credentials::NodeKeys;
 
-const PEER_PORT: u16 = 9094;
+pub(super) const PEER_PORT: u16 = 9094;
 
 /// How an organisation joins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,8 @@ pub enum Joining {
 pub struct Finished {
     /// Whether its exit code is 0.
     pub is_success: bool,
+    /// Its exit code.
+    pub code: ExitCode,
     /// Its standard output.
     pub stdout: String,
     /// Its standard error.
@@ -41,6 +43,15 @@ impl Finished {
     /// Standard output after a success, and otherwise all that it has said.
     pub fn result(self) -> Result<String, String> {
         if self.is_success { Ok(self.stdout) } else { Err(self.stdout + &self.stderr) }
+    }
+
+    /// Panics unless it has failed with exit code 1 and this reason.
+    #[track_caller]
+    pub fn expect_refusal(&self, reason: &str) {
+        assert!(
+            self.code == ExitCode::FAILURE && self.stderr.contains(reason),
+            "not refused with {reason:?}: {self:?}"
+        );
     }
 }
 
@@ -94,12 +105,17 @@ impl Sim {
 
     /// Gives an organisation two further nodes, `NAME-2` and `NAME-3`.
     pub fn grow_to_three(&mut self, organisation: &'static str) {
-        let is_core = self.host(organisation).is_core;
         for number in [2, 3] {
-            let name = format!("{organisation}-{number}").leak();
-            self.add_host(name, if is_core { Joining::IntoCore } else { Joining::AsMember });
-            self.invite_and_join(organisation, name, "");
+            self.add_node(format!("{organisation}-{number}").leak());
         }
+    }
+
+    /// An organisation's first node invites a further one, such as `acme-2`.
+    pub fn add_node(&mut self, name: &'static str) {
+        let organisation = organisation_of(name);
+        let is_core = self.host(organisation).is_core;
+        self.add_host(name, if is_core { Joining::IntoCore } else { Joining::AsMember });
+        self.invite_and_join(organisation, name, "");
     }
 
     /// A node loses its disk. Another node of its organisation dismisses it, and invites a new one to the same machine.
@@ -158,11 +174,10 @@ impl Sim {
         finished
     }
 
-    /// Runs a command that must fail with this reason.
+    /// Runs a command that must fail with exit code 1 and this reason.
     #[track_caller]
     pub fn refuses(&mut self, name: &str, line: &str, reason: &str) {
-        let finished = self.try_waybill(name, line);
-        assert!(!finished.is_success && finished.stderr.contains(reason), "not refused with {reason:?}: {finished:?}");
+        self.try_waybill(name, line).expect_refusal(reason);
     }
 
     /// Repeats a command until it prints this text, and returns all of its output.
@@ -177,8 +192,13 @@ impl Sim {
     /// Runs a command that needs no node, such as `receipt verify`. Panics if it fails.
     #[track_caller]
     pub fn offline(&mut self, line: &str) -> String {
+        self.try_offline(line).result().unwrap_or_else(|said| panic!("`waybill {line}` has failed: {said}"))
+    }
+
+    /// The same for a command that may fail.
+    pub fn try_offline(&mut self, line: &str) -> Finished {
         let command = spawn_command(self.clients, line);
-        self.wait_for(command).result().unwrap_or_else(|said| panic!("`waybill {line}` has failed: {said}"))
+        self.wait_for(command)
     }
 
     /// Exports the receipt of an offset of partition 0 to `r.receipt`, until `waybill receipt verify` says this of it.
@@ -264,10 +284,18 @@ impl Sim {
         });
     }
 
-    fn add_host(&mut self, name: &'static str, joining: Joining) {
+    pub(super) fn add_host(&mut self, name: &'static str, joining: Joining) {
         let (is_core, has_address) = (joining == Joining::IntoCore, joining != Joining::BehindFirewall);
         let machine = add_machine(&mut self.world, name);
-        self.hosts.push(Host { machine, node: None, is_core, has_address, has_power: true, is_cut_off: false });
+        self.hosts.push(Host {
+            machine,
+            node: None,
+            is_core,
+            is_connector: false,
+            has_address,
+            has_power: true,
+            is_cut_off: false,
+        });
     }
 
     fn listening(&mut self, name: &str) -> String {
@@ -315,10 +343,10 @@ fn spawn_command(machine: &Machine, line: &str) -> JoinHandle<Finished> {
         trace::note(format_args!("$ {}", words.join(" ")));
         let (done, finished) = oneshot::channel();
         let command = Coroutine::new(Kind::Command, move || {
-            let is_success = waybill_gateway::cli::run(words) == ExitCode::SUCCESS;
+            let code = waybill_gateway::cli::run(words);
             let [stdout, stderr] = coroutine::take_output();
             stdout.lines().chain(stderr.lines()).for_each(|line| trace::note(format_args!("> {line}")));
-            drop(done.send(Finished { is_success, stdout, stderr }));
+            drop(done.send(Finished { is_success: code == ExitCode::SUCCESS, code, stdout, stderr }));
         });
         command.drive().await;
         finished.await.expect("a command that has ended has reported")
