@@ -1,0 +1,65 @@
+//! A topic changes between the network's ordering and its owner's while clients use it.
+
+use crate::common::{BY_NETWORK, BY_OWNER, holds, settle_with_receipts};
+use waybill_sim::{Sim, scenario};
+
+const OWN: [&str; 3] = ["acme", "acme-2", "acme-3"];
+
+#[test]
+fn a_private_topic_moves_from_its_owners_nodes_to_the_network_when_it_is_shared() {
+    scenario(|sim| {
+        sim.core_of_four();
+        sim.grow_to_three("acme");
+        sim.share("acme", "orders", &[], &["globex"]);
+        is_ordered_by_the_network(sim, "orders");
+        sim.create("acme", "prices", &[]);
+        sim.is_ordered_by("acme", "prices", &OWN);
+        sim.send("acme", "prices", "a=private");
+        sim.grant("acme", "globex", "prices");
+        is_ordered_by_the_network(sim, "prices");
+        sim.send("acme", "prices", "b=shared");
+        sim.reads("globex", "acme.prices", "0:a=private 1:b=shared");
+    });
+}
+
+#[test]
+fn the_ordering_changes_under_load_and_any_one_of_three_own_nodes_may_be_killed() {
+    scenario(|sim| {
+        sim.core_of_four();
+        sim.grow_to_three("acme");
+        sim.share("acme", "orders", &[], &["globex"]);
+        is_ordered_by_the_network(sim, "orders");
+        sim.keep_writing("acme", "orders", &["globex"]);
+        assert!(sim.alter("acme", "orders", &[BY_OWNER]).is_err(), "globex has not agreed");
+        sim.has_setting("acme", "orders", ("waybill.ordering", "auto"));
+        sim.waybill("globex", "access consent acme.orders");
+        sim.eventually("acme has the consent", |sim| {
+            sim.alter("acme", "orders", &[BY_OWNER]).map_err(|it| it.to_string())
+        });
+        sim.is_ordered_by("acme", "orders", &OWN);
+        for name in OWN {
+            sim.goes_on();
+            sim.kill(name);
+            let before = sim.read("globex", "orders").unwrap_or_default().len();
+            sim.goes_on();
+            sim.eventually("globex reads on", |sim| {
+                holds(sim.read("globex", "orders").unwrap_or_default().len() > before, name)
+            });
+            sim.start(&[name]);
+        }
+        sim.alter("acme", "orders", &[BY_NETWORK]).expect("the change back");
+        is_ordered_by_the_network(sim, "orders");
+        sim.goes_on();
+        settle_with_receipts(sim, "acme", "globex", "orders");
+    });
+}
+
+/// Metadata also lists a leader that only learns, so acme's nodes are not counted.
+#[track_caller]
+fn is_ordered_by_the_network(sim: &mut Sim, topic: &str) {
+    let own = OWN.map(|name| sim.number(name));
+    sim.eventually(&format!("three other organisations order {topic}"), |sim| {
+        let (_, replicas, _) = sim.placement("acme", topic).ok_or("the topic is unknown")?;
+        holds(replicas.iter().filter(|node| !own.contains(node)).count() == 3, &replicas)
+    });
+}

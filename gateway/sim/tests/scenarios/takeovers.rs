@@ -1,0 +1,85 @@
+//! An organisation loses the nodes that ordered its topics, and a successor continues them.
+
+use crate::common::{BY_OWNER, GAP, assert_has};
+use serde_json::Value;
+use std::fs;
+use waybill_sim::scenario;
+
+#[test]
+fn the_last_of_three_nodes_continues_shared_and_private_topics() {
+    scenario(|sim| {
+        sim.core_of_four();
+        sim.grow_to_three("acme");
+        sim.share("acme", "orders", &[BY_OWNER], &["globex"]);
+        sim.create("acme", "notes", &[BY_OWNER]);
+        let places = [("acme", "notes"), ("acme", "orders"), ("globex", "orders")];
+        ["orders", "notes"].iter().for_each(|topic| sim.send("acme", topic, "a=before"));
+        places.iter().for_each(|(name, topic)| sim.reads(name, topic, "0:a=before"));
+        for lost in ["acme-2", "acme-3"] {
+            sim.retire(lost);
+            sim.dismiss(lost);
+        }
+        sim.says("acme", "network take-over --root acme.root", "Nothing to take over");
+        sim.propose_nodes("acme", "acme");
+        sim.submit("acme", "--force");
+
+        sim.says("acme", "network take-over", "orders, partition 0, can be taken over by node 1");
+        sim.refuses("acme", "network take-over --root globex.root", "not the current root of acme");
+        let said = sim.waybill("acme", "network take-over --root acme.root");
+        assert_has(&said, &[&format!("notes, partition 0, is taken over by node 1: offsets 1 to {GAP} are skipped")]);
+        let log = fs::read_to_string("acme/data/audit/audit.log").expect("an audit log");
+        let mut lines = log.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+        assert!(
+            lines.any(|line| [&line["action"], &line["name"], &line["outcome"]] == ["take-over", "orders", "done"]),
+            "{log}"
+        );
+
+        sim.send("acme", "orders", "b=after");
+        sim.kill_and_restart(&["acme"]);
+        sim.send("acme", "notes", "b=after");
+        places.iter().for_each(|(name, topic)| sim.reads(name, topic, &format!("0:a=before {}:b=after", GAP + 1)));
+        sim.create("acme", "later", &[BY_OWNER]);
+        sim.receipt_says("globex", "orders", GAP + 1, "TAKEN OVER");
+    });
+}
+
+#[test]
+fn a_new_node_continues_from_partners_and_a_longer_history_raises_alerts() {
+    scenario(|sim| {
+        // The last has no replica of the system ledger, which therefore goes on without it and acme.
+        sim.core(&["acme", "globex", "notary", "observer", "umbrella"]);
+        sim.share("acme", "orders", &[BY_OWNER], &["globex", "umbrella"]);
+        sim.send("acme", "orders", "a=for-all");
+        ["globex", "umbrella"].iter().for_each(|name| sim.reads(name, "orders", "0:a=for-all"));
+
+        // Without a majority, the global ledger does not learn of the next batch. Only umbrella does.
+        let others = ["globex", "notary", "observer"];
+        others.iter().for_each(|name| sim.stop(name));
+        sim.send("acme", "orders", "b=for-umbrella");
+        sim.reads("umbrella", "orders", "0:a=for-all 1:b=for-umbrella");
+        ["acme", "umbrella"].iter().for_each(|name| sim.kill(name));
+        sim.delete("acme", "data");
+        sim.start(&others);
+        sim.admit_successor("acme", 6, "globex");
+        sim.start(&["acme"]);
+
+        sim.says("acme", "network take-over --root acme.root", "use --without umbrella");
+        assert!(!sim.try_waybill("acme", "network take-over --root acme.root").is_success);
+        sim.says(
+            "acme",
+            "network take-over --root acme.root --without umbrella",
+            "is taken over by node 6, without umbrella",
+        );
+        sim.send("acme", "orders", "c=after");
+        sim.reads("globex", "orders", &format!("0:a=for-all {}:c=after", GAP + 1));
+
+        sim.start(&["umbrella"]);
+        ["umbrella", "acme"]
+            .iter()
+            .for_each(|name| assert_has(&sim.alert(name, "longer-history").to_string(), &["1 to 1"]));
+        sim.shows("umbrella", "/readyz", "1 partition(s) have stopped on this node");
+        sim.wait_until_ready("umbrella");
+        // What was left out stays evidence.
+        sim.receipt_says("umbrella", "orders", 1, "by acme");
+    });
+}
