@@ -1,6 +1,5 @@
 //! Nodes that are set up the easy way, with `waybill init`, `invite` and `join`. Each has a directory that stands for its machine.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -186,13 +185,6 @@ impl Machine {
     pub fn wait_until_ready(&self) {
         eventually("the node is ready", LIMIT, || {
             http::get(&self.http(), "/readyz").filter(|(status, _)| *status == 200)
-        });
-    }
-
-    /// Waits for the flush of the archive that follows a new node's start. For 30 seconds after it, a crash loses all newer rows.
-    pub fn wait_for_first_flush(&self) {
-        eventually("the archive has a table", LIMIT, || {
-            fs::read_dir(self.path("node/data/archive/tables")).ok()?.next()?.ok()
         });
     }
 

@@ -222,17 +222,6 @@ impl Organisations {
         self.tell_network(organisation, approving);
     }
 
-    /// The same for an organisation that is to be a member. It shares no topic by default, and lets anybody grant access.
-    pub fn join_as_member(&self, name: &'static str, approving: &[&str]) {
-        let at = self.index_of(name);
-        self.admit(&self.places[at], at + 1);
-        let config = fs::read_to_string(self.config(name)).expect("its configuration");
-        fs::write(self.config(name), config.replace("default.readers", "super.users = 'User:ANONYMOUS' #"))
-            .expect("a file of ours");
-        let part = format!("{name}/root/organisation.json");
-        self.change(&["join", "genesis.json", &part, "--role", "member"], &[&[name], approving].concat());
-    }
-
     /// An organisation gets another role. The roots of these sign that.
     pub fn set_role(&self, organisation: &str, role: &str, signers: &[&str]) {
         self.change(&["role", "genesis.json", organisation, role], signers);

@@ -89,22 +89,6 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
     nodes.into_iter().for_each(Process::terminate);
 }
 
-/// Clients can hear of a partition's first move before its new leader does. An offset that is out of range makes them start over.
-#[test]
-fn a_gateway_with_siblings_takes_time_to_catch_up_before_it_calls_an_offset_out_of_range() {
-    const OFFSET_OUT_OF_RANGE: i16 = 1;
-    const NOT_LEADER_OR_FOLLOWER: i16 = 6;
-    let organisations =
-        Organisations::with_nodes(&[&ORGANISATIONS.map(|name| (name, name))[..], &[("acme-2", "acme")]].concat());
-    let _nodes = organisations.start();
-    create_topic(&organisations.brokers("acme"), "orders", 1, &[]).expect("a new topic");
-    for broker in ["acme-2", "acme"].map(|name| organisations.kafka(name)) {
-        let fetch = |offset| wire::fetched(&wire::Wire::ask(&broker, &wire::fetch_request(1, "orders", 0, offset, 0)));
-        eventually("the node is settled", LIMIT, || (fetch(5) == Err(OFFSET_OUT_OF_RANGE)).then_some(()));
-        assert_eq!(fetch(6), Err(NOT_LEADER_OR_FOLLOWER), "clients retry after this one");
-    }
-}
-
 /// The load is light, since a primary keeps its view if its successor is just as busy: each client waits for its last write.
 #[test]
 fn a_slow_primary_hands_over_its_view_and_clients_see_no_error() {

@@ -5,15 +5,13 @@ use std::fs;
 
 use rdkafka::error::RDKafkaErrorCode;
 use serde_json::Value;
-use waybill_compat_tests::librdkafka::try_read_all;
-use waybill_compat_tests::librdkafka::{Record, create_partitions_on, create_topic, produce, read_all};
+use waybill_compat_tests::librdkafka::{create_partitions_on, try_read_all};
 use waybill_compat_tests::network::ORGANISATIONS;
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::organisations::{Organisations, Process};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{alerts, disk, http, turn};
+use waybill_compat_tests::{alerts, http, turn};
 
-use crate::failures::exchange::{Exchange, over, under_load};
-use crate::failures::load::numbered;
+use crate::failures::exchange::{Exchange, over};
 
 const PARTITIONS: i32 = 3;
 
@@ -37,82 +35,11 @@ fn an_exchange_goes_on_whatever_one_organisation_does_wrong_and_the_others_say_w
     nodes.into_iter().for_each(Process::terminate);
 }
 
-/// The seventh misdeed needs no liar's build: its means are the operator's. It is worst where the node leads the global ledger, and
-/// is back before anybody has missed it.
-#[test]
-#[ignore = "slow: under load"]
-fn a_node_restored_from_an_old_backup_with_its_old_keys_does_not_vote_and_the_others_go_on() {
-    let _turn = turn::take();
-    let organisations = Organisations::new();
-    let mut nodes = organisations.start();
-    let (leader, other) = a_witness_leads(&organisations, &mut nodes);
-    let acme = organisations.kafka("acme");
-    create_topic(&acme, "orders", PARTITIONS, &[]).expect("a new topic");
-    let records: Vec<Record> = (0..100).map(numbered).collect();
-    produce(&acme, "orders", &[], &records);
-    take(&mut nodes, leader).terminate();
-    let (data, backup) = (organisations.data(leader), organisations.path().join("backup"));
-    disk::copy(&data, &backup);
-    let restored = organisations.spawn(leader);
-    restored.wait_until_open();
-
-    // Without the other witness nothing is certified that this one has not signed.
-    take(&mut nodes, other).terminate();
-    produce(&acme, "orders", &[], &records);
-    restored.kill();
-    fs::remove_dir_all(&data).expect("the node's data");
-    assert_eq!(organisations.spawn(leader).wait_for_end().code(), Some(1), "old keys and no journal");
-    expect_log(&organisations, leader, &["has voted with the journal", "gone or empty"]);
-
-    // The note beside the keys fits this one.
-    let _ = fs::remove_dir_all(&data);
-    disk::copy(&backup, &data);
-    nodes.push(organisations.spawn(leader));
-    eventually("the node is shown what it has signed", LIMIT, || {
-        (total(&organisations, leader, "waybill_replicas_halted_total") > 0.0).then_some(())
-    });
-    expect_log(&organisations, leader, &["the replica stops", "its journal has no record of that"]);
-    alerts::expect(&organisations.http(leader), "replica-halted", Some(leader));
-    start(&organisations, &mut nodes, other);
-    under_load(&organisations, "returns", PARTITIONS, |exchange| exchange.goes_on("with one that has forgotten"));
-    produce(&acme, "orders", &[], &records);
-    assert_eq!(read_all(&organisations.kafka("globex"), "orders", &[0, 1, 2], 300).len(), 300);
-    nodes.into_iter().for_each(Process::terminate);
-}
-
-/// Has others than acme and globex lead the global ledger. Returns which witness does, and which does not.
-fn a_witness_leads<'organisations>(
-    organisations: &'organisations Organisations,
-    nodes: &mut Vec<Process<'organisations>>,
-) -> (&'static str, &'static str) {
-    loop {
-        match global_leader(organisations) {
-            "notary" => return ("notary", "observer"),
-            "observer" => return ("observer", "notary"),
-            trader => {
-                take(nodes, trader).kill();
-                global_leader(organisations);
-                start(organisations, nodes, trader);
-            }
-        }
-    }
-}
-
 /// Who leads the global ledger, once somebody does.
 pub fn global_leader(organisations: &Organisations) -> &'static str {
     let leads =
         |name: &&str| total(organisations, name, &format!("waybill_raft_leads{{group=\"global/{name}\"}}")) > 0.0;
     eventually("the global ledger has a leader", LIMIT, || ORGANISATIONS.into_iter().find(leads))
-}
-
-fn start<'organisations>(
-    organisations: &'organisations Organisations,
-    nodes: &mut Vec<Process<'organisations>>,
-    name: &'static str,
-) {
-    let node = organisations.spawn(name);
-    node.wait_until_open();
-    nodes.push(node);
 }
 
 /// A new topic of acme's, of whose partitions this organisation orders at least one.

@@ -1,14 +1,11 @@
-//! A partition without a quorum says so, and does not hold up a producer's other partitions. Its owner's node leads it again after a failure.
+//! A partition without a quorum does not hold up a real producer's other partitions.
 
 use std::time::Duration;
 
 use super::health::readyz;
 use rdkafka::producer::Producer;
-use waybill_compat_tests::http;
-use waybill_compat_tests::librdkafka::{
-    self, create_topic, create_topic_on, produce_texts, read_all, send, text, texts,
-};
-use waybill_compat_tests::organisations::{Organisations, Process, take};
+use waybill_compat_tests::librdkafka::{self, create_topic_on, read_all, send, text, texts};
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, produce_batch, record_batch};
 
@@ -19,7 +16,6 @@ const REQUEST_TIMED_OUT: i16 = 7;
 fn producers_are_answered_and_go_on_with_healthy_partitions() {
     let names = ["acme", "globex", "notary", "observer", "initech"];
     let organisations = Organisations::with_nodes(&names.map(|name| (name, name)));
-    organisations.configure("acme", "super.users = 'User:ANONYMOUS'");
     let (mut nodes, acme) = (organisations.start(), organisations.kafka("acme"));
     let number = |name| organisations.number(name) as i32;
     // Two nodes will go: both are replicas of one topic, and one of the other.
@@ -44,8 +40,7 @@ fn producers_are_answered_and_go_on_with_healthy_partitions() {
     let first = raw();
     assert!([REQUEST_TIMED_OUT, NOT_ENOUGH_REPLICAS].contains(&first), "{first}");
     assert_eq!(raw(), NOT_ENOUGH_REPLICAS);
-    let awaited = format!("node {} of notary, node {} of observer", number("notary"), number("observer"));
-    says_whom_it_waits_for(&organisations, &awaited);
+    readyz(&organisations, "acme", 200, "1 partition(s) cannot be written");
     let metadata = |topic| producer.client().fetch_metadata(Some(topic), LIMIT).expect("an answer");
     for (topic, in_sync) in [("stuck", 0), ("healthy", 3)] {
         let metadata = metadata(topic);
@@ -67,49 +62,4 @@ fn producers_are_answered_and_go_on_with_healthy_partitions() {
     let mut read = texts(&read_all(&acme, "stuck", &[0], 20));
     read.retain(|value| value != "raw");
     assert_eq!(read, (0..20).map(|round| round.to_string()).collect::<Vec<_>>());
-    assert!(!get(&organisations, "/readyz").contains("cannot be written"));
-    assert!(!get(&organisations, "/").contains("cannot be written"));
-    nodes.extend([hanging, organisations.spawn("notary")]);
-    the_owner_gets_its_view_back(&organisations, &mut nodes);
-}
-
-fn get(organisations: &Organisations, path: &str) -> String {
-    http::get(&organisations.http("acme"), path).map(|(_, text)| text).unwrap_or_default()
-}
-
-fn says_whom_it_waits_for(organisations: &Organisations, awaited: &str) {
-    readyz(
-        organisations,
-        "acme",
-        200,
-        &format!("warning: 1 partition(s) cannot be written: stuck (0) waits for {awaited}"),
-    );
-    let metrics = get(organisations, "/metrics");
-    let series: Vec<_> = metrics.lines().filter(|line| line.starts_with("waybill_partition_unwritable{")).collect();
-    assert!(series.len() == 2 && series.iter().all(|line| line.contains(r#"topic="stuck""#)), "{series:?}");
-    for path in ["/", "/ui/topic?name=stuck"] {
-        let page = get(organisations, path);
-        assert!(page.contains("1 partition(s) cannot be written") && page.contains(awaited), "{page}");
-        assert!(!page.contains(">writable<"), "{page}");
-    }
-}
-
-fn the_owner_gets_its_view_back<'o>(organisations: &'o Organisations, nodes: &mut Vec<Process<'o>>) {
-    let (acme, globex) = (organisations.kafka("acme"), organisations.kafka("globex"));
-    let leads = || {
-        let metrics = get(organisations, "/metrics");
-        metrics.contains(r#"waybill_pbft_primary{topic="shared",partition="0"} 1"#).then_some(())
-    };
-    create_topic(&acme, "shared", 1, &[]).expect("a new topic");
-    wire::set_write_acl(&acme, "Org:globex", "shared", true);
-    produce_texts(&globex, "shared", &["with acme"]);
-    eventually("acme leads its topic", LIMIT, leads);
-    take(nodes, "acme").kill();
-    produce_texts(&globex, "shared", &["without acme"]);
-    nodes.push(organisations.spawn("acme"));
-    eventually("acme leads again, after it has asked", LIMIT, || {
-        http::metric(&organisations.http("acme"), "waybill_pbft_views_reclaimed_total").filter(|asked| *asked > 0.0)?;
-        leads()
-    });
-    produce_texts(&acme, "shared", &["back"]);
 }

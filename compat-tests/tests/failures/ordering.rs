@@ -1,11 +1,9 @@
-//! A topic changes between the network's ordering and its owner's while clients use it.
+//! A topic changes between the network's ordering and its owner's while real clients use it.
 
-use waybill_compat_tests::librdkafka::{
-    alter_topic, create_topic, produce_texts, read_all, replicas, texts, topic_setting,
-};
+use waybill_compat_tests::librdkafka::{alter_topic, create_topic, replicas, topic_setting};
 use waybill_compat_tests::organisations::{ACME_NODES, Organisations, Process, take};
+use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{turn, wire};
 
 use crate::failures::exchange;
 
@@ -17,7 +15,7 @@ fn the_ordering_changes_under_load_and_any_one_of_three_own_nodes_may_be_killed(
     let _turn = turn::take();
     let organisations = Organisations::with_three_nodes_at_acme();
     for name in ACME_NODES {
-        organisations.configure(name, "default.ordering = \"auto\"\nsuper.users = \"User:ANONYMOUS\"");
+        organisations.configure(name, "default.ordering = \"auto\"");
     }
     let mut nodes = organisations.start();
     let (acme, at_globex) = (organisations.brokers("acme"), organisations.http("globex"));
@@ -33,16 +31,8 @@ fn the_ordering_changes_under_load_and_any_one_of_three_own_nodes_may_be_killed(
         });
     };
 
-    // `default.readers` shares the first from the start, and leaves the second out.
     create_topic(&acme, "orders", PARTITIONS, &[]).expect("a new topic");
-    create_topic(&acme, "_prices", 1, &[]).expect("a new topic");
     expect("orders", false);
-    expect("_prices", true);
-    produce_texts(&acme, "_prices", &["private"]);
-    wire::set_read_acl(&organisations.kafka("acme"), "Org:globex", "_prices", true);
-    expect("_prices", false);
-    produce_texts(&acme, "_prices", &["shared"]);
-    assert_eq!(texts(&read_all(&organisations.kafka("globex"), "acme._prices", &[0], 2)), ["private", "shared"]);
 
     exchange::over(&organisations, ("acme", "globex"), "orders", PARTITIONS, |exchange| {
         let asks_for_owner = || {

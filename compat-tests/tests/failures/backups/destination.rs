@@ -92,6 +92,27 @@ fn a_folder_follows_its_node_and_survives_interruptions_and_damage() {
 }
 
 #[test]
+fn a_node_comes_back_from_a_backup_in_a_bucket() {
+    let organisations = Organisations::with_nodes(&[("acme", "acme"), ("globex", "globex")]);
+    configure(&organisations, "acme");
+    let (s3, mut story) = (S3::start(), Story { organisations: &organisations, nodes: organisations.start() });
+    let back_up = |story: &Story<'_>, name| {
+        story.run_with(&format!("backup s3://{BUCKET}/acme --node {}", organisations.http(name)), &s3.variables())
+    };
+    story.share("acme", "notes", &[BY_OWNER], &[]);
+    story.send("acme", "notes", "a=1");
+    back_up(&story, "acme").expect_success("the backup");
+    story.is_refused(back_up(&story, "globex"), "a backup of node 1 of acme, and this is node 2");
+
+    story.lose("acme");
+    let restore = format!("restore s3://{BUCKET}/acme --root acme.root --dir acme");
+    story.run_with(&restore, &s3.variables()).expect_success("the restore");
+    story.resume("acme");
+    story.reads("acme", "notes", "0:a=1");
+    story.nodes.into_iter().for_each(Process::terminate);
+}
+
+#[test]
 fn two_nodes_with_a_bucket_come_back_as_one_at_another_address_without_a_damaged_piece() {
     let _turn = turn::take();
     let organisations = Organisations::with_nodes(&[("acme", "acme"), ("globex", "globex"), ("acme-2", "acme")]);

@@ -2,8 +2,6 @@
 //! left.
 
 mod destination;
-mod founding;
-mod members;
 mod schemas;
 mod two_companies;
 

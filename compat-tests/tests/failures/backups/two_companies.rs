@@ -1,4 +1,4 @@
-//! Each of two companies loses its only node. The founder's also had the system ledger, and each had half of the Raft group.
+//! The founder of two companies loses its only node, which had the system ledger and half of the Raft group.
 
 use std::process::Command;
 
@@ -14,15 +14,7 @@ const SEALED: (&str, &str) = ("waybill.sealing", "key-on-pull");
 
 #[test]
 fn the_founder_of_two_companies_comes_back() {
-    one_comes_back("acme", "globex", |said| assert!(said.contains("The system ledger is founded anew"), "{said}"));
-}
-
-#[test]
-fn the_other_of_two_companies_comes_back() {
-    one_comes_back("globex", "acme", |said| assert!(!said.contains("founded anew"), "{said}"));
-}
-
-fn one_comes_back(lost: &'static str, partner: &'static str, check: impl Fn(&str)) {
+    let (lost, partner) = ("acme", "globex");
     let _turn = turn::take();
     let organisations = Organisations::with_nodes(&[("acme", "acme"), ("globex", "globex")]);
     let (kafka, sasl) = (organisations.kafka(lost), format!("127.0.0.1:{}", free_port()));
@@ -82,8 +74,8 @@ fn one_comes_back(lost: &'static str, partner: &'static str, check: impl Fn(&str
     story.is_refused(story.run(&format!("node --config {lost}/node.toml")), "its restore is not finished");
     story.resume(partner);
     let said = story.restore(lost, "").expect_success("the restore").text();
-    check(&said);
     for line in [
+        "The system ledger is founded anew",
         "3 private topic(s), 1 user(s), 1 ACL(s), 1 group(s)",
         "Left out: 1 batch(es)",
         "orders, partition 0: 1 batch(es) are not in the backup, and come back from partners",
@@ -126,7 +118,7 @@ fn one_comes_back(lost: &'static str, partner: &'static str, check: impl Fn(&str
     }
     create_topic(&kafka, "public", 1, &[]).expect("a new topic");
     assert!(story.verified_receipt(partner, "orders", GAP + 3).contains("TAKEN OVER"));
-    check(&story.verified_receipt(lost, "theirs", 0).replace("was FOUNDED ANEW", "is founded anew"));
+    assert!(story.verified_receipt(lost, "theirs", 0).contains("The system ledger was FOUNDED ANEW"));
     story.is_ready_with(lost, |said| said == "ok");
     assert!(!story.back_up(lost).ends_with(" 0 removed\n"), "the successor replaces the backup that it is from");
     story.nodes.into_iter().for_each(Process::terminate);

@@ -17,8 +17,8 @@ use waybill_tasks::Tasks;
 
 /// It does not exist, so the commands change nothing for other tests.
 const TOPIC: &str = "orders-none";
-/// These take what only a root or a backup's destination can make. `invitations::from_afar` and `failures::takeovers` of the
-/// stories look for their lines.
+/// These take what only a root or a backup's destination can make. `invitations::from_afar` of the stories and `takeovers` of
+/// the simulator's scenarios look for their lines.
 const IN_STORIES: [&str; 3] = ["/v1/backup", "/v1/network", "/v1/takeovers"];
 
 #[test]
