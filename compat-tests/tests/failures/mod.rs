@@ -2,7 +2,6 @@
 
 mod amnesia;
 mod attacks;
-mod away;
 mod backups;
 mod certificates;
 mod corruption;
@@ -15,7 +14,6 @@ mod firewalls;
 mod forgetting;
 mod health;
 mod independence;
-mod joining;
 mod killed;
 mod leaders;
 pub mod load;

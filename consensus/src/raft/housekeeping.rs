@@ -34,6 +34,9 @@ impl Housekeeping {
         let mut metrics = self.raft.metrics();
         // The newest snapshot at the time of our last request. We make no further request until it has been replaced.
         let mut asked_after = None;
+        // openraft postpones a purge while it sends those entries to a follower, which lasts if that is away. Each request would
+        // change the metrics, and so cause the next one.
+        let mut purge_asked = None;
         loop {
             let (applied, snapshot) = {
                 let metrics = metrics.borrow_and_update();
@@ -53,10 +56,13 @@ impl Housekeeping {
                 }
             }
             if let (Some(snapshot), Some(excess)) = (snapshot, self.log.last_beyond(self.options.kept_bytes)) {
-                // Never purge beyond the snapshot, and do not repeat a purge that is in progress.
+                // Never purge beyond the snapshot.
                 let upto = excess.min(snapshot.index);
-                if self.log.purged_index() < Some(upto) && self.raft.trigger().purge_log(upto).await.is_err() {
-                    return;
+                if self.log.purged_index().max(purge_asked) < Some(upto) {
+                    purge_asked = Some(upto);
+                    if self.raft.trigger().purge_log(upto).await.is_err() {
+                        return;
+                    }
                 }
             }
             if metrics.changed().await.is_err() {

@@ -94,6 +94,10 @@ impl Plan {
             self.inflict(sim, fault, &mut doomed);
         }
         sim.settle();
+        // No fault of a plan takes a key away, so nobody may ever be told that one is lost.
+        for name in sim.machines() {
+            assert!(!sim.log(name).contains("KeyLost"), "{name} has logged KeyLost");
+        }
     }
 
     fn make_network(&self, sim: &mut Sim) {

@@ -33,7 +33,8 @@ pub async fn follow(ledgers: Ledgers, policy: Policy, mut coordinator: watch::Re
         let now = *coordinator.borrow_and_update();
         let assign = async {
             let CoordinatorState::Active(epoch) = now else { return std::future::pending().await };
-            while ledgers.consensus.organisation_size() == 1 || !ledgers.system().rules().balance_load() {
+            // An organisation that has left the network has no nodes.
+            while ledgers.consensus.organisation_size() <= 1 || !ledgers.system().rules().balance_load() {
                 if system.changed().await.is_err() {
                     return std::future::pending().await;
                 }

@@ -1,7 +1,7 @@
 //! Nodes are stopped, killed or silent, and the others go on.
 
 use crate::common::{
-    ACKS_ALL, BY_NETWORK, assert_has, assert_lacks, audits_agree, holds, refused, settle_with_receipts,
+    ACKS_ALL, BY_NETWORK, assert_has, assert_lacks, audits_agree, global_metric, holds, refused, settle_with_receipts,
 };
 use kafka_protocol::ResponseError::{MessageTooLarge, NotEnoughReplicas, RequestTimedOut};
 use waybill_sim::{Batch, Joining, scenario};
@@ -159,5 +159,28 @@ fn a_changed_policy_reaches_every_partition_whichever_node_is_killed() {
             });
             sim.reads_partition("acme", "globex.prices", partition, "0:a=1");
         }
+    });
+}
+
+#[test]
+fn a_node_that_was_away_for_long_goes_on_from_a_snapshot_while_records_flow() {
+    scenario(|sim| {
+        sim.configure("*", "metadata.log.max.record.bytes.between.snapshots", "65536");
+        sim.core_of_four();
+        sim.share("acme", "orders", &[BY_NETWORK], &["globex"]);
+        sim.keep_writing("acme", "orders", &["globex"]);
+        sim.goes_on();
+        let last = global_metric(sim, "observer", "last_index");
+        sim.kill("observer");
+        for name in ["acme", "globex", "notary"] {
+            sim.eventually(&format!("{name} has shortened its log"), |sim| {
+                let purged = global_metric(sim, name, "purged_index");
+                holds(purged > last + 10.0, purged)
+            });
+        }
+        sim.start(&["observer"]);
+        sim.logs("observer", "continuing from a snapshot");
+        sim.goes_on();
+        settle_with_receipts(sim, "acme", "globex", "orders");
     });
 }

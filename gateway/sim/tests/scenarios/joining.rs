@@ -1,6 +1,6 @@
-//! A network changes while records flow: organisations join, nodes are replaced, keys are renewed.
+//! A network changes while records flow: organisations join and leave, nodes are replaced, keys are renewed.
 
-use crate::common::{BY_NETWORK, holds, settle_with_receipts};
+use crate::common::{BY_NETWORK, audits_agree, holds, settle_with_receipts};
 use std::fs;
 use waybill_sim::{Joining, Sim, scenario};
 
@@ -62,6 +62,38 @@ fn an_organisation_joins_and_an_empty_node_replaces_a_lost_one() {
         sim.delete("notary", "data");
         sim.admit_successor("notary", 6, "acme");
         sim.start(&["notary"]);
+    });
+}
+
+#[test]
+fn a_newcomer_takes_the_place_of_who_leaves_but_not_among_a_topics_parties() {
+    scenario(|sim| {
+        sim.core_of_four();
+        let founders = sim.machines();
+        sim.join("initech", Joining::IntoCore);
+        sim.create_on("acme", "prices", &[&founders], &[("waybill.visibility", "parties")]).expect("a new topic");
+        sim.grant("acme", "globex", "prices");
+        sim.send("acme", "prices", "a=1");
+        sim.reads("globex", "prices", "0:a=1");
+        sim.receipt_says("globex", "prices", 0, "by acme (node ");
+        audits_agree(sim, &founders, "prices", 1);
+        sim.refuses("initech", "audit --topic prices", "is for its parties");
+
+        sim.share("initech", "invoices", &[BY_NETWORK], &["acme"]);
+        sim.keep_writing("initech", "invoices", &["acme"]);
+        sim.propose("acme", ("leave", "observer"), &["acme", "globex", "initech"]);
+        sim.submit("acme", "");
+        sim.shows("observer", "/readyz", "has left the network");
+        assert_eq!(sim.try_get("observer", "/readyz").expect("an answer").0, 503);
+        sim.stop("observer");
+        sim.retire("observer");
+        sim.goes_on();
+        // This can only be borne if somebody has taken the observer's place.
+        sim.kill("notary");
+        sim.goes_on();
+        settle_with_receipts(sim, "initech", "acme", "invoices");
+        audits_agree(sim, &sim.machines()[..3], "prices", 1);
+        sim.refuses("initech", "audit --topic prices", "is for its parties");
     });
 }
 
