@@ -7,7 +7,7 @@ use std::fmt::Display;
 use tracing::{Span, error_span};
 
 /// The target of these spans. No line has it.
-pub const TARGET: &str = "waybill_span";
+pub const TARGET: &str = "waybill::span";
 
 /// The span of all that a node does. It is in no other span, so entering two of one node names that node once.
 pub fn node(id: impl Display, org: impl Display) -> Span {

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use waybill_compat_tests::companies::{Machine, words_after};
+use waybill_compat_tests::librdkafka::create_topic;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{clock, command, turn};
 
@@ -144,4 +145,17 @@ fn two_nodes_on_one_machine_are_told_apart() {
     machine.refuses("status --dir nowhere", "nowhere has no node.toml");
     fs::remove_dir_all(machine.path("node")).unwrap();
     machine.refuses("status", "node 1 of globex is not running");
+}
+
+/// This is a race between threads, which the simulator does not have.
+#[test]
+fn a_member_can_sign_on_each_new_topic_without_a_further_change() {
+    let _turn = turn::take();
+    let acme = Machine::founder("acme");
+    let globex = Machine::guest(&acme.invite("globex"), false);
+    // With many ledgers, a new one starts while the node is still going through the others.
+    create_topic(&acme.kafka(), "stock", 100, &[]).expect("a new topic");
+    for number in 0..6 {
+        acme.trade(("globex", &globex), &format!("orders-{number}"));
+    }
 }

@@ -43,7 +43,10 @@ enum Fault {
     Kill(Vec<&'static str>, Duration),
     /// The same, and unsynced writes are lost.
     PowerCut(Vec<&'static str>, Duration),
+    /// A disk is full for this time.
     FullDisk(&'static str, Duration),
+    /// Each sync takes the first time longer, for the second.
+    SlowDisk(&'static str, Duration, Duration),
     /// An orderly stop, until tombstones and retention have expired. A topic is erased from and deleted meanwhile.
     Absence(Vec<&'static str>, Duration),
     /// One of three nodes is replaced by an empty one.
@@ -149,6 +152,11 @@ impl Plan {
                 // A node that has aborted is started again, as by systemd.
                 restart_after(sim, &[name], Duration::from_secs(1));
             }
+            Fault::SlowDisk(name, delay, time) => {
+                sim.slow_down_disk(name, delay);
+                sim.sleep(time);
+                sim.slow_down_disk(name, Duration::ZERO);
+            }
             Fault::Absence(ref machines, time) => {
                 wait_until_all_are_ready(sim);
                 machines.iter().for_each(|name| sim.stop(name));
@@ -198,7 +206,7 @@ impl Plan {
             chosen.truncate(count);
             chosen
         };
-        match random.below(12) {
+        match random.below(13) {
             0 => Fault::Delays(random.millis(200, 2_000), random.millis(3_000, 12_000)),
             1 | 2 => Fault::Partition(some(random), random.millis(1_000, 20_000)),
             3 => Fault::Kill(some(random), random.millis(0, 3_000)),
@@ -208,7 +216,12 @@ impl Plan {
             8 | 9 if self.has_three_nodes[trader] => Fault::LostDisk(nodes_of(TRADERS[trader])[random.below(3)]),
             8 | 9 => Fault::Restore(TRADERS[trader]),
             10 => Fault::Revocation(random.millis(2_000, 8_000)),
-            _ => Fault::Decline(random.millis(2_000, 8_000)),
+            11 => Fault::Decline(random.millis(2_000, 8_000)),
+            _ => Fault::SlowDisk(
+                machines[random.below(machines.len())],
+                random.millis(50, 1_500),
+                random.millis(3_000, 12_000),
+            ),
         }
     }
 

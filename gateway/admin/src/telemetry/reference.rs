@@ -61,6 +61,7 @@ mod tests {
             "gateway/admin",
             "gateway/broker",
             "gateway/folders",
+            "gateway/http",
             "gateway/node",
             "gateway/s3",
             "gateway/schemas",

@@ -92,6 +92,12 @@ impl Sim {
         self.machine(name).disk.lock().is_full = is_full;
     }
 
+    /// Each sync of a machine's journals takes this much longer.
+    pub fn slow_down_disk(&mut self, name: &str, delay: Duration) {
+        self.note(format_args!("syncs take {delay:?} longer at {name}"));
+        self.machine(name).disk.lock().sync_delay = delay;
+    }
+
     /// Sets how far a machine's wall clock is ahead.
     pub fn set_clock(&mut self, name: &str, offset_ms: i64) {
         self.note(format_args!("the clock of {name} is {offset_ms} ms ahead"));

@@ -9,6 +9,7 @@ use std::fs::{self, File};
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The unit in which unsynced writes reach the disk, or do not.
 pub const BLOCK_BYTES: u64 = 4096;
@@ -18,6 +19,8 @@ pub const TOTAL_BYTES: u64 = 100 << 30;
 pub struct Disk {
     /// A full disk refuses whatever needs a new block.
     pub is_full: bool,
+    /// How much longer each sync of a journal takes.
+    pub sync_delay: Duration,
     /// By inode, in the order of their first writes: inode numbers differ between runs.
     unsynced: Vec<(u64, Unsynced)>,
     /// Descriptors that may hold a lock, with their inodes.

@@ -89,7 +89,8 @@ impl waybill_storage::simulation::Scheduler for System {
 
 /// Suspends the running thread for the time of a sync.
 pub(super) fn wait_for_disk() {
-    suspend_for(Duration::from_millis(1) + delay());
+    let slowness = this_machine().disk.lock().sync_delay;
+    suspend_for(Duration::from_millis(1) + delay() + slowness);
 }
 
 /// Anything that resumes the thread ends this early.

@@ -1,6 +1,6 @@
 //! Members take part only in their own trade, and the core grows and shrinks.
 
-use crate::common::{BY_NETWORK, BY_OWNER, assert_has, assert_lacks, audits_agree, forgets, holds, refused, trade};
+use crate::common::{BY_NETWORK, BY_OWNER, assert_has, assert_lacks, audits_agree, forgets, holds, refused};
 use kafka_protocol::ResponseError;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -10,14 +10,19 @@ use waybill_sim::{Joining, Sim, scenario};
 const CORE: [&str; 4] = ["acme", "globex", "notary", "observer"];
 
 #[test]
-fn a_member_can_sign_on_each_new_topic_without_a_further_change() {
+fn a_member_can_sign_on_a_topic_that_was_granted_before_its_first_block() {
     scenario(|sim| {
-        sim.two_companies();
-        // With many ledgers, a new one starts while the node is still going through the others.
-        sim.create_with_partitions("acme", "stock", 100, &[]);
-        for number in 0..6 {
-            trade(sim, "acme", "globex", &format!("orders-{number}"));
-        }
+        sim.core(&["acme", "globex", "notary", "observer", "umbrella"]);
+        sim.join("initech", Joining::BehindFirewall);
+        // The system ledger keeps its quorum, and the new partition has none.
+        let away = ["observer", "umbrella"];
+        away.into_iter().for_each(|name| sim.kill(name));
+        sim.create_on("acme", "orders", &[&["acme", "globex", "observer", "umbrella"]], &[]).expect("a new topic");
+        sim.grant("acme", "initech", "orders");
+        sim.start(&away);
+        sim.send("acme", "orders", "a=1");
+        sim.reads("initech", "orders", "0:a=1");
+        sim.has_signed("acme", "orders", 0, "received initech");
     });
 }
 

@@ -1,4 +1,4 @@
-//! The fixed seeds. Together they have every network with every number of nodes.
+//! The fixed seeds. `.ci/full` adds those with the largest networks.
 
 use std::process::Command;
 
@@ -19,11 +19,7 @@ seeds! {
     a_hub_with_three_nodes_at_acme: 4,
     a_core_of_four_with_three_nodes_at_acme: 5,
     two_companies_with_three_nodes_at_globex: 6,
-    a_hub_with_three_nodes_at_globex: 7,
-    a_core_of_four_with_three_nodes_at_globex: 8,
     two_companies_with_three_nodes_each: 9,
-    a_hub_with_three_nodes_at_both: 10,
-    a_core_of_four_with_three_nodes_at_both: 11,
 }
 
 #[track_caller]
