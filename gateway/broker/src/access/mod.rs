@@ -393,7 +393,7 @@ impl Session {
         Err(Failure::new(Refusal::ClusterDenied, reason))
     }
 
-    /// What [`Self::grants_of`] decides, without counting a denial.
+    /// What [`Self::may_change_grants`] decides, without counting a denial.
     pub fn may_share(&self) -> bool {
         self.gate.permissions.anyone_shares || self.is_super_user()
     }
