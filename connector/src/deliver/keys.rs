@@ -7,7 +7,7 @@
 use super::Delivery;
 use super::Seal;
 use crate::evidence::{Event, receive_digest};
-use crate::model::{DeliverError, PullError, Removal};
+use crate::model::{DeliverError, Fate, PullError, Removal};
 use crate::sealing::cipher::DataKey;
 use crate::sealing::messages::{KEYS_MAX, KeyReply, KeyRequest, NoKey, Recipient};
 use crate::store::{Disposal, StoreError};
@@ -366,7 +366,8 @@ impl Fetcher {
             Some(Err(DeliverError::Pull(PullError::Rewritten { .. }))) if commitment != batch.commitment => {
                 storage.dispose(&[Removal { sender: batch.sender.clone(), commitment }], &[], Disposal::Remove).await?;
             }
-            Some(Err(error)) if error.is_key_lost() => {
+            // A key goes with its payload. If that has been rewritten or removed since the job began, nothing is lost.
+            Some(Err(error)) if error.is_key_lost() && self.is_current(job) => {
                 counter!("waybill_connector_lost_keys_total", "node" => self.node.to_string()).increment(1);
                 if delivery.key_queues.is_loss_news() {
                     tracing::error!(ledger = %self.ledger, offset = batch.first, %error, "sealed batches cannot be opened");
@@ -375,5 +376,11 @@ impl Fetcher {
             _ => {}
         }
         Ok(false)
+    }
+
+    /// Whether consumers would still be served the payload whose key a job wants.
+    fn is_current(&self, job: &Job) -> bool {
+        let Seal { batch, commitment, .. } = &job.seal;
+        *commitment == batch.commitment && self.delivery.ledgers.fate(batch.copy(*commitment)) == Fate::Kept
     }
 }
