@@ -77,6 +77,11 @@ async fn settle(ledgers: &Ledgers, topic: &Topic) -> Result<(), Failure> {
 /// Who should order a partition that is planned for the wrong nodes.
 fn misplaced(system: &SystemState, topic: &Topic, ledger: LedgerId) -> Option<Orderer> {
     let nodes = system.planned(topic, ledger.partition);
+    // After a start, this node may know the topic from its organisation's ledger before it has caught up with the system ledger. A move
+    // that went by the older roster would take the partition from every node that has joined since.
+    if nodes.iter().any(|node| system.roster().owner(*node).is_none()) {
+        return None;
+    }
     let is_own = || system.are_own(&topic.owner, nodes);
     // The replicas replace an organisation that has become a member, but cannot do with fewer seats than the owner has asked for.
     let are_too_many = nodes.len() > BFT_FACTOR_MIN

@@ -1,7 +1,8 @@
-//! A topic changes between the network's ordering and its owner's while clients use it.
+//! Who orders a topic: changes between the network and the owner while clients use it, and what must change nothing.
 
 use crate::common::{BY_NETWORK, BY_OWNER, holds, settle_with_receipts};
-use waybill_sim::{Sim, scenario};
+use std::time::Duration;
+use waybill_sim::{Joining, Sim, scenario};
 
 const OWN: [&str; 3] = ["acme", "acme-2", "acme-3"];
 
@@ -61,5 +62,30 @@ fn is_ordered_by_the_network(sim: &mut Sim, topic: &str) {
     sim.eventually(&format!("three other organisations order {topic}"), |sim| {
         let (_, replicas, _) = sim.placement("acme", topic).ok_or("the topic is unknown")?;
         holds(replicas.iter().filter(|node| !own.contains(node)).count() == 3, &replicas)
+    });
+}
+
+#[test]
+fn a_private_topic_keeps_its_three_replicas_when_nodes_start_with_an_old_system_ledger() {
+    scenario(|sim| {
+        sim.found("acme");
+        sim.join("globex", Joining::AsMember);
+        // The core's new epochs make globex store the system ledger while it has one node.
+        sim.grow_to_three("acme");
+        sim.grow_to_three("globex");
+        let nodes = sim.machines_of("globex");
+        sim.create("globex", "notes", &[BY_OWNER]);
+        sim.is_ordered_by("globex", "notes", &nodes);
+
+        sim.cut_off(&nodes);
+        for name in &nodes {
+            sim.kill(name);
+            sim.spawn(name);
+            sim.sleep(Duration::from_secs(5));
+        }
+        sim.heal();
+        sim.start(&nodes);
+        sim.sleep(Duration::from_secs(5));
+        sim.is_ordered_by("globex", "notes", &nodes);
     });
 }
