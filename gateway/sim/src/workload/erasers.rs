@@ -35,16 +35,18 @@ pub(super) async fn erase_and_delete(flow: Arc<Flow>) {
     (log.is_deleted, log.is_stuck) = (true, deleted.is_err() || Instant::now() >= deadline);
 }
 
-/// Erases one of the newest records, through any of its owner's nodes. True if the node has confirmed the command.
+/// Erases one of the newest records, through any of its owner's nodes. True if the node has confirmed the erasure.
 async fn erase_one(flow: &Flow) -> bool {
     let Some((number, partition, offset)) = choose(flow) else { return false };
     let (name, machine) = (flow.topic.name, flow.owners[random(|random| random.below(flow.owners.len()))]);
     let command =
         json!({"topic": name, "partition": partition, "first": offset, "last": offset, "reason": "asked for"});
     let answer = http::post(machine, "/v1/erasures".into(), command.to_string()).await;
+    // An earlier attempt may have taken effect although it got no answer.
+    let is_erased = answer.as_ref().is_some_and(|(status, body)| *status == 200 || body.contains("are erased already"));
     let status = answer.map(|(status, _)| status);
     trace::note(format_args!("{name}/{partition} {number} at {offset} is erased through {}: {status:?}", machine.name));
-    if status != Some(200) {
+    if !is_erased {
         return false;
     }
     flow.log.lock().writes[number].erasure = Erasure::Ordered;
