@@ -76,7 +76,7 @@ pub struct Listeners {
     pub http_hosts: Vec<String>,
     /// The web page over HTTPS.
     pub web: Option<WebListener>,
-    /// Those that accept nobody until the node is [open](Node::open).
+    /// The sockets that accept no connections until the node is [open](Node::open).
     pub clients: ClientListeners,
 }
 
@@ -94,7 +94,7 @@ pub struct ClientListeners {
 /// A running node.
 pub struct Node {
     broker: Arc<Broker>,
-    /// Until it is open.
+    /// Bound, but not served until the node opens.
     clients: ClientListeners,
     /// `None` without a configuration file, as in `waybill dev`.
     certificates: Option<Arc<Certificates>>,
@@ -104,7 +104,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node, however its parts were found. It answers operators at once, and clients when it is [open](Self::open).
+    /// Starts a node from its parts. It answers operators at once, and clients when it is [open](Self::open).
     pub fn assemble(
         Parts { broker, listeners, trust, metrics }: Parts,
     ) -> BoxFuture<'static, Result<Self, BrokerError>> {

@@ -11,12 +11,12 @@ use waybill_transport::TcpStream;
 pub const PORT: u16 = 9096;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The status and the body. `None` if the node does not answer.
+/// Sends a GET, and returns the status and the body. `None` if the node does not answer.
 pub async fn get(machine: &'static Machine, path: String) -> Option<(u16, String)> {
     ask(machine, Method::GET, path, String::new()).await
 }
 
-/// The same with a body.
+/// Sends a POST, and returns the same as `get`.
 pub async fn post(machine: &'static Machine, path: String, body: String) -> Option<(u16, String)> {
     ask(machine, Method::POST, path, body).await
 }

@@ -91,7 +91,7 @@ async fn search_disks(flows: &[Arc<Flow>], machines: &[&Machine], signed: &BTree
     }
 }
 
-/// Each with its file.
+/// The record markers on a machine's disk, each with the file that holds it.
 fn markers_on(machine: &Machine) -> BTreeSet<(String, String)> {
     let mut found = BTreeSet::new();
     for file in disk::files_below(machine.name.as_ref()) {
@@ -138,7 +138,7 @@ async fn consume(flow: Arc<Flow>, machine: &'static Machine) -> Vec<Finding> {
     log.findings(&seen, log_start, machine.name)
 }
 
-/// All parties must come to tell the same of what was sent, and of who has got it.
+/// Waits until all parties' audits agree on what was sent and who received it.
 async fn compare_ledgers(flows: &[Arc<Flow>]) -> Vec<Finding> {
     let (mut findings, deadline) = (Vec::new(), Instant::now() + LIMIT);
     for flow in flows.iter().filter(|flow| !flow.topic.is_private()) {
