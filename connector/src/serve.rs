@@ -11,19 +11,17 @@ use crate::model::{NetworkContext, Permissions};
 use crate::options::ServeOptions;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{counter, gauge};
 use parking_lot::Mutex;
 use std::fmt::Display;
-use std::pin::pin;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{sleep, timeout};
-use waybill_identity::{Directory, Identity, Peer, Refusal};
+use waybill_identity::{Directory, Identity, Peer};
 use waybill_tasks::{Job, Tasks};
+use waybill_transport::http::{Closing, Protocol};
 use waybill_types::NetworkId;
 
 mod answer;
@@ -202,38 +200,30 @@ impl Server {
         let (Some(_of_org), Some(_of_all)) = (try_take(&share.connections), try_take(&self.limits.connections)) else {
             return refused(address, &format!("too many open connections, from {} or in total", peer.org));
         };
-        let mut http = http1::Builder::new();
-        http.timer(TokioTimer::new())
-            .header_read_timeout(self.options.request_timeout)
-            .max_headers(self.options.headers_limit)
-            .max_buf_size(self.options.head_bytes_limit.max(HEAD_BYTES_MIN));
+        let protocol = Protocol {
+            read_timeout: self.options.request_timeout,
+            // A response notices by itself that its receiver has stopped reading.
+            write_timeout: None,
+            buffer_bytes: Some(self.options.head_bytes_limit.max(HEAD_BYTES_MIN)),
+            headers_max: Some(self.options.headers_limit),
+            closing: Closing::AtStop(self.tasks.clone()),
+        };
         let caller = Caller { peer: Arc::new(peer), share, gate };
-        let service = service_fn(|request| {
+        let serving = protocol.try_serve(Box::new(tls), |request| {
             let admitted = self.directory.still_admits(&admitted).inspect_err(|refusal| refused(address, refusal));
             let answer = answer::answer(self.clone(), caller.clone(), request);
-            async move {
-                // The connection ends with an error.
-                admitted?;
-                Ok::<_, Refusal>(answer.await)
-            }
+            Box::pin(async move {
+                admitted.map_err(io::Error::other)?;
+                Ok(answer.await)
+            })
         });
-        let mut connection = pin!(http.serve_connection(TokioIo::new(tls), service));
-        let mut draining = false;
-        loop {
-            tokio::select! {
-                ended = connection.as_mut() => {
-                    let error = ended.err().map(tracing::field::display);
-                    tracing::debug!(%address, org = %caller.peer.org, error, "a connection to the connector has ended");
-                    return;
-                }
-                () = caller.gate.cut.notified() => {
-                    tracing::info!(%address, org = %caller.peer.org, "closing a connection: its receiver stopped reading");
-                    return;
-                }
-                () = self.tasks.stopping(), if !draining => {
-                    connection.as_mut().graceful_shutdown();
-                    draining = true;
-                }
+        tokio::select! {
+            ended = serving => {
+                let error = ended.err().map(tracing::field::display);
+                tracing::debug!(%address, org = %caller.peer.org, error, "a connection to the connector has ended");
+            }
+            () = caller.gate.cut.notified() => {
+                tracing::info!(%address, org = %caller.peer.org, "closing a connection: its receiver stopped reading");
             }
         }
     }

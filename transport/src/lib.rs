@@ -1,4 +1,4 @@
-//! Connections between nodes, up to the point where TLS begins.
+//! Connections between nodes, up to the point where TLS begins, and the HTTP server for a connection that is established.
 //!
 //! # Invariants
 //! - **A proxy's password goes to the proxy only.** No error or log line has it.
@@ -15,6 +15,7 @@
 //! | `dial` | a connection to `host:port` |
 //! | `arrival` | an accepted connection, until its handshake is over |
 //! | `port` | one listener for several services |
+//! | [`http`] | HTTP on one connection: its time-outs, and how it ends |
 //!
 //! # Deliberately absent
 //! Certificates: each service brings its own TLS configuration. TLS to the proxy itself, SOCKS, NTLM and Kerberos.
@@ -24,6 +25,7 @@
 mod arrival;
 mod dial;
 mod error;
+pub mod http;
 mod port;
 mod proxy;
 #[cfg(feature = "simulation")]
@@ -34,4 +36,4 @@ pub use arrival::{Arrival, linger};
 pub use dial::{Route, dial};
 pub use error::DialError;
 pub use port::{Arrivals, Asks, Port};
-pub use socket::{ReadHalf, TcpListener, TcpStream, WriteHalf};
+pub use socket::{ReadHalf, Socket, TcpListener, TcpStream, WriteHalf};

@@ -23,6 +23,11 @@ macro_rules! either {
     };
 }
 
+/// A connection with or without TLS.
+pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
 /// A listening socket.
 pub struct TcpListener(Listener);
 

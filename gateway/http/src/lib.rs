@@ -10,24 +10,20 @@
 //! | module | holds |
 //! |---|---|
 //! | `server` | a listener's sockets: accepting, the limits on connections, TLS |
-//! | `protocol` | HTTP on one connection: its time-outs, and how it ends |
-//! | `stall` | the time-out for writes |
 //! | `request` | the `Host` header, and the limits on bodies and fields |
 //! | `browsers` | the guard against DNS rebinding |
 //!
 //! # Deliberately absent
-//! Routes and logins, which are the handlers'. The connector's server: it also runs without a gateway, gets its connections from the
+//! Routes and logins, which are the handlers'. The connector's listener: it serves with the same [`Protocol`], but gets its connections from the
 //! peer port and by dialling back, and limits them by the organisation in the client's certificate.
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 mod browsers;
-mod protocol;
 mod request;
 mod server;
-mod stall;
 
 pub use browsers::may_be_rebound;
-pub use protocol::{Closing, Protocol, ResponseBody};
 pub use request::{FIELDS_MAX, Host, host, read_body};
 pub use server::{Admission, Connection, Handler, Server};
+pub use waybill_transport::http::{Closing, Protocol, ResponseBody};

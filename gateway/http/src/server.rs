@@ -1,6 +1,5 @@
 //! Accepts a listener's connections, limits their number, and gives each a task.
 
-use crate::protocol::{Closing, Protocol, ResponseBody};
 use futures_util::FutureExt;
 use futures_util::future::select_all;
 use hyper::body::Incoming;
@@ -15,9 +14,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use waybill_broker::security::host_of;
 use waybill_broker::server::client_descriptor;
-use waybill_broker::server::handover::Socket;
 use waybill_tasks::{BoxFuture, Job, Tasks};
-use waybill_transport::{TcpListener, TcpStream};
+use waybill_transport::http::{Closing, Protocol, ResponseBody};
+use waybill_transport::{Socket, TcpListener, TcpStream};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a failed accept. File descriptors have most likely run out, and others need time to close.
@@ -107,6 +106,7 @@ impl Server {
                 read_timeout: idle_max,
                 write_timeout: None,
                 buffer_bytes: Some(128 << 10),
+                headers_max: None,
                 closing: Closing::Never,
             },
             tcp_user_timeout: Some(idle_max),

@@ -100,6 +100,7 @@ pub fn serve(broker: Arc<Broker>, metrics: PrometheusHandle, listener: TcpListen
             read_timeout: server::READ_TIMEOUT,
             write_timeout: None,
             buffer_bytes: None,
+            headers_max: None,
             closing: Closing::Never,
         },
         tcp_user_timeout: None,

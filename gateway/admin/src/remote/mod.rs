@@ -91,6 +91,7 @@ async fn serve(broker: Arc<Broker>, operators: UserRoutes, Handover { socket, co
         read_timeout: idle_max,
         write_timeout: Some(idle_max),
         buffer_bytes: None,
+        headers_max: None,
         closing: Closing::AtStop(stop),
     };
     if let Err(error) = protocol.serve(socket, answer).await {

@@ -99,6 +99,7 @@ pub fn serve(broker: Arc<Broker>, listener: WebListener, tasks: &Tasks) {
             read_timeout: server::READ_TIMEOUT,
             write_timeout: None,
             buffer_bytes: None,
+            headers_max: None,
             closing: Closing::After { lifetime: Duration::from_secs(300), drain_timeout: Duration::from_secs(60) },
         },
         tcp_user_timeout: None,

@@ -6,9 +6,10 @@
 use crate::session::Context;
 use std::io;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 use waybill_protocol::wire::frame::{RequestHeader, Share};
 use waybill_tasks::{BoxFuture, Tasks};
+use waybill_transport::Socket;
 
 /// "WB", far above Kafka's own keys.
 pub const API_KEY: i16 = 0x5742;
@@ -33,11 +34,6 @@ pub struct Handover {
     /// Stops when the node does.
     pub stop: Tasks,
 }
-
-/// A connection with or without TLS.
-pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 pub(super) async fn answer<W: AsyncWrite + Unpin>(writer: &mut W, header: &RequestHeader, code: i16) -> io::Result<()> {
     let frame = [&6_i32.to_be_bytes()[..], &header.correlation_id.to_be_bytes(), &code.to_be_bytes()].concat();

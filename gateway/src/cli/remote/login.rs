@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use waybill_broker::security::{Mechanism, ScramClient};
-use waybill_broker::server::handover::{self, Socket};
+use waybill_broker::server::handover;
 use waybill_node::listener::Address;
 use waybill_protocol::login::bearer::Greeting;
 use waybill_protocol::wire::versions::Api;
-use waybill_transport::TcpStream;
+use waybill_transport::{Socket, TcpStream};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const RESPONSE_BYTES_MAX: u32 = 64 << 10;

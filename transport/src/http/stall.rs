@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-pub(crate) struct TimedWrites<S> {
+pub(super) struct TimedWrites<S> {
     socket: S,
     limit: Duration,
     /// Runs while a write waits.

@@ -1,21 +1,21 @@
-//! HTTP/1.1 on one connection.
+//! Serves HTTP/1.1 on one connection, for the connector and for every listener of a gateway.
 
-use crate::stall::TimedWrites;
-use bytes::Bytes;
+mod stall;
+
+use crate::Socket;
 use futures_util::FutureExt;
-use hyper::body::{Body, Incoming};
+use hyper::body::{Body, Bytes, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use std::convert::Infallible;
+use stall::TimedWrites;
 use std::error::Error;
 use std::future::pending;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-use waybill_broker::server::handover::Socket;
 use waybill_tasks::{BoxFuture, Tasks};
 
 /// The body of a response.
@@ -32,6 +32,8 @@ pub struct Protocol {
     pub write_timeout: Option<Duration>,
     /// The connection's buffer, which also limits a request's head. At least 8 KiB. `None` is hyper's default, about 400 KiB.
     pub buffer_bytes: Option<usize>,
+    /// The most headers of a request. `None` is hyper's default, 100.
+    pub headers_max: Option<usize>,
     /// When the server closes a connection that is in use.
     pub closing: Closing,
 }
@@ -59,6 +61,15 @@ impl Protocol {
         socket: Box<dyn Socket + '_>,
         answer: impl Fn(Request<Incoming>) -> BoxFuture<'static, Response<B>> + Send,
     ) -> io::Result<()> {
+        self.try_serve(socket, move |request| answer(request).map(Ok).boxed()).await
+    }
+
+    /// The same for answers that may fail. A failure ends the connection without a response.
+    pub async fn try_serve<B: ResponseBody>(
+        &self,
+        socket: Box<dyn Socket + '_>,
+        answer: impl Fn(Request<Incoming>) -> BoxFuture<'static, io::Result<Response<B>>> + Send,
+    ) -> io::Result<()> {
         let socket: Box<dyn Socket + '_> = match self.write_timeout {
             Some(limit) => Box::new(TimedWrites::new(socket, limit)),
             None => socket,
@@ -68,8 +79,10 @@ impl Protocol {
         if let Some(bytes) = self.buffer_bytes {
             builder.max_buf_size(bytes);
         }
-        let service = service_fn(move |request| answer(request).map(Ok::<_, Infallible>).boxed());
-        let mut served = pin!(builder.serve_connection(TokioIo::new(socket), service));
+        if let Some(count) = self.headers_max {
+            builder.max_headers(count);
+        }
+        let mut served = pin!(builder.serve_connection(TokioIo::new(socket), service_fn(answer)));
         let drain_timeout = tokio::select! {
             drain_timeout = self.closing.due() => drain_timeout,
             ended = served.as_mut() => return ended.map_err(io::Error::other),
@@ -105,8 +118,13 @@ mod tests {
 
     const REQUEST: &str = "GET / HTTP/1.1\r\nHost: waybill\r\n\r\n";
     const PIPE_BYTES: usize = 64 << 10;
-    const PLAIN: Protocol =
-        Protocol { read_timeout: seconds(100), write_timeout: None, buffer_bytes: None, closing: Closing::Never };
+    const PLAIN: Protocol = Protocol {
+        read_timeout: seconds(100),
+        write_timeout: None,
+        buffer_bytes: None,
+        headers_max: None,
+        closing: Closing::Never,
+    };
 
     const fn seconds(count: u64) -> Duration {
         Duration::from_secs(count)
