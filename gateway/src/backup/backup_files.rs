@@ -6,6 +6,7 @@
 //! pieces/HASH                  written before an index names them, and removed after none does
 //! ```
 
+use BackupError::Storage;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use waybill_connector::backup::Destination;
@@ -18,7 +19,7 @@ const PIECES: &str = "pieces";
 /// How much of the earlier pieces each run reads back, from a random one on.
 const SAMPLED_BYTES: u64 = 64 << 20;
 
-/// A place for the backup of one node. Errors are messages for the operator.
+/// A place for the backup of one node.
 #[derive(Clone, Debug, derive_more::Display)]
 pub struct BackupFiles(Destination);
 
@@ -41,35 +42,75 @@ pub struct Updated {
     pub removed_bytes: u64,
 }
 
+/// Why a backup cannot be written or read. Its text is for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// The address is invalid, or the storage has failed.
+    #[error("{0}")]
+    Storage(String),
+    /// The operator has named the wrong place.
+    #[error("{0} has no backup: name the folder or bucket that `waybill backup` was given")]
+    NoBackup(String),
+    /// No run has been completed there.
+    #[error("{0} has no complete backup: the first `waybill backup` to it did not finish")]
+    Unfinished(String),
+    /// A restore cannot read the index.
+    #[error("{0} {1}: use another copy of the backup")]
+    IndexUnreadable(String, IndexError),
+    /// A run cannot tell whose backup it would replace.
+    #[error(
+        "{0} is damaged, so the backup there cannot be restored. If it was this node's, `--anew` replaces it with a complete new one"
+    )]
+    IndexDamaged(String),
+    /// A later release has written the index.
+    #[error("{0} {reason}: use that release", reason = IndexError::Later)]
+    LaterRelease(String),
+    /// The node has sent an index that this program cannot read.
+    #[error("the index from the node {0}")]
+    NodeSent(IndexError),
+    /// A piece does not match its hash.
+    #[error("{0} is damaged")]
+    PieceDamaged(String),
+    /// The index names a piece that is not there.
+    #[error("{0} is missing")]
+    PieceMissing(String),
+    /// Something else has removed a piece.
+    #[error("{0} has vanished during the run: try again")]
+    PieceVanished(String),
+    /// Two runs have overlapped.
+    #[error("another backup has written to {0} meanwhile: try again")]
+    Overtaken(String),
+}
+
 impl BackupFiles {
     /// A path, or the address of a bucket whose credentials are in the environment.
-    pub fn new(address: &str) -> Result<Self, String> {
-        Destination::new(address, &|name| std::env::var(name).ok()).map(BackupFiles)
+    pub fn new(address: &str) -> Result<Self, BackupError> {
+        Destination::new(address, &|name| std::env::var(name).ok()).map(BackupFiles).map_err(Storage)
     }
 
     /// The index of the last whole backup.
-    pub(super) async fn index(&self) -> Result<Signed, String> {
-        let Some(file) = self.0.read(INDEX).await? else {
-            return Err(match self.0.read(UNFINISHED).await? {
-                Some(_) => format!("{self} has no complete backup: the first `waybill backup` to it did not finish"),
-                None => format!("{self} has no backup: name the folder or bucket that `waybill backup` was given"),
+    pub(super) async fn index(&self) -> Result<Signed, BackupError> {
+        let Some(file) = self.0.read(INDEX).await.map_err(Storage)? else {
+            return Err(match self.0.read(UNFINISHED).await.map_err(Storage)? {
+                Some(_) => BackupError::Unfinished(self.to_string()),
+                None => BackupError::NoBackup(self.to_string()),
             });
         };
-        Signed::open(&file).map_err(|error| format!("{self}/{INDEX} {error}: use another copy of the backup"))
+        Signed::open(&file).map_err(|error| BackupError::IndexUnreadable(self.path(INDEX), error))
     }
 
     /// Reads a piece. The inner error says that it is missing or damaged.
-    pub(super) async fn piece(&self, piece: Piece) -> Result<Result<Bytes, String>, String> {
-        Ok(match self.0.read(&name(piece)).await? {
+    pub(super) async fn piece(&self, piece: Piece) -> Result<Result<Bytes, BackupError>, BackupError> {
+        Ok(match self.0.read(&name(piece)).await.map_err(Storage)? {
             Some(bytes) if Piece::of(&bytes) == piece => Ok(bytes),
-            Some(_) => Err(format!("{self}/{} is damaged", name(piece))),
-            None => Err(format!("{self}/{} is missing", name(piece))),
+            Some(_) => Err(BackupError::PieceDamaged(self.path(&name(piece)))),
+            None => Err(BackupError::PieceMissing(self.path(&name(piece)))),
         })
     }
 
     /// Finds out which pieces are missing or damaged. It reads a sample of them, or with `verifies` all. With `starts_anew`, a damaged
     /// index is passed over.
-    pub async fn check(&self, verifies: bool, starts_anew: bool) -> Result<Checked, String> {
+    pub async fn check(&self, verifies: bool, starts_anew: bool) -> Result<Checked, BackupError> {
         let (found, mut request, mut pieces) = (self.indexes().await?, BackupRequest::default(), Vec::new());
         for (file, name) in
             found.iter().zip([INDEX, UNFINISHED]).filter_map(|(file, name)| Some((file.as_ref()?, name)))
@@ -81,10 +122,9 @@ impl BackupFiles {
                 }
                 Err(IndexError::Damaged) if starts_anew || name == UNFINISHED => {}
                 Err(IndexError::Damaged) => {
-                    let remedy = "If it was this node's, `--anew` replaces it with a complete new one";
-                    return Err(format!("{self}/{name} is damaged, so the backup there cannot be restored. {remedy}"));
+                    return Err(BackupError::IndexDamaged(self.path(name)));
                 }
-                Err(error @ IndexError::Later) => return Err(format!("{self}/{name} {error}: use that release")),
+                Err(IndexError::Later) => return Err(BackupError::LaterRelease(self.path(name))),
             }
         }
         pieces.sort_by_key(|piece| piece.digest);
@@ -92,7 +132,7 @@ impl BackupFiles {
         let random = ring::rand::generate(&ring::rand::SystemRandom::new()).map(|it| u32::from_be_bytes(it.expose()));
         let first = random.unwrap_or_default() as usize % pieces.len().max(1);
         pieces.rotate_left(first);
-        let (sizes, mut read_bytes) = (self.0.list(PIECES).await?, 0);
+        let (sizes, mut read_bytes) = (self.0.list(PIECES).await.map_err(Storage)?, 0);
         for piece in pieces {
             let mut is_usable = sizes.get(&piece.digest.to_string()) == Some(&piece.size_bytes);
             if is_usable && (verifies || read_bytes < SAMPLED_BYTES) {
@@ -105,47 +145,51 @@ impl BackupFiles {
     }
 
     /// To be called once the node has given this run its turn: until then another one may have changed everything.
-    pub async fn check_unchanged(&self, checked: &Checked) -> Result<(), String> {
+    pub async fn check_unchanged(&self, checked: &Checked) -> Result<(), BackupError> {
         match self.indexes().await? == checked.found {
             true => Ok(()),
-            false => Err(format!("another backup has written to {self} meanwhile: try again")),
+            false => Err(BackupError::Overtaken(self.to_string())),
         }
     }
 
     /// Stores a new piece.
-    pub async fn add(&self, piece: Bytes) -> Result<(), String> {
-        self.0.write(&name(Piece::of(&piece)), piece).await
+    pub async fn add(&self, piece: Bytes) -> Result<(), BackupError> {
+        self.0.write(&name(Piece::of(&piece)), piece).await.map_err(Storage)
     }
 
     /// Stores the index of an unfinished run.
-    pub async fn note_progress(&self, index: Bytes) -> Result<(), String> {
-        self.0.write(UNFINISHED, index).await
+    pub async fn note_progress(&self, index: Bytes) -> Result<(), BackupError> {
+        self.0.write(UNFINISHED, index).await.map_err(Storage)
     }
 
     /// Makes this index the backup's, and removes the pieces that it does not name.
-    pub async fn complete(&self, file: Bytes) -> Result<Updated, String> {
-        let index: Index = Signed::open(&file).map_err(|error| format!("the index from the node {error}"))?.index;
-        let sizes = self.0.list(PIECES).await?;
+    pub async fn complete(&self, file: Bytes) -> Result<Updated, BackupError> {
+        let index: Index = Signed::open(&file).map_err(BackupError::NodeSent)?.index;
+        let sizes = self.0.list(PIECES).await.map_err(Storage)?;
         if let Some(piece) =
             index.pieces().find(|piece| sizes.get(&piece.digest.to_string()) != Some(&piece.size_bytes))
         {
-            return Err(format!("{self}/{} has vanished during the run: try again", name(piece)));
+            return Err(BackupError::PieceVanished(self.path(&name(piece))));
         }
-        self.0.write(INDEX, file).await?;
-        self.0.remove(UNFINISHED).await?;
+        self.0.write(INDEX, file).await.map_err(Storage)?;
+        self.0.remove(UNFINISHED).await.map_err(Storage)?;
         let named: BTreeSet<_> = index.pieces().map(|piece| piece.digest.to_string()).collect();
         // A write that was interrupted leaves `HASH.new`. Files with other names are not ours.
         let is_piece = |name: &str| hex::decode_array::<32>(name.strip_suffix(".new").unwrap_or(name)).is_some();
         let mut removed_bytes = 0;
         for (name, size_bytes) in sizes.iter().filter(|(name, _)| is_piece(name) && !named.contains(*name)) {
-            self.0.remove(&format!("{PIECES}/{name}")).await?;
+            self.0.remove(&format!("{PIECES}/{name}")).await.map_err(Storage)?;
             removed_bytes += size_bytes;
         }
         Ok(Updated { time_ms: index.time_ms, size_bytes: index.pieces().map(|it| it.size_bytes).sum(), removed_bytes })
     }
 
-    async fn indexes(&self) -> Result<[Option<Bytes>; 2], String> {
-        Ok([self.0.read(INDEX).await?, self.0.read(UNFINISHED).await?])
+    fn path(&self, name: &str) -> String {
+        format!("{self}/{name}")
+    }
+
+    async fn indexes(&self) -> Result<[Option<Bytes>; 2], BackupError> {
+        Ok([self.0.read(INDEX).await.map_err(Storage)?, self.0.read(UNFINISHED).await.map_err(Storage)?])
     }
 }
 

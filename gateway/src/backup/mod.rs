@@ -16,7 +16,7 @@ mod rejoin;
 mod restore;
 mod source;
 
-pub use backup_files::{BackupFiles, Checked, Updated};
+pub use backup_files::{BackupError, BackupFiles, Checked, Updated};
 pub(crate) use rejoin::server::start;
 pub use restore::{Restore, Say};
 

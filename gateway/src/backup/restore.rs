@@ -79,11 +79,11 @@ struct Running<'a> {
 
 impl Restore {
     /// Restores, and says what was lost.
-    pub async fn run(&self, say: Say<'_>) -> Result<(), String> {
+    pub async fn run(&self, say: Say<'_>) -> Result<(), Failure> {
         let tasks = Tasks::default();
         let restored = self.restore(&tasks, say).await;
         tasks.shutdown().await;
-        restored.map_err(|failure| failure.to_string())
+        restored
     }
 
     async fn restore(&self, tasks: &Tasks, say: Say<'_>) -> Result<(), Failure> {

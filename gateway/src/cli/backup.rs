@@ -64,15 +64,13 @@ pub(super) struct RestoreArguments {
 }
 
 pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
-    let (backup_files, address) = (
-        BackupFiles::new(&arguments.destination).map_err(CliError::Backup)?,
-        arguments.node.address(Preferred::Trader)?,
-    );
+    let (backup_files, address) =
+        (BackupFiles::new(&arguments.destination)?, arguments.node.address(Preferred::Trader)?);
     super::runtime()?.block_on(async {
-        let checked = backup_files.check(arguments.verify, arguments.anew).await.map_err(CliError::Backup)?;
+        let checked = backup_files.check(arguments.verify, arguments.anew).await?;
         // The node lets no other run begin for as long as this lives.
         let mut answer = post_for_stream(&address, BACKUP_PATH, checked.request.to_bytes()).await?;
-        backup_files.check_unchanged(&checked).await.map_err(CliError::Backup)?;
+        backup_files.check_unchanged(&checked).await?;
         let damaged = checked.request.unusable.len();
         if damaged > 0 {
             complain(&format!(
@@ -85,19 +83,16 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
                 None => received.extend_from_slice(&answer.next().await?),
                 Some(Frame::Piece(piece)) => {
                     written_bytes += piece.len() as u64;
-                    backup_files.add(piece).await.map_err(CliError::Backup)?;
+                    backup_files.add(piece).await?;
                 }
-                Some(Frame::Progress(index)) => backup_files.note_progress(index).await.map_err(CliError::Backup)?,
+                Some(Frame::Progress(index)) => backup_files.note_progress(index).await?,
                 Some(Frame::Done { index, lacking }) => break (index, lacking),
                 Some(Frame::Failed(reason)) => {
-                    return Err(CliError::Backup(format!(
-                        "{reason}. An earlier backup in {backup_files} is still intact"
-                    )));
+                    return Err(CliError::BackupFailedAtNode(reason, backup_files.to_string()));
                 }
             }
         };
-        let Updated { time_ms, size_bytes, removed_bytes } =
-            backup_files.complete(index).await.map_err(CliError::Backup)?;
+        let Updated { time_ms, size_bytes, removed_bytes } = backup_files.complete(index).await?;
         println!(
             "{backup_files} shows the node at {}: {size_bytes} bytes; {written_bytes} written, {removed_bytes} removed",
             utc(time_ms)
@@ -122,7 +117,7 @@ pub(super) fn restore(arguments: RestoreArguments) -> Result<(), CliError> {
         return Err(CliError::usage("a restore makes the new node on this machine, and needs no login: leave it out"));
     }
     let restore = Restore {
-        backup_files: BackupFiles::new(source).map_err(CliError::Backup)?,
+        backup_files: BackupFiles::new(source)?,
         root,
         dir: NodeDir::new(dir),
         listening: arguments.listening,
@@ -138,5 +133,5 @@ pub(super) fn restore(arguments: RestoreArguments) -> Result<(), CliError> {
     let runtime = super::node_runtime()?;
     let restored = runtime.block_on(restore.run(&|line| println!("{line}")));
     runtime.shutdown_timeout(Duration::from_secs(1));
-    restored.map_err(CliError::Backup)
+    restored.map_err(CliError::Restore)
 }

@@ -1,6 +1,7 @@
 //! Why a command has failed, by who is to blame. The text is one sentence for the operator.
 
 use super::remote::RemoteError;
+use crate::backup::BackupError;
 use crate::config::Mistakes;
 use crate::credentials::CredentialsError;
 use crate::joining::JoinError;
@@ -78,9 +79,14 @@ pub(super) enum CliError {
     /// Another program has failed: cargo, or the command that prints the keys' secret.
     #[error("{0}")]
     Tool(String),
-    /// A backup cannot be written, read or restored.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// With the node's reason, and the destination.
+    #[error("{0}. An earlier backup in {1} is still intact")]
+    BackupFailedAtNode(String, String),
+    /// With the error of the step that has failed.
     #[error("{0}")]
-    Backup(String),
+    Restore(Cause),
 
     // The command has run, and its result is bad.
     /// A receipt, a proof or a contract has not passed its check.

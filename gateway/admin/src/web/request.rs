@@ -15,6 +15,18 @@ pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fields(Vec<(String, String)>);
 
+/// The field with this name has something else.
+#[derive(Debug, thiserror::Error)]
+#[error("The {0} must be a whole number, 0 or more.")]
+pub(super) struct NotANumber(String);
+
+/// A page shows it in the place of its content.
+impl From<NotANumber> for String {
+    fn from(error: NotANumber) -> Self {
+        error.to_string()
+    }
+}
+
 impl Fields {
     pub fn parse(encoded: &[u8]) -> Self {
         Fields(form_urlencoded::parse(encoded).into_owned().take(FIELDS_MAX).collect())
@@ -25,12 +37,12 @@ impl Fields {
         self.0.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
     }
 
-    pub fn number<T: FromStr>(&self, name: &str) -> Result<T, String> {
-        self.text(name).trim().parse().map_err(|_| format!("The {name} must be a whole number, 0 or more."))
+    pub fn number<T: FromStr>(&self, name: &str) -> Result<T, NotANumber> {
+        self.text(name).trim().parse().map_err(|_| NotANumber(name.to_owned()))
     }
 
     /// Like [`Self::number`], for a field that may be left empty.
-    pub fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>, String> {
+    pub fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>, NotANumber> {
         if self.text(name).trim().is_empty() { Ok(None) } else { self.number(name).map(Some) }
     }
 

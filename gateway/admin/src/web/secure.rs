@@ -118,7 +118,7 @@ async fn change(
             tracing::info!(?user, %address, action = path, result = ?sentence, "a change on the web page");
             (Notice::Done(sentence, secret), next)
         }
-        Err(reason) => (Notice::Refused(reason), None),
+        Err(error) => (Notice::Refused(error.to_string()), None),
     };
     *session.notice.lock() = Some(notice);
     response::redirect(next.as_deref().unwrap_or(form.next()))

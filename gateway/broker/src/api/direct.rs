@@ -62,10 +62,27 @@ pub enum Position {
     Time(i64),
 }
 
-/// Makes the change if the session may. The error is in words.
-pub fn apply<'a>(broker: &'a Broker, session: &'a Session, change: AdminChange) -> BoxFuture<'a, Result<(), String>> {
-    let in_words = |failure: Failure| failure.reason.unwrap_or_else(|| meaning(broker, failure.refusal.kafka()));
-    Box::pin(async move { dispatch(broker, session, change).await.map_err(in_words) })
+/// Why a change was not made.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub struct ChangeError {
+    /// What kind of failure it is.
+    pub refusal: Refusal,
+    /// For the operator, also where Kafka's response has only a code.
+    reason: String,
+}
+
+/// Makes the change if the session may.
+pub fn apply<'a>(
+    broker: &'a Broker,
+    session: &'a Session,
+    change: AdminChange,
+) -> BoxFuture<'a, Result<(), ChangeError>> {
+    let explained = |Failure { refusal, reason }| ChangeError {
+        refusal,
+        reason: reason.unwrap_or_else(|| meaning(broker, refusal.kafka())),
+    };
+    Box::pin(async move { dispatch(broker, session, change).await.map_err(explained) })
 }
 
 async fn dispatch(broker: &Broker, session: &Session, change: AdminChange) -> Result<(), Failure> {

@@ -66,5 +66,6 @@ fn set_password(
     let gate = Gate::new(broker.naming.clone(), permissions, broker.detection.clone(), broker.audit.clone());
     let context = Context::outside(principal, (host, 1).into(), "");
     let session = Session::new(Arc::new(gate), context, Door::Command, "POST /v1/passwords");
-    network().runtime.block_on(apply(broker, &session, AdminChange::SetPassword(user.into(), password.map(Into::into))))
+    let change = AdminChange::SetPassword(user.into(), password.map(Into::into));
+    network().runtime.block_on(apply(broker, &session, change)).map_err(|error| error.to_string())
 }

@@ -1,8 +1,8 @@
 //! The forms that stand in for Kafka's admin tools: topics, groups, passwords and ACLs.
 
 use super::{
-    ADD_PARTITIONS, CONFIGURE_TOPIC, CREATE_ACL, CREATE_TOPIC, DELETE_ACL, DELETE_GROUP, DELETE_TOPIC, DELETE_USER,
-    Done, RESET_OFFSETS, SET_PASSWORD,
+    ADD_PARTITIONS, ActionError, CONFIGURE_TOPIC, CREATE_ACL, CREATE_TOPIC, DELETE_ACL, DELETE_GROUP, DELETE_TOPIC,
+    DELETE_USER, Done, RESET_OFFSETS, SET_PASSWORD,
 };
 use crate::web::request::{Fields, link};
 use crate::web::viewer::Viewer;
@@ -16,7 +16,7 @@ use waybill_node::policy::settings::known_setting;
 use waybill_types::Offset;
 use waybill_types::calendar::parse_utc;
 
-pub(super) async fn perform(broker: &Broker, viewer: &Viewer, form: &Fields, path: &str) -> Result<Done, String> {
+pub(super) async fn perform(broker: &Broker, viewer: &Viewer, form: &Fields, path: &str) -> Result<Done, ActionError> {
     let (change, mut sentence) = parse(form, path)?;
     if let AdminChange::CreateAcl(acl) = &change
         && let Some(user) = acl.principal.strip_prefix("User:").filter(|user| *user != "*")
@@ -30,14 +30,14 @@ pub(super) async fn perform(broker: &Broker, viewer: &Viewer, form: &Fields, pat
         AdminChange::DeleteGroup(_) => Some("/ui/groups".into()),
         _ => None,
     };
-    apply(broker, viewer.session()?, change).await?;
+    apply(broker, viewer.session().map_err(ActionError::Denied)?, change).await?;
     // `Create` does not imply `Describe`.
     let is_hidden = path == CREATE_TOPIC && viewer.topic(form.text("topic").trim()).is_err();
     Ok(Done { next: next.filter(|_| !is_hidden), ..sentence.into() })
 }
 
 /// The change that a form asks for, and what to say once it is made.
-fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), String> {
+fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), ActionError> {
     let (topic, group, user) = (form.text("topic").trim(), form.text("group"), form.text("user"));
     Ok(match path {
         CREATE_TOPIC => (AdminChange::CreateTopic(new_topic(form)?), format!("Created the topic {topic}.")),
@@ -45,7 +45,7 @@ fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), String> {
             let (name, value) =
                 (form.text("setting").trim(), Some(form.text("value").trim()).filter(|it| !it.is_empty()));
             // Kafka lets an unknown setting be deleted, and the page would report that as a change.
-            known_setting(name)?;
+            known_setting(name).map_err(ActionError::UnknownSetting)?;
             let done = format!("{name} of {topic} is now {}.", value.unwrap_or("the default"));
             (AdminChange::ConfigureTopic(topic.into(), name.into(), value.map(Into::into)), done)
         }
@@ -54,7 +54,7 @@ fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), String> {
             (AdminChange::AddPartitions(topic.into(), count), format!("{topic} now has {count} partitions."))
         }
         DELETE_TOPIC if form.text("confirmation").trim() != topic => {
-            return Err(format!("To delete {topic}, type its name."));
+            return Err(ActionError::DeletionUnconfirmed(topic.into()));
         }
         DELETE_TOPIC => (AdminChange::DeleteTopic(topic.into()), format!("Deleted the topic {topic}.")),
         RESET_OFFSETS => {
@@ -77,14 +77,14 @@ fn parse(form: &Fields, path: &str) -> Result<(AdminChange, String), String> {
             (AdminChange::DeleteAcl(acl(form)?), "Removed that permission. Other grants still apply.".into())
         }
         DELETE_ACL => (AdminChange::DeleteAcl(acl(form)?), "Removed the ACL.".into()),
-        _ => return Err("There is no such action. Reload the page.".into()),
+        _ => return Err(ActionError::UnknownAction),
     })
 }
 
-fn new_topic(form: &Fields) -> Result<NewTopic, String> {
+fn new_topic(form: &Fields) -> Result<NewTopic, ActionError> {
     let mut settings: Vec<_> = form.pairs().filter(|(name, value)| name.contains('.') && !value.is_empty()).collect();
     for line in form.text("settings").lines().filter(|line| !line.trim().is_empty()) {
-        settings.push(line.split_once('=').ok_or_else(|| format!("“{line}” is not a setting: write name=value."))?);
+        settings.push(line.split_once('=').ok_or_else(|| ActionError::InvalidSetting(line.into()))?);
     }
     Ok(NewTopic {
         name: form.text("topic").trim().to_owned(),
@@ -96,20 +96,20 @@ fn new_topic(form: &Fields) -> Result<NewTopic, String> {
     })
 }
 
-fn position(typed: &str) -> Result<Position, String> {
+fn position(typed: &str) -> Result<Position, ActionError> {
     match (&*typed.to_lowercase(), typed.parse(), parse_utc(typed)) {
         ("earliest", ..) => Ok(Position::Offset(0)),
         ("latest", ..) => Ok(Position::Offset(Offset::MAX)),
         (_, Ok(offset @ 0..), _) => Ok(Position::Offset(offset)),
         (.., Some(time_ms)) => Ok(Position::Time(time_ms as i64)),
-        _ => Err(format!("“{typed}” is not earliest, latest, an offset, or a time such as 2027-01-31T12:00Z.")),
+        _ => Err(ActionError::InvalidPosition(typed.into())),
     }
 }
 
-fn acl(form: &Fields) -> Result<Acl, String> {
-    fn variant<T: Debug + Copy>(all: &[T], form: &Fields, field: &str) -> Result<T, String> {
+fn acl(form: &Fields) -> Result<Acl, ActionError> {
+    fn variant<T: Debug + Copy>(all: &[T], form: &Fields, field: &'static str) -> Result<T, ActionError> {
         let found = all.iter().find(|variant| format!("{variant:?}") == form.text(field));
-        found.copied().ok_or_else(|| format!("The form's {field} is unknown. Reload the page."))
+        found.copied().ok_or(ActionError::UnknownChoice(field))
     }
     Ok(Acl {
         resource: variant(ResourceKind::ALL, form, "kind")?,
@@ -123,10 +123,10 @@ fn acl(form: &Fields) -> Result<Acl, String> {
 }
 
 /// People type `alice` for `User:alice`, `lab-*` for a prefix, and nothing for the cluster's name or for any host.
-fn as_typed(acl: Acl) -> Result<Acl, String> {
+fn as_typed(acl: Acl) -> Result<Acl, ActionError> {
     let (name, pattern) = match (acl.name.trim(), acl.name.trim().strip_suffix('*')) {
         _ if acl.resource == ResourceKind::Cluster => (CLUSTER, PatternKind::Literal),
-        ("", _) => return Err("Give a name, a prefix such as lab-*, or * for all.".into()),
+        ("", _) => return Err(ActionError::NoResource),
         (name, None | Some("")) => (name, PatternKind::Literal),
         (_, Some(prefix)) => (prefix, PatternKind::Prefixed),
     };
@@ -136,7 +136,7 @@ fn as_typed(acl: Acl) -> Result<Acl, String> {
     };
     let host = match acl.host.trim() {
         "" | "*" => "*".to_owned(),
-        host => host.parse::<std::net::IpAddr>().map_err(|_| format!("“{host}” is not an IP address."))?.to_string(),
+        host => host.parse::<std::net::IpAddr>().map_err(|_| ActionError::InvalidHost(host.into()))?.to_string(),
     };
     Ok(Acl { name: name.into(), pattern, principal, host, ..acl })
 }
@@ -163,6 +163,6 @@ mod tests {
         let form = b"topic=a&waybill.pull=lazy&waybill.sealing=&settings=retention.ms+%3D+5%0D%0A%0D%0A";
         let expected = [("waybill.pull".into(), "lazy".into()), ("retention.ms".into(), "5".into())];
         assert_eq!(new_topic(&Fields::parse(form)).unwrap().settings, expected);
-        assert!(new_topic(&Fields::parse(b"settings=compact")).unwrap_err().contains("name=value"));
+        assert!(new_topic(&Fields::parse(b"settings=compact")).unwrap_err().to_string().contains("name=value"));
     }
 }

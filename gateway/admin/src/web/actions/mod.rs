@@ -1,11 +1,13 @@
 //! What the buttons do. Each gives an [`AdminCommand`] or makes a change of Kafka's, and both ask the gate: hiding a button protects nothing.
 
+mod error;
 mod kafka;
 mod partners;
 
 use super::request::Fields;
 use super::viewer::Viewer;
 use crate::commands::{self, AdminCommand, Deciding, Expecting};
+use error::ActionError;
 use std::sync::Arc;
 use waybill_broker::broker::Broker;
 
@@ -50,8 +52,12 @@ impl From<String> for Done {
     }
 }
 
-/// The error is a sentence for the user.
-pub(super) async fn perform(broker: &Arc<Broker>, viewer: &Viewer, path: &str, form: &Fields) -> Result<Done, String> {
+pub(super) async fn perform(
+    broker: &Arc<Broker>,
+    viewer: &Viewer,
+    path: &str,
+    form: &Fields,
+) -> Result<Done, ActionError> {
     let sentence = match path {
         APPROVE | DECLINE | SHARE | UNSHARE => partners::change_access(broker, viewer, form, path).await,
         HOLD | RELEASE | REVOKE => partners::change_hold(broker, viewer, form, path).await,
@@ -70,12 +76,19 @@ pub(super) async fn perform(broker: &Arc<Broker>, viewer: &Viewer, path: &str, f
     sentence.map(Done::from)
 }
 
-async fn execute(broker: &Arc<Broker>, viewer: &Viewer, command: impl AdminCommand) -> Result<String, String> {
-    commands::execute(broker, viewer.session()?, command).await.map_err(|error| error.to_string())
+async fn execute(broker: &Arc<Broker>, viewer: &Viewer, command: impl AdminCommand) -> Result<String, ActionError> {
+    let session = viewer.session().map_err(ActionError::Denied)?;
+    commands::execute(broker, session, command).await.map_err(|error| ActionError::Command(Box::new(error)))
 }
 
-async fn decide_batch(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields, release: bool) -> Result<String, String> {
-    let (topic, offset) = (viewer.topic(form.text("topic"))?.name, form.number("offset")?);
+async fn decide_batch(
+    broker: &Arc<Broker>,
+    viewer: &Viewer,
+    form: &Fields,
+    release: bool,
+) -> Result<String, ActionError> {
+    let topic = viewer.topic(form.text("topic")).map_err(ActionError::Denied)?.name;
+    let offset = form.number("offset")?;
     let done = format!("The batch at offset {offset} of {topic} is {}.", if release { "released" } else { "rejected" });
     let (partition, reason) = (form.number("partition")?, form.text("reason").to_owned());
     let command = Deciding {

@@ -1,6 +1,6 @@
 //! What super users decide about partners: access, acceptance, holds and invitations.
 
-use super::{APPROVE, Done, HOLD, RELEASE, SHARE, UNSHARE, execute};
+use super::{APPROVE, ActionError, Done, HOLD, RELEASE, SHARE, UNSHARE, execute};
 use crate::commands::{AccessChange, Draft, HoldCommand, InvitationCommand, Inviter, PartnerCommand};
 use crate::web::request::Fields;
 use crate::web::viewer::Viewer;
@@ -17,7 +17,7 @@ pub(super) async fn change_access(
     viewer: &Viewer,
     form: &Fields,
     path: &str,
-) -> Result<String, String> {
+) -> Result<String, ActionError> {
     let (partner, asked, write) =
         (form.text("partner").to_owned(), form.text("topics").trim(), form.text("access") == "write");
     let what = format!("{partner} to {} {asked}", if write { "write" } else { "read" });
@@ -37,7 +37,7 @@ pub(super) async fn change_access(
         _ => {
             let reason = form.text("reason").to_owned();
             if reason.len() > EXPLANATION_BYTES_MAX {
-                return Err(format!("The reason has {} bytes. Shorten it to {EXPLANATION_BYTES_MAX}.", reason.len()));
+                return Err(ActionError::ReasonTooLong(reason.len()));
             }
             run(AccessChange::Decline { partner, topics, write, reason }).await?;
             Ok(format!("Declined the request of {what}."))
@@ -50,7 +50,7 @@ pub(super) async fn change_hold(
     viewer: &Viewer,
     form: &Fields,
     path: &str,
-) -> Result<String, String> {
+) -> Result<String, ActionError> {
     let [topic, partner, pause] = ["topic", "partner", "scope"].map(|name| form.text(name).to_owned());
     // The ledger needs a reason, and one click must be enough.
     let reason = Some(form.text("reason").trim()).filter(|it| !it.is_empty()).unwrap_or("no reason given").to_owned();
@@ -67,7 +67,7 @@ pub(super) async fn respond(
     viewer: &Viewer,
     form: &Fields,
     accepts: bool,
-) -> Result<String, String> {
+) -> Result<String, ActionError> {
     let partner = form.text("partner").to_owned();
     let topic = Some(form.text("topic").to_owned()).filter(|topic| !topic.is_empty());
     let command = match accepts {
@@ -78,15 +78,15 @@ pub(super) async fn respond(
 }
 
 /// The invitation has no signature of the node's, so its guest waits for the root's approval.
-pub(super) async fn invite(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields) -> Result<Done, String> {
+pub(super) async fn invite(broker: &Arc<Broker>, viewer: &Viewer, form: &Fields) -> Result<Done, ActionError> {
     let name = form.text("partner").trim();
-    let org = OrgId::new(name).map_err(|error| format!("“{name}”: {error}"))?;
+    let org = OrgId::new(name).map_err(|error| ActionError::InvalidOrganisation(name.into(), error))?;
     if org == broker.ledgers.org {
-        return Err(format!("{org} is our own organisation. To add a node to it, run “waybill invite {org}”."));
+        return Err(ActionError::OwnOrganisation(org));
     }
     let role = if form.text("joins-as") == "core" { Role::Core } else { Role::Member };
     let draft = Inviter::of(broker).and_then(|it| it.draft(org, role, broker.ledgers.now_ms() + VALID_MS_MAX));
-    let Draft { code, invitation, words, command } = draft.map_err(|error| error.to_string())?;
+    let Draft { code, invitation, words, command } = draft?;
     let note =
         execute(broker, viewer, InvitationCommand::Issue { invitation: Hex(invitation), signature: None }).await?;
     let sentence = format!(
@@ -100,6 +100,6 @@ pub(super) async fn withdraw_invitation(
     broker: &Arc<Broker>,
     viewer: &Viewer,
     form: &Fields,
-) -> Result<String, String> {
+) -> Result<String, ActionError> {
     execute(broker, viewer, InvitationCommand::Withdraw { organisation: form.text("partner").to_owned() }).await
 }

@@ -1,0 +1,53 @@
+//! Why a button had no effect.
+
+use crate::commands::InvitationError;
+use crate::web::request::NotANumber;
+use std::error::Error;
+use waybill_broker::api::direct::ChangeError;
+use waybill_ledger::state_machine::EXPLANATION_BYTES_MAX;
+use waybill_types::{DecodeError, OrgId};
+
+/// Its text is for the user.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::web) enum ActionError {
+    // The user has typed something wrong.
+    #[error(transparent)]
+    NotANumber(#[from] NotANumber),
+    #[error("“{0}”: {1}")]
+    InvalidOrganisation(String, DecodeError),
+    #[error("{0} is our own organisation. To add a node to it, run “waybill invite {0}”.")]
+    OwnOrganisation(OrgId),
+    #[error("The reason has {0} bytes. Shorten it to {EXPLANATION_BYTES_MAX}.")]
+    ReasonTooLong(usize),
+    #[error("To delete {0}, type its name.")]
+    DeletionUnconfirmed(String),
+    #[error("“{0}” is not a setting: write name=value.")]
+    InvalidSetting(String),
+    /// With the setting that may have been meant.
+    #[error("{0}")]
+    UnknownSetting(String),
+    #[error("“{0}” is not earliest, latest, an offset, or a time such as 2027-01-31T12:00Z.")]
+    InvalidPosition(String),
+    #[error("Give a name, a prefix such as lab-*, or * for all.")]
+    NoResource,
+    #[error("“{0}” is not an IP address.")]
+    InvalidHost(String),
+
+    // The form is not one of this node's.
+    #[error("There is no such action. Reload the page.")]
+    UnknownAction,
+    #[error("The form's {0} is unknown. Reload the page.")]
+    UnknownChoice(&'static str),
+
+    // The node has refused.
+    /// The user is not signed in, or may not see the topic.
+    #[error("{0}")]
+    Denied(String),
+    #[error(transparent)]
+    Invitation(#[from] InvitationError),
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+    /// The [`CommandError`](crate::commands::CommandError) of any command.
+    #[error("{0}")]
+    Command(Box<dyn Error + Send>),
+}
