@@ -249,7 +249,6 @@ pub struct Dev {
     data_dir: PathBuf,
     hosts: Hosts,
     endpoints: Endpoints,
-    brokers: Vec<Arc<Broker>>,
     nodes: Vec<Node>,
     _claims: Vec<fs::File>,
 }
@@ -335,15 +334,14 @@ impl Dev {
         started.sort_by_key(|(_, endpoint)| endpoint.node);
         wait_until_ready(&started, shared.default_ordering).await?;
         let (mut nodes, organisations): (Vec<_>, Vec<_>) = started.into_iter().unzip();
-        let brokers: Vec<_> = nodes.iter().map(|node| node.broker().clone()).collect();
         if secure {
-            for broker in &brokers {
-                users::write(&broker.ledgers, &users).await?;
+            for node in &nodes {
+                users::write(&node.broker().ledgers, &users).await?;
             }
         }
         join_all(nodes.iter_mut().map(Node::open)).await;
         let endpoints = Endpoints::announce(organisations, &data_dir, &hosts)?;
-        Ok(Dev { data_dir, hosts, endpoints, brokers, nodes, _claims: claims })
+        Ok(Dev { data_dir, hosts, endpoints, nodes, _claims: claims })
     }
 
     /// The addresses of all nodes.
@@ -352,8 +350,8 @@ impl Dev {
     }
 
     /// The nodes in this process, in the order of their endpoints.
-    pub fn brokers(&self) -> &[Arc<Broker>] {
-        &self.brokers
+    pub fn brokers(&self) -> Vec<Arc<Broker>> {
+        self.nodes.iter().map(|node| node.broker().clone()).collect()
     }
 
     /// The text printed at start-up.

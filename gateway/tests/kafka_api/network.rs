@@ -55,7 +55,7 @@ pub fn network() -> &'static Network {
             acme: acme.clone(),
             globex: globex.clone(),
             notary: notary.clone(),
-            brokers: dev.brokers().to_vec(),
+            brokers: dev.brokers(),
             runtime: runtime.handle().clone(),
         };
         // Both live as long as the process does.
