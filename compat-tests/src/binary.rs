@@ -40,7 +40,7 @@ pub fn target_directory() -> PathBuf {
 /// would force everything that uses `ring` to be recompiled.
 pub(crate) fn forget_this_package(cargo: &mut Command) {
     for (name, _) in env::vars_os() {
-        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|begin| name.to_string_lossy().starts_with(begin)) {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(|begin| name.to_string_lossy().starts_with(begin)) {
             cargo.env_remove(name);
         }
     }

@@ -1,11 +1,19 @@
-/* A machine's clock that is set wrong: whoever loads this sees the time of day WRONG_BY seconds off. What measures durations is right. */
+/* A machine's clock that is set wrong: whoever loads this sees the time of day $CLOCK_OFFSET_S seconds off. What measures durations is right. */
 #define _GNU_SOURCE
+#include <stdlib.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
+static long offset_s;
+
+__attribute__((constructor)) static void read_offset(void) {
+    const char *text = getenv("CLOCK_OFFSET_S");
+    offset_s = text ? atol(text) : 0;
+}
+
 int clock_gettime(clockid_t clock, struct timespec *now) {
     int failed = syscall(SYS_clock_gettime, clock, now);
-    if (!failed && clock == CLOCK_REALTIME) now->tv_sec += WRONG_BY;
+    if (!failed && clock == CLOCK_REALTIME) now->tv_sec += offset_s;
     return failed;
 }

@@ -1,26 +1,39 @@
 //! Gives one process a wrong clock.
 
+use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::command;
-use crate::wait::LIMIT;
+const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/clock.so"));
 
-const SOURCE: &str = include_str!("clock.c");
-
-/// Builds a library at this path that shifts the clock by `seconds` for any process that has it in `LD_PRELOAD`.
-pub fn wrong_by(seconds: i64, library: &Path) {
-    let mut compile = Command::new("cc");
-    compile.args(["-shared", "-fPIC", "-x", "c", "-"]).arg(format!("-DWRONG_BY={seconds}")).arg("-o").arg(library);
-    command::run(&mut compile, SOURCE.as_bytes(), LIMIT).expect_success("cc");
+/// A clock that is off by a fixed time.
+#[derive(Debug)]
+pub struct WrongClock {
+    library: String,
+    offset_s: String,
 }
 
-/// The same for a clock that shows this time now.
-pub fn set_to(now: SystemTime, library: &Path) {
-    let seconds = |time: SystemTime| {
-        let since = time.duration_since(UNIX_EPOCH).expect("after 1970");
-        i64::try_from(since.as_secs()).expect("a time")
-    };
-    wrong_by(seconds(now) - seconds(SystemTime::now()), library);
+impl WrongClock {
+    /// Puts the library that shifts the clock at this path. The checkout's path may have spaces, which `LD_PRELOAD` does not allow.
+    pub fn ahead_by(seconds: i64, library: &Path) -> Self {
+        // A process may have it mapped.
+        if !library.exists() {
+            fs::write(library, LIBRARY).expect("a file of ours");
+        }
+        WrongClock { library: library.display().to_string(), offset_s: seconds.to_string() }
+    }
+
+    /// The same for a clock that shows this time now.
+    pub fn showing(now: SystemTime, library: &Path) -> Self {
+        let seconds = |time: SystemTime| {
+            let since = time.duration_since(UNIX_EPOCH).expect("after 1970");
+            i64::try_from(since.as_secs()).expect("a time")
+        };
+        Self::ahead_by(seconds(now) - seconds(SystemTime::now()), library)
+    }
+
+    /// The variables that give a process this clock.
+    pub fn environment(&self) -> [(&'static str, &str); 2] {
+        [("LD_PRELOAD", &self.library), ("CLOCK_OFFSET_S", &self.offset_s)]
+    }
 }

@@ -12,9 +12,10 @@ use std::time::{Duration, SystemTime};
 use serde_json::Value;
 use waybill_test_servers::HeldPort;
 
+use crate::clock::WrongClock;
 use crate::harness::{Harness, Running};
 use crate::wait::LIMIT;
-use crate::{binary, clock, command};
+use crate::{binary, command};
 
 /// The four organisations of `waybill dev`, those that trade first.
 pub const ORGANISATIONS: [&str; 4] = ["acme", "globex", "notary", "observer"];
@@ -28,8 +29,7 @@ pub struct Data {
     harness: Harness,
     starts: AtomicUsize,
     ports: OnceLock<[[HeldPort; PORTS.len()]; ORGANISATIONS.len()]>,
-    /// The library that shifts the processes' clock. See [`clock`].
-    clock: Option<PathBuf>,
+    clock: Option<WrongClock>,
     /// The build that runs here, if it is not the one under test.
     binary: Option<PathBuf>,
 }
@@ -59,15 +59,13 @@ impl Data {
     /// A command that runs that build, with this directory's clock.
     pub fn command(&self) -> Command {
         let mut command = Command::new(self.binary());
-        command.envs(self.clock.iter().map(|library| ("LD_PRELOAD", library)));
+        command.envs(self.clock.iter().flat_map(WrongClock::environment));
         command
     }
 
     /// Sets the clock of the processes on this directory. It keeps running from there.
     pub fn set_clock(&mut self, now: SystemTime) {
-        let library = self.beside("clock.so");
-        clock::set_to(now, &library);
-        self.clock = Some(library);
+        self.clock = Some(WrongClock::showing(now, &self.beside("clock.so")));
     }
 
     /// Tells a test build which misdeeds to commit. Only processes that start after the first call listen.

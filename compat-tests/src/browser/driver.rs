@@ -43,9 +43,7 @@ impl Driver {
         // For the profile, and Chromium's temporary files.
         let directory = Harness::new();
         let library = directory.path().join("loopback.so");
-        let mut cc = Command::new("cc");
-        cc.args(["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-x", "c", "-", "-o"]).arg(&library);
-        command::run(&mut cc, include_bytes!("loopback.c"), LIMIT).expect_success("cc");
+        std::fs::write(&library, include_bytes!(concat!(env!("OUT_DIR"), "/loopback.so"))).expect("a file of ours");
         let mut command = Command::new("chromedriver");
         // With port 0 it takes one that is free for IPv6, and exits if another test has that number for IPv4.
         let port = free_port();

@@ -70,8 +70,8 @@ fn prometheus_and_readyz_show_backlogs_absent_nodes_and_a_wrong_clock() {
     nodes.push(organisations.spawn("globex"));
     take(&mut nodes, "notary").kill();
     let library = organisations.path().join("clock.so");
-    clock::wrong_by(3600, &library);
-    nodes.push(organisations.spawn_with("notary", &[("LD_PRELOAD", library.to_str().expect("a plain path"))]));
+    let clock = clock::WrongClock::ahead_by(3600, &library);
+    nodes.push(organisations.spawn_with("notary", &clock.environment()));
     let fault = "this node's clock is 3600 s ahead of the median";
     readyz(&organisations, "notary", 503, fault);
     readyz(&organisations, "acme", 200, "warning: the clock of node 3 of notary is 3600 s ahead of the median");

@@ -48,9 +48,9 @@ fn an_exchange_survives_bad_disks_wrong_clocks_and_an_organisation_that_is_off_f
         });
         for seconds in [300, -300] {
             let library = organisations.path().join(format!("clock{seconds}.so"));
-            clock::wrong_by(seconds, &library);
+            let clock = clock::WrongClock::ahead_by(seconds, &library);
             take(&mut nodes, "acme").terminate();
-            nodes.push(organisations.spawn_with("acme", &[("LD_PRELOAD", library.to_str().expect("a plain path"))]));
+            nodes.push(organisations.spawn_with("acme", &clock.environment()));
             crate::failures::health::readyz(&organisations, "acme", 503, "fault: this node's clock is 300 s");
             assert_clock(&organisations, seconds);
             // With as many partitions some have the wrong clock as their primary's.

@@ -100,8 +100,8 @@ fn failures_that_leave_the_code_good(acme: &mut Machine, globex: &Machine, code:
     other.kill();
     acme.start();
 
-    clock::wrong_by(-300, &globex.path("clock.so"));
-    let late = command::run(globex.command(&join).env("LD_PRELOAD", globex.path("clock.so")), b"", LIMIT);
+    let clock = clock::WrongClock::ahead_by(-300, &globex.path("clock.so"));
+    let late = command::run(globex.command(&join).envs(clock.environment()), b"", LIMIT);
     assert!(late.stderr.contains(" s behind the inviter's"), "{late:?}");
     // A firewall that does not forward the port, and one that forwards it to something else.
     let (closed, silent) = (Machine::default(), TcpListener::bind("127.0.0.1:0").unwrap());
