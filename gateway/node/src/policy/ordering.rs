@@ -1,7 +1,7 @@
 //! Keeps the organisation's topics where `waybill.ordering` and their partners require: published if they concern others, and on
 //! replicas of the right kind.
 //!
-//! Both follow from the directory alone, so it does not matter which command, rule or new member made them due, or whether its node
+//! Both follow from the ledgers alone, so it does not matter which command, rule or new member made them due, or whether its node
 //! survived.
 
 use super::placement::Placer;
@@ -14,15 +14,17 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::placement::BFT_FACTOR_MIN;
+use waybill_ledger::placement::{BFT_FACTOR_MIN, OWN_FACTOR_MAX};
 use waybill_ledger::state_machine::{Orderer, Ordering, SystemState, Topic};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::entry::{MovePartitions, SystemChange};
-use waybill_types::{LedgerId, Outcome};
+use waybill_types::{LedgerId, NodeId, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// How often to try again, and to see whether the node whose turn it is has done it.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// How long a move to one replica may take. Meanwhile a new node can join, and take the place of the one that has left.
+const MOVE_MS_MAX: u64 = 60_000;
 /// Topics that are handled concurrently. One rule can share thousands.
 const AT_ONCE: usize = 64;
 
@@ -34,14 +36,15 @@ pub async fn follow(ledgers: Ledgers) {
         let system = ledgers.system();
         let ours = system.topics().filter(|topic| topic.owner == ledgers.org && system.rules().know_owner_ordering());
         let is_unsettled = |topic: &&Arc<Topic>| {
-            publishing::is_due(&system, topic) || topic.ledgers().any(|it| misplaced(&system, topic, it).is_some())
+            publishing::is_due(&system, topic)
+                || topic.ledgers().any(|it| misplaced(&ledgers, &system, topic, it).is_some())
         };
         let at_home = system.home().into_iter().flat_map(|home| home.topics());
         let deleted = at_home.filter(|topic| system.is_deleted(topic.id));
         let unsettled: Vec<Arc<Topic>> = ours.filter(is_unsettled).chain(deleted).cloned().collect();
         let (is_settled, ledgers, failures) = (unsettled.is_empty(), &ledgers, &failures);
         let settled = stream::iter(unsettled).for_each_concurrent(AT_ONCE, |topic| async move {
-            if ledgers.consensus.looks_after(LedgerId::new(topic.id, 0))
+            if is_our_turn(ledgers, &topic)
                 && let Err(failure) = settle(ledgers, &topic).await
                 && failure.refusal != Refusal::QuorumUnavailable
                 && let Some(count) = failures.due((), Instant::now())
@@ -58,6 +61,16 @@ pub async fn follow(ledgers: Ledgers) {
     }
 }
 
+/// The only replica of a partition makes it grow back itself, since a new node may not have the partition's epochs yet.
+fn is_our_turn(ledgers: &Ledgers, topic: &Topic) -> bool {
+    let system = ledgers.system();
+    let grows_from_here = |ledger: LedgerId| {
+        system.planned(topic, ledger.partition) == [ledgers.node]
+            && can_grow_back(ledgers, &system, ledger, ledgers.node)
+    };
+    ledgers.consensus.looks_after(LedgerId::new(topic.id, 0)) || topic.ledgers().any(grows_from_here)
+}
+
 /// Takes a topic's next step.
 async fn settle(ledgers: &Ledgers, topic: &Topic) -> Result<(), Failure> {
     let (system, deadline) = (ledgers.system(), Instant::now() + TIMEOUT);
@@ -70,12 +83,13 @@ async fn settle(ledgers: &Ledgers, topic: &Topic) -> Result<(), Failure> {
     if !topic.is_at_home() && !reaches_system(ledgers) {
         return Err(Refusal::QuorumUnavailable.into());
     }
-    let moves: Vec<_> = topic.ledgers().filter_map(|it| Some((it.partition, misplaced(&system, topic, it)?))).collect();
+    let moves: Vec<_> =
+        topic.ledgers().filter_map(|it| Some((it.partition, misplaced(ledgers, &system, topic, it)?))).collect();
     move_to(ledgers, topic, moves, deadline).await
 }
 
 /// Who should order a partition that is planned for the wrong nodes.
-fn misplaced(system: &SystemState, topic: &Topic, ledger: LedgerId) -> Option<Orderer> {
+fn misplaced(ledgers: &Ledgers, system: &SystemState, topic: &Topic, ledger: LedgerId) -> Option<Orderer> {
     let nodes = system.planned(topic, ledger.partition);
     // After a start, this node may know the topic from its organisation's ledger before it has caught up with the system ledger. A move
     // that went by the older roster would take the partition from every node that has joined since.
@@ -93,9 +107,30 @@ fn misplaced(system: &SystemState, topic: &Topic, ledger: LedgerId) -> Option<Or
             .then_some(Orderer::Network),
         Some(Orderer::Owner) if !is_own() => Some(Orderer::Owner),
         // Release 0.2 put single replicas on partners' nodes too.
-        _ if nodes.len() == 1 => (!is_own()).then_some(Orderer::Owner),
+        _ if nodes.len() == 1 && !is_own() => Some(Orderer::Owner),
+        _ if nodes.len() == 1 => can_grow_back(ledgers, system, ledger, nodes[0]).then_some(Orderer::Owner),
         _ => (is_own() && nodes.len() > system.roster().nodes_of(&topic.owner).len()).then_some(Orderer::Owner),
     }
+}
+
+/// Whether a partition is planned for this one node because one of its three has left, and we have three again. A partition that an
+/// operator has moved to one node stays there while its former replicas are in the network.
+fn can_grow_back(ledgers: &Ledgers, system: &SystemState, ledger: LedgerId, planned: NodeId) -> bool {
+    let own = system.roster().nodes_of(&ledgers.org);
+    if own.len() < OWN_FACTOR_MAX {
+        return false;
+    }
+    let global = ledgers.consensus.global();
+    let Some(terms) = global.terms_of(ledger) else { return false };
+    let replicas = terms.iter().map(|term| Vec::from_iter(term.membership.members.iter().map(|member| member.node)));
+    let ends_ms = global.epochs_of(ledger).into_iter().map(|next| next.time_ms).chain([ledgers.now_ms()]);
+    let earlier: Vec<_> = replicas.zip(ends_ms).filter(|(nodes, _)| *nodes != [planned]).collect();
+    let Some((_, moved_ms)) = earlier.last() else { return false };
+    let has_left = |node: &NodeId| own.iter().all(|present| present.id != *node);
+    let mut just_before = earlier.iter().filter(|(_, end_ms)| moved_ms.saturating_sub(*end_ms) <= MOVE_MS_MAX);
+    just_before.any(|(nodes, _)| {
+        nodes.len() == OWN_FACTOR_MAX && system.are_own(&ledgers.org, nodes) && nodes.iter().any(has_left)
+    })
 }
 
 async fn move_to(
@@ -140,7 +175,8 @@ pub async fn on_changed(ledgers: &Ledgers, topic: &Topic, deadline: Instant) -> 
             let (system, replicas) = (ledgers.system(), ledgers.consensus.global().membership_of(ledger));
             let Some((topic, replicas)) = system.topic(ledger.topic).zip(replicas) else { return Some(()) };
             let is_planned_alone = system.are_of_one_organisation(system.planned(topic, ledger.partition));
-            (misplaced(&system, topic, ledger).is_none() && replicas.is_of_one_organisation() == is_planned_alone)
+            (misplaced(ledgers, &system, topic, ledger).is_none()
+                && replicas.is_of_one_organisation() == is_planned_alone)
                 .then_some(())
         };
         if ledgers.wait_for(deadline, has_moved).await.is_err() {

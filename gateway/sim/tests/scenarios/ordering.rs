@@ -1,6 +1,6 @@
 //! Who orders a topic: changes between the network and the owner while clients use it, and what must change nothing.
 
-use crate::common::{BY_NETWORK, BY_OWNER, holds, settle_with_receipts};
+use crate::common::{BY_NETWORK, BY_OWNER, SEALED, holds, settle_with_receipts};
 use std::time::Duration;
 use waybill_sim::{Joining, Sim, scenario};
 
@@ -87,5 +87,36 @@ fn a_private_topic_keeps_its_three_replicas_when_nodes_start_with_an_old_system_
         sim.start(&nodes);
         sim.sleep(Duration::from_secs(5));
         sim.is_ordered_by("globex", "notes", &nodes);
+    });
+}
+
+#[test]
+fn topics_grow_back_to_three_replicas_and_survive_the_loss_of_each_disk_in_turn() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.grow_to_three("acme");
+        sim.share("acme", "orders", &[SEALED], &["globex"]);
+        sim.create("acme", "notes", &[]);
+        sim.keep_writing("acme", "orders", &["globex"]);
+        sim.keep_writing("acme", "notes", &[]);
+        let nodes = sim.machines_of("acme");
+        for name in &nodes {
+            sim.goes_on();
+            sim.replace(name);
+            ["orders", "notes"].iter().for_each(|topic| sim.is_ordered_by(name, topic, &nodes));
+        }
+        sim.settle();
+    });
+}
+
+#[test]
+fn a_topic_that_was_assigned_to_one_node_stays_there_when_another_is_replaced() {
+    scenario(|sim| {
+        sim.found("acme");
+        sim.grow_to_three("acme");
+        sim.create_on("acme", "scratch", &[&["acme"]], &[]).expect("a new topic");
+        sim.replace("acme-3");
+        sim.sleep(Duration::from_secs(10));
+        sim.is_ordered_by("acme", "scratch", &["acme"]);
     });
 }
