@@ -164,6 +164,33 @@ fn a_successor_gets_from_its_partner_what_happened_after_the_backup() {
     });
 }
 
+/// Only the lost node had the payload without the erased record. The backup's still has what compaction removed.
+#[test]
+fn a_successor_that_rewrites_a_batch_from_its_backup_brings_no_compacted_record_back() {
+    scenario(|sim| {
+        sim.core_of_four();
+        sim.share("acme", "prices", &COMPACTED_AT_ONCE, &["globex"]);
+        sim.send("acme", "prices", "tea=1 rye=2 oil=3");
+        sim.reads("globex", "prices", "0:tea=1 1:rye=2 2:oil=3");
+        sim.back_up("acme");
+        sim.send("acme", "prices", "tea=4");
+        sim.reads("globex", "prices", "1:rye=2 2:oil=3 3:tea=4");
+        // A further pass of compaction would hide the fault.
+        let none_due = [("segment.ms", "1"), ("min.cleanable.dirty.ratio", "1"), ("max.compaction.lag.ms", "3600000")];
+        sim.alter("acme", "prices", &none_due).expect("new settings");
+        sim.stop("globex");
+        sim.erase("acme", "prices", 1);
+        sim.has_signed("notary", "prices", 1, "destroyed acme");
+        sim.kill("acme");
+        sim.start(&["globex"]);
+
+        sim.restore("acme");
+        sim.has_signed("notary", "prices", 1, "destroyed globex");
+        ["acme", "globex"].iter().for_each(|name| sim.reads(name, "prices", "2:oil=3 3:tea=4"));
+        assert_eq!(sim.metric("globex", "waybill_cleaner_refused_batches_total"), 0.0, "globex accuses acme");
+    });
+}
+
 #[test]
 fn a_successor_has_the_private_topics_of_its_backup() {
     scenario(|sim| {

@@ -4,7 +4,7 @@
 //! old enough and no longer needed. Removing it too early would make the deleted value the key's latest again.
 
 use super::batches::{KEYS_MAX, KeyId, Opened, has_records};
-use super::schedule::{Done, Pass};
+use super::schedule::{Done, Pass, cleanable_end};
 use super::{CleanError, Log};
 use std::collections::HashMap;
 use waybill_ledger::partition::BatchEntry;
@@ -76,6 +76,32 @@ impl Log<'_> {
             self.rewrite(batches, unneeded, |unneeded, key, offset, _| unneeded.get(&key) == Some(&offset)).await?;
         }
         Ok(done)
+    }
+
+    /// The last record of each key in those of these batches that were read from earlier payloads. Those may have records that
+    /// compaction has removed since, and a reader refuses a rewrite that brings one back.
+    pub(super) async fn latest_of_outdated(
+        self,
+        batches: &[Opened],
+        erasures: &Erasures,
+    ) -> Result<Offsets, CleanError> {
+        let Some(settings) = self.compaction() else { return Ok(Offsets::new()) };
+        let records = batches.iter().filter(|opened| opened.is_lost).flat_map(Opened::keyed);
+        let mut latest = Offsets::new();
+        for (key, offset, _) in records {
+            latest.entry(key).or_insert(offset);
+        }
+        let Some(first) = latest.values().min().copied() else { return Ok(latest) };
+        let end = cleanable_end(&self.replica.reader, &settings, self.node.clock().now_ms())?;
+        let found = self.all_batches(first..end).fold((latest, erasures.clone()), |(latest, erasures), opened| {
+            for (key, offset, record) in opened.keyed() {
+                if !erasures.covers_record(&opened.entry, record.offset_delta) {
+                    latest.entry(key).and_modify(|last| *last = offset);
+                }
+            }
+            true
+        });
+        Ok(found.await?.0)
     }
 
     /// Those of these tombstones that have nothing left to delete.

@@ -47,8 +47,9 @@ impl Log<'_> {
         self.rewrite(self.batches(*first..last + 1, is_due).awaiting_searches(), (), |(), _, _, _| false).await
     }
 
-    /// Removes from these batches the erased records, the aborted ones of a compacted topic, and those selected by
-    /// `goes`. That function gets `state`, a record's key and offset, and whether it has a value. Returns the state.
+    /// Removes from these batches the erased records, the aborted ones of a compacted topic, the superseded ones of an earlier payload,
+    /// and those selected by `goes`. That function gets `state`, a record's key and offset, and whether it has a value.
+    /// Returns the state.
     pub(super) async fn rewrite<S: Send + 'static>(
         self,
         mut batches: Batches<'_, impl Fn(&BatchEntry) -> bool>,
@@ -62,6 +63,7 @@ impl Log<'_> {
                 return Err(CleanError::Erased);
             }
             let is_compacted = self.replica.reader.config().is_some_and(|config| config.compacted);
+            let latest = self.latest_of_outdated(&opened, &erasures).await?;
             let thinning = spawn_blocking("cleaner", move || {
                 let thin = |Opened { entry, batch, is_lost }| {
                     // A lost batch can be rewritten once none of its records is wanted.
@@ -73,8 +75,10 @@ impl Log<'_> {
                             return true;
                         }
                         KeyId::of(record).is_some_and(|key| {
+                            let offset = offset_of(&entry, record);
                             is_compacted && entry.is_aborted()
-                                || goes(&mut state, key, offset_of(&entry, record), record.has_value)
+                                || is_lost && latest.get(&key).is_some_and(|last| *last > offset)
+                                || goes(&mut state, key, offset, record.has_value)
                         })
                     };
                     let thinned = thinned(&entry, batch?, &erasures, is_lost, goes).inspect_err(|error| {

@@ -56,12 +56,8 @@ impl Compacted {
         retries: bool,
         now_ms: u64,
     ) -> Result<Option<Pass>, ReadError> {
-        let younger_than = |time_ms| reader.tail_start(Retention { time_ms: Some(time_ms), bytes: None }, now_ms);
-        let overdue_before = younger_than(settings.max_lag_ms)?;
-        let mut end = reader.tail_start(settings.segment, now_ms)?.max(overdue_before).min(reader.last_stable_offset());
-        if settings.min_lag_ms > 0 {
-            end = end.min(younger_than(settings.min_lag_ms)?);
-        }
+        let overdue_before = first_younger_than(reader, settings.max_lag_ms, now_ms)?;
+        let end = cleanable_end(reader, settings, now_ms)?;
         let dirty = self.end.max(reader.log_start_offset());
         let is_dirty = end > dirty && {
             let from_dirty = reader.bytes_sent_from(dirty)?;
@@ -101,6 +97,17 @@ impl Compacted {
     fn compacted_by(&self, time_ms: u64) -> Offset {
         self.passes.iter().rev().find(|(_, at_ms)| *at_ms <= time_ms).map_or(0, |(end, _)| *end)
     }
+}
+
+/// Where the newest part of the log begins, which compaction leaves alone.
+pub(super) fn cleanable_end(reader: &Reader, settings: &Compaction, now_ms: u64) -> Result<Offset, ReadError> {
+    let overdue_before = first_younger_than(reader, settings.max_lag_ms, now_ms)?;
+    let end = reader.tail_start(settings.segment, now_ms)?.max(overdue_before).min(reader.last_stable_offset());
+    Ok(if settings.min_lag_ms > 0 { end.min(first_younger_than(reader, settings.min_lag_ms, now_ms)?) } else { end })
+}
+
+fn first_younger_than(reader: &Reader, age_ms: u64, now_ms: u64) -> Result<Offset, ReadError> {
+    reader.tail_start(Retention { time_ms: Some(age_ms), bytes: None }, now_ms)
 }
 
 /// The first offset of the last batch that every consumer gets.
