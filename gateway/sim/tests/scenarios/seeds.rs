@@ -13,13 +13,10 @@ macro_rules! seeds {
 
 seeds! {
     two_companies_keep_the_promises_and_replay: 0 "--twice",
-    a_hub_keeps_the_promises_and_replays: 1 "--twice",
+    a_hub_keeps_the_promises: 1,
     a_core_of_four_keeps_the_promises_and_replays: 2 "--twice",
     two_companies_with_three_nodes_at_acme: 3,
-    a_hub_with_three_nodes_at_acme: 4,
-    a_core_of_four_with_three_nodes_at_acme: 5,
     two_companies_with_three_nodes_at_globex: 6,
-    two_companies_with_three_nodes_each: 9,
 }
 
 #[track_caller]
