@@ -1,8 +1,5 @@
 //! Byzantine behaviour that tests can switch on, to check that other nodes contain and report it. Never part of a
 //! release build.
-//!
-//! Each misdeed is counted in `waybill_misdeeds_total`, so that a test can tell one that was contained from one that
-//! never happened.
 
 #[cfg(not(debug_assertions))]
 compile_error!("the feature `misbehave` is for tests, without `--release`");
@@ -13,25 +10,24 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
-use std::path::PathBuf;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use waybill_identity::Identity;
 use waybill_ledger::global::Command;
 use waybill_pbft::message::{Message, PrePrepare};
 use waybill_pbft::vote::{Kind, preimage};
 use waybill_pbft::{self as pbft, To, View};
+use waybill_tasks::misbehave::{Misdeed, instructions_file};
 use waybill_types::{Body, Codec, Digest, NodeId, Rules};
 
 /// As primary, proposes two different bodies for one sequence, and sends each backup one of them.
-pub static EQUIVOCATE: AtomicBool = AtomicBool::new(false);
+pub const EQUIVOCATE: Misdeed = Misdeed("equivocate");
 /// Ignores the submissions of node [`CENSORED`], and others' complaints about them.
-pub static CENSOR: AtomicBool = AtomicBool::new(false);
+pub const CENSOR: Misdeed = Misdeed("censor");
 /// Submits uncertified blocks to the global ledger.
-pub static FORGE: AtomicBool = AtomicBool::new(false);
+pub const FORGE: Misdeed = Misdeed("forge");
 /// Votes for rules that no release supports.
-pub static FORESEE: AtomicBool = AtomicBool::new(false);
+pub const FORESEE: Misdeed = Misdeed("foresee");
 
 const CENSORED: NodeId = NodeId(1);
 
@@ -43,14 +39,10 @@ const FORGERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The digests of the second bodies. The node would halt if it were shown its own signature on one.
 static SECOND_BODIES: Mutex<BTreeSet<Digest>> = Mutex::new(BTreeSet::new());
 
-fn did(what: &'static str) {
-    metrics::counter!("waybill_misdeeds_total", "kind" => what).increment(1);
-}
-
 /// Keeps every frame that arrives, if a test has created the file `$WAYBILL_MISBEHAVE.overheard` before the start.
 pub(crate) fn overhear(frame: &[u8]) {
     static KEPT: LazyLock<Option<File>> = LazyLock::new(|| {
-        let path = PathBuf::from(std::env::var_os("WAYBILL_MISBEHAVE")?).with_extension("overheard");
+        let path = instructions_file()?.with_extension("overheard");
         File::options().append(true).open(path).ok()
     });
     if let Some(mut file) = KEPT.as_ref()
@@ -63,16 +55,16 @@ pub(crate) fn overhear(frame: &[u8]) {
 /// The unknown rules to vote for, if that misdeed is switched on.
 pub(crate) fn foreseen_rules() -> Option<Rules> {
     const NEVER: NodeId = NodeId(0x8000_0903);
-    FORESEE.load(Ordering::Relaxed).then(|| Rules::from_node(NEVER)).flatten()
+    FORESEE.is_on().then(|| Rules::from_node(NEVER)).flatten()
 }
 
 /// The messages to send in place of this one, with their recipients.
 pub(crate) fn instead_of(config: &pbft::Config, identity: &Identity, to: To, message: Bytes) -> Vec<(To, Bytes)> {
-    let lies = EQUIVOCATE.load(Ordering::Relaxed) && to == To::All;
+    let lies = EQUIVOCATE.is_on() && to == To::All;
     let Some((sequence, second)) = lies.then(|| second_proposal(config, identity, &message)).flatten() else {
         return vec![(to, message)];
     };
-    did("equivocate");
+    EQUIVOCATE.count();
     let lied_to = if sequence.is_multiple_of(MOST_ARE_LIED_TO_EVERY) { config.n() - 2 } else { 1 };
     let told = |(place, peer)| (To::One(peer), if place < lied_to { second.clone() } else { message.clone() });
     config.peers().enumerate().map(told).collect()
@@ -94,7 +86,7 @@ fn second_proposal(config: &pbft::Config, identity: &Identity, message: &Bytes) 
 
 /// Whether our replica should ignore this message.
 pub(crate) fn ignores(config: &pbft::Config, view: View, message: &Bytes) -> bool {
-    let censors = CENSOR.load(Ordering::Relaxed);
+    let censors = CENSOR.is_on();
     if !censors && SECOND_BODIES.lock().is_empty() {
         return false;
     }
@@ -102,7 +94,7 @@ pub(crate) fn ignores(config: &pbft::Config, view: View, message: &Bytes) -> boo
         Ok((_, Message::Submit(envelope) | Message::Complain(envelope))) => {
             let ignored = censors && envelope.header.origin == CENSORED;
             if ignored && config.primary(view) == config.me {
-                did("censor");
+                CENSOR.count();
             }
             return ignored;
         }
@@ -116,7 +108,7 @@ pub(crate) fn ignores(config: &pbft::Config, view: View, message: &Bytes) -> boo
 /// Submits a ledger's next blocks to the global ledger with their entries removed, under the real blocks'
 /// signatures.
 pub(crate) async fn offer_forged(global: &Group, next: impl FnOnce() -> Option<Command>) {
-    if !FORGE.load(Ordering::Relaxed) {
+    if !FORGE.is_on() {
         return;
     }
     let Some(Command::Anchor(mut anchor)) = next() else { return };
@@ -127,6 +119,6 @@ pub(crate) async fn offer_forged(global: &Group, next: impl FnOnce() -> Option<C
     checkpoint.head = last.header.hash();
     let answer = global.write(Command::Anchor(anchor).to_bytes(), FORGERY_TIMEOUT).await;
     if answer.is_ok() {
-        did("forge");
+        FORGE.count();
     }
 }

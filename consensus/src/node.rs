@@ -311,6 +311,7 @@ impl Node {
 
     /// The organisation's own ledger, for reading.
     pub fn organisation(&self) -> &Arc<Organisation> {
+        waybill_tasks::preemption_point();
         &self.0.organisation
     }
 

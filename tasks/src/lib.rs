@@ -30,6 +30,7 @@ mod failure;
 #[cfg(feature = "misbehave")]
 #[doc(hidden)]
 pub mod misbehave;
+mod preemption;
 mod runtime;
 mod set;
 #[cfg(feature = "simulation")]
@@ -43,6 +44,7 @@ pub use backoff::Backoff;
 pub use blocking::{block_on, blocking, off_worker, spawn_blocking};
 pub use failure::{EXIT_CODE, Failed, contain, contain_now};
 pub use futures_util::future::BoxFuture;
+pub use preemption::preemption_point;
 pub use runtime::Runtime;
 pub use set::{Job, Tasks};
 pub use tick::{next_tick, tick};

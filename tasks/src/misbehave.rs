@@ -1,9 +1,60 @@
-//! Makes tasks panic when a test asks for it.
+//! The switches with which tests make a node misbehave, and its tasks panic.
 
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::LazyLock;
 use tokio::sync::watch;
 
+/// Names the file that tells a process what to do.
+pub const VARIABLE: &str = "WAYBILL_MISBEHAVE";
+
+/// Each with the simulated machine that it is for.
+static SWITCHED_ON: Mutex<BTreeSet<(Option<&str>, Misdeed)>> = Mutex::new(BTreeSet::new());
 static DOOMED: LazyLock<watch::Sender<String>> = LazyLock::new(watch::Sender::default);
+
+/// A way to misbehave, by its name. It is switched on for a whole process, or in the simulator for one machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Misdeed(pub &'static str);
+
+impl Misdeed {
+    /// Whether the caller is to do it.
+    pub fn is_on(self) -> bool {
+        let switched_on = SWITCHED_ON.lock();
+        !switched_on.is_empty() && switched_on.contains(&(simulated_machine(), self))
+    }
+
+    /// Switches it on or off.
+    pub fn switch(self, is_on: bool) {
+        let key = (simulated_machine(), self);
+        if is_on {
+            SWITCHED_ON.lock().insert(key);
+        } else {
+            SWITCHED_ON.lock().remove(&key);
+        }
+    }
+
+    /// Counts it as done, so that a test can tell one that was contained from one that never happened.
+    pub fn count(self) {
+        metrics::counter!("waybill_misdeeds_total", "kind" => self.0).increment(1);
+    }
+}
+
+/// The file that tells the caller's node what to do. Simulated machines share one environment, so theirs is `MACHINE.misdeeds`.
+pub fn instructions_file() -> Option<PathBuf> {
+    match simulated_machine() {
+        Some(machine) => Some(PathBuf::from(format!("{machine}.misdeeds"))).filter(|file| file.exists()),
+        None => std::env::var_os(VARIABLE).map(PathBuf::from),
+    }
+}
+
+fn simulated_machine() -> Option<&'static str> {
+    #[cfg(feature = "simulation")]
+    if let Some(scheduler) = crate::simulation::scheduler() {
+        return Some(scheduler.machine());
+    }
+    None
+}
 
 /// Makes all tasks of this name that now run in this process panic. Those that start later are spared.
 pub fn panic_in(name: &str) {

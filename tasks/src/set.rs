@@ -215,6 +215,8 @@ impl Tasks {
     /// The task's output says why a job has no result, should it have none.
     fn spawn(&self, task: BoxFuture<'static, Failed>) -> JoinHandle<Failed> {
         let running: Vec<_> = self.0.trackers.iter().map(TaskTracker::token).collect();
+        #[cfg(feature = "simulation")]
+        let task = crate::simulation::preemptible(task);
         let task = task.instrument(self.0.span.clone().or_current());
         tokio::spawn(FAILURES.scope(self.0.failures.clone(), async move {
             let _running = running;

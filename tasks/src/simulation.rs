@@ -1,5 +1,6 @@
-//! The seam at which the simulator stands in for threads that may block.
+//! The seam at which the simulator stands in for threads.
 
+use futures_util::future::BoxFuture;
 use std::pin::{Pin, pin};
 use std::sync::OnceLock;
 use tokio::sync::oneshot;
@@ -13,6 +14,12 @@ pub trait Scheduler: Sync {
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
     /// Lets other tasks run until the future is ready.
     fn block_on(&self, future: Pin<&mut dyn Future<Output = ()>>);
+    /// Wraps a task so that it can be paused in the middle of a poll.
+    fn preemptible(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
+    /// May pause the running task, and run others.
+    fn on_preemption_point(&self);
+    /// The name of the machine whose code is running.
+    fn machine(&self) -> &'static str;
 }
 
 /// From now on, this process starts no thread for blocking work, and no runtime.
@@ -22,6 +29,17 @@ pub fn install(scheduler: &'static dyn Scheduler) {
 
 pub(crate) fn scheduler() -> Option<&'static dyn Scheduler> {
     SCHEDULER.get().copied()
+}
+
+/// Outside the simulator this is the task itself.
+pub(crate) fn preemptible<T: Send + 'static>(task: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
+    let Some(scheduler) = scheduler() else { return task };
+    let (done, mut result) = oneshot::channel();
+    let running = scheduler.preemptible(Box::pin(async move { drop(done.send(task.await)) }));
+    Box::pin(async move {
+        running.await;
+        result.try_recv().unwrap_or_else(|_| unreachable!("a scheduler runs a task to its end"))
+    })
 }
 
 pub(crate) fn spawn_blocking<T: Send + 'static>(

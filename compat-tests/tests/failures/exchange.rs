@@ -106,8 +106,7 @@ pub fn over(
     assert_eq!(committed(&receiving, GROUP, topic, partitions), expected, "an acknowledged commit is lost");
     expect_one_story(organisations, topic, sent);
     expect_receipts(organisations, (sender, receiver), topic, &ends);
-    let disputed =
-        crate::failures::misbehaving::total(organisations, sender, "waybill_receipts_checked_total{result=\"false\"}");
+    let disputed = total(organisations, sender, "waybill_receipts_checked_total{result=\"false\"}");
     assert_eq!(disputed, 0.0, "an honest receiver was accused");
     assert!(
         halted(organisations) <= halted_before,
@@ -304,4 +303,12 @@ fn expect_receipts(organisations: &Organisations, (sender, receiver): (&str, &st
         let told = organisations.waybill(&["receipt", "verify", "r.receipt", "--genesis", "genesis.json"]).text();
         assert!(told.contains("in network trade") && told.contains(&format!("by {sender} (node ")), "{told}");
     }
+}
+
+/// The sum of an organisation's metrics whose names and labels begin so.
+pub fn total(organisations: &Organisations, name: &str, begin: &str) -> f64 {
+    // A node that has just been started does not answer yet.
+    let (_, page) = http::get(&organisations.http(name), "/metrics").unwrap_or_default();
+    let samples = page.lines().filter(|line| line.starts_with(begin));
+    samples.map(|line| line.rsplit(' ').next().and_then(|number| number.parse::<f64>().ok()).expect("a number")).sum()
 }

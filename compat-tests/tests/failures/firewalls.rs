@@ -13,7 +13,7 @@ use waybill_compat_tests::organisations::{Addresses, Organisations, Process, tak
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{http, internet, operator, process, transactions, turn, wire};
 
-use crate::failures::forgetting::Story;
+use crate::failures::steps::Story;
 
 const SHARES: &str = "super.users = \"User:ANONYMOUS\"";
 const SEALED: (&str, &str) = ("waybill.sealing", "key-on-receipt");

@@ -1,9 +1,6 @@
 //! What a network survives: processes killed, nodes stopped, files deleted, bytes flipped.
 
-mod amnesia;
-mod attacks;
 mod backups;
-mod certificates;
 mod corruption;
 mod detector;
 mod earlier_versions;
@@ -11,15 +8,12 @@ mod events;
 mod examples;
 mod exchange;
 mod firewalls;
-mod forgetting;
 mod health;
 mod independence;
 mod killed;
 mod leaders;
 pub mod load;
-mod lone_orderer;
 mod machines;
-mod misbehaving;
 mod network;
 mod no_quorum;
 mod one_stopped;
@@ -27,8 +21,10 @@ mod operators;
 mod ordering;
 mod organisations;
 mod panics;
+mod reloading;
 pub mod separate_connector;
 mod several_nodes;
+mod steps;
 mod story;
 mod transactions;
 mod upgrades;

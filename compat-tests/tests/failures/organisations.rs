@@ -13,8 +13,7 @@ use waybill_compat_tests::organisations::{Organisations, Process, take};
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
-use crate::failures::exchange::under_load;
-use crate::failures::misbehaving::global_leader;
+use crate::failures::exchange::{total, under_load};
 
 /// `EX_CONFIG` of sysexits.h.
 pub const MISCONFIGURED: i32 = 78;
@@ -152,4 +151,11 @@ fn a_configuration_is_checked_as_a_whole_and_a_node_does_not_start_without_every
     let refused = organisations.try_waybill(&["node", "--config", "acme/node.toml"]);
     assert_eq!(refused.status.code(), Some(MISCONFIGURED));
     assert!(refused.stderr.contains("is not signed by acme, globex, notary, observer"), "{}", refused.stderr);
+}
+
+/// Who leads the global ledger, once somebody does.
+fn global_leader(organisations: &Organisations) -> &'static str {
+    let leads =
+        |name: &&str| total(organisations, name, &format!("waybill_raft_leads{{group=\"global/{name}\"}}")) > 0.0;
+    eventually("the global ledger has a leader", LIMIT, || ORGANISATIONS.into_iter().find(leads))
 }

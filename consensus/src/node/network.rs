@@ -125,10 +125,12 @@ impl Network {
     }
 
     pub(super) fn global(&self) -> &Arc<GlobalLedger> {
+        waybill_tasks::preemption_point();
         &self.global
     }
 
     pub(super) fn system(&self) -> Arc<SystemState> {
+        waybill_tasks::preemption_point();
         self.global.system()
     }
 

@@ -6,7 +6,7 @@ use crate::replica::ReplicaHandle;
 use bytes::Bytes;
 use dashmap::DashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use waybill_tasks::Tasks;
+use waybill_tasks::{Tasks, preemption_point};
 use waybill_types::{ClusterId, LedgerId, NodeId};
 
 pub(super) struct Replicas {
@@ -28,14 +28,17 @@ impl Replicas {
     }
 
     pub(super) fn get(&self, ledger: LedgerId) -> Option<ReplicaHandle> {
+        preemption_point();
         self.by_ledger.get(&ledger).map(|running| running.handle.clone())
     }
 
     pub(super) fn contains(&self, ledger: LedgerId) -> bool {
+        preemption_point();
         self.by_ledger.contains_key(&ledger)
     }
 
     pub(super) fn all(&self) -> Vec<ReplicaHandle> {
+        preemption_point();
         self.by_ledger.iter().map(|running| running.handle.clone()).collect()
     }
 

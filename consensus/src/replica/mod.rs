@@ -215,6 +215,7 @@ impl ReplicaHandle {
 
     /// The replicas of the epoch in force.
     pub fn membership(&self) -> Arc<Membership> {
+        waybill_tasks::preemption_point();
         self.members.borrow().current.clone()
     }
 
@@ -275,6 +276,7 @@ impl ReplicaHandle {
 
     /// Watches the replica's progress. It signals for each block executed from now on.
     pub fn progress(&self) -> watch::Receiver<Progress> {
+        waybill_tasks::preemption_point();
         let mut progress = self.progress.clone();
         // Otherwise the first wait would return at once for an earlier change.
         progress.mark_unchanged();

@@ -9,63 +9,61 @@ compile_error!("the feature `misbehave` is for tests, without `--release`");
 
 mod attempts;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use waybill_connector::{Connector, misbehave as connector};
 use waybill_consensus::misbehave as consensus;
 use waybill_consensus::node::Node;
+use waybill_tasks::misbehave::{Misdeed, VARIABLE, instructions_file};
 use waybill_types::entry::{Config, SystemChange};
 use waybill_types::{LedgerEntry, LedgerId};
 
-const VARIABLE: &str = "WAYBILL_MISBEHAVE";
 const READ_EVERY: Duration = Duration::from_millis(50);
 
-/// The misdeeds, by name.
-const MISDEEDS: &[(&str, &AtomicBool)] = &[
-    ("equivocate", &consensus::EQUIVOCATE),
-    ("censor", &consensus::CENSOR),
-    ("forge", &consensus::FORGE),
-    ("foresee", &consensus::FORESEE),
-    ("serve-wrong-bytes", &connector::SERVE_WRONG_BYTES),
-    ("refuse-pulls", &connector::REFUSE_PULLS),
-    ("withhold-keys", &connector::WITHHOLD_KEYS),
-    ("delay-keys", &connector::DELAY_KEYS),
-    ("seize-topics", &SEIZE_TOPICS),
-    ("compact-too-much", &COMPACT_TOO_MUCH),
-    ("skip-checks", &SKIP_CHECKS),
-    ("panic-in-requests", &PANIC_IN_REQUESTS),
+const MISDEEDS: &[Misdeed] = &[
+    consensus::EQUIVOCATE,
+    consensus::CENSOR,
+    consensus::FORGE,
+    consensus::FORESEE,
+    connector::SERVE_WRONG_BYTES,
+    connector::REFUSE_PULLS,
+    connector::WITHHOLD_KEYS,
+    connector::DELAY_KEYS,
+    SEIZE_TOPICS,
+    COMPACT_TOO_MUCH,
+    SKIP_CHECKS,
+    PANIC_IN_REQUESTS,
 ];
 
 /// Deletes others' topics, and gives itself the right to read them.
-static SEIZE_TOPICS: AtomicBool = AtomicBool::new(false);
+const SEIZE_TOPICS: Misdeed = Misdeed("seize-topics");
 
 /// Compaction removes every record.
-static COMPACT_TOO_MUCH: AtomicBool = AtomicBool::new(false);
+const COMPACT_TOO_MUCH: Misdeed = Misdeed("compact-too-much");
 
 pub(crate) fn compacts_too_much() -> bool {
-    COMPACT_TOO_MUCH.load(Ordering::Relaxed)
+    COMPACT_TOO_MUCH.is_on()
 }
 
 /// Declares that batches have passed `transform` and `check`, and runs neither.
-static SKIP_CHECKS: AtomicBool = AtomicBool::new(false);
+const SKIP_CHECKS: Misdeed = Misdeed("skip-checks");
 
 pub(crate) fn skips_checks() -> bool {
-    SKIP_CHECKS.load(Ordering::Relaxed)
+    SKIP_CHECKS.is_on()
 }
 
 /// A Kafka request with the correlation id 666 panics.
-static PANIC_IN_REQUESTS: AtomicBool = AtomicBool::new(false);
+const PANIC_IN_REQUESTS: Misdeed = Misdeed("panic-in-requests");
 
 pub fn handle_request(correlation_id: i32) {
-    assert!(correlation_id != 666 || !PANIC_IN_REQUESTS.load(Ordering::Relaxed), "a test has asked for this panic");
+    assert!(correlation_id != 666 || !PANIC_IN_REQUESTS.is_on(), "a test has asked for this panic");
 }
 
 /// Does what the file says, until the node stops.
 pub async fn follow(node: Node, connector: Option<Arc<Connector>>) {
     tracing::warn!("this build is for tests: it lies and cheats when {VARIABLE} tells it to");
-    let Some(file) = std::env::var_os(VARIABLE).map(PathBuf::from) else { return };
+    let Some(file) = instructions_file() else { return };
     obey(&node, connector, &file).await;
 }
 
@@ -73,7 +71,7 @@ async fn obey(node: &Node, connector: Option<Arc<Connector>>, file: &Path) {
     let mut last = String::new();
     loop {
         // The file may not exist yet.
-        let told = tokio::fs::read_to_string(file).await.unwrap_or_default();
+        let told = std::fs::read_to_string(file).unwrap_or_default();
         if told != last {
             tracing::error!(misdeeds = told, "THIS NODE MISBEHAVES from now on as it is told");
             match (told.split_once(' '), &connector) {
@@ -83,7 +81,7 @@ async fn obey(node: &Node, connector: Option<Arc<Connector>>, file: &Path) {
             }
             last = told;
         }
-        if SEIZE_TOPICS.load(Ordering::Relaxed) {
+        if SEIZE_TOPICS.is_on() {
             seize_topics(node).await;
         }
         tokio::time::sleep(READ_EVERY).await;
@@ -91,12 +89,12 @@ async fn obey(node: &Node, connector: Option<Arc<Connector>>, file: &Path) {
 }
 
 fn begin(told: &str) {
-    let unknown = told.split_whitespace().find(|name| !MISDEEDS.iter().any(|(known, _)| known == name));
+    let unknown = told.split_whitespace().find(|name| !MISDEEDS.iter().any(|known| known.0 == *name));
     if let Some(unknown) = unknown {
         tracing::error!(unknown, "there is no such misdeed");
     }
-    for (name, switch) in MISDEEDS {
-        switch.store(told.split_whitespace().any(|told| told == *name), Ordering::Relaxed);
+    for misdeed in MISDEEDS {
+        misdeed.switch(told.split_whitespace().any(|name| name == misdeed.0));
     }
 }
 
@@ -115,7 +113,7 @@ async fn seize_topics(node: &Node) {
         let Some(Ok(executed)) = node.replica(ledger).map(|replica| replica.submit(change)) else { continue };
         if let Ok(executed) = executed.await {
             tracing::warn!(%ledger, outcome = ?executed.outcome, "this node has altered a configuration that is not its own");
-            metrics::counter!("waybill_misdeeds_total", "kind" => "seize-topics").increment(1);
+            SEIZE_TOPICS.count();
         }
     }
 }

@@ -1,12 +1,10 @@
 //! Requests to a node's HTTP port, from its own machine.
 
 use crate::system::Machine;
-use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::{Method, Request};
-use hyper_util::rt::TokioIo;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::{Method, Response};
 use std::time::Duration;
-use waybill_transport::TcpStream;
 
 pub const PORT: u16 = 9096;
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,18 +19,40 @@ pub async fn post(machine: &'static Machine, path: String, body: String) -> Opti
     ask(machine, Method::POST, path, body).await
 }
 
+/// The data of the first server-sent event of a stream. `None` if none comes.
+pub async fn first_event(machine: &'static Machine, path: String) -> Option<String> {
+    on(machine, async {
+        let mut stream = send(Method::GET, path, String::new()).await?.into_body();
+        let mut received = String::new();
+        loop {
+            received += &String::from_utf8_lossy(stream.frame().await?.ok()?.data_ref()?);
+            if let Some((data, _)) = received.split_once("data: ").and_then(|(_, rest)| rest.split_once('\n')) {
+                return Some(data.to_owned());
+            }
+        }
+    })
+    .await
+}
+
 async fn ask(machine: &'static Machine, method: Method, path: String, body: String) -> Option<(u16, String)> {
-    let address = format!("127.0.0.1:{PORT}");
-    let request = Request::builder().method(method).uri(path).header("host", &address);
-    let request = request.body(Full::new(Bytes::from(body))).expect("a well-formed request");
-    let asking = async move {
-        let stream = TcpStream::connect(&address).await.ok()?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.ok()?;
-        tokio::spawn(connection);
-        let (head, body) = sender.send_request(request).await.ok()?.into_parts();
+    on(machine, async {
+        let (head, body) = send(method, path, body).await?.into_parts();
         let body = body.collect().await.ok()?.to_bytes();
         Some((head.status.as_u16(), String::from_utf8_lossy(&body).into_owned()))
-    };
+    })
+    .await
+}
+
+async fn send(method: Method, path: String, body: String) -> Option<Response<Incoming>> {
+    let path = path.try_into().expect("a well-formed path");
+    waybill_gateway::cli::request(&format!("127.0.0.1:{PORT}"), method, path, body.into()).await.ok()
+}
+
+/// `None` also after a time-out or a crash.
+async fn on<T: Send + 'static>(
+    machine: &Machine,
+    asking: impl Future<Output = Option<T>> + Send + 'static,
+) -> Option<T> {
     let asked = machine.spawn(async { tokio::time::timeout(TIMEOUT, asking).await.unwrap_or_default() });
     asked.await.unwrap_or_default()
 }

@@ -19,6 +19,8 @@ pub struct Plan {
     /// Whether each trader has three nodes.
     has_three_nodes: [bool; 2],
     topics: Vec<Topic>,
+    /// One poll of a task in so many may be paused.
+    preemption: usize,
     /// Each with the quiet time before it.
     faults: Vec<(Duration, Fault)>,
 }
@@ -71,10 +73,11 @@ impl Plan {
         topics.truncate(TOPICS);
         topics.extend(brief.into_iter().filter(|topic| topic.name == BRIEF[0]));
         topics.iter_mut().for_each(|topic| topic.is_ordered_by_owner = random.below(3) == 0);
-        let mut plan = Plan { network, has_three_nodes, topics, faults: Vec::new() };
+        let preemption = [64, 32, 16, 8, 2][(seed % 5) as usize];
+        let mut plan = Plan { network, has_three_nodes, topics, preemption, faults: Vec::new() };
         for _ in 0..FAULTS {
             let (pause, fault) = (random.millis(0, 4_000), plan.draw_fault(&mut random));
-            plan.faults.push((pause, plan.survivable(fault)));
+            plan.faults.push((pause, fault));
         }
         plan
     }
@@ -82,6 +85,7 @@ impl Plan {
     /// Makes the network, inflicts the faults under the workload, and checks the promises.
     pub fn run(&self, sim: &mut Sim) {
         sim.note(format_args!("{:?}, with three nodes at {:?}", self.network, self.organisations_of_three()));
+        sim.preempt(self.preemption);
         self.make_network(sim);
         for topic in &self.topics {
             let (owner, readers) = (TRADERS[topic.site], self.readers_of(topic));
@@ -166,6 +170,11 @@ impl Plan {
             Fault::LostDisk(name) => {
                 wait_until_all_are_ready(sim);
                 sim.replace(name);
+                // Until then, a further lost disk could take a partition's only replica.
+                let is_own = |topic: &&Topic| TRADERS[topic.site] == organisation_of(name);
+                for topic in self.topics.iter().filter(is_own) {
+                    sim.wait_for_spare_replicas(name, topic.name);
+                }
             }
             Fault::Restore(name) => restore(sim, name),
             Fault::Revocation(time) => {
@@ -222,19 +231,6 @@ impl Plan {
                 random.millis(50, 1_500),
                 random.millis(3_000, 12_000),
             ),
-        }
-    }
-
-    /// While an organisation has two nodes, the partitions that it orders alone move to one replica, and stay there when the third
-    /// is back. So it survives only one lost disk, and a second becomes a power cut.
-    fn survivable(&self, fault: Fault) -> Fault {
-        let has_lost_one = |name: &str| {
-            let is_sibling = |earlier: &Fault| matches!(earlier, Fault::LostDisk(lost) if organisation_of(lost) == organisation_of(name));
-            self.faults.iter().any(|(_, earlier)| is_sibling(earlier))
-        };
-        match fault {
-            Fault::LostDisk(name) if has_lost_one(name) => Fault::PowerCut(vec![name], Duration::ZERO),
-            fault => fault,
         }
     }
 

@@ -242,15 +242,23 @@ async fn ask(target: &Target, method: Method, path: &str, body: Bytes) -> Result
 /// redirection.
 async fn ask_port(address: &str, method: Method, path: &str, body: Bytes) -> Result<Response<Incoming>, AskError> {
     let path = PathAndQuery::try_from(path).map_err(|error| AskError::InvalidPath(path.to_owned(), error))?;
-    let asked = async {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
-        // It ends with the response.
-        Tasks::default().job("command-connection", connection);
-        let request = Request::builder().method(method).uri(path).header(HOST, address).body(Full::new(body))?;
-        Ok::<_, Box<dyn Error + Send + Sync>>(sender.send_request(request).await?)
-    };
+    let asked = request(address, method, path, body);
     let answered = tokio::time::timeout(TIMEOUT, asked).await.unwrap_or_else(|_| Err("no answer in time".into()));
     answered.map_err(|cause| AskError::Unreachable(address.to_owned(), cause.to_string()))
+}
+
+/// Sends one request to a node's HTTP port, on a connection of its own and without a time limit.
+pub async fn request(
+    address: &str,
+    method: Method,
+    path: PathAndQuery,
+    body: Bytes,
+) -> Result<Response<Incoming>, Box<dyn Error + Send + Sync>> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
+    // It ends with the response.
+    Tasks::default().job("command-connection", connection);
+    let request = Request::builder().method(method).uri(path).header(HOST, address).body(Full::new(body))?;
+    Ok(sender.send_request(request).await?)
 }

@@ -40,6 +40,8 @@ mod s3;
 mod status;
 mod take_over;
 
+pub use client::request;
+
 use crate::config::Example;
 use crate::logging::LogFormat;
 use clap::{Parser, Subcommand};

@@ -15,7 +15,7 @@ use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{binary, http, operator, wire};
 
-use crate::failures::forgetting::Story;
+use crate::failures::steps::Story;
 
 const GAP: i64 = 2_000_000_000;
 const BY_OWNER: (&str, &str) = ("waybill.ordering", "owner");

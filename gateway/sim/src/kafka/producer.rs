@@ -30,6 +30,8 @@ pub struct Batch {
     pub partition: i32,
     /// Each record's key, its value unless it is a tombstone, and a number for its only header.
     pub records: Vec<(String, Option<String>, usize)>,
+    /// The first record's timestamp, unless it is the time of sending.
+    pub timestamp_ms: Option<i64>,
 }
 
 impl Batch {
@@ -39,7 +41,12 @@ impl Batch {
             Some((key, value)) => (key.to_owned(), Some(value.to_owned()), 0),
             None => (text.to_owned(), None, 0),
         };
-        Batch { topic: topic.to_owned(), partition: 0, records: records.split(' ').map(record).collect() }
+        Batch {
+            topic: topic.to_owned(),
+            partition: 0,
+            records: records.split(' ').map(record).collect(),
+            timestamp_ms: None,
+        }
     }
 
     /// The same records for another partition.
@@ -174,7 +181,8 @@ fn request(batch: &Batch, records: Bytes, acks: i16) -> ProduceRequest {
 }
 
 fn encode(batch: &Batch, (producer_id, producer_epoch, first_sequence): Numbering, transactional: bool) -> Bytes {
-    let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").as_millis() as i64;
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").as_millis() as i64;
+    let timestamp = batch.timestamp_ms.unwrap_or(now_ms);
     let record = |(index, (key, value, number)): (i32, &(String, Option<String>, usize))| Record {
         transactional,
         control: false,

@@ -109,6 +109,17 @@ impl Sim {
         });
     }
 
+    /// Waits until each partition of a topic has at least three replicas that are in sync, unless the topic is deleted.
+    #[track_caller]
+    pub fn wait_for_spare_replicas(&mut self, name: &str, topic: &'static str) {
+        self.eventually(&format!("{topic} can lose a replica"), |sim| {
+            let mut client = Client::new([name]);
+            let metadata = sim.run(async move { client.metadata(Some(topic)).await }).map_err(|it| it.to_string())?;
+            let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+            partitions.find(|partition| partition.isr_nodes.len() < 3).map_or(Ok(()), |weak| Err(format!("{weak:?}")))
+        });
+    }
+
     /// Sends [one batch](Batch::parse) with a new idempotent producer, and waits for the acknowledgement.
     #[track_caller]
     pub fn send(&mut self, sender: &str, topic: &str, records: &str) {

@@ -1,7 +1,7 @@
 //! What happens to power, disks and links.
 
 use super::{LATENCY_MAX, Sim};
-use crate::system::disk;
+use crate::system::{disk, preemption};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -96,6 +96,12 @@ impl Sim {
     pub fn slow_down_disk(&mut self, name: &str, delay: Duration) {
         self.note(format_args!("syncs take {delay:?} longer at {name}"));
         self.machine(name).disk.lock().sync_delay = delay;
+    }
+
+    /// On all machines, one poll of a task in so many may be paused half way, as on busy processors. At first it is one in 16.
+    pub fn preempt(&mut self, one_in: usize) {
+        self.note(format_args!("one poll in {one_in} may be paused"));
+        preemption::set_rate(one_in);
     }
 
     /// Sets how far a machine's wall clock is ahead.

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `nodes` | starting and stopping nodes |
 //! | `faults` | power, disks and links |
+//! | `misdeeds` | dishonest nodes |
 //! | `operator` | commands, and what a node tells its operator |
 //! | `roots` | changes that roots sign offline |
 //! | `clients` | topics and records |
@@ -13,6 +14,7 @@
 
 mod clients;
 mod faults;
+mod misdeeds;
 mod nodes;
 mod operator;
 mod roots;
@@ -20,7 +22,7 @@ mod traffic;
 
 pub use operator::{Finished, Joining};
 
-use crate::system::{self, Machine, trace};
+use crate::system::{self, Machine, TICK, trace};
 use crate::workload::Workload;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,8 +30,6 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// One step of all machines, and the shortest time that a message takes.
-const TICK: Duration = Duration::from_millis(10);
 /// Messages take a fifth of this on average.
 const LATENCY_MAX: Duration = Duration::from_millis(60);
 /// How long [`Sim::eventually`] waits.

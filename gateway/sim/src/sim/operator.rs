@@ -271,6 +271,15 @@ impl Sim {
         })
     }
 
+    /// Waits for the oldest event of a type about a topic, and returns its `data`.
+    #[track_caller]
+    pub fn event(&mut self, name: &str, topic: &str, kind: &str) -> Value {
+        let machine = self.machine(name);
+        let event = self.run(http::first_event(machine, format!("/events?from=start&topic={topic}&type={kind}")));
+        let event = event.unwrap_or_else(|| panic!("{name} has no event {kind} about {topic}"));
+        serde_json::from_str::<Value>(&event).expect("an event")["data"].take()
+    }
+
     /// All that the nodes on a machine have logged.
     pub fn log(&self, name: &str) -> String {
         trace::log_of(name)

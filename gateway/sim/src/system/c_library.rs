@@ -6,7 +6,7 @@
 
 use super::coroutine::{self, Kind};
 use super::disk::{self, Write};
-use super::{IS_SIMULATED, MONOTONIC_START, Machine, elapsed, is_crashing, random, threads, wall_clock};
+use super::{IS_SIMULATED, MONOTONIC_START, Machine, elapsed, is_crashing, preemption, random, threads, wall_clock};
 use libc::{DIR, clockid_t, cpu_set_t, dirent64, iovec, off64_t, pid_t, size_t, ssize_t, timespec};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -80,9 +80,18 @@ replace! {
         Some(length as ssize_t)
     }
 
-    /// `ring` asks for random numbers this way. On Linux, a variadic call passes integers as any other does.
+    /// `ring` asks for random numbers this way, and locks wait. On Linux, a variadic call passes integers as any other does.
     fn syscall(number: c_long, a: c_long, b: c_long, c: c_long, d: c_long, e: c_long, f: c_long) -> c_long {
-        (number == libc::SYS_getrandom).then(|| getrandom(a as *mut c_void, b as size_t, c as c_uint) as c_long)
+        match (number, b as c_int & libc::FUTEX_CMD_MASK) {
+            (libc::SYS_getrandom, _) => Some(getrandom(a as *mut c_void, b as size_t, c as c_uint) as c_long),
+            (libc::SYS_futex, libc::FUTEX_WAIT | libc::FUTEX_WAIT_BITSET) => preemption::on_contention().then_some(0),
+            _ => None,
+        }
+    }
+
+    /// The locks of `parking_lot` and `dashmap` do this before they wait.
+    fn sched_yield() -> c_int {
+        preemption::on_contention().then_some(0)
     }
 
     /// Limits and the number of shards follow the processors, so every machine has one.

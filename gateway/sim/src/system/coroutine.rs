@@ -25,6 +25,8 @@ pub enum Kind {
     Thread,
     /// An operator's command.
     Command,
+    /// One poll of an async task, which may be paused but must not block.
+    Poll,
 }
 
 /// Names a coroutine. Unlike the coroutine, it is `Send`, as tokio's tasks must be.
@@ -135,6 +137,7 @@ pub fn halt() -> ! {
 
 /// Suspends the running coroutine until the future is ready.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+    assert_ne!(current_kind(), Some(Kind::Poll), "an async task must not block");
     let mut future = pin!(future);
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker())) {

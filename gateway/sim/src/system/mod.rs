@@ -9,6 +9,7 @@
 //! | `c_library` | the functions that are replaced |
 //! | `coroutine` | code that may block, without a thread |
 //! | `threads` | blocking jobs, and the threads of journals and archives |
+//! | `preemption` | tasks that are paused in the middle of their work |
 //! | `disk` | unsynced writes, and a full disk |
 //! | `network` | sockets |
 //! | `notes` | what stands in for sled |
@@ -20,6 +21,7 @@ pub mod coroutine;
 pub mod disk;
 pub mod network;
 mod notes;
+pub mod preemption;
 mod recorder;
 mod threads;
 pub mod trace;
@@ -38,6 +40,8 @@ use tokio::runtime::{Handle, Id};
 use tokio::task::JoinHandle;
 use waybill_checker::Random;
 
+/// One step of all machines, and the shortest time that a message takes.
+pub const TICK: Duration = Duration::from_millis(10);
 /// Every run begins on 1 January 2027.
 const WALL_CLOCK_START: Duration = Duration::from_secs(1_798_761_600);
 /// Far enough from zero for code that subtracts from an `Instant`.
@@ -99,6 +103,7 @@ pub fn elapsed() -> Duration {
 
 /// To be called after each step.
 pub fn set_elapsed(elapsed: Duration) {
+    assert!(!preemption::is_any_paused(), "a pause has outlasted its step");
     ELAPSED_NANOS.store(elapsed.as_nanos() as u64, Ordering::Relaxed);
 }
 
@@ -187,6 +192,10 @@ fn this_machine() -> &'static Machine {
 /// Whether the running machine's process has aborted in this step. Its tasks go on until the step ends, as if the abort took that long.
 fn has_aborted() -> bool {
     Machine::current().is_some_and(|machine| machine.has_aborted.load(Ordering::Relaxed))
+}
+
+fn rest_of_step() -> Duration {
+    (Duration::from_nanos(ELAPSED_NANOS.load(Ordering::Relaxed)) + TICK).saturating_sub(elapsed())
 }
 
 fn is_crashing() -> bool {

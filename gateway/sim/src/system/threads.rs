@@ -1,12 +1,13 @@
 //! Blocking jobs, and the threads of journals and archives. Each is a coroutine, and the seed says how long it takes.
 
 use super::coroutine::{self, Coroutine, Kind};
-use super::{System, has_aborted, is_crashing, random, this_machine};
+use super::{System, has_aborted, is_crashing, preemption, random, this_machine};
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::task::{Context, Waker};
 use std::time::Duration;
 use tokio::time::sleep;
+use waybill_tasks::BoxFuture;
 
 /// The threads of one process.
 #[derive(Default)]
@@ -30,6 +31,18 @@ impl waybill_tasks::simulation::Scheduler for System {
     fn block_on(&self, future: Pin<&mut dyn Future<Output = ()>>) {
         coroutine::block_on(future);
     }
+
+    fn preemptible(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        Box::pin(preemption::run(task))
+    }
+
+    fn on_preemption_point(&self) {
+        preemption::on_point();
+    }
+
+    fn machine(&self) -> &'static str {
+        this_machine().name
+    }
 }
 
 impl waybill_storage::simulation::Scheduler for System {
@@ -45,7 +58,7 @@ impl waybill_storage::simulation::Scheduler for System {
             return false;
         }
         // The caller waits for a thread that may never go on, and must not see that as an error.
-        if has_aborted() && coroutine::current_kind().is_some() {
+        if has_aborted() && coroutine::current_kind().is_some_and(|kind| kind != Kind::Poll) {
             coroutine::halt();
         }
         let can_run = !has_aborted() && Coroutine(thread).is_suspended();

@@ -87,7 +87,7 @@ async fn send(
         let write = Write { partition, key, is_tombstone, transaction, outcome, offset: None, erasure: Erasure::None };
         flow.log.lock().writes.push(write);
     }
-    let first_offset = producer.send(&Batch { topic: name.into(), partition, records }).await?;
+    let first_offset = producer.send(&Batch { topic: name.into(), partition, records, timestamp_ms: None }).await?;
     trace::note(format_args!("{name}/{partition} {numbers:?} acknowledged at {first_offset:?}"));
     for (write, delta) in flow.log.lock().writes[numbers.clone()].iter_mut().zip(0..) {
         write.offset = first_offset.filter(|offset| *offset >= 0).map(|offset| offset + delta);

@@ -1,6 +1,6 @@
 //! The journal is the truth. What is derived from it can be deleted or damaged, and nothing is lost.
 
-use crate::common::{BY_NETWORK, settle_with_receipts};
+use crate::common::{BY_NETWORK, assert_has, settle_with_receipts};
 use std::fs;
 use waybill_sim::{Sim, scenario};
 
@@ -90,5 +90,27 @@ fn an_exchange_survives_torn_deleted_and_altered_files_of_its_nodes() {
         sim.goes_on();
         sim.copy("intact", "observer/data/journal");
         settle_with_receipts(sim, "acme", "globex", "orders");
+    });
+}
+
+#[test]
+fn a_node_whose_journal_was_deleted_does_not_vote_again_until_it_is_put_back() {
+    scenario(|sim| {
+        sim.core_of_four();
+        sim.share("acme", "orders", &[BY_NETWORK], &["globex"]);
+        sim.send("acme", "orders", "a=1");
+        sim.stop_all();
+        sim.copy("notary/data/journal", "aside");
+        sim.delete("notary", "data/journal");
+        // The first refused start must not make what the second one takes for a journal.
+        for _ in 0..2 {
+            let reason = sim.fails_to_start("notary", "has voted with the journal");
+            assert_has(&reason, &["notary/", "gone or empty", "Put that journal back", "a new key"]);
+        }
+        sim.delete("notary", "data/archive");
+        sim.copy("aside", "notary/data/journal");
+        sim.start(&sim.machines());
+        sim.send("acme", "orders", "b=2");
+        sim.reads("globex", "orders", "0:a=1 1:b=2");
     });
 }

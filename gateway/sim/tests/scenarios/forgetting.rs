@@ -52,6 +52,23 @@ fn a_sender_erases_a_single_record_while_its_connector_is_away() {
 }
 
 #[test]
+fn a_receiver_keeps_what_a_sender_may_not_remove() {
+    scenario(|sim| {
+        sim.make_corruptible(&["acme"]);
+        make_network(sim);
+        sim.share("acme", "promises", &[], &["globex"]);
+        sim.send("acme", "promises", "pay=100");
+        sim.has_signed("acme", "promises", 0, "received globex");
+        sim.misbehave("acme", "compact-too-much");
+        sim.alter("acme", "promises", &COMPACTED_AT_ONCE).expect("new settings");
+        sim.counts(STORE, "waybill_cleaner_refused_batches_total");
+        assert_eq!(sim.alert(STORE, "bad-rewrite")["organisation"], "acme");
+        sim.reads("acme", "promises", "");
+        sim.reads(GATEWAY, "promises", "0:pay=100");
+    });
+}
+
+#[test]
 fn ledgers_are_cut_and_traders_keep_their_receipts() {
     scenario(|sim| {
         make_network(sim);

@@ -1,6 +1,7 @@
 //! Stories of failures, each on a simulated network of its own.
 
 mod absences;
+mod attacks;
 mod common;
 mod copies;
 mod disks;
@@ -8,10 +9,12 @@ mod forgetting;
 mod former_readers;
 mod joining;
 mod members;
+mod misbehaving;
 mod old_copies;
 mod ordering;
 mod payloads;
 mod power;
+mod renewals;
 mod restores;
 mod sealing;
 mod seeds;

@@ -1,6 +1,6 @@
 //! Members take part only in their own trade, and the core grows and shrinks.
 
-use crate::common::{BY_NETWORK, BY_OWNER, assert_has, assert_lacks, audits_agree, forgets, holds, refused};
+use crate::common::{BY_NETWORK, BY_OWNER, assert_has, assert_lacks, audits_agree, forgets, holds, refused, trade};
 use kafka_protocol::ResponseError;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -23,6 +23,18 @@ fn a_member_can_sign_on_a_topic_that_was_granted_before_its_first_block() {
         sim.send("acme", "orders", "a=1");
         sim.reads("initech", "orders", "0:a=1");
         sim.has_signed("acme", "orders", 0, "received initech");
+    });
+}
+
+/// A new topic's replica can start while its node is half way through looking for ledgers that need an admission.
+#[test]
+fn a_member_can_sign_on_each_new_topic_without_a_further_change() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.preempt(1);
+        for number in 0..20 {
+            trade(sim, "acme", "globex", &format!("orders-{number}"));
+        }
     });
 }
 

@@ -1,9 +1,7 @@
 //! Payloads are lost, damaged, or put back by hand.
 
 use crate::common::{BY_NETWORK, LAZY, SEALED, holds};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-use waybill_connector::misbehave::DELAY_KEYS;
 use waybill_sim::{Batch, Sim, scenario};
 
 #[test]
@@ -79,6 +77,7 @@ fn what_a_lost_node_has_sent_is_served_by_the_one_that_gets_its_payloads() {
 #[test]
 fn a_rewrite_whose_key_is_lost_is_made_again_although_the_search_for_the_key_is_slow() {
     scenario(|sim| {
+        sim.make_corruptible(&["globex"]);
         sim.two_companies();
         sim.share("acme", "patients", &[SEALED], &["globex"]);
         sim.send("acme", "patients", "a=erased b=kept");
@@ -89,8 +88,8 @@ fn a_rewrite_whose_key_is_lost_is_made_again_although_the_search_for_the_key_is_
         sim.erase("acme", "patients", 0);
         sim.has_signed("acme", "patients", 0, "destroyed globex");
 
-        // Globex gives the rewritten payload back, but keeps acme waiting for its key. The switch is for all machines.
-        DELAY_KEYS.store(true, Ordering::Relaxed);
+        // Globex gives the rewritten payload back, but keeps acme waiting for its key.
+        sim.misbehave("globex", "delay-keys");
         sim.stop("acme");
         ["outbox", "data-keys"]
             .iter()
@@ -98,7 +97,7 @@ fn a_rewrite_whose_key_is_lost_is_made_again_although_the_search_for_the_key_is_
         sim.start(&["acme"]);
         sim.counts("acme", "waybill_cleaner_rewritten_batches_total");
         sim.reads("acme", "patients", "1:b=kept");
-        DELAY_KEYS.store(false, Ordering::Relaxed);
+        sim.misbehave("globex", "");
         sim.reads("globex", "patients", "1:b=kept");
     });
 }

@@ -1,44 +1,11 @@
-//! A sender compacts away more than it may, and its receiver keeps it. Other stories use this one's steps too.
-//!
-//! acme has its connector in its node's process, and globex has one beside the storage.
+//! Steps that several stories share.
 
-use std::fs;
 use std::process::Command;
 
-use waybill_compat_tests::librdkafka::{
-    COMPACTED_AT_ONCE, alter_topic, create_shared_topic, keyed, produce_together, read_all,
-};
+use waybill_compat_tests::librdkafka::{keyed, produce_together, read_all};
 use waybill_compat_tests::organisations::{Organisations, Process};
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{alerts, command, http};
-
-const STORE: &str = "globex-store";
-const NODES: [(&str, &str); 5] =
-    [("acme", "acme"), ("globex", "globex"), ("notary", "notary"), ("observer", "observer"), (STORE, "globex")];
-
-#[test]
-fn a_receiver_keeps_what_a_sender_may_not_remove() {
-    let organisations = Organisations::with_connectors(&NODES, &[STORE]);
-    for (name, _) in NODES {
-        organisations.configure(name, "log.cleaner.backoff.ms = 200");
-    }
-    let nodes: Vec<_> = NODES.map(|(name, _)| organisations.spawn_corruptible(name)).into();
-    nodes.iter().for_each(Process::wait_until_open);
-    let story = Story { organisations: &organisations, nodes };
-    create_shared_topic(&organisations.kafka("acme"), "promises", 1, &[]);
-    story.send("acme", "promises", "pay=100");
-    story.receipt_says("acme", "promises", 0, "received globex");
-    organisations.misbehave("acme", "compact-too-much");
-    eventually("acme cheats", LIMIT, || fs::read_to_string(organisations.log("acme")).ok()?.find("compact-too-much"));
-    alter_topic(&organisations.kafka("acme"), "promises", &COMPACTED_AT_ONCE);
-    eventually("globex reports it", LIMIT, || {
-        (story.metric(STORE, "waybill_cleaner_refused_batches_total") > 0.0).then_some(())
-    });
-    alerts::expect(&organisations.http(STORE), "bad-rewrite", Some("acme"));
-    story.reads("acme", "promises", "");
-    story.reads("globex", "promises", "0:pay=100");
-    story.nodes.into_iter().for_each(Process::terminate);
-}
+use waybill_compat_tests::{command, http};
 
 pub struct Story<'o> {
     pub organisations: &'o Organisations,
