@@ -1,6 +1,7 @@
 //! Replays one seed of the simulator, or searches many.
 
 use clap::{Args, Parser, Subcommand};
+use std::num::NonZeroUsize;
 use std::process::{Command, ExitCode, Output};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -33,11 +34,11 @@ struct Search {
     #[arg(long, default_value_t = u64::MAX, hide_default_value = true)]
     to: u64,
     /// No seed begins after this time.
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..))]
     minutes: u32,
     /// How many seeds run at once. By default, one for each processor.
     #[arg(long)]
-    jobs: Option<usize>,
+    jobs: Option<NonZeroUsize>,
     /// Run each seed twice, and fail if the traces differ.
     #[arg(long)]
     twice: bool,
@@ -55,6 +56,10 @@ fn main() -> ExitCode {
 
 impl Search {
     fn run(&self) -> ExitCode {
+        if self.from >= self.to {
+            eprintln!("There is no seed from {} to {}: give a lower --from, or a higher --to.", self.from, self.to);
+            return ExitCode::from(2);
+        }
         let (next, failures) = (AtomicU64::new(self.from), AtomicU64::new(0));
         let deadline = Instant::now() + self.minutes * Duration::from_secs(60);
         let work = || {
@@ -65,7 +70,7 @@ impl Search {
                 failures.fetch_add(u64::from(!self.passes(seed)), Ordering::Relaxed);
             }
         };
-        let jobs = self.jobs.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
+        let jobs = self.jobs.or_else(|| thread::available_parallelism().ok()).map_or(1, usize::from);
         thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
         match failures.into_inner() {
             0 => ExitCode::SUCCESS,
@@ -79,12 +84,12 @@ impl Search {
     /// Prints how a seed has ended, and keeps the trace of one that has failed.
     fn passes(&self, seed: u64) -> bool {
         let started = Instant::now();
-        let Output { status, stdout, .. } = run_alone(seed);
+        let Output { status, stdout, stderr } = run_alone(seed);
         let (real_seconds, trace) = (started.elapsed().as_secs_f64(), String::from_utf8_lossy(&stdout));
         let last_time = trace.lines().rev().find_map(|line| line.split_whitespace().next()?.parse::<f64>().ok());
         let failure = match trace.split_once("FAILED: ") {
             Some((_, reason)) => Some(format!("{:.400}", reason.trim().replace('\n', " "))),
-            None if !status.success() => Some(status.to_string()),
+            None if !status.success() => Some(format!("{status}: {:.400}", String::from_utf8_lossy(&stderr).trim())),
             None if self.twice && run_alone(seed).stdout != stdout => Some("a second run has another trace".into()),
             None => None,
         };

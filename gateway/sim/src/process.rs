@@ -21,7 +21,8 @@ const STACK_BYTES: usize = 64 << 20;
 /// Runs the calling test's story in a process of its own. If it fails, its trace stays in `target/logs/sim`.
 #[track_caller]
 pub fn scenario(story: impl FnOnce(&mut Sim) + Send + 'static) {
-    let chosen_seed = env::var(SEED).ok().map(|seed| seed.parse().expect("a seed is a whole number"));
+    let parse = |seed: String| seed.parse().unwrap_or_else(|_| panic!("{SEED} is {seed:?}: give a whole number"));
+    let chosen_seed = env::var(SEED).ok().map(parse);
     if env::var_os(IS_CHILD).is_some() {
         run(chosen_seed.unwrap_or(0), |sim| {
             story(sim);
@@ -61,6 +62,10 @@ pub fn keep_trace(name: &str, trace: &str) -> String {
 
 /// Runs a story in this process, prints its trace, and exits: with 0 unless anything has panicked.
 pub fn run(seed: u64, story: impl FnOnce(&mut Sim) + Send + 'static) -> ! {
+    let levels = trace::levels().unwrap_or_else(|reason| {
+        eprintln!("{reason}");
+        system::exit(2)
+    });
     let dir = tempfile::Builder::new().prefix("waybill-sim-").tempdir().expect("a temporary directory").keep();
     // Paths are relative, so that the directory's name is in no trace.
     env::set_current_dir(&dir).expect("the temporary directory");
@@ -77,7 +82,7 @@ pub fn run(seed: u64, story: impl FnOnce(&mut Sim) + Send + 'static) -> ! {
     let threads_before = thread_count();
     system::prepare();
     let simulating = thread::Builder::new().name("simulator".into()).stack_size(STACK_BYTES).spawn(move || {
-        system::install(seed);
+        system::install(seed, levels);
         let mut sim = Sim::new(seed);
         story(&mut sim);
         assert_eq!(thread_count(), threads_before + 1, "a thread runs outside the simulator");
@@ -92,10 +97,10 @@ pub fn run(seed: u64, story: impl FnOnce(&mut Sim) + Send + 'static) -> ! {
     }
 }
 
-/// Nodes and commands read settings, proxies and the user's directories from the environment.
+/// Nodes and commands read settings, proxies and the user's directories from the environment. Even `RUST_LOG` would change the run.
 #[expect(unsafe_code, reason = "the standard library has no safe way to change the environment")]
 fn forget_environment() {
-    let is_ours = |name: &str| ["RUST_LOG", "RUST_BACKTRACE", KEEP].contains(&name);
+    let is_ours = |name: &str| ["RUST_BACKTRACE", KEEP].contains(&name);
     for (name, _) in env::vars_os().filter(|(name, _)| !name.to_str().is_some_and(is_ours)) {
         // SAFETY: the only other thread is the test harness's, which waits for this one.
         unsafe { env::remove_var(name) };

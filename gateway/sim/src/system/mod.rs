@@ -38,6 +38,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::runtime::{Handle, Id};
 use tokio::task::JoinHandle;
+use tracing_subscriber::filter::Targets;
 use waybill_checker::Random;
 
 /// One step of all machines, and the shortest time that a message takes.
@@ -68,7 +69,7 @@ pub fn prepare() {
 
 /// From now on, this thread's clocks and random numbers are the simulator's. It must not have made a hash map yet: the standard
 /// library draws a thread's hash keys only once.
-pub fn install(seed: u64) {
+pub fn install(seed: u64, levels: Targets) {
     RANDOM_STATE.set(seed ^ 0x5eed << 48);
     IS_SIMULATED.set(true);
     START.get_or_init(Instant::now);
@@ -77,7 +78,7 @@ pub fn install(seed: u64) {
     waybill_transport::simulation::install(&System);
     waybill_connector::store::simulation::install(&System);
     metrics::set_global_recorder(System).expect("no other recorder");
-    trace::install();
+    trace::install(levels);
 }
 
 /// Gives this thread the real system back.

@@ -24,9 +24,14 @@ struct Trace {
     printed: usize,
 }
 
-pub(super) fn install() {
-    let levels = std::env::var("RUST_LOG").map_or(LEVELS.to_owned(), |more| format!("{LEVELS},{more}"));
-    let targets: Targets = levels.parse().expect("RUST_LOG has levels, and targets with levels");
+/// Which of the nodes' lines the trace has.
+pub fn levels() -> Result<Targets, String> {
+    let more = std::env::var("RUST_LOG").unwrap_or_default();
+    let levels = format!("{LEVELS},{more}").trim_end_matches(',').parse();
+    levels.map_err(|error| format!("RUST_LOG is {more:?}: {error}. Write it like waybill_node=debug"))
+}
+
+pub(super) fn install(targets: Targets) {
     let subscriber = tracing_subscriber::registry().with(Lines).with(targets);
     tracing::subscriber::set_global_default(subscriber).expect("no other subscriber");
 }

@@ -12,11 +12,24 @@ macro_rules! seeds {
 }
 
 seeds! {
-    two_companies_keep_the_promises_and_replay: 0 "--twice",
     a_hub_keeps_the_promises: 1,
     a_core_of_four_keeps_the_promises_and_replays: 2 "--twice",
     two_companies_with_three_nodes_at_acme: 3,
     two_companies_with_three_nodes_at_globex: 6,
+}
+
+/// This seed has a restore, which reads `RUST_LOG` itself.
+#[test]
+fn two_companies_keep_the_promises_and_replay_with_more_lines() {
+    let [plain, detailed] = ["", "waybill=debug"].map(|levels| {
+        let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+        let output = sim.arg("0").env("RUST_LOG", levels).output().expect("the simulator starts");
+        let trace = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(output.status.success(), "{}", waybill_sim::keep_trace("seed-0", &trace));
+        trace
+    });
+    assert!(plain.contains("FAULT Restore") && detailed.contains(" DEBUG "));
+    assert_eq!(plain.lines().last(), detailed.lines().last());
 }
 
 #[track_caller]
