@@ -86,7 +86,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::Storage;
 use tokio::sync::watch;
-use tracing::Instrument;
+use tracing::{Instrument, Span};
 use waybill_identity::Directory;
 use waybill_ledger::findings::Findings;
 use waybill_ledger::fork::Fork;
@@ -178,6 +178,15 @@ impl Node {
     /// The replica of a ledger on this node.
     pub fn replica(&self, ledger: LedgerId) -> Option<ReplicaHandle> {
         self.0.replicas.get(ledger)
+    }
+
+    /// Names a partition in the log as its replica's span does, also if it has none here. A deleted topic has only its id.
+    pub fn span_of(&self, ledger: LedgerId) -> Span {
+        let topic = match self.global().system().topic(ledger.topic) {
+            Some(topic) => format!("{}.{}", topic.owner, topic.name),
+            None => ledger.topic.to_string(),
+        };
+        waybill_tasks::span::partition(self.tasks().span(), topic, ledger.partition)
     }
 
     /// Every replica on this node.

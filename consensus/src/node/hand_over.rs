@@ -50,7 +50,7 @@ impl HandOver {
                 continue;
             }
             given_up += 1;
-            tracing::info!(%ledger, view = progress.view, %next, "this node is overloaded and hands over its view");
+            tracing::info!(parent: &replica.span(), %ledger, view = progress.view, %next, "this node is overloaded and hands over its view");
             metrics::counter!("waybill_pbft_views_handed_over_total").increment(1);
             replica.inbox.handed_over(peers.me(), members.epoch, progress.view);
             let request = (ledger, (members.epoch, progress.view)).to_bytes();

@@ -168,7 +168,7 @@ impl Succession {
         let mut voted = self.voted.lock();
         // We do not wait for the outcome: it shows when the next epoch starts.
         if voted.get(&replica.ledger) != Some(&next) && replica.submit(LedgerEntry::Reconfigure(next.clone())).is_ok() {
-            tracing::info!(ledger = %replica.ledger, epoch = next.membership.epoch, "voting for the next epoch");
+            tracing::info!(parent: &replica.span(), ledger = %replica.ledger, epoch = next.membership.epoch, "voting for the next epoch");
             voted.insert(replica.ledger, next);
         }
     }

@@ -111,7 +111,7 @@ async fn write(
             written.insert(*ledger);
             if let Some((assignment, reason)) = assignment.zip(reason.map(<&str>::from)) {
                 metrics::counter!("waybill_leader_moves_total", "reason" => reason).increment(1);
-                tracing::info!(%ledger, leader = %assignment.leader, reason, "the partition has a new leader");
+                tracing::info!(parent: &ledgers.consensus.span_of(*ledger), %ledger, leader = %assignment.leader, reason, "the partition has a new leader");
             }
         }
     }

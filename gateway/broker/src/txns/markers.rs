@@ -45,7 +45,7 @@ pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, s
             return;
         }
         if is_shut_out && now_ms.saturating_sub(since_ms) > TXN_OPEN_MAX_MS {
-            return tracing::error!(%ledger, ?marker, "a partner's partition refuses our marker: its ledger will abort the transaction");
+            return tracing::error!(parent: &ledgers.consensus.span_of(ledger), %ledger, ?marker, "a partner's partition refuses our marker: its ledger will abort the transaction");
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }

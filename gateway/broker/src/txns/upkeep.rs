@@ -106,7 +106,7 @@ async fn record_expiry(replica: ReplicaHandle, txn: TxnId) {
     };
     match outcome {
         Ok(Outcome::Recorded) => {
-            tracing::warn!(ledger = %replica.ledger, organisation = %txn.org, producer = txn.producer_id,
+            tracing::warn!(parent: &replica.span(), ledger = %replica.ledger, organisation = %txn.org, producer = txn.producer_id,
                 "the ledger has aborted a partner's transaction that was open for too long");
         }
         Ok(_) => {}

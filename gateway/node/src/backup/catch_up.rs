@@ -211,12 +211,12 @@ async fn end_txns(node: &Node, state: &RestoreState, may_abort: bool) -> bool {
                 false => marker(&replicas, &replica.reader, (&txn, first), state),
             };
             let marker = marker.unwrap_or_else(|error| {
-                tracing::warn!(ledger = %replica.ledger, %error, "cannot find out how a lost node's transaction ended");
+                tracing::warn!(parent: &replica.span(), ledger = %replica.ledger, %error, "cannot find out how a lost node's transaction ended");
                 None
             });
             match marker.filter(|marker| may_abort || marker.ending == Ending::Commit) {
                 Some(marker) if is_executed(replica, "a lost node's marker", LedgerEntry::Marker(marker)).await => {
-                    tracing::info!(ledger = %replica.ledger, ?marker, "ended a transaction that a lost node had left open");
+                    tracing::info!(parent: &replica.span(), ledger = %replica.ledger, ?marker, "ended a transaction that a lost node had left open");
                 }
                 _ => is_done = false,
             }

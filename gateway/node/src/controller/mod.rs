@@ -140,18 +140,9 @@ impl Controller {
     /// Wakes the worker that reconciles a partition, and starts it if there is none.
     fn reconcile(&self, ledger: LedgerId) {
         if let Some(worker) = self.reconciler.as_ref().and_then(|reconciler| reconciler.wake(ledger)) {
-            let tasks = self.tasks.group_in_span(self.span_of(ledger));
+            let tasks = self.tasks.group_in_span(self.node.span_of(ledger));
             tasks.restarting_job(reconcile::TASK, worker, PartitionWorker::run);
         }
-    }
-
-    /// Names a partition as its replica's span does, also if it has none here. A deleted topic has only its id.
-    fn span_of(&self, ledger: LedgerId) -> Span {
-        let topic = match self.node.global().system().topic(ledger.topic) {
-            Some(topic) => format!("{}.{}", topic.owner, topic.name),
-            None => ledger.topic.to_string(),
-        };
-        waybill_tasks::span::partition(self.tasks.span(), topic, ledger.partition)
     }
 }
 

@@ -37,7 +37,7 @@ pub async fn follow(
             if node.global().deleted_before(ledger) > 0
                 && let Err(error) = cut(&node, connector.as_deref(), ledger, time_ms, events_limit).await
             {
-                tracing::error!(%ledger, %error, "a ledger cannot be cut now");
+                tracing::error!(parent: &node.span_of(ledger), %ledger, %error, "a ledger cannot be cut now");
             }
         }
         tokio::time::sleep((retention / LOOKS_PER_RETENTION).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX)).await;

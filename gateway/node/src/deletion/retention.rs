@@ -47,7 +47,7 @@ fn due(node: &Node, replica: &ReplicaHandle, check_every: Duration) -> Option<Of
         let topic = node.global().system().topic(replica.ledger.topic).cloned()?;
         let retention = Settings::parse(&topic.policy.settings).ok()?.retention?;
         let log_start = reader.log_start_by(retention, now_ms).inspect_err(|error| {
-            tracing::error!(ledger = %replica.ledger, %error, "failed to find the batches that retention should delete");
+            tracing::error!(parent: &replica.span(), ledger = %replica.ledger, %error, "failed to find the batches that retention should delete");
         });
         return log_start.ok().filter(|log_start| *log_start > reader.log_start_offset());
     }

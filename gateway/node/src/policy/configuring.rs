@@ -93,7 +93,7 @@ async fn configure(node: &Node, topic: &Topic, ledger: LedgerId) {
     let version = config.version;
     match replica.order(LedgerEntry::Config(config), Instant::now() + TIMEOUT).await {
         Ok(Outcome::Recorded) => {
-            tracing::info!(topic = %topic.name, %ledger, version, "the partition has the topic's policy")
+            tracing::info!(parent: &replica.span(), topic = %topic.name, %ledger, version, "the partition has the topic's policy")
         }
         // Another of our nodes was first, or the next check retries.
         outcome => tracing::debug!(topic = %topic.name, %ledger, version, ?outcome, "the policy is not in force yet"),

@@ -49,7 +49,9 @@ impl Tracker {
         for ledger in ledgers {
             match self.measure(ledger) {
                 Ok(measured) => *topics.entry(ledger.topic).or_default() |= self.replace(ledger, measured),
-                Err(error) => tracing::error!(%ledger, %error, "cannot read the ledger to measure lag"),
+                Err(error) => {
+                    tracing::error!(parent: &self.naming.ledgers.consensus.span_of(ledger), %ledger, %error, "cannot read the ledger to measure lag")
+                }
             }
         }
         let changes = topics.into_iter().filter(|(topic, has_changed)| self.sum_up(*topic, *has_changed)).count();

@@ -153,7 +153,7 @@ impl Log<'_> {
         if let Err(error) = &cleaned
             && !matches!(error, CleanError::Erased)
         {
-            tracing::warn!(ledger = %self.replica.ledger, %error, "a partition cannot be cleaned now");
+            tracing::warn!(parent: &self.replica.span(), ledger = %self.replica.ledger, %error, "a partition cannot be cleaned now");
         }
         state.failing.note(cleaned.is_ok(), began, ERASING_RETRY_MAX);
     }
