@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/segmentio/kafka-go"
 )
@@ -17,8 +16,7 @@ func admin(t task) error {
 		return err
 	}
 	defer transport.CloseIdleConnections()
-	// A Transport answers from metadata that is not older than this: 6 s by default, long to wait for a deletion.
-	transport.MetadataTTL = 100 * time.Millisecond
+	// MetadataTTL keeps its default of 6 s, although a deletion then shows late: it is also the time limit of each metadata request.
 	client := &kafka.Client{Addr: kafka.TCP(t.Bootstrap), Transport: transport, Timeout: patience}
 
 	answer := make(map[string]any)
