@@ -9,7 +9,7 @@ use tokio::sync::watch;
 /// Names the file that tells a process what to do.
 pub const VARIABLE: &str = "WAYBILL_MISBEHAVE";
 
-/// Each with the simulated machine that it is for.
+/// The active misdeeds, each with its simulated machine, if any.
 static SWITCHED_ON: Mutex<BTreeSet<(Option<&str>, Misdeed)>> = Mutex::new(BTreeSet::new());
 static DOOMED: LazyLock<watch::Sender<String>> = LazyLock::new(watch::Sender::default);
 
@@ -18,7 +18,7 @@ static DOOMED: LazyLock<watch::Sender<String>> = LazyLock::new(watch::Sender::de
 pub struct Misdeed(pub &'static str);
 
 impl Misdeed {
-    /// Whether the caller is to do it.
+    /// Whether it is switched on for the caller's process or simulated machine.
     pub fn is_on(self) -> bool {
         let switched_on = SWITCHED_ON.lock();
         !switched_on.is_empty() && switched_on.contains(&(simulated_machine(), self))

@@ -198,7 +198,7 @@ impl Tools {
         let (verb, options) = if tool == "kafka-cluster" { (Some(options), "") } else { (None, options) };
         command.args(verb).args(["--bootstrap-server", broker]).args(options.split_whitespace());
         if tool == "kafka-console-producer" {
-            // Its own default is 1.5 s, which a busy machine exceeds. This is that of Java's producer.
+            // A busy machine exceeds the tool's default of 1.5 s, so use the Java producer's default.
             command.args(["--request-timeout-ms", "30000"]);
         }
         command::run(command.env_remove("LD_LIBRARY_PATH"), lines.as_bytes(), LIMIT)

@@ -48,7 +48,7 @@ async fn send(method: Method, path: String, body: String) -> Option<Response<Inc
     waybill_gateway::cli::request(&format!("127.0.0.1:{PORT}"), method, path, body.into()).await.ok()
 }
 
-/// `None` also after a time-out or a crash.
+/// Runs a request on a machine. Returns `None` if it fails or times out, or if the machine crashes.
 async fn on<T: Send + 'static>(
     machine: &Machine,
     asking: impl Future<Output = Option<T>> + Send + 'static,

@@ -170,7 +170,7 @@ impl Plan {
             Fault::LostDisk(name) => {
                 wait_until_all_are_ready(sim);
                 sim.replace(name);
-                // Until then, a further lost disk could take a partition's only replica.
+                // Until its partitions have grown back, another lost disk could take their only replica.
                 let is_own = |topic: &&Topic| TRADERS[topic.site] == organisation_of(name);
                 for topic in self.topics.iter().filter(is_own) {
                     sim.wait_for_spare_replicas(name, topic.name);

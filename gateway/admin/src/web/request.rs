@@ -15,7 +15,7 @@ pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fields(Vec<(String, String)>);
 
-/// The field with this name has something else.
+/// The named field is not a whole number.
 #[derive(Debug, thiserror::Error)]
 #[error("The {0} must be a whole number, 0 or more.")]
 pub(super) struct NotANumber(String);

@@ -80,7 +80,7 @@ replace! {
         Some(length as ssize_t)
     }
 
-    /// `ring` asks for random numbers this way, and locks wait. On Linux, a variadic call passes integers as any other does.
+    /// Used by `ring` for random numbers, and by locks to wait. On Linux, a variadic call passes integers as any other does.
     fn syscall(number: c_long, a: c_long, b: c_long, c: c_long, d: c_long, e: c_long, f: c_long) -> c_long {
         match (number, b as c_int & libc::FUTEX_CMD_MASK) {
             (libc::SYS_getrandom, _) => Some(getrandom(a as *mut c_void, b as size_t, c as c_uint) as c_long),

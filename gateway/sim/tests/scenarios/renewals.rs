@@ -1,4 +1,4 @@
-//! Certificates expire, and keys get into wrong hands. They are renewed while nodes run.
+//! Certificates are renewed while nodes run.
 
 use crate::common::assert_has;
 use std::fs;
