@@ -12,7 +12,7 @@ use std::sync::Arc;
 use waybill_storage::files::{self, Readers};
 use waybill_tasks::spawn_blocking;
 
-/// Where a backup is. Names have `/` between directories. Errors are messages for the operator.
+/// Where a backup is. Names have `/` between directories.
 #[derive(Clone, Debug, derive_more::Display)]
 #[display("{address}")]
 pub struct Destination {
@@ -26,14 +26,35 @@ enum Medium {
     Bucket(Arc<dyn ObjectStore>, object_store::path::Path),
 }
 
+/// Why a destination cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum DestinationError {
+    /// The address is empty.
+    #[error("name a folder or a bucket")]
+    Unnamed,
+    /// A bucket's address is invalid, for this reason.
+    #[error("the bucket's address: {0}")]
+    Address(String),
+    /// The file system or the bucket has failed.
+    #[error("{path} cannot be {action}: {reason}")]
+    Failed {
+        /// The file or directory, with the destination's address.
+        path: String,
+        /// What was to be done to it.
+        action: &'static str,
+        /// The medium's error.
+        reason: io::Error,
+    },
+}
+
 impl Destination {
     /// Parses a path, or a bucket's address as `payload.store` has it. Touches neither.
-    pub fn new(address: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
+    pub fn new(address: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, DestinationError> {
         let medium = match address.split_once("://") {
-            _ if address.is_empty() => return Err("name a folder or a bucket".into()),
+            _ if address.is_empty() => return Err(DestinationError::Unnamed),
             Some((scheme, _)) if !scheme.contains('/') => {
                 let bucket = BucketAddress::new(address, environment).and_then(|bucket| bucket.connect());
-                let (store, prefix) = bucket.map_err(|reason| format!("the bucket's address: {reason}"))?;
+                let (store, prefix) = bucket.map_err(DestinationError::Address)?;
                 Medium::Bucket(store, prefix)
             }
             _ => Medium::Folder(address.into()),
@@ -42,19 +63,19 @@ impl Destination {
     }
 
     /// `None` if there is no such file.
-    pub async fn read(&self, name: &str) -> Result<Option<Bytes>, String> {
+    pub async fn read(&self, name: &str) -> Result<Option<Bytes>, DestinationError> {
         let read = match &self.medium {
             Medium::Folder(dir) => on_disk(dir.join(name), |path| unless_absent(fs::read(path).map(Bytes::from))).await,
             Medium::Bucket(store, prefix) => match async { store.get(&key(prefix, name)).await?.bytes().await }.await {
                 Err(object_store::Error::NotFound { .. }) => Ok(None),
-                read => read.map(Some).map_err(|error| error.to_string()),
+                read => read.map(Some).map_err(io::Error::other),
             },
         };
-        read.map_err(|reason| format!("{self}/{name} cannot be read: {reason}"))
+        read.map_err(|reason| self.failed(name, "read", reason))
     }
 
     /// Resolves when the file is durable. After a failure it is as before, or whole.
-    pub async fn write(&self, name: &str, bytes: Bytes) -> Result<(), String> {
+    pub async fn write(&self, name: &str, bytes: Bytes) -> Result<(), DestinationError> {
         let written = match &self.medium {
             Medium::Folder(dir) => {
                 let write = move |path: PathBuf| {
@@ -67,26 +88,26 @@ impl Destination {
                 on_disk(dir.join(name), write).await
             }
             Medium::Bucket(store, prefix) => {
-                store.put(&key(prefix, name), bytes.into()).await.map(drop).map_err(|error| error.to_string())
+                store.put(&key(prefix, name), bytes.into()).await.map(drop).map_err(io::Error::other)
             }
         };
-        written.map_err(|reason| format!("{self}/{name} cannot be written: {reason}"))
+        written.map_err(|reason| self.failed(name, "written", reason))
     }
 
     /// Removes a file, if it exists.
-    pub async fn remove(&self, name: &str) -> Result<(), String> {
+    pub async fn remove(&self, name: &str) -> Result<(), DestinationError> {
         let removed = match &self.medium {
             Medium::Folder(dir) => on_disk(dir.join(name), |path| unless_absent(fs::remove_file(path))).await.map(drop),
             Medium::Bucket(store, prefix) => match store.delete(&key(prefix, name)).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(()),
-                removed => removed.map_err(|error| error.to_string()),
+                removed => removed.map_err(io::Error::other),
             },
         };
-        removed.map_err(|reason| format!("{self}/{name} cannot be removed: {reason}"))
+        removed.map_err(|reason| self.failed(name, "removed", reason))
     }
 
     /// The files in a directory, by their names within it, with their sizes in bytes.
-    pub async fn list(&self, directory: &str) -> Result<BTreeMap<String, u64>, String> {
+    pub async fn list(&self, directory: &str) -> Result<BTreeMap<String, u64>, DestinationError> {
         let listed = match &self.medium {
             Medium::Folder(dir) => {
                 let list = |path| {
@@ -102,10 +123,14 @@ impl Destination {
             Medium::Bucket(store, prefix) => {
                 let objects = store.list(Some(&key(prefix, directory)));
                 let sizes = objects.map_ok(|it| (it.location.filename().unwrap_or_default().to_owned(), it.size));
-                sizes.try_collect().await.map_err(|error| error.to_string())
+                sizes.try_collect().await.map_err(io::Error::other)
             }
         };
-        listed.map_err(|reason| format!("{self}/{directory} cannot be listed: {reason}"))
+        listed.map_err(|reason| self.failed(directory, "listed", reason))
+    }
+
+    fn failed(&self, name: &str, action: &'static str, reason: io::Error) -> DestinationError {
+        DestinationError::Failed { path: format!("{self}/{name}"), action, reason }
     }
 }
 
@@ -116,9 +141,8 @@ fn key(prefix: &object_store::path::Path, name: &str) -> object_store::path::Pat
 async fn on_disk<T: Send + 'static>(
     path: PathBuf,
     work: impl FnOnce(PathBuf) -> io::Result<T> + Send + 'static,
-) -> Result<T, String> {
-    let done = spawn_blocking("backup", move || work(path)).await.map_err(|failed| failed.to_string())?;
-    done.map_err(|error| error.to_string())
+) -> io::Result<T> {
+    spawn_blocking("backup", move || work(path)).await.map_err(io::Error::other)?
 }
 
 fn unless_absent<T>(result: io::Result<T>) -> io::Result<Option<T>> {

@@ -6,10 +6,9 @@
 //! pieces/HASH                  written before an index names them, and removed after none does
 //! ```
 
-use BackupError::Storage;
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use waybill_connector::backup::Destination;
+use waybill_connector::backup::{Destination, DestinationError};
 use waybill_node::backup::{BackupRequest, Index, IndexError, Piece, Signed};
 use waybill_types::hex;
 
@@ -46,8 +45,8 @@ pub struct Updated {
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The address is invalid, or the storage has failed.
-    #[error("{0}")]
-    Storage(String),
+    #[error(transparent)]
+    Storage(#[from] DestinationError),
     /// The operator has named the wrong place.
     #[error("{0} has no backup: name the folder or bucket that `waybill backup` was given")]
     NoBackup(String),
@@ -85,13 +84,13 @@ pub enum BackupError {
 impl BackupFiles {
     /// A path, or the address of a bucket whose credentials are in the environment.
     pub fn new(address: &str) -> Result<Self, BackupError> {
-        Destination::new(address, &|name| std::env::var(name).ok()).map(BackupFiles).map_err(Storage)
+        Ok(Destination::new(address, &|name| std::env::var(name).ok()).map(BackupFiles)?)
     }
 
     /// The index of the last whole backup.
     pub(super) async fn index(&self) -> Result<Signed, BackupError> {
-        let Some(file) = self.0.read(INDEX).await.map_err(Storage)? else {
-            return Err(match self.0.read(UNFINISHED).await.map_err(Storage)? {
+        let Some(file) = self.0.read(INDEX).await? else {
+            return Err(match self.0.read(UNFINISHED).await? {
                 Some(_) => BackupError::Unfinished(self.to_string()),
                 None => BackupError::NoBackup(self.to_string()),
             });
@@ -101,7 +100,7 @@ impl BackupFiles {
 
     /// Reads a piece. The inner error says that it is missing or damaged.
     pub(super) async fn piece(&self, piece: Piece) -> Result<Result<Bytes, BackupError>, BackupError> {
-        Ok(match self.0.read(&name(piece)).await.map_err(Storage)? {
+        Ok(match self.0.read(&name(piece)).await? {
             Some(bytes) if Piece::of(&bytes) == piece => Ok(bytes),
             Some(_) => Err(BackupError::PieceDamaged(self.path(&name(piece)))),
             None => Err(BackupError::PieceMissing(self.path(&name(piece)))),
@@ -132,7 +131,7 @@ impl BackupFiles {
         let random = ring::rand::generate(&ring::rand::SystemRandom::new()).map(|it| u32::from_be_bytes(it.expose()));
         let first = random.unwrap_or_default() as usize % pieces.len().max(1);
         pieces.rotate_left(first);
-        let (sizes, mut read_bytes) = (self.0.list(PIECES).await.map_err(Storage)?, 0);
+        let (sizes, mut read_bytes) = (self.0.list(PIECES).await?, 0);
         for piece in pieces {
             let mut is_usable = sizes.get(&piece.digest.to_string()) == Some(&piece.size_bytes);
             if is_usable && (verifies || read_bytes < SAMPLED_BYTES) {
@@ -154,31 +153,31 @@ impl BackupFiles {
 
     /// Stores a new piece.
     pub async fn add(&self, piece: Bytes) -> Result<(), BackupError> {
-        self.0.write(&name(Piece::of(&piece)), piece).await.map_err(Storage)
+        Ok(self.0.write(&name(Piece::of(&piece)), piece).await?)
     }
 
     /// Stores the index of an unfinished run.
     pub async fn note_progress(&self, index: Bytes) -> Result<(), BackupError> {
-        self.0.write(UNFINISHED, index).await.map_err(Storage)
+        Ok(self.0.write(UNFINISHED, index).await?)
     }
 
     /// Makes this index the backup's, and removes the pieces that it does not name.
     pub async fn complete(&self, file: Bytes) -> Result<Updated, BackupError> {
         let index: Index = Signed::open(&file).map_err(BackupError::NodeSent)?.index;
-        let sizes = self.0.list(PIECES).await.map_err(Storage)?;
+        let sizes = self.0.list(PIECES).await?;
         if let Some(piece) =
             index.pieces().find(|piece| sizes.get(&piece.digest.to_string()) != Some(&piece.size_bytes))
         {
             return Err(BackupError::PieceVanished(self.path(&name(piece))));
         }
-        self.0.write(INDEX, file).await.map_err(Storage)?;
-        self.0.remove(UNFINISHED).await.map_err(Storage)?;
+        self.0.write(INDEX, file).await?;
+        self.0.remove(UNFINISHED).await?;
         let named: BTreeSet<_> = index.pieces().map(|piece| piece.digest.to_string()).collect();
         // A write that was interrupted leaves `HASH.new`. Files with other names are not ours.
         let is_piece = |name: &str| hex::decode_array::<32>(name.strip_suffix(".new").unwrap_or(name)).is_some();
         let mut removed_bytes = 0;
         for (name, size_bytes) in sizes.iter().filter(|(name, _)| is_piece(name) && !named.contains(*name)) {
-            self.0.remove(&format!("{PIECES}/{name}")).await.map_err(Storage)?;
+            self.0.remove(&format!("{PIECES}/{name}")).await?;
             removed_bytes += size_bytes;
         }
         Ok(Updated { time_ms: index.time_ms, size_bytes: index.pieces().map(|it| it.size_bytes).sum(), removed_bytes })
@@ -189,7 +188,7 @@ impl BackupFiles {
     }
 
     async fn indexes(&self) -> Result<[Option<Bytes>; 2], BackupError> {
-        Ok([self.0.read(INDEX).await.map_err(Storage)?, self.0.read(UNFINISHED).await.map_err(Storage)?])
+        Ok([self.0.read(INDEX).await?, self.0.read(UNFINISHED).await?])
     }
 }
 
