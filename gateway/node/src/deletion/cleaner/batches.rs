@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::DeliverError;
 use waybill_ledger::partition::BatchEntry;
-use waybill_ledger::state_machine::{ReadPermit, authorise_sender};
+use waybill_ledger::state_machine::{Erasures, ReadPermit, authorise_sender};
 use waybill_protocol::batch::{Canonical, HEADER_BYTES, WholeRecord, WholeRecords};
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Height, NodeId, Offset};
@@ -57,6 +57,12 @@ impl Opened {
             .flatten()
             .map_while(Result::ok);
         records.filter_map(|record| Some((KeyId::of(&record)?, offset_of(&self.entry, &record), record)))
+    }
+
+    /// The keys and offsets of those of them that are not erased, and so supersede earlier records.
+    pub fn superseding(&self, erasures: &Erasures) -> impl Iterator<Item = (KeyId, Offset)> {
+        let kept = self.keyed().filter(|(.., record)| !erasures.covers_record(&self.entry, record.offset_delta));
+        kept.map(|(key, offset, _)| (key, offset))
     }
 }
 

@@ -34,8 +34,7 @@ impl Latest {
         if opened.batch.is_none() {
             self.done.redo_from.get_or_insert(entry.base_offset);
         }
-        let kept = opened.keyed().filter(|(.., record)| !self.erasures.covers_record(entry, record.offset_delta));
-        self.offsets.extend(kept.map(|(key, offset, _)| (key, offset)));
+        self.offsets.extend(opened.superseding(&self.erasures));
         true
     }
 }
@@ -94,10 +93,8 @@ impl Log<'_> {
         let Some(first) = latest.values().min().copied() else { return Ok(latest) };
         let end = cleanable_end(&self.replica.reader, &settings, self.node.clock().now_ms())?;
         let found = self.all_batches(first..end).fold((latest, erasures.clone()), |(latest, erasures), opened| {
-            for (key, offset, record) in opened.keyed() {
-                if !erasures.covers_record(&opened.entry, record.offset_delta) {
-                    latest.entry(key).and_modify(|last| *last = offset);
-                }
+            for (key, offset) in opened.superseding(erasures) {
+                latest.entry(key).and_modify(|last| *last = offset);
             }
             true
         });
