@@ -83,7 +83,7 @@ impl Delivery {
             node: identity.node,
             storage,
             key_queues: KeyQueues::default(),
-            puller: Arc::new(Puller::new(pulling, ledgers.findings(), options.pull.clone())),
+            puller: Arc::new(Puller::new(pulling, ledgers.clone(), options.pull.clone())),
             evidence,
             ledgers,
             flights: Flights::default(),
@@ -404,7 +404,8 @@ impl Delivery {
                 tracing::debug!(%error, ledger = %batch.ledger, offset = batch.first, "failed to store a payload in the inbox");
             }
             Err(error) => {
-                tracing::error!(%error, ledger = %batch.ledger, offset = batch.first, "failed to store a payload in the inbox");
+                tracing::error!(parent: &self.ledgers.span_of(batch.ledger), %error, ledger = %batch.ledger, offset = batch.first,
+                    "failed to store a payload in the inbox");
             }
         }
         drop(pulled.hold);

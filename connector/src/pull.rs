@@ -3,7 +3,7 @@
 //! A pull asks one connector for some batches of one ledger. Bytes are hashed as they arrive. A transfer that breaks
 //! off inside a batch resumes with a ranged `GET`. Payloads count against the in-flight limits until they are stored.
 
-use crate::model::{BatchRef, Incoming, NetworkContext, Payload, Refusal, Verified, cut};
+use crate::model::{BatchRef, Incoming, NetworkContext, NodeLedgers, Payload, Refusal, Verified, cut};
 use crate::options::PullOptions;
 use crate::request::{HeaderEncoding, PULL_HEADER, Runs, SignedPullRequest};
 use crate::wire::{ERROR_HEADER, ErrorCode, REVISIONS_HEADER, Route, SALT_BYTES, etag};
@@ -54,6 +54,7 @@ pub(crate) struct Pulled {
 pub(crate) struct Puller {
     pub context: NetworkContext,
     pub findings: Findings,
+    ledgers: Arc<dyn NodeLedgers>,
     options: PullOptions,
     pools: Pools,
     reach: OnceLock<reach::Reach>,
@@ -90,12 +91,13 @@ impl Progress {
 
 impl Puller {
     /// All connections are closed when the context's tasks stop.
-    pub fn new(context: NetworkContext, findings: Findings, options: PullOptions) -> Self {
+    pub fn new(context: NetworkContext, ledgers: Arc<dyn NodeLedgers>, options: PullOptions) -> Self {
         let in_flight = ByteBudget::new(options.in_flight_bytes_limit);
         let pace = options.bytes_per_second_limit.map(Pace::new);
         Puller {
             context,
-            findings,
+            findings: ledgers.findings(),
+            ledgers,
             options,
             pools: Pools::default(),
             reach: OnceLock::new(),
@@ -148,7 +150,8 @@ impl Puller {
                 // Its node executes the same block a moment after ours. That is normal, so no warning.
                 tracing::debug!(node = %pool.node, ledger = %first.ledger, left, "the sender's node has not reached the batch yet");
             } else {
-                tracing::warn!(node = %pool.node, ledger = %first.ledger, left, %error, "failed to pull payloads");
+                tracing::warn!(parent: &self.ledgers.span_of(first.ledger), node = %pool.node, ledger = %first.ledger, left, %error,
+                    "failed to pull payloads");
             }
             for index in progress.done..wanted.len() {
                 hand_over(index, Err(error.clone()));
@@ -304,7 +307,8 @@ impl Puller {
     fn verify(&self, node: NodeId, expected: &BatchRef, payload: Payload) -> Result<Verified, PullError> {
         expected.verify(payload).map_err(|mismatch| {
             counter!("waybill_connector_wrong_payloads_total", "node" => node.to_string()).increment(1);
-            tracing::error!(%node, ledger = %expected.ledger, offset = expected.first, %mismatch, "a connector sent wrong bytes");
+            tracing::error!(parent: &self.ledgers.span_of(expected.ledger), %node, ledger = %expected.ledger, offset = expected.first,
+                %mismatch, "a connector sent wrong bytes");
             let finding = Finding::failed(Check::WrongPayload, Subject::Node(node)).on(expected.ledger);
             let finding = finding.with("offset", expected.first).with("commitment", expected.commitment);
             self.findings.raise(finding.with("mismatch", mismatch));

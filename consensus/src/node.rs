@@ -182,11 +182,7 @@ impl Node {
 
     /// Names a partition in the log as its replica's span does, also if it has none here. A deleted topic has only its id.
     pub fn span_of(&self, ledger: LedgerId) -> Span {
-        let topic = match self.global().system().topic(ledger.topic) {
-            Some(topic) => format!("{}.{}", topic.owner, topic.name),
-            None => ledger.topic.to_string(),
-        };
-        waybill_tasks::span::partition(self.tasks().span(), topic, ledger.partition)
+        self.0.network.span_of(self.tasks().span(), ledger)
     }
 
     /// Every replica on this node.

@@ -370,7 +370,8 @@ impl Fetcher {
             Some(Err(error)) if error.is_key_lost() && self.is_current(job) => {
                 counter!("waybill_connector_lost_keys_total", "node" => self.node.to_string()).increment(1);
                 if delivery.key_queues.is_loss_news() {
-                    tracing::error!(ledger = %self.ledger, offset = batch.first, %error, "sealed batches cannot be opened");
+                    tracing::error!(parent: &delivery.ledgers.span_of(self.ledger), ledger = %self.ledger, offset = batch.first, %error,
+                        "sealed batches cannot be opened");
                 }
             }
             _ => {}

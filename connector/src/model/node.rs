@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use tracing::Span;
 use waybill_identity::{Directory, Identity};
 use waybill_ledger::findings::Findings;
 use waybill_tasks::{BoxFuture, Tasks};
@@ -122,6 +123,11 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// How many bytes of a partner's batches this node may store. Must not block.
     fn budget_bytes(&self, _sender: &OrgId) -> u64 {
         u64::MAX
+    }
+
+    /// The span that names a ledger's topic and partition in the log.
+    fn span_of(&self, _ledger: LedgerId) -> Span {
+        Span::current()
     }
 
     /// Where failed checks are reported.

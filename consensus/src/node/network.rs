@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
+use tracing::Span;
 use waybill_identity::{Directory, Identity};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::global::GlobalLedger;
@@ -17,7 +18,7 @@ use waybill_ledger::organisation::partners::Partners;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::state_machine::SystemState;
 use waybill_types::digest::Hasher;
-use waybill_types::{Height, Member, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey, TopicId};
+use waybill_types::{Height, LedgerId, Member, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey, TopicId};
 
 /// Organisations that joined after the genesis get a prefix in this upper range, derived from their name.
 const LATER_PREFIXES: u16 = 0x4000;
@@ -127,6 +128,16 @@ impl Network {
     pub(super) fn global(&self) -> &Arc<GlobalLedger> {
         waybill_tasks::preemption_point();
         &self.global
+    }
+
+    /// A partition's span within its node's. Log lines call this, so it has no preemption point: hiding one would change a seed's run.
+    pub(super) fn span_of(&self, node: &Span, ledger: LedgerId) -> Span {
+        let topic = match self.global.system().topic(ledger.topic) {
+            Some(topic) => format!("{}.{}", topic.owner, topic.name),
+            None if ledger == LedgerId::SYSTEM => "__system".to_owned(),
+            None => ledger.topic.to_string(),
+        };
+        waybill_tasks::span::partition(node, topic, ledger.partition)
     }
 
     pub(super) fn system(&self) -> Arc<SystemState> {

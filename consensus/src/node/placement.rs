@@ -139,13 +139,7 @@ impl Placer {
         origin: (ClusterId, Membership, Body),
         learners: BTreeSet<NodeId>,
     ) -> Result<Option<ReplicaHandle>, NodeError> {
-        let topic = match self.network.system().topic(ledger.topic) {
-            Some(topic) => format!("{}.{}", topic.owner, topic.name),
-            None if ledger == LedgerId::SYSTEM => "__system".to_owned(),
-            None => ledger.topic.to_string(),
-        };
-        let tasks =
-            self.tasks.group_in_span(waybill_tasks::span::partition(self.tasks.span(), topic, ledger.partition));
+        let tasks = self.tasks.group_in_span(self.network.span_of(self.tasks.span(), ledger));
         let started = tasks.span().in_scope(|| self.starter.start(ledger, origin, learners, tasks.clone()));
         let Some(replica) = started? else { return Ok(None) };
         self.replicas.add(replica.clone(), tasks);

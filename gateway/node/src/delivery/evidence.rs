@@ -6,6 +6,7 @@ use crate::budgets;
 use crate::ledgers::submit_when_ready;
 use crate::siblings::{self, CopyRule};
 use std::collections::BTreeMap;
+use tracing::Span;
 use waybill_connector::store::Pending;
 use waybill_connector::{BatchCopy, Fate, NodeLedgers};
 use waybill_consensus::node::Node;
@@ -55,6 +56,10 @@ impl NodeLedgers for EvidenceLedgers {
                 retrieves::report(&self.0, replica, served).await;
             }
         })
+    }
+
+    fn span_of(&self, ledger: LedgerId) -> Span {
+        self.0.span_of(ledger)
     }
 
     fn findings(&self) -> Findings {
@@ -119,7 +124,7 @@ impl NodeLedgers for EvidenceLedgers {
     fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId> {
         let Some(replica) = self.0.replica(ledger) else { return Vec::new() };
         let receives = replica.reader.receives(offset).unwrap_or_else(|error| {
-            tracing::error!(%ledger, offset, %error, "the ledger cannot be read");
+            tracing::error!(parent: &replica.span(), %ledger, offset, %error, "the ledger cannot be read");
             Default::default()
         });
         receives.into_keys().collect()
