@@ -302,6 +302,11 @@ impl Connector {
         std::mem::take(&mut *self.delivery.missed.lock()).into_iter().collect()
     }
 
+    /// The ledgers for which any of our nodes has proposed payloads here since the last call. Their writes may still be under way.
+    pub fn take_proposed_on(&self) -> impl Iterator<Item = LedgerId> {
+        std::mem::take(&mut *self.delivery.storage.proposed_on.lock()).into_iter()
+    }
+
     /// Up to `limit` labelled payloads and data keys that sort after `after` and belong to its ledger, in ascending order.
     pub fn list(&self, after: Labelled, limit: usize) -> BoxFuture<'_, Result<Vec<Labelled>, StoreError>> {
         Box::pin(self.delivery.storage.list(after, limit))

@@ -14,6 +14,7 @@ use crate::tally::Tally;
 use dashmap::DashMap;
 use dashmap::mapref::one::RefMut;
 use futures_util::future::try_join_all;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use waybill_types::{Commitment, Height, LedgerId, NodeId, OrgId};
@@ -36,6 +37,8 @@ pub(crate) struct Storage {
     closed: DashMap<LedgerId, Decided>,
     /// What `closed` begins with.
     decided: Option<Notes>,
+    /// The ledgers for which proposed payloads have begun to be written since this was last taken.
+    pub proposed_on: Mutex<BTreeSet<LedgerId>>,
 }
 
 /// What a node has of one batch.
@@ -78,6 +81,7 @@ impl Storage {
             writes: Writes::default(),
             closed: DashMap::new(),
             decided,
+            proposed_on: Mutex::default(),
         }
     }
 
@@ -96,6 +100,7 @@ impl Storage {
         {
             return Err(KeepError::TooLate);
         }
+        self.proposed_on.lock().insert(label.ledger);
         let keeping = async {
             match recipe {
                 Some(recipe) => Ok(self.outbox.verified_store.keep_recipe(recipe.stored(key)?, payload, label).await?),

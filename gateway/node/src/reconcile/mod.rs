@@ -11,12 +11,13 @@
 //! | `drops` | lose the files that are dropped |
 //! | `declined` | lose partners' batches in the topics that an operator has dropped |
 //! | `erasures` | lose what is erased, and confirms that |
-//! | `orphans` | lose what was proposed and can never be ordered |
+//! | `orphans` | lose what was proposed and can never be ordered, or has arrived after its batch had gone |
 //! | `scrub` | agree after all, by slowly comparing everything again |
 //!
 //! | module | holds |
 //! |---|---|
 //! | `source` | a partition's ledger, whether this node follows it or not |
+//! | `stale` | what is stored although the step that removes it has passed |
 //! | `former` | what is erased on a ledger that it no longer follows |
 //! | `counting` | how much of each partner's the stores have |
 //! | `status` | what is missing or failing, and whether a new node has its payloads |
@@ -39,6 +40,7 @@ mod orphans;
 mod removal;
 mod scrub;
 mod source;
+mod stale;
 mod status;
 
 pub use status::{Copying, Refusing, Shortfall, Status, mark_if_new};
@@ -52,7 +54,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
@@ -128,6 +130,8 @@ struct Partition {
     filling: Mutex<Filling>,
     /// Set when that no longer holds, because copies were dropped.
     fills_anew: AtomicBool,
+    /// Whether payloads have been proposed since the last search for orphans. A late copy comes without any change of the ledger.
+    has_proposed: AtomicBool,
     /// The erasures that this node has carried out.
     erased: Mutex<Vec<Erasure>>,
     /// What others have proved of the ledger since this node stopped following it.
@@ -138,8 +142,9 @@ struct Partition {
 
 impl Partition {
     fn new(ledger: LedgerId) -> Arc<Self> {
-        let (wake, filling, fills_anew, erased, heard) = Default::default();
-        Arc::new(Partition { ledger, wake, filling, fills_anew, erased, heard, fence: Arc::new(Semaphore::new(1)) })
+        let (wake, filling, fills_anew, has_proposed, erased, heard) = Default::default();
+        let fence = Arc::new(Semaphore::new(1));
+        Arc::new(Partition { ledger, wake, filling, fills_anew, has_proposed, erased, heard, fence })
     }
 }
 
@@ -226,6 +231,7 @@ impl Reconciler {
                 }
                 _ = looks.tick() => {
                     self.reopen_missed();
+                    self.wake_proposed();
                     if !Arc::ptr_eq(&std::mem::replace(&mut partners, node.organisation().partners()), &partners) {
                         self.wake_dropped();
                     }
@@ -243,6 +249,14 @@ impl Reconciler {
         let partitions = self.partitions.lock();
         let dropped = partitions.values().filter(|partition| partners.dropped.contains(&partition.ledger.topic));
         dropped.for_each(|partition| partition.wake.send_replace(()));
+    }
+
+    fn wake_proposed(&self) {
+        for partition in self.connector.take_proposed_on().filter_map(|ledger| self.partition(ledger)) {
+            if !partition.has_proposed.swap(true, Ordering::Relaxed) {
+                partition.wake.send_replace(());
+            }
+        }
     }
 
     fn reopen_missed(&self) {

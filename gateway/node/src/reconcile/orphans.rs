@@ -3,6 +3,9 @@
 //!
 //! Only the node that proposed a batch knows whether it is still under way, so it is asked: see [`Proposals`]. The cursor has a height
 //! for each such node.
+//!
+//! A copy from that node can also arrive after its batch was ordered and then dropped, rewritten or deleted. The search first shuts out
+//! further copies, and then destroys those that are [stale](super::stale). A batch that goes later is left to the usual step.
 
 use super::removal::LISTED_AT_ONCE;
 use super::source::{AT_ONCE, Source};
@@ -11,6 +14,7 @@ use crate::siblings;
 use std::collections::{BTreeSet, HashMap};
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -34,7 +38,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct State {
     /// The last search, and the height that the ledger had then.
     looked: Option<(Instant, Height)>,
-    /// Whether that has left something undecided, or more has been left unused since.
+    /// Whether that has left something undecided, or more has been proposed or left unused since.
     has_undecided: bool,
     has_unused: bool,
 }
@@ -96,6 +100,7 @@ impl Work<'_> {
     pub(super) async fn look_for_orphans(self, source: &Source, state: &mut State) -> Result<bool, StepError> {
         let Some(replica) = source.replica() else { return Ok(true) };
         state.has_unused |= self.connector.proposals().take_unused(self.ledger);
+        state.has_undecided |= self.partition.has_proposed.load(Ordering::Relaxed);
         if let Some((at, height)) = state.looked {
             if height == replica.reader.executed_height() && !state.has_undecided && !state.has_unused {
                 return Ok(true);
@@ -105,6 +110,8 @@ impl Work<'_> {
             }
         }
         let _turn = self.all.disposing.acquire().await;
+        self.partition.has_proposed.store(false, Ordering::Relaxed);
+        self.connector.settle().await?;
         self.destroy_orphans(replica, state, None).await?;
         Ok(!state.has_undecided)
     }
@@ -179,13 +186,13 @@ impl Work<'_> {
             let mut page: Vec<_> = listed.iter().filter_map(|listed| Proposed::by(origin, listed)).collect();
             let has_later = page.extract_if(.., |it| below.is_some_and(|below| it.after >= below)).count() > 0;
             let is_last = page.len() < LISTED_AT_ONCE;
-            let mut unnamed = self.unnamed(replica, origin, page).await?;
+            let mut unnamed = self.compare_with_log(replica, origin, page).await?;
             if !unnamed.is_empty() {
                 // Only a verdict from after the listing covers them for certain: a node that restarts may go back a few blocks.
                 let Some(now_below) = self.ask(replica, origin, true).await.filter(|_| below.is_some()) else {
                     return Ok((from, false));
                 };
-                unnamed = self.unnamed(replica, origin, unnamed).await?;
+                unnamed = self.compare_with_log(replica, origin, unnamed).await?;
                 if unnamed.iter().any(|it| it.after >= now_below) {
                     return Ok((from, false));
                 }
@@ -225,8 +232,8 @@ impl Work<'_> {
         Some(decided_below)
     }
 
-    /// Those of the payloads that no entry from the log's cut to its end names.
-    async fn unnamed(
+    /// Destroys those of the payloads that are stale. Returns those that no entry from the log's cut to its end names.
+    async fn compare_with_log(
         self,
         replica: &ReplicaHandle,
         origin: NodeId,
@@ -243,9 +250,17 @@ impl Work<'_> {
                 None if reader.log_start_offset() >= end => break,
                 _ => return Err(ReadError::Corrupt("a run of batches").into()),
             }
+            let mut changed = Vec::new();
             for entry in entries.iter().filter(|entry| entry.origin == origin) {
                 let sent = entry.former().first().map_or(entry.send.commitment, |version| version.commitment);
-                self.connector.keys_of(entry, sent).for_each(|key| _ = unnamed.remove(&key));
+                let listed = self.connector.keys_of(entry, sent).filter_map(|key| unnamed.remove(&key)).count();
+                if listed > 0 && (sent != entry.send.commitment || !reader.is_live(entry)) {
+                    changed.push(entry.clone());
+                }
+            }
+            if !changed.is_empty() {
+                let holdings = self.connector.holdings(&changed).await?;
+                self.destroy_stale(replica, &Vec::from_iter(changed.into_iter().zip(holdings))).await?;
             }
             next = entries[entries.len() - 1].last_offset() + 1;
             tokio::task::yield_now().await;

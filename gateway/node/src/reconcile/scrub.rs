@@ -10,10 +10,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use waybill_connector::Decided;
 use waybill_connector::store::Disposal;
-use waybill_connector::{Decided, Holding, Removal};
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::partition::BatchEntry;
 use waybill_types::Offset;
 
 /// After each step the scrub rests this many times as long, so it takes at most 2 % of the stores' time.
@@ -24,8 +23,6 @@ const FIRST_AFTER: Duration = Duration::from_secs(10);
 const EVERY: Duration = Duration::from_secs(24 * 3600);
 /// The same after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(300);
-/// How often the scrub looks whether all of a partition's rewrites have been seen.
-const REPLACED_POLL: Duration = Duration::from_millis(300);
 
 /// The time that the scrub has worked since it last rested.
 struct Pace(Instant);
@@ -124,43 +121,6 @@ impl Work<'_> {
             }
         }
         Ok(named)
-    }
-
-    /// Destroys what is erased or replaced at these offsets, and has come back.
-    async fn destroy_stale(
-        self,
-        replica: &ReplicaHandle,
-        held: &[(Arc<BatchEntry>, Holding)],
-    ) -> Result<(), StepError> {
-        let (reader, keeps_erased) = (&replica.reader, self.all.keeps_erased.is_some());
-        let (erasures, mut stale, mut partners) = (reader.erasures(), Vec::new(), Vec::new());
-        for (entry, holding) in held {
-            if erasures.touch(entry.base_offset, entry.last_offset()) {
-                let is_back = !keeps_erased && (holding.has_current || holding.former.is_some());
-                stale.extend(Removal::all_of(entry).filter(|_| is_back));
-            } else if entry.is_discarded() {
-                stale.extend(self.discarded(entry).filter(|_| holding.has_current));
-            } else if holding.former.is_some() && !(keeps_erased && erasures.newest_in(entry) > 0) {
-                if entry.sender != *self.node.org() {
-                    partners.push(entry.clone());
-                } else if holding.is_whole() {
-                    stale.extend(Removal::former_of(entry));
-                }
-            }
-        }
-        while !partners.is_empty() && Source::of(self.node, self.ledger).replica().is_some() {
-            match self.log(replica).replaced(partners.clone())? {
-                Some(replaced) => {
-                    stale.extend(replaced.iter().flat_map(|entry| Removal::former_of(entry)));
-                    break;
-                }
-                None => sleep(REPLACED_POLL).await,
-            }
-        }
-        if !stale.is_empty() {
-            self.discard(&stale, &[], Disposal::Destroy).await?;
-        }
-        Ok(())
     }
 
     /// Destroys stale payloads at these offsets, and reads our own batches there, which restores those that are damaged or missing.

@@ -117,6 +117,13 @@ impl Sim {
         self.update_links();
     }
 
+    /// The same for two machines alone. Both still reach all others.
+    pub fn cut_link(&mut self, ends: [&'static str; 2]) {
+        self.note(format_args!("the link between {ends:?} is cut"));
+        self.cut_links.push(ends);
+        self.update_links();
+    }
+
     /// Each segment takes up to this long, and a fifth of it on average.
     pub fn slow_down(&mut self, latency_max: Duration) {
         self.note(format_args!("messages take up to {latency_max:?}"));
@@ -127,6 +134,7 @@ impl Sim {
     pub fn heal(&mut self) {
         self.note("the links are healthy");
         self.hosts.iter_mut().for_each(|host| host.is_cut_off = false);
+        self.cut_links.clear();
         self.world.set_max_message_latency(LATENCY_MAX);
         self.update_links();
     }
@@ -146,8 +154,13 @@ impl Sim {
         let mut held = std::collections::BTreeSet::new();
         for (index, host) in self.hosts.iter().enumerate() {
             held.extend((!host.has_power).then_some((host.machine.name, self.clients.name)));
-            let is_apart =
-                |other: &&super::Host| !host.has_power || !other.has_power || host.is_cut_off != other.is_cut_off;
+            let is_apart = |other: &&super::Host| {
+                let joins_them = |ends: &[&str; 2]| [host, other].iter().all(|it| ends.contains(&it.machine.name));
+                !host.has_power
+                    || !other.has_power
+                    || host.is_cut_off != other.is_cut_off
+                    || self.cut_links.iter().any(joins_them)
+            };
             held.extend(
                 self.hosts[..index].iter().filter(is_apart).map(|other| (host.machine.name, other.machine.name)),
             );

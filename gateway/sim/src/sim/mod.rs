@@ -47,6 +47,8 @@ pub struct Sim {
     clients: &'static Machine,
     /// The pairs of machines between which nothing moves.
     held: BTreeSet<(&'static str, &'static str)>,
+    /// Those of them that were [cut](Self::cut_link) one by one.
+    cut_links: Vec<[&'static str; 2]>,
     /// Settings for `node.toml`, each for a machine, an organisation or `*`.
     settings: Vec<(String, String, String)>,
     workload: Arc<Workload>,
@@ -75,7 +77,8 @@ impl Sim {
             .tcp_capacity(SOCKET_CAPACITY)
             .build();
         let clients = add_machine(&mut world, "clients");
-        Sim { world, hosts: Vec::new(), clients, held: BTreeSet::new(), settings: Vec::new(), workload: Arc::default() }
+        let (hosts, held, cut_links, settings, workload) = Default::default();
+        Sim { world, hosts, clients, held, cut_links, settings, workload }
     }
 
     /// Lets virtual time pass.

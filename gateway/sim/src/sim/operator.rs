@@ -1,6 +1,6 @@
 //! The commands of `waybill`, and what a node tells its operator.
 
-use super::{Host, Sim, add_machine, organisation_of};
+use super::{Host, LIMIT, Sim, add_machine, organisation_of};
 use crate::system::coroutine::{self, Coroutine, Kind};
 use crate::system::{Machine, trace};
 use crate::{http, kafka};
@@ -199,6 +199,21 @@ impl Sim {
     pub fn try_offline(&mut self, line: &str) -> Finished {
         let command = spawn_command(self.clients, line);
         self.wait_for(command)
+    }
+
+    /// Runs a user's command against a node's Kafka port, and kills it in the step in which `is_due` first holds.
+    #[track_caller]
+    pub fn interrupt(&mut self, name: &str, line: &str, is_due: impl Fn(&Sim) -> bool) {
+        let own_name = format!("user-{}", self.now().as_millis()).leak();
+        let machine = add_machine(&mut self.world, own_name);
+        let command = spawn_command(machine, &format!("{line} --bootstrap-server {name}:{}", kafka::PORT));
+        let deadline = self.now() + LIMIT;
+        while !is_due(self) {
+            assert!(!command.is_finished() && self.now() < deadline, "`waybill {line}` could not be interrupted");
+            self.step();
+        }
+        self.note("the command is killed");
+        machine.crash(|| self.world.bounce(machine.name));
     }
 
     /// Exports the receipt of an offset of partition 0 to `r.receipt`, until `waybill receipt verify` says this of it.

@@ -8,6 +8,7 @@ mod disks;
 mod forgetting;
 mod former_readers;
 mod joining;
+mod late_copies;
 mod members;
 mod misbehaving;
 mod old_copies;

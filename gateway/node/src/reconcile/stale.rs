@@ -1,0 +1,57 @@
+//! Destroys payloads that are stored although the step that removes them has passed. Either a store was put back to an earlier state,
+//! or another node's copy of a batch has arrived late.
+
+use super::source::Source;
+use super::{StepError, Work};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use waybill_connector::store::Disposal;
+use waybill_connector::{Holding, Removal};
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::partition::BatchEntry;
+
+/// How often to look whether all of a partition's rewrites have been seen.
+const REPLACED_POLL: Duration = Duration::from_millis(300);
+
+impl Work<'_> {
+    /// Destroys the payloads of these batches that are erased, dropped, replaced, or before the log start and due.
+    pub(super) async fn destroy_stale(
+        self,
+        replica: &ReplicaHandle,
+        held: &[(Arc<BatchEntry>, Holding)],
+    ) -> Result<(), StepError> {
+        let (reader, keeps_erased) = (&replica.reader, self.all.keeps_erased.is_some());
+        let (erasures, mut stale, mut partners) = (reader.erasures(), Vec::new(), Vec::new());
+        let removed_before = self.connector.progress().removed.read(self.ledger)?.unwrap_or(0);
+        for (entry, holding) in held {
+            if entry.last_offset() < removed_before.min(reader.log_start_offset()) {
+                stale.extend(Removal::all_of(entry));
+            } else if erasures.touch(entry.base_offset, entry.last_offset()) {
+                let is_back = !keeps_erased && (holding.has_current || holding.former.is_some());
+                stale.extend(Removal::all_of(entry).filter(|_| is_back));
+            } else if entry.is_discarded() {
+                stale.extend(self.discarded(entry).filter(|_| holding.has_current));
+            } else if holding.former.is_some() && !(keeps_erased && erasures.newest_in(entry) > 0) {
+                if entry.sender != *self.node.org() {
+                    partners.push(entry.clone());
+                } else if holding.is_whole() {
+                    stale.extend(Removal::former_of(entry));
+                }
+            }
+        }
+        while !partners.is_empty() && Source::of(self.node, self.ledger).replica().is_some() {
+            match self.log(replica).replaced(partners.clone())? {
+                Some(replaced) => {
+                    stale.extend(replaced.iter().flat_map(|entry| Removal::former_of(entry)));
+                    break;
+                }
+                None => sleep(REPLACED_POLL).await,
+            }
+        }
+        if !stale.is_empty() {
+            self.discard(&stale, &[], Disposal::Destroy).await?;
+        }
+        Ok(())
+    }
+}
