@@ -41,6 +41,8 @@ enum Fault {
     Delays(Duration, Duration),
     /// These machines reach no others.
     Partition(Vec<&'static str>, Duration),
+    /// These two machines reach all others, and not each other.
+    CutLink([&'static str; 2], Duration),
     /// SIGKILL, and a start after this time.
     Kill(Vec<&'static str>, Duration),
     /// The same, and unsynced writes are lost.
@@ -139,6 +141,11 @@ impl Plan {
                 sim.sleep(time);
                 sim.heal();
             }
+            Fault::CutLink(ends, time) => {
+                sim.cut_link(ends);
+                sim.sleep(time);
+                sim.heal();
+            }
             Fault::Kill(ref machines, time) => {
                 machines.iter().for_each(|name| sim.kill(name));
                 restart_after(sim, machines, time);
@@ -217,6 +224,11 @@ impl Plan {
         };
         match random.below(13) {
             0 => Fault::Delays(random.millis(200, 2_000), random.millis(3_000, 12_000)),
+            2 if self.has_three_nodes[trader] => {
+                let mut nodes = nodes_of(TRADERS[trader]);
+                random.shuffle(&mut nodes);
+                Fault::CutLink([nodes[0], nodes[1]], random.millis(1_000, 12_000))
+            }
             1 | 2 => Fault::Partition(some(random), random.millis(1_000, 20_000)),
             3 => Fault::Kill(some(random), random.millis(0, 3_000)),
             4 | 5 => Fault::PowerCut(some(random), random.millis(0, 5_000)),
