@@ -2,7 +2,6 @@
 
 mod backups;
 mod corruption;
-mod detector;
 mod earlier_versions;
 mod events;
 mod examples;

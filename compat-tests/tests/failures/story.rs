@@ -4,7 +4,7 @@
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use waybill_compat_tests::browser::Browser;
@@ -16,7 +16,6 @@ use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::wire::{self, Producer, Wire};
 
-use crate::failures::detector::import_office_hours;
 use crate::failures::load::StopOnDrop;
 
 const NODES: [(&str, &str); 4] = [("acme", "acme"), ("globex", "globex"), ("initech", "initech"), ("notary", "notary")];
@@ -226,4 +225,22 @@ impl Story<'_> {
         let listed = self.organisations.waybill(&["hold", "--json", "--node", &self.organisations.http("acme")]);
         serde_json::from_str(&listed.text()).expect("JSON")
     }
+}
+
+/// Three weeks in which globex has never pulled at this time of day.
+fn import_office_hours(organisations: &Organisations, node: &str, topics: [&str; 2]) {
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_millis() as u64;
+    let office_hours = (1..=21 * 24).filter(|ago| (8..18).contains(&(ago % 24)));
+    let lines = office_hours.flat_map(|ago: u64| {
+        let time_ms = now_ms - ago * 3_600_000;
+        topics.map(|topic| {
+            json!({ "time_ms": time_ms, "subject": "Org:globex", "topic": topic, "feature": "pulled_bytes", "value": 200_000 })
+                .to_string()
+        })
+    });
+    let dir = organisations.data(node).join("detector");
+    fs::create_dir_all(&dir).expect("a directory");
+    fs::write(dir.join("new"), lines.collect::<Vec<_>>().join("\n")).expect("a file");
+    fs::rename(dir.join("new"), dir.join("history.jsonl")).expect("a file");
+    eventually("the history is imported", LIMIT, || dir.join("history.jsonl.imported").exists().then_some(()));
 }

@@ -100,7 +100,8 @@ impl Client {
         check(found.error_code).map(|()| format!("{}:{}", found.host, found.port))
     }
 
-    async fn ask_any<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, KafkaError> {
+    /// One attempt at any request, at the next broker.
+    pub async fn ask_any<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, KafkaError> {
         let broker = self.brokers[self.turn % self.brokers.len()].clone();
         self.ask(&broker, version, request).await
     }

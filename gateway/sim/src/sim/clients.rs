@@ -2,6 +2,7 @@
 
 use super::Sim;
 use crate::kafka::{Batch, Client, Consumed, Fetched, KafkaError, NewTopic, Producer};
+use kafka_protocol::protocol::Request;
 
 type Settings<'a> = &'a [(&'a str, &'a str)];
 
@@ -259,6 +260,16 @@ impl Sim {
     pub fn committed(&mut self, organisation: &str, group: &'static str, topic: &'static str) -> Option<i64> {
         let mut client = self.client(organisation);
         self.run(async move { client.committed(group, topic).await }).expect("a coordinator")
+    }
+
+    /// Sends any other request to one machine, and returns the response.
+    #[track_caller]
+    pub fn ask<R>(&mut self, name: &str, version: i16, request: R) -> R::Response
+    where
+        R: Request<Response: Send> + Send + Sync + 'static,
+    {
+        let mut client = Client::new([name]);
+        self.run(async move { client.ask_any(version, &request).await }).expect("the node answers")
     }
 
     /// For all machines of an organisation, or for one further machine alone.

@@ -64,6 +64,16 @@ impl Sim {
     #[track_caller]
     pub fn separate_connector(&mut self, organisation: &'static str) {
         let gateway = format!("{organisation}-2").leak();
+        self.admit_gateway(gateway);
+        self.stop(organisation);
+        self.host(organisation).is_connector = true;
+        self.start(&[organisation, gateway]);
+    }
+
+    /// Admits a node that keeps its payloads at its organisation's first machine. It is not started.
+    #[track_caller]
+    pub fn admit_gateway(&mut self, gateway: &'static str) {
+        let organisation = organisation_of(gateway);
         let number = self.machines().into_iter().map(|name| self.number(name)).max().unwrap_or_default() + 1;
         let is_core = self.host(organisation).is_core;
         self.add_host(gateway, if is_core { Joining::IntoCore } else { Joining::AsMember });
@@ -76,9 +86,6 @@ impl Sim {
         let config = fs::read_to_string(format!("{organisation}/node.toml")).expect("a node's directory");
         fs::write(format!("{gateway}/node.toml"), config).expect("a node's directory");
         self.configure(gateway, "connector.node", &self.number(organisation).to_string());
-        self.stop(organisation);
-        self.host(organisation).is_connector = true;
-        self.start(&[organisation, gateway]);
     }
 
     /// Makes keys in a directory of a machine, and has the root admit them with the machine's address.

@@ -4,6 +4,7 @@ mod absences;
 mod attacks;
 mod common;
 mod copies;
+mod detector;
 mod disks;
 mod forgetting;
 mod former_readers;
