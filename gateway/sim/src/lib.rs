@@ -32,5 +32,5 @@ mod workload;
 
 pub use kafka::{Batch, KafkaError, Producer};
 pub use plan::Plan;
-pub use process::{keep_trace, run, scenario};
+pub use process::{keep_trace, levels_or_exit, run, scenario};
 pub use sim::{Finished, Joining, Sim};

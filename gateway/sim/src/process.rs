@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use std::{env, fs, thread};
+use tracing_subscriber::filter::Targets;
 
 /// Chooses another seed for scenarios, and has them print their traces.
 const SEED: &str = "WAYBILL_SIM_SEED";
@@ -60,12 +61,17 @@ pub fn keep_trace(name: &str, trace: &str) -> String {
     format!("--- whole log: {}", file.display())
 }
 
-/// Runs a story in this process, prints its trace, and exits: with 0 unless anything has panicked.
-pub fn run(seed: u64, story: impl FnOnce(&mut Sim) + Send + 'static) -> ! {
-    let levels = trace::levels().unwrap_or_else(|reason| {
+/// Which of the nodes' lines a trace has. If `RUST_LOG` is malformed, this says so and exits with 2.
+pub fn levels_or_exit() -> Targets {
+    trace::levels().unwrap_or_else(|reason| {
         eprintln!("{reason}");
         system::exit(2)
-    });
+    })
+}
+
+/// Runs a story in this process, prints its trace, and exits: with 0 unless anything has panicked.
+pub fn run(seed: u64, story: impl FnOnce(&mut Sim) + Send + 'static) -> ! {
+    let levels = levels_or_exit();
     let dir = tempfile::Builder::new().prefix("waybill-sim-").tempdir().expect("a temporary directory").keep();
     // Paths are relative, so that the directory's name is in no trace.
     env::set_current_dir(&dir).expect("the temporary directory");

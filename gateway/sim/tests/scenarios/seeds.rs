@@ -32,6 +32,17 @@ fn two_companies_keep_the_promises_and_replay_with_more_lines() {
     assert_eq!(plain.lines().last(), detailed.lines().last());
 }
 
+#[test]
+fn a_search_with_bad_input_blames_no_seed() {
+    for (to, levels, reason) in [("1", "", "There is no seed from 1 to 1"), ("2", "waybill=loud", "RUST_LOG is")] {
+        let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+        sim.args(["search", "--from", "1", "--to", to]).env("RUST_LOG", levels);
+        let output = sim.output().expect("the simulator starts");
+        let is_refused = output.status.code() == Some(2) && output.stdout.is_empty();
+        assert!(is_refused && output.stderr.starts_with(reason.as_bytes()), "{output:?}");
+    }
+}
+
 #[track_caller]
 fn search(seed: u64, options: &[&str]) {
     let range = ["search", "--from", &seed.to_string(), "--to", &(seed + 1).to_string()];
