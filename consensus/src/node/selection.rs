@@ -15,17 +15,20 @@ impl Changed {
     }
 }
 
+type Condition = dyn Fn(&Node, &ReplicaHandle) -> bool + Send + Sync;
+
 /// The replicas of a node that satisfy a condition, cached for periodic work.
 pub struct Selection {
     node: Node,
     events: TopicEvents,
-    condition: fn(&Node, &ReplicaHandle) -> bool,
+    condition: Box<Condition>,
     selected: BTreeMap<LedgerId, ReplicaHandle>,
 }
 
 impl Selection {
     /// The condition is only evaluated again for replicas that have [`Changed`].
-    pub fn new(node: &Node, condition: fn(&Node, &ReplicaHandle) -> bool) -> Self {
+    pub fn new(node: &Node, condition: impl Fn(&Node, &ReplicaHandle) -> bool + Send + Sync + 'static) -> Self {
+        let condition = Box::new(condition);
         Selection { node: node.clone(), events: node.topic_events(), condition, selected: BTreeMap::new() }
     }
 

@@ -50,6 +50,14 @@ impl Sim {
         self.run(async move { client.alter_topic(&topic, &settings).await })
     }
 
+    /// Moves the log start of partition 0.
+    #[track_caller]
+    pub fn delete_records(&mut self, owner: &str, topic: &'static str, before: i64) {
+        self.note(format_args!("{owner} deletes the records of {topic} before {before}"));
+        let mut client = self.client(owner);
+        self.run(async move { client.try_delete_records(topic, before).await }).expect("a new log start");
+    }
+
     /// Waits until a node describes a topic with this setting.
     #[track_caller]
     pub fn has_setting(&mut self, name: &str, topic: &'static str, (setting, value): (&'static str, &str)) {

@@ -89,6 +89,24 @@ fn ledgers_are_cut_and_traders_keep_their_receipts() {
     });
 }
 
+/// Nothing on the ledger is left to clean then, but the erasure waits for the unfinished rewrite.
+#[test]
+fn an_erasure_is_confirmed_although_its_rewrite_fails_and_the_log_start_passes_its_batch() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.share("acme", "patients", &[], &["globex"]);
+        sim.send("acme", "patients", "a=a-private-matter b=second");
+        sim.has_signed("acme", "patients", 0, "received globex");
+        sim.set_disk_full("acme", true);
+        sim.erase("acme", "patients", 0);
+        sim.logs("acme", "a partition cannot be cleaned now");
+        sim.delete_records("acme", "patients", 2);
+        sim.set_disk_full("acme", false);
+        sim.has_signed("acme", "patients", 0, "destroyed acme");
+        assert!(!sim.is_on_disk("acme", "a-private-matter"));
+    });
+}
+
 fn make_network(sim: &mut Sim) {
     sim.configure("*", "log.cleaner.backoff.ms", "200");
     sim.configure("*", "ledger.retention", "0s");

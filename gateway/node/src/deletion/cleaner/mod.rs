@@ -89,7 +89,10 @@ impl Outdated {
 /// Cleans the partitions of this node until it stops. `backoff` is `log.cleaner.backoff.ms`.
 pub async fn follow(node: Node, connector: Arc<Connector>, backoff: Duration, outdated: Outdated) {
     let mut states: HashMap<LedgerId, State> = HashMap::new();
-    let mut cleanable = Selection::new(&node, |_, replica| may_need_cleaning(replica));
+    let mut cleanable = Selection::new(&node, {
+        let connector = connector.clone();
+        move |_, replica| may_need_cleaning(&connector, replica)
+    });
     loop {
         waybill_tasks::tick(LOOK_EVERY.min(backoff)).await;
         states.retain(|ledger, _| node.replica(*ledger).is_some());
@@ -100,11 +103,13 @@ pub async fn follow(node: Node, connector: Arc<Connector>, backoff: Duration, ou
     }
 }
 
-fn may_need_cleaning(ReplicaHandle { reader, .. }: &ReplicaHandle) -> bool {
+fn may_need_cleaning(connector: &Connector, ReplicaHandle { ledger, reader, .. }: &ReplicaHandle) -> bool {
     reader.is_rewritten()
         || !reader.erasures().is_empty()
         || reader.config().is_some_and(|config| config.compacted)
         || !matches!(deleted_of_first_batch(reader), Ok(None))
+        // Its erasure waits for it, also after the log start has passed the batch.
+        || !matches!(connector.pending_rewrite(*ledger), Ok(None))
 }
 
 /// The offsets before the log start that are in the same batch as it.
