@@ -42,6 +42,7 @@ use waybill_ledger::state_machine::Ordering;
 use waybill_node::names::PlainNames;
 use waybill_s3::{ANONYMOUS_KEY, S3Listener};
 use waybill_schemas::SchemaListener;
+use waybill_storage::lock::FileLock;
 use waybill_tasks::Tasks;
 use waybill_transport::TcpListener;
 use waybill_types::OrgId;
@@ -230,12 +231,12 @@ impl Hosts {
 
     /// Locks a file for each node that this process runs. A second process must fail here, before it replaces the first one's
     /// `ports.json` and `dev.json`.
-    fn claim(&self, data_dir: &Path) -> Result<Vec<fs::File>, DevError> {
+    fn claim(&self, data_dir: &Path) -> Result<Vec<FileLock>, DevError> {
         let claim = |org: &'static str| {
             let path = data_dir.join(format!("{org}.lock"));
             let file = fs::File::create(&path).map_err(|source| file_error(&path, source))?;
-            match file.try_lock() {
-                Ok(()) => Ok(file),
+            match FileLock::acquire(&file) {
+                Ok(lock) => Ok(lock),
                 Err(TryLockError::WouldBlock) => Err(DevError::Running { org, dir: data_dir.display().to_string() }),
                 Err(TryLockError::Error(source)) => Err(file_error(&path, source)),
             }
@@ -250,7 +251,7 @@ pub struct Dev {
     hosts: Hosts,
     endpoints: Endpoints,
     nodes: Vec<Node>,
-    _claims: Vec<fs::File>,
+    _claims: Vec<FileLock>,
 }
 
 /// An organisation whose sockets are bound.

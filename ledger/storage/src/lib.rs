@@ -19,6 +19,7 @@
 //! | [`archive`] | the table with the rows of all ledgers of a node, and the thread that flushes it |
 //! | [`derived`] | handling of damaged databases that can be rebuilt |
 //! | [`files`] | atomic replacement of small files |
+//! | [`lock`] | locks that keep a second process out of a directory |
 //! | [`text_file`] | text files that people edit or send, however an editor saved them |
 //! | `vital` | threads whose panic aborts the process, and how they wait |
 //! | `simulation` | the seam at which the simulator stands in for them |
@@ -33,6 +34,7 @@ pub mod archive;
 pub mod derived;
 pub mod files;
 pub mod journal;
+pub mod lock;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 pub mod table;

@@ -4,6 +4,7 @@
 //! able to replay it from a journal. Rows that were written together survive together or not at all.
 
 use crate::derived;
+use crate::lock::FileLock;
 use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree, Cache, Config, DescriptorTable, Guard, SeqNo, SequenceNumberCounter, Slice};
 use parking_lot::{Mutex, RwLock};
@@ -81,7 +82,7 @@ pub struct Table {
     /// Held exclusively while sealing, so that no batch is split between two flushes.
     writing: RwLock<()>,
     flushing: Mutex<()>,
-    _lock: File,
+    _lock: FileLock,
 }
 
 /// A row as it is read: its key and its value.
@@ -96,12 +97,11 @@ impl Table {
         let failed = |source| TableError::Io { dir: dir.to_owned(), source };
         let damaged = |what: &str| TableError::Damaged { dir: dir.to_owned(), what: what.into() };
         fs::create_dir_all(dir).map_err(failed)?;
-        let lock = File::create(dir.join("lock")).map_err(failed)?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(TableError::Locked { dir: dir.to_owned() }),
-            Err(TryLockError::Error(error)) => return Err(failed(error)),
-        }
+        let file = File::create(dir.join("lock")).map_err(failed)?;
+        let lock = FileLock::acquire(&file).map_err(|error| match error {
+            TryLockError::WouldBlock => TableError::Locked { dir: dir.to_owned() },
+            TryLockError::Error(source) => failed(source),
+        })?;
         if dir.join(DAMAGED_MARKER).exists() {
             return Err(damaged("damage was found during an earlier read"));
         }

@@ -20,6 +20,7 @@ use rustix::io::Errno;
 
 use super::error::OpenError;
 use super::format;
+use crate::lock::FileLock;
 use waybill_types::hex::{self, Hex};
 
 const SEGMENT_SUFFIX: &str = "segment";
@@ -66,39 +67,20 @@ pub(super) fn make_id(dir: &Path) -> Result<JournalId, OpenError> {
     made().map_err(OpenError::io("write", &path))
 }
 
-/// An exclusive lock on the directory, released on drop.
-#[derive(Debug)]
-pub(super) struct DirectoryLock(File);
-
-impl DirectoryLock {
-    /// Creates the directory if it is missing, and locks it.
-    pub fn acquire(dir: &Path) -> Result<Self, OpenError> {
-        create_durably(dir).map_err(OpenError::io("create the directory", dir))?;
-        let path = dir.join("lock");
-        let mut options = OpenOptions::new();
-        options.create(true).truncate(false).read(true).write(true);
-        let mut file = options.open(&path).map_err(OpenError::io("open", &path))?;
-        match file.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => {
-                return Err(OpenError::Locked { dir: dir.to_owned(), holder: noted_holder(&file) });
-            }
-            Err(TryLockError::Error(source)) => return Err(OpenError::io("lock", &path)(source)),
-        }
-        // The process id is only for error messages. The lock is what excludes others.
-        file.set_len(0).and_then(|()| write!(file, "{}", std::process::id())).map_err(OpenError::io("write", &path))?;
-        Ok(Self(file))
-    }
-}
-
-impl Drop for DirectoryLock {
-    /// Unlock explicitly. Closing the file is not enough while a newly forked child process still has a copy of the
-    /// descriptor.
-    fn drop(&mut self) {
-        if let Err(error) = self.0.unlock() {
-            tracing::warn!(%error, "cannot unlock the journal's directory");
-        }
-    }
+/// Creates the directory if it is missing, and locks it.
+pub(super) fn lock(dir: &Path) -> Result<FileLock, OpenError> {
+    create_durably(dir).map_err(OpenError::io("create the directory", dir))?;
+    let path = dir.join("lock");
+    let mut options = OpenOptions::new();
+    options.create(true).truncate(false).read(true).write(true);
+    let mut file = options.open(&path).map_err(OpenError::io("open", &path))?;
+    let lock = FileLock::acquire(&file).map_err(|error| match error {
+        TryLockError::WouldBlock => OpenError::Locked { dir: dir.to_owned(), holder: noted_holder(&file) },
+        TryLockError::Error(source) => OpenError::io("lock", &path)(source),
+    })?;
+    // The process id is only for error messages. The lock is what excludes others.
+    file.set_len(0).and_then(|()| write!(file, "{}", std::process::id())).map_err(OpenError::io("write", &path))?;
+    Ok(lock)
 }
 
 /// Creates the directory if it is missing, and syncs its parents so that it is as durable as its content.
@@ -119,7 +101,7 @@ pub(super) fn holder(dir: &Path) -> Option<String> {
     let file = File::open(dir.join("lock")).ok()?;
     match file.try_lock_shared() {
         Err(TryLockError::WouldBlock) => Some(noted_holder(&file)),
-        // Closing alone could leave the lock to a child process, as with `DirectoryLock`.
+        // Closing alone could leave the lock to a child process, as with `FileLock`.
         _ => file.unlock().ok().and(None),
     }
 }

@@ -107,8 +107,8 @@ pub use queue::Plug;
 pub use read::{Image, Listed, payload_in};
 pub use scan::Visited;
 
+use crate::lock::FileLock;
 use crate::vital::Thread;
-use directory::DirectoryLock;
 use memory::Memory;
 use queue::{Draft, Entry, Queue};
 use segments::Segments;
@@ -205,7 +205,7 @@ pub struct Journal {
     segments: Arc<Segments>,
     writer: Arc<Mutex<Writer>>,
     thread: Thread,
-    _lock: Arc<DirectoryLock>,
+    _lock: Arc<FileLock>,
 }
 
 impl Journal {
@@ -216,7 +216,7 @@ impl Journal {
             let (option, value) = ("segment_bytes", options.segment_bytes);
             return Err(OpenError::Option { option, value, limits: "8 KiB to 2 GiB" });
         }
-        let lock = Arc::new(DirectoryLock::acquire(dir)?);
+        let lock = Arc::new(directory::lock(dir)?);
         let listing = directory::list(dir, options.independent)?;
         // The id is written before the first record, so every journal with records has one.
         let id = match directory::read_id(dir)? {
