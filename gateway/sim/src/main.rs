@@ -60,7 +60,7 @@ impl Search {
             eprintln!("There is no seed from {} to {}: give a lower --from, or a higher --to.", self.from, self.to);
             return ExitCode::from(2);
         }
-        // Otherwise every seed would fail for it.
+        // A malformed `RUST_LOG` would otherwise fail every seed.
         waybill_sim::levels_or_exit();
         let (next, failures) = (AtomicU64::new(self.from), AtomicU64::new(0));
         let deadline = Instant::now() + self.minutes * Duration::from_secs(60);

@@ -111,6 +111,7 @@ impl Work<'_> {
         }
         let _turn = self.all.disposing.acquire().await;
         self.partition.has_proposed.store(false, Ordering::Relaxed);
+        // The flag is set when a write begins, and the search must see its payload.
         self.connector.settle().await?;
         self.destroy_orphans(replica, state, None).await?;
         Ok(!state.has_undecided)

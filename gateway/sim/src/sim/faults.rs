@@ -117,7 +117,7 @@ impl Sim {
         self.update_links();
     }
 
-    /// The same for two machines alone. Both still reach all others.
+    /// Holds back the packets between two machines. Both still reach all others.
     pub fn cut_link(&mut self, ends: [&'static str; 2]) {
         self.note(format_args!("the link between {ends:?} is cut"));
         self.cut_links.push(ends);

@@ -47,7 +47,7 @@ pub struct Sim {
     clients: &'static Machine,
     /// The pairs of machines between which nothing moves.
     held: BTreeSet<(&'static str, &'static str)>,
-    /// Those of them that were [cut](Self::cut_link) one by one.
+    /// The links that are [cut](Self::cut_link).
     cut_links: Vec<[&'static str; 2]>,
     /// Settings for `node.toml`, each for a machine, an organisation or `*`.
     settings: Vec<(String, String, String)>,

@@ -139,7 +139,7 @@ fn send_refused_batches(sim: &mut Sim) {
     sim.try_send(GATEWAY, Batch::parse("judged", &"x".repeat(600)), ACKS_ALL).expect_err("a denial");
 }
 
-/// An ACL, which denies a request, passwords, and a partner's approval.
+/// Causes a change of ACLs, a denied request, a change of credentials, and a partner's approval.
 fn change_permissions(sim: &mut Sim) {
     let (topic, literal, write, allow) = (2, 3, 4, 3);
     let acl = AclCreation::default()

@@ -1,4 +1,4 @@
-//! A batch is ordered once two of three nodes have it. The third node's copy may arrive when the ledger has already let the batch go.
+//! A batch is ordered once two of three nodes have it. The third node's copy may arrive after the batch was dropped, rewritten or deleted.
 
 use crate::common::{ACKS_ALL, COMPACTED_AT_ONCE, SEALED, SHORT_LIVED, forgets, holds};
 use std::time::Duration;
@@ -23,7 +23,7 @@ fn a_late_copy_of_an_abandoned_upload_is_destroyed() {
 }
 
 #[test]
-fn a_late_copy_of_a_compacted_batch_is_removed_with_its_key() {
+fn a_late_copy_of_a_sealed_and_compacted_batch_is_removed() {
     scenario(|sim| the_first_batch_leaves_no_copy(sim, &[&COMPACTED_AT_ONCE[..], &[SEALED]].concat()));
 }
 

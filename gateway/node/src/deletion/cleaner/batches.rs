@@ -59,7 +59,7 @@ impl Opened {
         records.filter_map(|record| Some((KeyId::of(&record)?, offset_of(&self.entry, &record), record)))
     }
 
-    /// The keys and offsets of those of them that are not erased, and so supersede earlier records.
+    /// The keys and offsets of the records that supersede earlier ones. Erased records do not.
     pub fn superseding(&self, erasures: &Erasures) -> impl Iterator<Item = (KeyId, Offset)> {
         let kept = self.keyed().filter(|(.., record)| !erasures.covers_record(&self.entry, record.offset_delta));
         kept.map(|(key, offset, _)| (key, offset))

@@ -108,7 +108,7 @@ fn may_need_cleaning(connector: &Connector, ReplicaHandle { ledger, reader, .. }
         || !reader.erasures().is_empty()
         || reader.config().is_some_and(|config| config.compacted)
         || !matches!(deleted_of_first_batch(reader), Ok(None))
-        // Its erasure waits for it, also after the log start has passed the batch.
+        // A pending rewrite blocks an erasure's confirmation, even after the log start has passed its batch.
         || !matches!(connector.pending_rewrite(*ledger), Ok(None))
 }
 
