@@ -13,4 +13,4 @@ mod destination;
 pub(crate) use batches::export;
 pub use batches::{Exported, Importer};
 pub use cipher::{RootLock, RootOpener};
-pub use destination::{Destination, DestinationError};
+pub use destination::{Destination, DestinationError, MISTYPED_BUCKET, is_mistyped_bucket};

@@ -10,6 +10,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use waybill_identity::{Directory, Identity, Peer};
+use waybill_ledger::findings::Check;
 use waybill_types::codec::{Codec, DecodeError};
 use waybill_types::{LedgerId, NetworkId, NodeId, Offset, hex};
 
@@ -45,6 +46,13 @@ pub enum RequestError {
     /// The signature does not verify with the peer's key.
     #[error("the pull request's signature does not verify")]
     BadSignature,
+}
+
+impl RequestError {
+    /// The alert that it raises.
+    pub(crate) fn check(&self) -> Check {
+        if matches!(self, RequestError::Stale { .. }) { Check::ClockDiffers } else { Check::BadRequest }
+    }
 }
 
 /// Signing, encoding and checking a pull request that is sent in an HTTP header.

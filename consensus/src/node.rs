@@ -8,6 +8,10 @@
 //! |---|---|
 //! | `start` | puts the parts together, and starts their tasks |
 //! | `storage`, `recovery` | opens and closes journal and archive; tracks what is still needed of the journal |
+//! | `history`, `time`, `ending` | knows whether the node is its newest instance, and whether its clock is in doubt; stops it |
+//! | `repair`, `small_file` | scrubs the archive, and fetches lost blocks; stores single values |
+//! | `recovering`, `survey` | the part of [`Node`] that is about accidents; asks peers on behalf of a node that must not run |
+//! | `waits` | knows what work is stalled |
 //! | `copies` | copies certified ledgers for a backup, and into the archive of a successor |
 //! | `network`, `partners`, `gateways` | follows the roster; derives from it whom a member links to, and which nodes serve and follow a ledger |
 //! | `replicas` | knows the running replicas |
@@ -26,11 +30,13 @@ mod admission;
 mod anchor;
 mod contacts;
 mod copies;
+mod ending;
 mod feed;
 mod following;
 mod gateways;
 mod groups;
 mod hand_over;
+mod history;
 mod network;
 pub(crate) mod oversight;
 mod partners;
@@ -39,7 +45,9 @@ mod placement;
 mod presence;
 mod probes;
 mod reclaim;
+mod recovering;
 mod recovery;
+mod repair;
 mod replicas;
 mod round_trips;
 mod router;
@@ -48,23 +56,34 @@ mod selection;
 mod services;
 mod serving;
 mod sharing;
+mod small_file;
 mod start;
 mod starter;
 mod storage;
 mod succession;
+mod survey;
+mod time;
+mod waits;
 
 pub use crate::events::{Changed, TopicEvents};
 pub use activity::Activity;
 pub use contacts::Contact;
 pub use copies::{Seeded, Seeding, Stretch};
+pub use ending::{Stop, Superseded};
 pub use following::Following;
-pub use oversight::{Obstacle, Plan};
+pub use history::{History, Statement};
+pub use oversight::{Obstacle, Plan, Stranded};
 pub use presence::Siblings;
 pub use rules::{LeaveOutError, MEMBERS_AWAITED_DAYS, NodeStatus, RulesStatus};
 pub use selection::Selection;
 pub use services::Services;
+pub use small_file::SmallFile;
 pub use start::{METADATA_LOG_BYTES, NodeError, NodeParts};
 pub use starter::CHECKPOINT_INTERVAL;
+pub use storage::{REWINDS_FILE, Rewinds};
+pub use survey::{Survey, TheirCopy};
+pub use time::{CLOCK_OFFSET_MS_MAX, DOUBT_DAYS_MAX, Doubt, Time};
+pub use waits::{Waiter, Waits};
 
 use crate::clock::Clock;
 use crate::events::EventSender;
@@ -119,6 +138,14 @@ struct Parts {
     events: EventSender,
     directory: Arc<Directory>,
     findings: Findings,
+    history: Arc<History>,
+    teller: Arc<history::Teller>,
+    keeper: Arc<history::Keeper>,
+    time: Arc<Time>,
+    ending: ending::Ending,
+    /// How long the start has waited for peers.
+    waited: Duration,
+    waits: Waits,
     /// The root of all tasks of the node.
     tasks: Tasks,
     /// The replicas, and the tasks that use groups and links. They stop first.
@@ -128,13 +155,13 @@ struct Parts {
 impl Node {
     /// Opens the node's directory, connects to the others, and starts every replica that is placed here.
     pub fn start(parts: NodeParts) -> BoxFuture<'static, Result<Self, NodeError>> {
-        Box::pin(start::start(parts, None))
+        Box::pin(start::start(parts, start::Mode::Linked, None))
     }
 
     /// Like [`start`](Self::start), with journal segments of this size, so that a test soon fills some.
     #[cfg(feature = "testing")]
     pub fn start_with_segments(parts: NodeParts, bytes: Option<u64>) -> BoxFuture<'static, Result<Self, NodeError>> {
-        Box::pin(start::start(parts, bytes))
+        Box::pin(start::start(parts, start::Mode::Linked, bytes))
     }
 
     /// The root of the node's tasks. An upper layer makes a [group](Tasks::group) of it, and shuts that down before
@@ -493,6 +520,7 @@ impl Node {
         let stopping = async {
             let Parts { work, groups, peers, services, storage, tasks, .. } = &*self.0;
             work.shutdown().await;
+            self.leave_last_notes().await;
             groups.organisation.shutdown().await;
             groups.global.shutdown().await;
             peers.shutdown().await;

@@ -10,7 +10,9 @@
 //! serves reads alone.
 
 use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig, reload_trust};
+use crate::credentials::Root;
 use crate::credentials::certificates::Certificates;
+use crate::credentials::renewal::Current;
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::io;
 use std::path::PathBuf;
@@ -22,11 +24,14 @@ use waybill_broker::security::certificates::Trust;
 use waybill_broker::security::tls::Keystore;
 use waybill_broker::server::{self, BoundListener, NoCertificate};
 use waybill_broker::settings::Settings;
+use waybill_ledger::genesis::Agreement;
 use waybill_node::listener::{Address, Listener};
 use waybill_s3::S3Listener;
 use waybill_schemas::SchemaListener;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::{Port, TcpListener};
+
+pub use waybill_consensus::node::Stop;
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
@@ -128,6 +133,7 @@ impl Node {
     /// Starts the node of a configuration.
     pub async fn start(config: &NodeConfig, metrics: PrometheusHandle) -> Result<Self, NodeError> {
         config.process.check_data_dir().map_err(NodeError::Unwritable)?;
+        renew_if_expired(&config.process);
         let (prepared, trust) = (config.prepare()?, config.trust()?);
         let listeners = bind_for_clients(config, prepared.tls.as_ref()).await?;
         let settings = config.settings(listeners.clients.kafka.iter().map(|bound| bound.listener().clone()).collect());
@@ -142,6 +148,7 @@ impl Node {
     /// Starts a separate connector process.
     pub async fn start_connector(config: &ConnectorConfig, metrics: PrometheusHandle) -> Result<Self, NodeError> {
         config.process.check_data_dir().map_err(NodeError::Unwritable)?;
+        renew_if_expired(&config.process);
         Self::start_process(&config.process, config.prepare()?, config.settings(), Default::default(), metrics).await
     }
 
@@ -182,9 +189,22 @@ impl Node {
         let node = Self::assemble(Parts { broker, listeners, trust, metrics }).await?;
         let Node { broker, serving, .. } = &node;
         let (file, consensus) = (config.genesis.clone(), broker.ledgers.consensus.clone());
-        let certificates = Arc::new(Certificates::new(file, consensus, identity.clone(), directory, tls));
+        let certificates = Arc::new(Certificates::new(
+            file,
+            config.root.clone(),
+            broker.health.notices.clone(),
+            consensus,
+            identity.clone(),
+            directory,
+            tls,
+        ));
+        let is_successor = broker.restore_catch_up.predecessor().is_some();
+        crate::backup::start(broker.ledgers.clone(), identity.clone(), is_successor, &port, serving).await;
+        if let Some(reason) = broker.ledgers.consensus.superseded() {
+            node.shutdown().await;
+            return Err(BrokerError::Node(reason.into()).into());
+        }
         waybill_folders::start(broker, &config.folders, serving);
-        crate::backup::start(broker.ledgers.clone(), identity.clone(), &port, serving);
         crate::joining::start(config, &agreement, (broker.clone(), identity), serving);
         serving.restarting("certificates", certificates.clone(), Certificates::watch);
         Ok(Node { certificates: Some(certificates), ..node })
@@ -284,6 +304,21 @@ async fn bind_for_clients(config: &NodeConfig, tls: Option<&Keystore>) -> Result
         listeners.clients.schemas = Some(SchemaListener { sockets, keystore: keystore.cloned(), settings });
     }
     Ok(listeners)
+}
+
+/// Whatever else is wrong with the files, the checks that follow report it.
+fn renew_if_expired(config: &ProcessConfig) {
+    if let (Some(root), Ok(agreement)) = (&config.root, Agreement::load(&config.genesis))
+        && let Ok(current) = Current::find(&config.keys, agreement.roster())
+        && current.has_expired()
+    {
+        match Root::load(root).and_then(|root| current.renew_provisionally(&root)) {
+            Ok(()) => tracing::warn!(
+                "the certificate had expired by this machine's clock, and the root has issued a provisional one"
+            ),
+            Err(error) => tracing::warn!(%error, "the expired certificate cannot be renewed"),
+        }
+    }
 }
 
 fn listen_remedy(error: &io::Error) -> &'static str {

@@ -73,6 +73,11 @@ impl BatchEntry {
         self.send.attributes & SendEntry::CONTROL != 0
     }
 
+    /// Whether it stands for the offsets that a takeover has skipped.
+    pub fn is_gap(&self) -> bool {
+        self.is_marker() && self.send.producer.is_none()
+    }
+
     /// The file that it is a piece of.
     pub fn file(&self) -> Option<Offset> {
         self.send.file(self.base_offset)

@@ -51,6 +51,9 @@ checks! {
     BadRewrite, "bad-rewrite", "A rewritten batch differs in more than its replaced or erased records.";
     FalseReceipt, "false-receipt", "A partner signed a receipt that does not match what it was served.";
     BadRequest, "bad-request", "A pull request does not carry a valid signature of its caller.";
+    ClockDiffers, "clock-differs", "A pull was refused, because the caller's clock and ours differ.";
+    CertificateExpires, "certificate-expires", "A certificate of this node expires soon, and the node cannot renew it.";
+    DamagedArchive, "damaged-archive", "A file with this node's ledgers was damaged: check the disk.";
     DeniedPull, "denied-pull", "A partner tried to pull a batch that it may not read.";
     DeniedEntry, "denied-transaction", "A node submitted a ledger entry that its organisation is not allowed to.";
     UnrequestedDelivery, "unrequested-delivery", "A node reported a delivery that the receiver did not request.";

@@ -83,6 +83,11 @@ impl Keyring {
         self.keys.get(&node).into_iter().flatten().rev()
     }
 
+    /// The node that has or had a key.
+    pub fn holder_of(&self, key: PublicKey) -> Option<&Member> {
+        self.keys.values().flatten().find(|member| member.key == key)
+    }
+
     /// The changes that lead from the genesis to this keyring.
     pub fn changes(&self) -> &[NetworkChange] {
         &self.changes

@@ -1,8 +1,8 @@
 //! The keys in the [archive](waybill_storage::archive): what each one means, and when it is written and deleted.
 //!
 //! A node has one archive for all its ledgers. A key consists of a kind byte, the ledger id and big-endian numbers, so
-//! the keys of one kind and ledger form one ascending range. The whole archive may be deleted while the node is
-//! stopped: other nodes have whatever the journal lacks.
+//! the keys of one kind and ledger form one ascending range. It can have the only copy of a ledger that this
+//! node orders alone.
 //!
 //! Partitions and the global ledger share the rows of blocks and rewritten batches. Whichever gets one first writes it,
 //! and both would write the same bytes.
@@ -60,6 +60,9 @@ pub enum Key<'a> {
     Drops(LedgerId, Height),
     /// One of them again, by its file and its leaf. Written once.
     Dropped(LedgerId, Offset, u64),
+    /// A certificate up to which the stored blocks are to be [executed again](crate::rebuild). At height 0, the cut to begin from.
+    /// Deleted once that is done.
+    Replay(LedgerId, Height),
 }
 
 /// Evidence for a range of offsets, as indexed by `partition::deliveries`. The value is the index of the leaf.
@@ -131,6 +134,7 @@ mod kind {
     pub const REJECTED: u8 = 0x0d;
     pub const DROPS: u8 = 0x0e;
     pub const DROPPED: u8 = 0x0f;
+    pub const REPLAY: u8 = 0x10;
     /// The first kind makes the others valid, so it is deleted first.
     pub const ALL: [u8; 14] = [
         APPLIED,
@@ -158,6 +162,7 @@ impl Key<'_> {
             Key::Block(ledger, height) => numbered(BLOCK, *ledger, *height),
             Key::StateMachine(ledger) => start(kind::CONTRACT, *ledger),
             Key::Cut(ledger) => start(kind::CUT, *ledger),
+            Key::Replay(ledger, height) => numbered(kind::REPLAY, *ledger, *height),
             Key::Entries(ledger, offset) => numbered(kind::ENTRIES, *ledger, *offset as u64),
             Key::Aborted(ledger, offset) => numbered(kind::ABORTED, *ledger, *offset as u64),
             Key::Notices(ledger, height) => numbered(kind::NOTICES, *ledger, *height),

@@ -49,6 +49,7 @@
 //! | [`scrutiny`] | what a node checks in certified blocks, so as not to trust their orderer |
 //! | [`witness`] | countersignatures, and a witness's memory of them |
 //! | [`fork`] | proof that two histories were signed |
+//! | [`rebuild`] | saves what a damaged archive still has, and takes a ledger back to an earlier block |
 //! | [`receipt`] | proofs of delivery: export and offline verification |
 //! | [`audit`] | reports on who sent and received each batch, from the global ledger |
 //!
@@ -77,6 +78,7 @@ pub mod manifest;
 pub mod organisation;
 pub mod partition;
 pub mod placement;
+pub mod rebuild;
 pub mod receipt;
 pub mod roster;
 pub mod scrutiny;

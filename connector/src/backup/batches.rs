@@ -2,6 +2,7 @@
 
 use crate::deliver::Delivery;
 use crate::model::{BatchRef, Label, Origin, OutboxError, StoreError};
+use crate::sealing::cipher;
 use crate::sealing::cipher::DataKey;
 use crate::sealing::{Secret, Slot};
 use crate::store::{Presence, Record, Store};
@@ -9,6 +10,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use waybill_identity::Identity;
 use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::receipt::Opening;
 use waybill_types::{Commitment, LedgerId, Offset, OrgId, Salt, codec_struct};
 
 /// One of our batches, with all that is needed to serve it. Its key is not encrypted, so it goes only into a
@@ -32,6 +34,15 @@ impl Exported {
     /// The payload's size.
     pub fn size_bytes(&self) -> usize {
         self.payload.len()
+    }
+
+    /// Its content, as a receipt shows it. `None` if its key does not open it.
+    pub async fn opening(self) -> Option<Opening> {
+        let batch = match self.key {
+            Some(key) => cipher::open(key, vec![self.payload]).await.ok()??,
+            None => self.payload,
+        };
+        Some(Opening { salt: self.salt, key: self.key.map(|key| key.bytes), batch })
     }
 }
 

@@ -47,6 +47,17 @@ pub enum DestinationError {
     },
 }
 
+/// What to tell the user about such an address.
+pub const MISTYPED_BUCKET: &str =
+    "it needs two slashes, as in s3://bucket/prefix. A folder of that name needs ./ before it";
+
+/// Whether an address without `://` looks like `s3:/bucket`, which would otherwise become a local folder.
+pub fn is_mistyped_bucket(address: &str) -> bool {
+    address
+        .split_once(':')
+        .is_some_and(|(scheme, _)| ["s3", "gs", "az", "azure"].contains(&scheme.to_ascii_lowercase().as_str()))
+}
+
 impl Destination {
     /// Parses a path, or a bucket's address as `payload.store` has it. Touches neither.
     pub fn new(address: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, DestinationError> {
@@ -57,6 +68,7 @@ impl Destination {
                 let (store, prefix) = bucket.map_err(DestinationError::Address)?;
                 Medium::Bucket(store, prefix)
             }
+            _ if is_mistyped_bucket(address) => return Err(DestinationError::Address(MISTYPED_BUCKET.into())),
             _ => Medium::Folder(address.into()),
         };
         Ok(Destination { address: address.trim_end_matches('/').to_owned(), medium })

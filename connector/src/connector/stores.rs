@@ -5,15 +5,20 @@ use crate::options::Options;
 use crate::store::choice::Choice;
 use crate::store::disk::{DiskOptions, OpenError};
 use crate::store::{Progress, Store};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use waybill_identity::Identity;
+use waybill_storage::files;
 use waybill_storage::table::Resources;
 use waybill_tasks::{BoxFuture, Tasks, spawn_blocking};
 use waybill_types::{NetworkId, NodeId};
 
 /// Cache size for the stores' indexes. It can be small, because the newest positions are in memory anyway.
 const INDEX_CACHE_BYTES: u64 = 8 << 20;
+const PROGRESS_DIR: &str = "removed";
+/// Names the node that has made the stores, if that is a predecessor.
+const FIRST_OWNER_FILE: &str = "stores-of";
 
 /// The stores of a connector.
 #[derive(Clone, Debug)]
@@ -39,7 +44,19 @@ impl Stores {
         options: &Options,
         tasks: &Tasks,
     ) -> Result<Self, OpenError> {
+        let node = first_owner(dir).map_err(sled::Error::Io)?.unwrap_or(node);
         Self::open(dir, node, &Options { store: options.store.of_network(network), ..options.clone() }, tasks).await
+    }
+
+    /// Hands the stores in `dir` to whichever node runs there next. In a bucket or database they stay under the number that they have.
+    pub fn bequeath(dir: &Path, node: NodeId) -> io::Result<()> {
+        files::store(&dir.join(FIRST_OWNER_FILE), &first_owner(dir)?.unwrap_or(node).0.to_be_bytes())?;
+        Self::forget_progress(dir)
+    }
+
+    /// Has the next connector in `dir` walk all ledgers again, since some have gone back.
+    pub fn forget_progress(dir: &Path) -> io::Result<()> {
+        files::remove_dir(&dir.join(PROGRESS_DIR))
     }
 
     /// Fills them from a backup. The error is a message about the node's sealing secret.
@@ -77,7 +94,7 @@ impl Stores {
             let dir = dir.to_owned();
             let noting = spawn_blocking("payload-store", move || {
                 remove_common_index(&dir.join("index"));
-                Progress::open(&dir.join("removed"))
+                Progress::open(&dir.join(PROGRESS_DIR))
             });
             let progress = noting.await.map_err(|error| sled::Error::Io(std::io::Error::other(error)))??;
             Ok(Stores { outbox, inbox, keys, requests, progress })
@@ -93,4 +110,9 @@ fn remove_common_index(dir: &Path) {
         }
         _ => {}
     }
+}
+
+fn first_owner(dir: &Path) -> io::Result<Option<NodeId>> {
+    Ok(files::load(&dir.join(FIRST_OWNER_FILE))?
+        .and_then(|bytes| Some(NodeId(u32::from_be_bytes(*bytes.first_chunk()?)))))
 }

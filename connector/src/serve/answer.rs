@@ -40,10 +40,10 @@ pub(super) struct Caller {
 
 impl Caller {
     /// Raises an alert about an invalid request. It names no topic: the caller may name any, and each would be another alert.
-    pub fn blame(&self, server: &Server, reason: &impl std::fmt::Display) {
+    pub fn blame(&self, server: &Server, check: Check, reason: &impl std::fmt::Display) {
         let Peer { org, node } = &*self.peer;
         tracing::info!(%org, %node, %reason, "refused a pull request");
-        let finding = Finding::failed(Check::BadRequest, Subject::Node(*node)).with("reason", reason);
+        let finding = Finding::failed(check, Subject::Node(*node)).with("reason", reason);
         server.delivery.puller.findings.raise(finding);
     }
 }
@@ -88,7 +88,7 @@ async fn try_answer(
         Route::Sends(ledger) => return handover::order(&server, &caller, ledger, body).await,
     };
     let signed = signed_request(&server, peer, &head.headers).map_err(|error| {
-        caller.blame(&server, &error);
+        caller.blame(&server, error.check(), &error);
         ErrorCode::BadPullRequest
     })?;
     // With an open request a caller could get batches whose `Retrieve` the state machine rejects.

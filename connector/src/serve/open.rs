@@ -19,6 +19,7 @@ use hyper::{Response, StatusCode};
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep_until};
+use waybill_ledger::findings::Check;
 use waybill_ledger::partition::BatchEntry;
 use waybill_tasks::BoxFuture;
 use waybill_types::{LedgerId, Offset};
@@ -62,7 +63,7 @@ impl OpenPulls {
                     let Some(Ok(Ok(bytes))) = frame.map(|frame| frame.map(|frame| frame.into_data())) else { return };
                     buffer.extend_from_slice(&bytes);
                     heard_at = Instant::now();
-                    self.on_orders(&mut buffer).inspect_err(|reason| self.caller.blame(&server, reason)).is_ok()
+                    self.on_orders(&mut buffer).inspect_err(|(check, reason)| self.caller.blame(&server, *check, reason)).is_ok()
                 }
                 Some(appended) = self.waits.next() => match appended {
                     // The caller may have been dismissed. If not, it connects again.
@@ -79,8 +80,10 @@ impl OpenPulls {
         }
     }
 
-    fn on_orders(&mut self, buffer: &mut BytesMut) -> Result<(), String> {
-        while let Some(order) = Order::cut(buffer).map_err(|error| format!("an open pull is malformed: {error}"))? {
+    fn on_orders(&mut self, buffer: &mut BytesMut) -> Result<(), (Check, String)> {
+        while let Some(order) =
+            Order::cut(buffer).map_err(|error| (Check::BadRequest, format!("an open pull is malformed: {error}")))?
+        {
             match order {
                 Order::Open(opening) => self.open(*opening)?,
                 Order::Withdraw(ledger) => self.open.remove(&ledger).into_iter().for_each(|(_, wait)| wait.abort()),
@@ -89,17 +92,17 @@ impl OpenPulls {
         Ok(())
     }
 
-    fn open(&mut self, Opening { from, signed }: Opening) -> Result<(), String> {
+    fn open(&mut self, Opening { from, signed }: Opening) -> Result<(), (Check, String)> {
         let Server { directory, network, identity, options, .. } = &*self.server;
         let checked = signed.check(&self.caller.peer, directory, *network, identity.node, options.clock_skew_limit);
-        checked.map_err(|error| error.to_string())?;
+        checked.map_err(|error| (error.check(), error.to_string()))?;
         if !signed.request.is_open() {
-            return Err("the request of an open pull names a last offset".into());
+            return Err((Check::BadRequest, "the request of an open pull names a last offset".into()));
         }
         let is_full = self.open.len() == LEDGERS_MAX;
         match self.open.get_mut(&signed.request.ledger) {
             Some((newest, _)) => *newest = Arc::new(signed),
-            None if is_full => return Err(format!("more than {LEDGERS_MAX} pulls are open")),
+            None if is_full => return Err((Check::BadRequest, format!("more than {LEDGERS_MAX} pulls are open"))),
             None => self.await_entries(Arc::new(signed), from),
         }
         Ok(())

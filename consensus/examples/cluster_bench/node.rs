@@ -84,6 +84,7 @@ async fn start(setup: &NodeSetup, addresses: &[String], listener: TcpListener) -
         timing: Default::default(),
         metadata_log_bytes: METADATA_LOG_BYTES,
         preallocate: true,
+        history_wait: Default::default(),
     };
     Ok(Node::start(parts).await?)
 }

@@ -9,6 +9,7 @@ use std::error::Error;
 use std::path::Path;
 use waybill_ledger::global::{Anchor, GlobalLedger};
 use waybill_ledger::partition::{Cut, Partition, Reader};
+use waybill_ledger::rebuild;
 use waybill_storage::archive::Archive;
 use waybill_types::{ClusterId, Codec, Height, LedgerId, Membership, NetworkId, codec_enum};
 
@@ -66,9 +67,26 @@ impl Seeding {
 
     /// Opens a ledger as far as the archive has it. `first` are the replicas of its first epoch.
     pub fn ledger(&self, ledger: LedgerId, cluster: ClusterId, first: Membership) -> Result<Seeded, Failure> {
-        let (partition, reader) =
+        let (mut partition, reader) =
             Partition::open(self.archive.clone(), self.network, ledger, cluster, first, CHECKPOINT_INTERVAL)?;
+        rebuild::replay(&self.archive, &mut partition, &reader)?;
         Ok(Seeded { partition, reader })
+    }
+
+    /// Takes a ledger back to this block. It must not be open.
+    pub fn rewind(&self, ledger: LedgerId, last: Height) -> Result<(), Failure> {
+        Ok(rebuild::reset(&self.archive, ledger, last)?)
+    }
+
+    /// Makes another node's archive fit for its successor.
+    pub fn inherit(&self) -> Result<(), Failure> {
+        Ok(GlobalLedger::unshare(&self.archive)?)
+    }
+
+    /// Makes up for a journal that has lost its end, as far as the archive can.
+    pub fn do_without_journal(&self) -> Result<(), Failure> {
+        rebuild::adopt_global_blocks(&self.archive)?;
+        self.inherit()
     }
 
     /// Makes all ledgers durable.
@@ -99,9 +117,7 @@ impl Seeded {
                 }
             }
         }
-        if let Some(flush) = partition.take_flush() {
-            partition.flushed(flush.write()?);
-        }
+        partition.flush_now()?;
         Ok(())
     }
 }

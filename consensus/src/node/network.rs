@@ -106,6 +106,11 @@ impl Network {
         self.roster().nodes_of(self.org()).len()
     }
 
+    /// A node in words.
+    pub(super) fn name_of(&self, node: NodeId) -> String {
+        self.roster().owner(node).map_or_else(|| format!("node {node}"), |org| format!("node {node} of {org}"))
+    }
+
     /// Whether our organisation is in the network, and not in the core.
     pub(super) fn is_member(&self) -> bool {
         self.roster().is_member(self.org())

@@ -106,10 +106,11 @@ impl Recovery {
 
     /// Drops what the archive now has. Returns false if the archive has less than when the note was written.
     fn advance(&mut self, applied: &Applied) -> bool {
-        self.ledgers.iter_mut().all(|(stream, recovered)| {
-            let applied = applied.get(stream).copied().unwrap_or_default();
-            recovered.advance(applied)
-        })
+        let mut has_all = true;
+        for (stream, recovered) in &mut self.ledgers {
+            has_all &= recovered.advance(applied.get(stream).copied().unwrap_or_default());
+        }
+        has_all
     }
 
     fn note(&self, journal: JournalId) -> Option<Vec<u8>> {
@@ -288,7 +289,7 @@ impl Shortener {
 
     /// Writes a note for everything before the newest segment, and removes the segments that are no longer needed.
     fn shorten_journal(&self, newest: u64) -> Result<(), VisitError> {
-        let (notes, Storage { journal, archive }) = (&self.notes, &self.storage);
+        let (notes, Storage { journal, archive, .. }) = (&self.notes, &self.storage);
         // Flush first. Otherwise a crash could leave the archive behind the note, making it unusable.
         archive.flush()?;
         let applied = applied_by_stream(applied_heights(archive)?);

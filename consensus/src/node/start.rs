@@ -1,8 +1,10 @@
 //! Puts a node together, and starts its tasks.
 
 use super::anchor::Anchoring;
+use super::ending::{Ending, Superseded};
 use super::feed::Feed;
 use super::groups::Groups;
+use super::history::{History, Keeper, Teller};
 use super::network::{self, Network};
 use super::oversight::{self, Oversight};
 use super::pings::Liveness;
@@ -10,6 +12,7 @@ use super::placement::Placer;
 use super::presence::Presence;
 use super::reclaim::Reclaimer;
 use super::recovery::{Notes, Shortener};
+use super::repair::Repairer;
 use super::replicas::Replicas;
 use super::router::Router;
 use super::rules::Upgrades;
@@ -18,6 +21,8 @@ use super::sharing::Sharing;
 use super::starter::{Starter, Unstarted};
 use super::storage::Storage;
 use super::succession::Succession;
+use super::time::{self, Time};
+use super::waits::Waits;
 use super::{Node, Parts, hand_over, probes, reclaim, serving};
 use crate::events::EventSender;
 use crate::load::Load;
@@ -26,7 +31,9 @@ use crate::raft::Group;
 use crate::replica::{self, Turns};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tracing::Instrument;
 use waybill_identity::{Directory, Identity};
 use waybill_ledger::findings::Findings;
@@ -62,6 +69,8 @@ pub struct NodeParts {
     pub metadata_log_bytes: u64,
     /// See [`preallocate`](waybill_storage::journal::Options::preallocate).
     pub preallocate: bool,
+    /// How long a node that has run before waits for peers to show that it is an outdated copy, before it signs anything.
+    pub history_wait: Duration,
 }
 
 /// The default for [`NodeParts::metadata_log_bytes`].
@@ -70,14 +79,16 @@ pub const METADATA_LOG_BYTES: u64 = 256 << 20;
 /// Why a node cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
+    /// It is not its newest instance.
+    #[error(transparent)]
+    Superseded(#[from] Superseded),
     /// The journal does not open.
     #[error("{0}")]
     Journal(#[from] waybill_storage::journal::OpenError),
     /// The node's votes from before the journal's oldest segment are no longer known.
     #[error(
         "the journal in {} begins with segment {first}. This node's earlier votes are recorded in {}, which is gone \
-         or damaged, so it does not start. Put that file back; if it is lost, let the node join as another one, with \
-         a new key in another directory",
+         or damaged, so it does not start. Put that file back if you have it",
         dir.display(), note.display()
     )]
     PromisesLost {
@@ -118,18 +129,40 @@ pub enum NodeError {
     Replica(#[from] replica::StartError),
 }
 
+impl NodeError {
+    /// Whether the node has lost a part of its journal, so that only a successor can go on.
+    pub fn is_damage(&self) -> bool {
+        use journal::OpenError::{Corrupt, EndsBefore, MissingSegment};
+        matches!(
+            self,
+            NodeError::Journal(Corrupt { .. } | EndsBefore { .. } | MissingSegment { .. })
+                | NodeError::PromisesLost { .. }
+                | NodeError::Raft { .. }
+                | NodeError::Replica(_)
+                | NodeError::Binding(waybill_identity::BindingError::AnotherJournal { .. })
+        )
+    }
+}
+
+/// Whether a node has links.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Linked,
+    Alone,
+}
+
 /// A start that fails leaves no task behind. `segment_bytes` replaces the journal's default.
-pub(super) async fn start(parts: NodeParts, segment_bytes: Option<u64>) -> Result<Node, NodeError> {
+pub(super) async fn start(parts: NodeParts, mode: Mode, segment_bytes: Option<u64>) -> Result<Node, NodeError> {
     let tasks = Tasks::in_span(waybill_tasks::span::node(parts.identity.node, &parts.identity.org));
     let segment_bytes = segment_bytes.unwrap_or(journal::Options::new("").segment_bytes);
-    let started = assemble(parts, segment_bytes, tasks.clone()).instrument(tasks.span().clone()).await;
+    let started = assemble(parts, mode, segment_bytes, tasks.clone()).instrument(tasks.span().clone()).await;
     if started.is_err() {
         tasks.shutdown().await;
     }
     started
 }
 
-async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<Node, NodeError> {
+async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks) -> Result<Node, NodeError> {
     let NodeParts {
         identity,
         genesis,
@@ -141,7 +174,11 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         timing,
         metadata_log_bytes,
         preallocate,
+        history_wait,
     } = parts;
+    if let Some(reason) = Superseded::noted_in(&dir) {
+        return Err(reason.into());
+    }
     let (storage, global, recovery) = Storage::open(&dir, &genesis, &identity, segment_bytes, preallocate)?;
     let organisation = Arc::new(open_organisation(&genesis, &roster, &identity.org)?);
     let (findings, events, load) = (Findings::default(), EventSender::default(), Arc::<Load>::default());
@@ -173,13 +210,36 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
     probes::register(&services, &network, &load);
     hand_over::register(&services, &replicas);
     reclaim::register(&services, &replicas);
+    let ending = Ending::new(&dir, work.clone());
+    let history =
+        Arc::new(History::open(&dir, network.id(), identity.clone(), storage.journal.clone(), ending.clone()));
+    let teller = Teller::new(history.clone(), network.clone());
+    let keeper = Keeper::open(&dir, &services);
     let router = Router {
+        teller: teller.clone(),
         replicas: replicas.clone(),
         services: services.clone(),
         liveness: liveness.clone(),
         upgrades: upgrades.clone(),
     };
-    let peers = Peers::start(identity.clone(), directory.clone(), listener.clone(), limits, Arc::new(router), &tasks)?;
+    let peers = match mode {
+        Mode::Linked => {
+            Peers::start(identity.clone(), directory.clone(), listener.clone(), limits, Arc::new(router), &tasks)?
+        }
+        Mode::Alone => Peers::none(identity.node, &tasks),
+    };
+    let is_new = recovery.ledgers.is_empty();
+    let time = Arc::new(Time::open(&dir, liveness.clock(), is_new));
+    let asked_at = Instant::now();
+    if !is_new && !history_wait.is_zero() {
+        teller.ask_at_start(&peers, history_wait).await;
+    }
+    if let Some(reason) = ending.superseded() {
+        storage.close().await;
+        return Err(reason.into());
+    }
+    let waited = asked_at.elapsed();
+
     let logs = (storage.journal.clone(), recovery.global, recovery.organisation);
     let groups = Groups::start(&network, &organisation, &dir, logs, metadata_log_bytes, &peers, &tasks).await?;
     groups.register(&services);
@@ -187,8 +247,7 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
     liveness.start(&work, &network, &replicas, &peers, &storage.journal, &load);
 
     let (stable, stable_out) = mpsc::unbounded_channel();
-    let outdated_until_ms =
-        if recovery.ledgers.is_empty() { 0 } else { liveness.clock().now_ms() + timing.recall_wait_ms };
+    let outdated_until_ms = if is_new { 0 } else { liveness.clock().now_ms() + timing.recall_wait_ms };
     let starter = Starter {
         network: network.clone(),
         identity: identity.clone(),
@@ -206,7 +265,14 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         stable,
     };
     let placer = Arc::new(Placer::new(genesis, network.clone(), replicas.clone(), starter, work.clone()));
-    placer.clone().start_placed().await?;
+    if let Err(error) = placer.clone().start_placed().await {
+        // A read may have found damage that parity can repair.
+        if !storage.archive.is_damaged() {
+            return Err(error);
+        }
+        tracing::error!(%error, "a partition cannot be started");
+        ending.restart("the archive is damaged, and is repaired at the start");
+    }
     // Graceful, so that no replica starts after the journal has closed.
     work.graceful("placement", placer.drive(groups.organisation.watch()));
     let context = oversight::Context {
@@ -215,12 +281,36 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         peers: peers.clone(),
         liveness: liveness.clone(),
         findings: findings.clone(),
+        stranded: Arc::default(),
     };
     let oversight = Oversight::start(context, identity, &dir, &services, &work);
     work.restarting("roster", network.clone(), Network::follow);
     work.restarting("presence", (presence.clone(), peers.clone()), |(presence, peers)| presence.poll(peers));
     let succession = Succession::new(network.clone(), replicas.clone(), upgrades.clone(), peers.clone());
-    work.restarting("succession", succession, Succession::drive);
+    if mode == Mode::Linked {
+        work.restarting("succession", succession, Succession::drive);
+        work.restarting("history", (teller.clone(), peers.clone()), |(teller, peers)| teller.drive(peers));
+        work.restarting("history-of-peers", keeper.clone(), Keeper::drive);
+        let watch = time::Watch {
+            time: time.clone(),
+            network: network.clone(),
+            liveness: liveness.clone(),
+            peers: peers.clone(),
+            history: history.clone(),
+            ending: ending.clone(),
+        };
+        work.restarting("time", watch, time::Watch::drive);
+        let repairer = Repairer {
+            archive: storage.archive.clone(),
+            was_salvaged: storage.was_salvaged,
+            replicas: replicas.clone(),
+            peers: peers.clone(),
+            findings: findings.clone(),
+            ending: ending.clone(),
+        };
+        work.restarting("archive-scrub", repairer.clone(), Repairer::scrub);
+        work.restarting("lost-blocks", repairer, Repairer::fetch_lost_blocks);
+    }
     let reclaimer =
         Reclaimer { replicas: replicas.clone(), peers: peers.clone(), load: load.clone(), tasks: work.clone() };
     work.restarting("reclaim", reclaimer, Reclaimer::drive);
@@ -257,6 +347,13 @@ async fn assemble(parts: NodeParts, segment_bytes: u64, tasks: Tasks) -> Result<
         events,
         directory,
         findings,
+        history,
+        teller,
+        keeper,
+        time,
+        ending,
+        waited,
+        waits: Waits::default(),
         tasks,
         work,
     })))

@@ -2,23 +2,39 @@
 
 use super::NodeError;
 use super::recovery::{self, Recovery, applied_by_stream};
+use super::small_file::SmallFile;
+use crate::replica::{stream_of, void_record};
+use std::collections::BTreeMap;
+use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use waybill_identity::Identity;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::global::{GlobalLedger, StoreError};
 use waybill_ledger::partition::applied_heights;
+use waybill_ledger::rebuild;
 use waybill_storage::archive::Archive;
-use waybill_storage::derived;
+use waybill_storage::files;
 use waybill_storage::journal::Journal;
 use waybill_storage::table::TableError;
 use waybill_tasks::spawn_blocking;
+use waybill_types::{Codec, Height, LedgerId};
+
+/// Holds the [`Rewinds`] that the next start carries out.
+pub const REWINDS_FILE: &str = "rewinds";
+
+/// For each ledger that is to go back, the last block that stays.
+pub type Rewinds = BTreeMap<LedgerId, Height>;
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// What all ledgers of a node share on disk.
 #[derive(Clone)]
 pub(super) struct Storage {
     pub(super) journal: Arc<Journal>,
     pub(super) archive: Archive,
+    /// Whether the archive was damaged, and has been rebuilt.
+    pub(super) was_salvaged: bool,
 }
 
 impl Storage {
@@ -30,17 +46,23 @@ impl Storage {
         segment_bytes: u64,
         preallocate: bool,
     ) -> Result<(Self, GlobalLedger, Recovery), NodeError> {
-        let (archive, global) = open_archive(&dir.join("archive"), genesis)?;
+        let rewinds: Rewinds = SmallFile::new(dir.join(REWINDS_FILE)).load().unwrap_or_default();
+        let (archive, global, was_salvaged) = open_archive(&dir.join("archive"), genesis, &rewinds)?;
         remove_old_state(&dir.join("state"));
         let failed = |reason| NodeError::State { dir: dir.join("archive"), reason };
         let applied = applied_by_stream(applied_heights(&archive).map_err(|error| failed(error.to_string()))?);
-        let (journal, recovery) =
+        let (journal, mut recovery) =
             recovery::open_journal(&dir.join("journal"), identity, &applied, segment_bytes, preallocate)?;
-        Ok((Storage { journal, archive }, global, recovery))
+        if !rewinds.is_empty() {
+            void_records(&journal, &mut recovery, &rewinds).map_err(|error| failed(error.to_string()))?;
+            files::store(&dir.join(REWINDS_FILE), &Rewinds::new().to_bytes())
+                .map_err(|error| failed(error.to_string()))?;
+        }
+        Ok((Storage { journal, archive, was_salvaged }, global, recovery))
     }
 
     pub(super) async fn close(&self) {
-        let Storage { journal, archive } = self.clone();
+        let Storage { journal, archive, .. } = self.clone();
         let closed = spawn_blocking("storage", move || {
             journal.close();
             archive.flush()
@@ -52,25 +74,72 @@ impl Storage {
     }
 }
 
-/// Opens the archive. One that is damaged or has another format is put aside, and rebuilt from the journal, Raft's
-/// snapshot and log, and other nodes.
-fn open_archive(dir: &Path, genesis: &Arc<Genesis>) -> Result<(Archive, GlobalLedger), NodeError> {
+/// Opens the archive. Also returns whether it was damaged beyond repair, and has been salvaged.
+fn open_archive(
+    dir: &Path,
+    genesis: &Arc<Genesis>,
+    rewinds: &Rewinds,
+) -> Result<(Archive, GlobalLedger, bool), NodeError> {
     let open = || {
         let archive = Archive::open(dir)?.reading_through(waybill_tasks::off_worker);
+        for (ledger, last) in rewinds {
+            rebuild::reset(&archive, *ledger, *last)?;
+        }
+        if !rewinds.is_empty() {
+            archive.flush()?;
+        }
+        applied_heights(&archive)?;
         let global = GlobalLedger::open(archive.clone(), genesis.clone())?;
         Ok::<_, StoreError>((archive, global))
     };
     let failed = |reason: String| NodeError::State { dir: dir.to_path_buf(), reason };
-    match open() {
-        Ok(opened) => Ok(opened),
-        Err(StoreError::NewerRules(rules)) => Err(NodeError::Outdated(rules)),
-        Err(error @ (StoreError::Archive(TableError::Damaged { .. }) | StoreError::Corrupt { .. })) => {
-            let aside = derived::put_aside(dir).map_err(|error| failed(error.to_string()))?;
-            tracing::error!(%error, dir = %dir.display(), aside = %aside.display(), "derived state moved aside, rebuilding it");
-            open().map_err(|error| failed(error.to_string()))
+    let salvaged = dir.with_extension("salvaged");
+    if !dir.exists() && salvaged.exists() {
+        fs::rename(&salvaged, dir).map_err(|error| failed(error.to_string()))?;
+    }
+    // Damage that a read has found is repaired by the next opening. After that, less and less of the old archive is kept.
+    let mut opened = open().or_else(|_| open());
+    let mut was_salvaged = false;
+    for keeps_rows in [true, false] {
+        if let Err(error @ (StoreError::Archive(TableError::Damaged { .. }) | StoreError::Corrupt { .. })) = &opened {
+            tracing::error!(%error, "the archive is rebuilt from what can be read of it, from the journal, and from other nodes");
+            salvage(dir, &salvaged, keeps_rows).map_err(|error| failed(error.to_string()))?;
+            was_salvaged = true;
+            opened = open();
         }
+    }
+    match opened {
+        Ok((archive, global)) => Ok((archive, global, was_salvaged)),
+        Err(StoreError::NewerRules(rules)) => Err(NodeError::Outdated(rules)),
         Err(error) => Err(failed(error.to_string())),
     }
+}
+
+/// Replaces a damaged archive by one that is built in `new`. The old one may have the only copy of something, and is never deleted.
+fn salvage(dir: &Path, new: &Path, keeps_rows: bool) -> Result<(), Failure> {
+    files::remove_dir(new)?;
+    let archive = Archive::open(new)?;
+    if let Some(Ok(damaged)) = keeps_rows.then(|| Archive::open_damaged(dir)) {
+        let ledgers = rebuild::salvage(&damaged, &archive)?.len();
+        tracing::warn!(ledgers, "these ledgers may have lost rows, and are executed again");
+    }
+    archive.flush()?;
+    drop(archive);
+    let aside = dir.with_extension(format!("damaged-{}", crate::wall_ms() + u64::from(!keeps_rows)));
+    fs::rename(dir, &aside)?;
+    tracing::warn!(aside = %aside.display(), "the damaged archive is kept: delete it once nothing is missing");
+    Ok(fs::rename(new, dir)?)
+}
+
+/// Keeps the journal from bringing back the blocks that rewound ledgers have left.
+fn void_records(journal: &Journal, recovery: &mut Recovery, rewinds: &Rewinds) -> Result<(), Failure> {
+    let (durable, is_durable) = std::sync::mpsc::channel();
+    for stream in rewinds.keys().copied().map(stream_of) {
+        recovery.ledgers.remove(&stream);
+        journal.append(stream, void_record(), |_| {})?;
+    }
+    journal.sync(move || _ = durable.send(()))?;
+    Ok(journal.receive(&is_durable)?)
 }
 
 /// Deletes the derived state of releases before 0.2, which used a different database.
@@ -106,15 +175,16 @@ mod tests {
         });
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("archive");
-        let (archive, global) = open_archive(&state, &genesis).unwrap();
+        let (archive, global, _) = open_archive(&state, &genesis, &Rewinds::new()).unwrap();
         // The key of the global ledger's row for each ledger.
         let mut key = vec![waybill_ledger::keys::GLOBAL + 3];
         key.extend(LedgerId::SYSTEM.to_bytes());
         archive.write([(key, Some(b"something else".to_vec()))]);
         archive.flush().unwrap();
         drop((archive, global));
-        let (_archive, global) = open_archive(&state, &genesis).unwrap();
+        let (_archive, global, was_salvaged) = open_archive(&state, &genesis, &Rewinds::new()).unwrap();
         assert_eq!(global.ledgers(), []);
-        assert!(state.with_extension("broken").exists());
+        let mut names = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name());
+        assert!(was_salvaged && names.any(|name| name.to_string_lossy().starts_with("archive.damaged-")));
     }
 }

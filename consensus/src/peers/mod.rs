@@ -153,6 +153,11 @@ impl Peers {
         Ok(Peers { shared })
     }
 
+    /// No links at all, now or later.
+    pub(crate) fn none(me: NodeId, tasks: &Tasks) -> Self {
+        Peers { shared: Arc::new(Shared::new(me, tasks.group())) }
+    }
+
     /// Queues a PBFT message without blocking. If the link is down the message is dropped, and the peer learns what it
     /// missed after reconnecting.
     pub fn send(&self, to: NodeId, cluster: ClusterId, message: Bytes) {
@@ -199,6 +204,11 @@ impl Peers {
     pub fn connected(&self) -> Vec<NodeId> {
         let links = self.shared.outbound.read();
         links.iter().filter(|(_, link)| link.is_connected()).map(|(node, _)| *node).collect()
+    }
+
+    /// Whether a peer is among them.
+    pub fn is_connected(&self, node: NodeId) -> bool {
+        self.shared.link(node).is_some_and(|link| link.is_connected())
     }
 
     /// The last reason why the link to a node is down, and what to do about it. `None` while it is up, and for a node to

@@ -96,6 +96,10 @@ pub enum Service {
     Share = 45,
     /// What has been erased or deleted on a ledger that the caller no longer follows.
     Deletions = 46,
+    /// The caller's newest statement of its history, for the one that the node has kept.
+    History = 47,
+    /// Blocks that the node's takeover has left out, and in which its organisation has restricted or erased something.
+    Branch = 48,
 }
 
 impl Service {
@@ -125,6 +129,8 @@ impl Service {
             | Service::DialBack
             | Service::Share
             | Service::Deletions
+            | Service::History
+            | Service::Branch
             | Service::Reclaim
             | Service::NetworkChange
             | Service::OnlyCopies => false,
@@ -155,6 +161,8 @@ impl Service {
             | Service::DialBack
             | Service::Share
             | Service::Deletions
+            | Service::History
+            | Service::Branch
             | Service::Reclaim
             | Service::Proposals
             | Service::NetworkChange

@@ -1,9 +1,8 @@
 //! [`Machine`] implementations for the global and the organisation ledger.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,6 +10,7 @@ use parking_lot::Mutex;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::Organisation;
 use waybill_storage::archive::Archive;
+use waybill_storage::files::remove_dir;
 
 use super::machine::Machine;
 
@@ -71,13 +71,6 @@ impl Machine for GlobalMachine {
     fn install_snapshot(&self, meta: Bytes, input: &mut dyn Read) -> io::Result<()> {
         let installed = self.ledger.install_snapshot(input).map_err(io::Error::other)?;
         if installed == Some(meta) { Ok(()) } else { Err(io::Error::other("the snapshot does not match its log id")) }
-    }
-}
-
-fn remove_dir(dir: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
     }
 }
 

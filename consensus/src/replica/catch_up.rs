@@ -3,6 +3,7 @@
 //! No peer is trusted. Blocks are only accepted as a gapless chain from our own head to a certificate of our cluster,
 //! and a snapshot only if it matches a certificate. A cut is only used if no peer has the blocks.
 
+pub(crate) mod comparing;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 

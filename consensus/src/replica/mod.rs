@@ -72,6 +72,7 @@ pub use participants::Members;
 pub(crate) use participants::Placement;
 #[cfg(test)]
 pub(crate) use records::fetched_record;
+pub(crate) use records::void_record;
 pub use records::{Recovered, stream_of};
 pub use refill::Refill;
 pub use start::StartError;
@@ -79,7 +80,9 @@ pub(crate) use start::{ReplicaParts, start};
 pub(crate) use turns::Turns;
 
 use inbox::Inbox;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 use tracing::Span;
@@ -200,6 +203,10 @@ pub struct ReplicaHandle {
     pub refill: Refill,
     /// The busy partitions of this node.
     pub busy_partitions: Arc<BusyPartitions>,
+    /// The last block of which the journal had a certificate when the replica started.
+    certified_at_start: Height,
+    /// See [`oldest_unanswered`](Self::oldest_unanswered). It is not part of the progress, whose watchers it would wake.
+    oldest_unanswered: Arc<AtomicU64>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) submissions: mpsc::Sender<Submission>,
     pub(crate) progress: watch::Receiver<Progress>,
@@ -229,6 +236,16 @@ impl ReplicaHandle {
     /// Has the replica fetch what it lacks of the blocks up to this height, which the global ledger has.
     pub fn catch_up_to(&self, height: Height) {
         self.inbox.anchored(height);
+    }
+
+    /// The blocks that this node has had, or has known to be certified, and that it lacks.
+    pub fn lost_blocks(&self) -> Option<RangeInclusive<Height>> {
+        Some(self.reader.executed_height() + 1..=self.certified_at_start).filter(|heights| !heights.is_empty())
+    }
+
+    /// A number for our oldest envelope that is not executed yet.
+    pub fn oldest_unanswered(&self) -> Option<u64> {
+        self.oldest_unanswered.load(Ordering::Relaxed).checked_sub(1)
     }
 
     /// Whether a node is or was one of the ledger's replicas, or learns from them.

@@ -6,6 +6,7 @@
 //! | 2 | `u64` height and the digest of the executed body | at execution, lazily: losing it only costs another round of votes |
 //! | 3 | `u64` height and a body fetched from a peer, or rewritten from a segment that will be removed | before it is applied, lazily |
 //! | 4 | a certificate | when a checkpoint is stable; the archive never gets ahead of it |
+//! | 5 | nothing: all earlier records are void | when the node leaves a branch that a takeover has left out |
 
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ const CORE: u8 = 1;
 const EXECUTED: u8 = 2;
 const FETCHED: u8 = 3;
 const STABLE: u8 = 4;
+const VOID: u8 = 5;
 
 /// The stream of a ledger's replica.
 pub fn stream_of(ledger: LedgerId) -> StreamId {
@@ -51,6 +53,10 @@ pub(crate) fn fetched_record(height: Height, body: Bytes) -> Vec<Bytes> {
 
 pub(crate) fn stable_record(certificate: &Certificate) -> Vec<Bytes> {
     vec![Bytes::from_static(&[STABLE]), certificate.to_bytes()]
+}
+
+pub(crate) fn void_record() -> Vec<Bytes> {
+    vec![Bytes::from_static(&[VOID])]
 }
 
 /// Reads bodies back from the journal.
@@ -170,6 +176,10 @@ impl Recovered {
                 if newest || stable > self.applied {
                     self.certificates.insert(stable, certificate);
                 }
+                true
+            }
+            VOID => {
+                *self = Recovered::new(self.applied);
                 true
             }
             _ => false,

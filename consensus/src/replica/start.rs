@@ -32,13 +32,15 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use waybill_identity::Identity;
 use waybill_ledger::findings::Findings;
-use waybill_ledger::partition::{self, OpenError, Partition, Reader};
+use waybill_ledger::partition::{OpenError, Partition, Reader};
+use waybill_ledger::rebuild;
 use waybill_ledger::scrutiny::Scrutiny;
 use waybill_pbft::failure_detector::FailureDetector;
 use waybill_pbft::{self as pbft, ConfigError, Output, Restored};
 use waybill_storage::archive::Archive;
 use waybill_storage::journal::Journal;
 use waybill_tasks::{Tasks, contain_now};
+use waybill_types::Height;
 use waybill_types::{Body, Codec, LedgerId, NodeId, PublicKey};
 
 /// How many entries can wait for an envelope. Further submissions are refused.
@@ -120,6 +122,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
 
     let (waker, wake) = Waker::new();
     let recorder = Recorder::new(journal.clone(), ledger, waker.clone(), executed, &recovered);
+    let certified_at_start = recovered.certified_height();
     let term = Term::of(&partition);
     let config = pbft::Config { membership: term.membership.as_ref().clone(), ..config };
     let run = (parts.boot, parts.outdated_until_ms);
@@ -161,6 +164,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         overhead: Overhead::new((reader.log_end_offset() - reader.log_start_offset()).unsigned_abs()),
         clock,
         progress,
+        oldest_unanswered: Arc::default(),
         outputs,
     };
     if has_panicked {
@@ -181,6 +185,8 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         reader,
         refill,
         busy_partitions,
+        certified_at_start,
+        oldest_unanswered: task.oldest_unanswered.clone(),
         inbox,
         submissions,
         progress: progress_out,
@@ -191,7 +197,11 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
 
 /// Opens the ledger, and executes what the journal holds after the last flush.
 fn open_and_replay(parts: &ReplicaParts) -> Result<(Partition, Reader), StartError> {
-    let (mut partition, reader) = open(parts)?;
+    let (mut partition, mut reader) = open(parts)?;
+    if let Err(error) = rebuild::replay(&parts.archive, &mut partition, &reader) {
+        tracing::error!(ledger = %parts.config.ledger, %error, "the stored blocks cannot all be executed again");
+        (partition, reader) = open(parts)?;
+    }
     let replayed = replay(&mut partition, &parts.recovered, &JournalBodies(parts.journal.clone()));
     replayed.map_err(|reason| StartError::Ledger { ledger: parts.config.ledger, reason })?;
     Ok((partition, reader))
@@ -201,15 +211,13 @@ fn open(parts: &ReplicaParts) -> Result<(Partition, Reader), StartError> {
     let pbft::Config { network, ledger, cluster, checkpoint_interval, .. } = parts.config;
     let first = parts.config.membership.clone();
     let failed = |reason: String| StartError::Ledger { ledger, reason };
-    let archive = parts.archive.clone();
-    match Partition::open(archive, network, ledger, cluster, first, checkpoint_interval) {
+    let open = || Partition::open(parts.archive.clone(), network, ledger, cluster, first.clone(), checkpoint_interval);
+    match open() {
         Ok(opened) => Ok(opened),
         Err(OpenError::Corrupt(what)) => {
-            // The journal scan skipped what the archive held. With the state cleared, the next start replays
-            // everything.
-            partition::forget(&parts.archive, ledger).map_err(|error| failed(error.to_string()))?;
-            let advice = "it has been cleared, start the node again to rebuild it from the journal";
-            Err(failed(format!("the derived state was damaged ({what}): {advice}")))
+            tracing::error!(%ledger, what, "the ledger's state is damaged, and is rebuilt from its blocks");
+            rebuild::reset_replica(&parts.archive, ledger, Height::MAX).map_err(|error| failed(error.to_string()))?;
+            open().map_err(|error| failed(error.to_string()))
         }
         Err(error) => Err(failed(error.to_string())),
     }
@@ -263,11 +271,8 @@ fn replay(partition: &mut Partition, recovered: &Recovered, bodies: &JournalBodi
         while let Some(certificate) = certificates.next_if(|next| next.checkpoint.height <= height) {
             partition.certified(certificate).map_err(|error| error.to_string())?;
         }
-        if partition.should_flush()
-            && let Some(flush) = partition.take_flush()
-        {
-            let flushed = flush.write().map_err(|error| error.to_string())?;
-            partition.flushed(flushed);
+        if partition.should_flush() {
+            partition.flush_now().map_err(|error| error.to_string())?;
         }
     }
     Ok(())

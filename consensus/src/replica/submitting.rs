@@ -72,6 +72,10 @@ impl Submitting {
         self.gathered.len() >= ENTRIES_MAX || self.large_bytes >= LARGE_BYTES_MAX
     }
 
+    pub(super) fn oldest_unanswered(&self) -> Option<u64> {
+        self.waiters.oldest()
+    }
+
     /// Adds the entries that wait to the next envelope, up to its limit.
     pub(super) fn gather(&mut self, first: Submission, more: &mut mpsc::Receiver<Submission>) {
         for submission in std::iter::once(first).chain(std::iter::from_fn(|| more.try_recv().ok())) {

@@ -38,6 +38,8 @@ use super::wake::Wake;
 use super::{Halt, Progress, Submission};
 use crate::clock::Clock;
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -78,6 +80,8 @@ pub(super) struct Task {
     pub(super) growth: Growth,
     pub(super) clock: Clock,
     pub(super) progress: watch::Sender<Progress>,
+    /// One more than the number, or 0.
+    pub(super) oldest_unanswered: Arc<AtomicU64>,
     /// The core's outputs from startup. Empty between turns.
     pub(super) outputs: Vec<Output>,
 }
@@ -135,6 +139,8 @@ impl Task {
                 self.turn();
             }
             self.note_growth();
+            self.oldest_unanswered
+                .store(self.submitting.oldest_unanswered().map_or(0, |number| number + 1), Ordering::Relaxed);
         }
         let halted = self.has_halted();
         if !halted {

@@ -32,6 +32,11 @@ impl Waiters {
         self.outstanding.len()
     }
 
+    /// The number of the oldest of them.
+    pub(super) fn oldest(&self) -> Option<u64> {
+        (!self.outstanding.is_empty()).then(|| self.next_number.saturating_sub(self.outstanding.len() as u64))
+    }
+
     /// Abandons all envelopes in flight, and tells their callers that no outcome will come. Later envelopes use a new
     /// incarnation, since their numbers would otherwise follow a gap.
     pub(super) fn give_up(&mut self) {

@@ -91,6 +91,7 @@ impl World {
                 timing: Timing { view_timeout_ms: 3_000, ..Timing::default() },
                 metadata_log_bytes: METADATA_LOG_BYTES,
                 preallocate: true,
+                history_wait: Default::default(),
             };
             nodes.push(Node::start(parts).await.unwrap());
             dirs.push(dir);

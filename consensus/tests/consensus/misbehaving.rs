@@ -186,6 +186,7 @@ async fn start_node(
         timing: Timing::default(),
         metadata_log_bytes: METADATA_LOG_BYTES,
         preallocate: true,
+        history_wait: Default::default(),
     };
     Node::start(parts).await.unwrap()
 }

@@ -78,6 +78,7 @@ impl World {
             timing: Timing::default(),
             metadata_log_bytes: self.metadata_log_bytes,
             preallocate: true,
+            history_wait: Default::default(),
         };
         Node::start_with_segments(parts, self.segment_bytes).await
     }

@@ -51,6 +51,23 @@ pub struct Status {
     /// The plain names under which writes reach a partner, although no operator has said so.
     #[serde(default)]
     pub outgoing_names: Vec<OutgoingName>,
+    /// What the loss of one disk would cost.
+    #[serde(default)]
+    pub disk_loss: Option<String>,
+    /// This node's last backup.
+    #[serde(default)]
+    pub last_backup: Option<LastBackup>,
+}
+
+/// A finished backup.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LastBackup {
+    /// The moment that it shows.
+    pub time: String,
+    /// How long ago that is.
+    pub age_s: u64,
+    /// Its folder or bucket.
+    pub destination: String,
 }
 
 /// Another node.
@@ -207,6 +224,12 @@ impl Status {
             grants: forwarding::pending(&system).into_iter().map(grant).collect(),
             upgrade: upgrade(broker),
             outgoing_names: outgoing_names(broker),
+            disk_loss: Some(health::cost_of_a_lost_disk(node, broker.last_backup.get().is_some())),
+            last_backup: broker.last_backup.get().map(|last| LastBackup {
+                time: utc(last.time_ms),
+                age_s: ledgers.now_ms().saturating_sub(last.time_ms) / 1000,
+                destination: plain(&last.destination),
+            }),
             problems: health.problems().filter(|problem| problem.kind != Kind::PeersAway).map(problem).collect(),
         }
     }

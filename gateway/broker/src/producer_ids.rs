@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use tokio::sync::Mutex;
+use waybill_consensus::wall_ms;
 use waybill_ledger::organisation::{Answer, Command};
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;
@@ -13,16 +14,31 @@ const AT_ONCE: u32 = 100;
 pub struct ProducerIds {
     ledgers: Ledgers,
     left: Mutex<Range<i64>>,
+    /// The run of the node's history in which ids were last skipped.
+    skipped_in: Mutex<Option<u64>>,
 }
 
 impl ProducerIds {
     /// Starts without any reserved ids.
     pub fn new(ledgers: Ledgers) -> Self {
-        ProducerIds { ledgers, left: Mutex::new(0..0) }
+        ProducerIds { ledgers, left: Mutex::new(0..0), skipped_in: Mutex::new(None) }
+    }
+
+    /// To be called before any id is given out. A node that was reset does not know which ids it has given out since, and partitions
+    /// would take the batches of a new producer with such an id for retries.
+    pub async fn skip_forgotten(&self) -> Result<(), Refusal> {
+        let (mut skipped_in, run) = (self.skipped_in.lock().await, Some(self.ledgers.consensus.history().run()));
+        if *skipped_in != run && self.ledgers.system().rules().producer_ids_can_be_skipped() {
+            self.ledgers.write_organisation(Command::SkipProducerIds(wall_ms())).await?;
+            *self.left.lock().await = 0..0;
+            *skipped_in = run;
+        }
+        Ok(())
     }
 
     /// Returns an unused id.
     pub async fn next(&self) -> Result<i64, Refusal> {
+        self.skip_forgotten().await?;
         let mut left = self.left.lock().await;
         if let Some(id) = left.next() {
             return Ok(id);

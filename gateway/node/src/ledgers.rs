@@ -90,6 +90,16 @@ impl Ledgers {
         self.consensus.clock().now_ms()
     }
 
+    /// See [`Time::removal_ms`](waybill_consensus::node::Time::removal_ms).
+    pub fn removal_ms(&self) -> u64 {
+        self.consensus.time().removal_ms()
+    }
+
+    /// The time by which access ends.
+    pub fn access_ms(&self) -> u64 {
+        self.consensus.time().latest_ms()
+    }
+
     /// Kafka's cluster id: the network's.
     pub fn cluster_id(&self) -> String {
         self.consensus.network().0.to_string()[..22].to_string()

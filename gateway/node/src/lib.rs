@@ -27,6 +27,7 @@
 //! | [`controller`] | which partitions the node has, and the workers that run for each |
 //! | [`reconcile`] | making the stores hold what the ledgers say, and nothing else |
 //! | [`backup`] | taking backups, and what a restored node must catch up on |
+//! | [`branches`] | blocks that a takeover has left out: keeping them, and following the takeover |
 //! | [`siblings`] | which of the organisation's other nodes take copies |
 //! | [`health`] | whether the node is ready, its peers and their clocks, which replicas are in sync |
 //! | [`listener`], [`introduction`] | the addresses at which clients reach the organisation's gateways |
@@ -40,6 +41,7 @@ extern crate alloc;
 
 pub mod acceptance;
 pub mod backup;
+pub mod branches;
 pub mod budgets;
 pub mod contracts;
 pub mod controller;

@@ -12,7 +12,7 @@ use waybill_types::access::PartnerOperation;
 pub fn reads(node: &Node, replica: &ReplicaHandle) -> bool {
     let system = node.global().system();
     let topic = system.topic(replica.ledger.topic);
-    topic.is_none_or(|topic| topic.allows(node.org(), PartnerOperation::Read, node.clock().now_ms()))
+    topic.is_none_or(|topic| topic.allows(node.org(), PartnerOperation::Read, node.time().latest_ms()))
         && replica.reader.config().is_some_and(|config| may_read(&config, node.org()))
 }
 

@@ -1,18 +1,21 @@
-//! The successor's directory: its configuration, its keys, and the ledgers in its archive.
+//! The successor's directory: its configuration, and its keys.
 
 use super::Failure;
 use super::restore::Restore;
 use super::source::Source;
+use crate::config::Ports;
 use crate::config::{
     ConnectorConfig, KEY_COMMAND, NodeConfig, Prepared, ProcessConfig, names_key_file, setting_in, with_settings,
 };
 use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
 use crate::setup::{free_number, key_command};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 use waybill_broker::settings::Settings;
-use waybill_consensus::node::Seeding;
+use waybill_consensus::node::NodeParts;
 use waybill_identity::key_file;
 use waybill_ledger::genesis::{Agreement, Genesis};
 use waybill_node::backup::{RestoreState, S3_KEY_FILE};
@@ -20,7 +23,8 @@ use waybill_node::data_dir;
 use waybill_storage::files::{self, Readers};
 use waybill_storage::text_file;
 use waybill_transport::TcpListener;
-use waybill_types::{LedgerId, Membership, NodeEntry};
+use waybill_transport::{Port, Route};
+use waybill_types::NodeEntry;
 
 /// Where the files go that the configuration names.
 const NAMED_FILES: &str = "files";
@@ -76,7 +80,21 @@ impl Directory {
             let text = with_settings(&text, &wanted, is_added);
             files::replace(&file, text.as_bytes(), Readers::All).map_err(failed(&file))?;
         }
-        let config = match name == "node.toml" {
+        Self::of(file)
+    }
+
+    /// The directory of a node or a connector. `None` if it has no configuration.
+    pub fn existing(dir: &Path) -> Result<Option<Self>, Failure> {
+        ["node.toml", "connector.toml"]
+            .into_iter()
+            .map(|name| dir.join(name))
+            .find(|file| file.exists())
+            .map(Self::of)
+            .transpose()
+    }
+
+    fn of(file: PathBuf) -> Result<Self, Failure> {
+        let config = match file.ends_with("node.toml") {
             true => NodeConfig::load(&file).map(|config| Config::Node(config.into())),
             false => ConnectorConfig::load(&file).map(|config| Config::Connector(config.into())),
         };
@@ -124,7 +142,10 @@ impl Directory {
             None => {}
         }
         if data_dir::journal(data).exists() {
-            return refused(data, "has the data of a node: nothing was changed, use an empty directory");
+            return refused(
+                data,
+                "has the data of a node: nothing was changed, use an empty directory, or `waybill recover`",
+            );
         }
         if !matches!(NodeKeys::owner(keys), Err(CredentialsError::NoKeys(_))) {
             return refused(keys, "has the keys of a node, and a successor needs new ones: move them away");
@@ -132,16 +153,7 @@ impl Directory {
         if genesis.exists() && !Genesis::load(genesis).is_ok_and(|found| found == source.agreement.genesis) {
             return refused(genesis, "is not the genesis of the backup's network: move it away");
         }
-        let (behind, committed) = (BTreeSet::new(), BTreeSet::new());
-        let state = RestoreState {
-            predecessor,
-            backup_ms,
-            is_finished: false,
-            is_confirmed: false,
-            behind,
-            first_producer_id: 0,
-            committed,
-        };
+        let state = RestoreState::begun(predecessor, backup_ms);
         fs::create_dir_all(data).and_then(|()| state.save(data)).map_err(failed(data))?;
         Ok(state)
     }
@@ -172,41 +184,49 @@ impl Directory {
     /// Writes the genesis, and loads all that the configuration names.
     pub fn prepare(&self, agreement: &Agreement) -> Result<Prepared, Failure> {
         agreement.save(&self.process().genesis)?;
+        self.load()
+    }
+
+    /// Loads all that the configuration names.
+    pub fn load(&self) -> Result<Prepared, Failure> {
         Ok(match &self.config {
             Config::Node(config) => config.prepare()?,
             Config::Connector(config) => config.prepare()?,
         })
     }
 
-    /// Binds the port for other nodes.
-    pub async fn listen(&self) -> Result<TcpListener, Failure> {
+    async fn listen(&self) -> Result<TcpListener, Failure> {
         let (address, file) = (&self.process().peer_listener, self.file.display());
         let bound = TcpListener::bind(&address.host, address.port).await;
         let remedy = format!("Stop the lost node if it still runs here, or change peer.listener in {file}");
         bound.map_err(|error| format!("cannot listen on {address}: {error}. {remedy}").into())
     }
 
-    /// Executes the backup's ledgers into the archive. Returns the system ledger's replicas, and the ledgers that end at a damaged piece.
-    pub async fn seed(&self, source: &Source) -> Result<(Membership, Vec<LedgerId>), Failure> {
-        let seeding = Seeding::open(&self.process().data_dir, source.index.network)?;
-        let (mut system, mut shortened) = (source.agreement.genesis.system_membership(), Vec::new());
-        for (ledger, chain) in source.index.ledgers.iter().filter_map(|(id, kept)| Some((*id, kept.chain.as_ref()?))) {
-            let mut seeded = seeding.ledger(ledger, chain.cluster, chain.first.clone())?;
-            // Once the node has run, the ledger may have been taken over, and must stay as it is.
-            let has_run = data_dir::journal(&self.process().data_dir).exists();
-            for blocks in chain.pieces().filter(|_| !has_run) {
-                let Some(stretches) = source.read(blocks.piece).await? else { break };
-                seeded
-                    .extend(stretches)
-                    .map_err(|error| format!("the backup's ledger {ledger} does not execute: {error}"))?;
-            }
-            shortened.extend((seeded.reader().executed_height() < chain.height()).then_some(ledger));
-            if ledger == LedgerId::SYSTEM {
-                system = seeded.reader().membership().as_ref().clone();
-            }
+    /// The port for other nodes, bound if the node has an address.
+    pub async fn port(&self, ports: Ports) -> Result<Port, Failure> {
+        Ok(Port::new(if ports.peer { Some(self.listen().await?) } else { None }, ports.route))
+    }
+
+    /// What the node's consensus starts from.
+    pub fn parts(&self, prepared: Prepared, port: Port) -> NodeParts {
+        NodeParts {
+            identity: Arc::new(prepared.identity),
+            genesis: Arc::new(prepared.genesis),
+            roster: Arc::new(prepared.roster),
+            directory: prepared.directory,
+            dir: self.process().data_dir.clone(),
+            listener: port,
+            limits: Default::default(),
+            timing: Default::default(),
+            metadata_log_bytes: self.settings().metadata_log_bytes,
+            preallocate: true,
+            history_wait: Duration::ZERO,
         }
-        seeding.finish()?;
-        Ok((system, shortened))
+    }
+
+    /// The same for a node that is to have no links.
+    pub fn parts_alone(&self) -> Result<NodeParts, Failure> {
+        Ok(self.parts(self.load()?, Port::new(None, Route::Direct)))
     }
 }
 

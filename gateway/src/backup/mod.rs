@@ -1,24 +1,30 @@
-//! `waybill backup` and `waybill restore`. The format and the node's side are in [`waybill_node::backup`].
+//! `waybill backup`, `waybill restore` and `waybill recover`. The format and the node's side are in [`waybill_node::backup`].
 //!
 //! | module | holds |
 //! |---|---|
 //! | `backup_files` | the files of a backup in its folder or bucket |
 //! | `source` | a backup as its root reads it |
 //! | `restore` | the steps of a restore, in their order |
-//! | `directory` | the successor's configuration, keys and archive |
+//! | `running`, `report` | getting admitted and taking ledgers over; what is lost, in words |
+//! | `recover` | finds out what a node needs, and does it with the other modules |
+//! | `directory` | the successor's configuration and keys |
 //! | `rejoin` | how a successor, which no node knows yet, gets into the network |
 //! | `payloads` | the successor's payloads, and which are lost |
 
 mod backup_files;
 mod directory;
 mod payloads;
+mod recover;
 mod rejoin;
+mod report;
 mod restore;
+mod running;
 mod source;
 
 pub use backup_files::{BackupError, BackupFiles, Checked, Updated};
+pub use recover::{Plan, Recover};
 pub(crate) use rejoin::server::start;
-pub use restore::{Restore, Say};
+pub use restore::{Restore, Say, gap_advice};
 
 /// A message for the operator.
 type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -1,11 +1,14 @@
 //! Gives the successor the backup's payloads, and finds out which it still lacks.
 
 use super::Failure;
+use super::directory::Directory;
 use super::source::Source;
 use futures_util::future::try_join_all;
 use std::ops::RangeInclusive;
+use waybill_connector::Stores;
 use waybill_connector::backup::{Exported, Importer};
 use waybill_consensus::node::Node;
+use waybill_identity::Identity;
 use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
 use waybill_types::{Commitment, Offset};
 
@@ -16,6 +19,8 @@ const AT_ONCE: usize = 1024;
 pub(super) struct Imported {
     pub stored: u64,
     pub gone: u64,
+    /// How many of the first kind were not here before.
+    pub added: u64,
 }
 
 /// Our batches on one partition that the backup did not have.
@@ -28,8 +33,13 @@ pub(super) struct Missing {
     pub offsets: Option<RangeInclusive<Offset>>,
 }
 
-/// What the ledgers have erased or deleted since the backup never reaches the new disk.
-pub(super) async fn import(source: &Source, node: &Node, importer: &Importer) -> Result<Imported, Failure> {
+/// What the ledgers have erased or deleted since the backup never reaches the new disk. Unless it `writes`, it only counts.
+pub(super) async fn import(
+    source: &Source,
+    node: &Node,
+    importer: &Importer,
+    writes: bool,
+) -> Result<Imported, Failure> {
     let mut imported = Imported::default();
     for (ledger, kept) in source.index.ledgers.iter().filter(|(id, _)| !node.global().system().is_deleted(id.topic)) {
         let replica = node.replica(*ledger);
@@ -44,7 +54,15 @@ pub(super) async fn import(source: &Source, node: &Node, importer: &Importer) ->
                         continue;
                     }
                     imported.stored += 1;
-                    keeping.extend((!is_here).then(|| importer.keep(*ledger, batch.clone())));
+                    // A disk that was not lost may have a later version, without records that were erased since.
+                    let entry =
+                        replica.as_ref().map(|replica| replica.reader.entry_at(batch.first)).transpose()?.flatten();
+                    let later = entry.map(|entry| entry.send.commitment).filter(|current| *current != batch.commitment);
+                    if is_here || later.is_some() && importer.has(Vec::from_iter(later)).await?.contains(&true) {
+                        continue;
+                    }
+                    imported.added += 1;
+                    keeping.extend(writes.then(|| importer.keep(*ledger, batch.clone())));
                 }
                 try_join_all(keeping).await?;
             }
@@ -86,4 +104,18 @@ pub(super) async fn missing(node: &Node, reader: &Reader, importer: &Importer) -
             }
         }
     }
+}
+
+/// Opens a node's stores for as long as `work` takes.
+pub(super) async fn with_stores<T>(
+    directory: &Directory,
+    node: &Node,
+    identity: &Identity,
+    work: impl AsyncFnOnce(&Importer) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let (data, tasks) = (&directory.process().data_dir, node.tasks().group());
+    let stores = Stores::of_network(data, node.id(), &node.network(), &directory.settings().payloads, &tasks).await?;
+    let done = async { work(&stores.importer(identity)?).await }.await;
+    stores.close().await;
+    done
 }

@@ -1,16 +1,23 @@
-//! A backup as its root reads it.
+//! What a successor is made from: a backup as its root reads it, or what `waybill recover` has found on the node's own disk.
+
+use std::collections::BTreeSet;
+use std::path::Path;
 
 use super::Failure;
 use super::backup_files::BackupFiles;
 use crate::credentials::Root;
+use waybill_connector::backup::Exported;
 use waybill_connector::backup::RootOpener;
+use waybill_consensus::node::Seeding;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::keyring::Keyring;
 use waybill_node::backup::{Index, Piece, Signed, State};
 use waybill_storage::text_file;
+use waybill_types::calendar::utc;
 use waybill_types::{Codec, NodeEntry};
+use waybill_types::{LedgerId, Membership, NodeId, Rules};
 
-/// A backup that a node of this root's organisation has signed.
+/// The state of a node of this root's organisation.
 pub(super) struct Source {
     pub index: Index,
     pub state: State,
@@ -18,9 +25,28 @@ pub(super) struct Source {
     pub agreement: Agreement,
     /// That node.
     pub lost: NodeEntry,
+    /// The organisation's other nodes that go on. They have its ledger, so the state is not used.
+    pub kept: BTreeSet<NodeId>,
+    /// Whether the successor also has that node's archive and stores.
+    pub has_own_disk: bool,
+    /// `None` if the index names no pieces.
+    pub pieces: Option<Pieces>,
+}
+
+/// Where the pieces of a backup are.
+pub(super) struct Pieces {
     backup_files: BackupFiles,
     opener: RootOpener,
     skips_damaged: bool,
+}
+
+/// What an archive has after [`Source::seed`].
+pub(super) struct Seed {
+    /// The replicas and the rules of the system ledger.
+    pub system: Membership,
+    pub rules: Option<Rules>,
+    /// The ledgers that end at a damaged piece.
+    pub shortened: Vec<LedgerId>,
 }
 
 impl Source {
@@ -55,18 +81,74 @@ impl Source {
         let lost = agreement.roster().node(index.node).filter(|_| is_ours).cloned();
         let lost =
             lost.ok_or_else(|| format!("{backup_files} was not written by a node of {}: do not trust it", ours.id))?;
-        Ok(Source { index, state, agreement, lost, backup_files, opener, skips_damaged })
+        Ok(Source {
+            index,
+            state,
+            agreement,
+            lost,
+            kept: BTreeSet::new(),
+            has_own_disk: false,
+            pieces: Some(Pieces { backup_files, opener, skips_damaged }),
+        })
     }
 
     /// Reads and decrypts a piece. `None` if it is damaged, and the operator has chosen to skip damaged pieces.
     pub async fn read<T: Codec>(&self, piece: Piece) -> Result<Option<T>, Failure> {
-        match self.backup_files.piece(piece).await? {
-            Ok(bytes) => Ok(Some(self.opener.open(bytes).ok_or("a piece of the backup cannot be decrypted")?)),
-            Err(_) if self.skips_damaged => Ok(None),
+        let pieces = self.pieces.as_ref().ok_or("there is no backup")?;
+        match pieces.backup_files.piece(piece).await? {
+            Ok(bytes) => Ok(Some(pieces.opener.open(bytes).ok_or("a piece of the backup cannot be decrypted")?)),
+            Err(_) if pieces.skips_damaged => Ok(None),
             Err(damage) => Err(format!(
                 "{damage}: continue with another copy of this backup, or add --skip-damaged to give up what it contained"
             )
             .into()),
         }
+    }
+
+    /// Reads and decrypts every batch. Returns how many there are.
+    pub async fn check_batches(&self) -> Result<usize, Failure> {
+        let mut count = 0;
+        for batches in self.index.ledgers.values().flat_map(|kept| &kept.batches) {
+            count += self.read::<Vec<Exported>>(batches.piece).await?.map_or(0, |batches| batches.len());
+        }
+        Ok(count)
+    }
+
+    /// Executes the backup's ledgers into the archive in a data directory, those that are `wanted`.
+    pub async fn seed(&self, dir: &Path, wanted: impl Fn(LedgerId) -> bool) -> Result<Seed, Failure> {
+        let seeding = Seeding::open(dir, self.index.network)?;
+        let mut shortened = Vec::new();
+        for (ledger, chain) in self.index.ledgers.iter().filter_map(|(id, kept)| Some((*id, kept.chain.as_ref()?))) {
+            let mut seeded = seeding.ledger(ledger, chain.cluster, chain.first.clone())?;
+            let height = seeded.reader().executed_height();
+            for blocks in chain.pieces().filter(|blocks| wanted(ledger) && blocks.last > height) {
+                let Some(stretches) = self.read(blocks.piece).await? else { break };
+                seeded
+                    .extend(stretches)
+                    .map_err(|error| format!("the backup's ledger {ledger} does not execute: {error}"))?;
+            }
+            shortened.extend(
+                (self.pieces.as_ref().is_some_and(|it| it.skips_damaged)
+                    && seeded.reader().executed_height() < chain.height())
+                .then_some(ledger),
+            );
+        }
+        let genesis = &self.agreement.genesis;
+        let system = seeding.ledger(LedgerId::SYSTEM, genesis.system_cluster(), genesis.system_membership())?;
+        let seed =
+            Seed { system: system.reader().membership().as_ref().clone(), rules: system.reader().rules(), shortened };
+        seeding.finish()?;
+        Ok(seed)
+    }
+
+    /// A sentence on what the backup shows.
+    pub fn describe(&self) -> String {
+        let (lost, network) = (&self.lost, &self.agreement.genesis.name);
+        format!(
+            "The backup shows node {} of {} in the network {network} at {}.",
+            lost.id,
+            lost.org,
+            utc(self.index.time_ms)
+        )
     }
 }

@@ -11,7 +11,7 @@ use crate::setup::{Listening, NodeDir};
 use bytes::BytesMut;
 use std::path::PathBuf;
 use std::time::Duration;
-use waybill_admin::http::{BACKUP_PATH, Confirming};
+use waybill_admin::http::{BACKUP_PATH, BackedUp, Confirming};
 use waybill_node::backup::Frame;
 use waybill_types::calendar::utc;
 use waybill_types::{Codec, NodeId};
@@ -34,7 +34,7 @@ pub(super) struct BackupArguments {
 #[derive(Debug, clap::Args)]
 pub(super) struct RestoreArguments {
     /// The folder or bucket that `waybill backup` was given.
-    #[arg(value_name = "SOURCE", required_unless_present = "confirm", requires_all = ["root", "dir"])]
+    #[arg(value_name = "SOURCE", required_unless_present = "confirm", requires = "root")]
     source: Option<String>,
     /// The directory of the organisation's root.
     #[arg(long, value_name = "DIR")]
@@ -42,10 +42,27 @@ pub(super) struct RestoreArguments {
     /// The successor's number. By default a free one is chosen.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=2_147_483_647))]
     id: Option<u32>,
+    #[command(flatten)]
+    takeover: TakeoverArguments,
+    /// A drill: check that the backup can be restored, and change nothing. The node may be running.
+    #[arg(long, conflicts_with = "confirm")]
+    check: bool,
+    /// Instead, let a running successor serve partners although it has not caught up on erasures and revocations.
+    #[arg(long, conflicts_with_all = ["source", "root"])]
+    confirm: bool,
+    #[command(flatten)]
+    listening: Listening,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+/// What `restore` and `recover` share.
+#[derive(Debug, clap::Args)]
+pub(super) struct TakeoverArguments {
     /// The organisation's other nodes are lost too: dismiss them all.
     #[arg(long)]
     dismiss_all: bool,
-    /// Do not wait for these organisations. If they have later blocks of what the lost node ordered alone, those are given up.
+    /// Do not wait for these organisations. If they have later blocks of what the lost node ordered alone, they keep those as a branch.
     #[arg(long, value_name = "ORG,ORG", value_delimiter = ',')]
     without: Vec<String>,
     /// Skip damaged files in the backup, and lose their content.
@@ -54,13 +71,25 @@ pub(super) struct RestoreArguments {
     /// How long each step waits for other organisations' nodes.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=604_800))]
     wait: u64,
-    /// Instead, let a running successor serve partners although it has not caught up on erasures and revocations.
-    #[arg(long, conflicts_with_all = ["source", "root"])]
-    confirm: bool,
     #[command(flatten)]
-    listening: Listening,
-    #[command(flatten)]
-    node: NodeArguments,
+    gap: super::take_over::GapArgument,
+}
+
+impl TakeoverArguments {
+    pub(super) fn restore(&self, root: PathBuf, dir: NodeDir, listening: Listening) -> Result<Restore, CliError> {
+        Ok(Restore {
+            root,
+            dir,
+            listening,
+            id: None,
+            dismisses_all: self.dismiss_all,
+            without: self.without.iter().map(|name| organisation(name)).collect::<Result<_, _>>()?,
+            leaves_out_members: false,
+            gap: self.gap.gap,
+            skips_damaged: self.skip_damaged,
+            patience: Duration::from_secs(self.wait),
+        })
+    }
 }
 
 pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
@@ -97,6 +126,11 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
             "{backup_files} shows the node at {}: {size_bytes} bytes; {written_bytes} written, {removed_bytes} removed",
             utc(time_ms)
         );
+        let destination = std::fs::canonicalize(&arguments.destination)
+            .map_or(arguments.destination.clone(), |path| path.display().to_string());
+        if let Err(error) = post_json(&address, BackedUp::PATH, &BackedUp { time_ms, destination }).await {
+            complain(&format!("warning: `waybill status` will not know of this backup: {error}"));
+        }
         lacking.iter().for_each(|lacking| complain(&lacking.to_string()));
         match lacking.len() {
             0 => Ok(()),
@@ -108,7 +142,7 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
 }
 
 pub(super) fn restore(arguments: RestoreArguments) -> Result<(), CliError> {
-    let (Some(source), Some(root), Some(dir)) = (&arguments.source, arguments.root, arguments.node.dir.clone()) else {
+    let (Some(source), Some(root)) = (&arguments.source, arguments.root) else {
         let address = arguments.node.address(Preferred::Trader)?;
         println!("{}", super::runtime()?.block_on(post_json(&address, Confirming::PATH, &Confirming {}))?);
         return Ok(());
@@ -116,22 +150,30 @@ pub(super) fn restore(arguments: RestoreArguments) -> Result<(), CliError> {
     if arguments.node.login.is_given() {
         return Err(CliError::usage("a restore makes the new node on this machine, and needs no login: leave it out"));
     }
+    let dir = arguments
+        .node
+        .dir
+        .or(arguments.check.then(PathBuf::new))
+        .ok_or(CliError::usage("name the successor's directory with --dir"))?;
     let restore = Restore {
-        backup_files: BackupFiles::new(source)?,
-        root,
-        dir: NodeDir::new(dir),
-        listening: arguments.listening,
         id: arguments.id.map(NodeId),
-        dismisses_all: arguments.dismiss_all,
-        without: arguments.without.iter().map(|name| organisation(name)).collect::<Result<_, _>>()?,
-        skips_damaged: arguments.skip_damaged,
-        patience: Duration::from_secs(arguments.wait),
+        ..arguments.takeover.restore(root, NodeDir::new(dir), arguments.listening)?
     };
+    let (backup_files, say) = (BackupFiles::new(source)?, &|line| println!("{line}"));
+    run_with_node(async {
+        if arguments.check { restore.check(backup_files, say).await } else { restore.run(backup_files, say).await }
+    })
+}
+
+/// Runs work that starts a node's consensus.
+pub(super) fn run_with_node(
+    work: impl Future<Output = Result<(), Box<dyn std::error::Error + Send + Sync>>>,
+) -> Result<(), CliError> {
     if std::env::var_os("RUST_LOG").is_some() {
         logging::log(logging::LogFormat::Human);
     }
     let runtime = super::node_runtime()?;
-    let restored = runtime.block_on(restore.run(&|line| println!("{line}")));
+    let restored = runtime.block_on(Box::pin(work));
     runtime.shutdown_timeout(Duration::from_secs(1));
     restored.map_err(CliError::Restore)
 }

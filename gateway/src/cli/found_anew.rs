@@ -21,7 +21,7 @@ pub(super) struct Arguments {
     /// The directory of the root that signs. Without it, the command only shows the step.
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
-    /// Do not wait for these organisations. If they know of later changes, they must replace their nodes.
+    /// Do not wait for these organisations. If they know of later changes, they keep those as a branch.
     #[arg(long, value_name = "ORG,ORG", value_delimiter = ',')]
     without: Vec<String>,
     #[command(flatten)]

@@ -33,6 +33,7 @@ mod partner;
 mod password;
 mod payload;
 mod receipt;
+mod recover;
 #[cfg(test)]
 mod reference;
 mod remote;
@@ -128,6 +129,8 @@ enum Command {
     Backup(backup::BackupArguments),
     /// Create the successor of a lost node from its backup, in the directory --dir.
     Restore(backup::RestoreArguments),
+    /// After any accident: say what happened to a node, what would help, and what would be lost. With --yes, do it.
+    Recover(recover::Arguments),
     /// Encrypt the keys of a node, a connector or a root; list them, or decrypt them.
     #[command(subcommand)]
     Keys(keys::KeysCommand),
@@ -522,6 +525,7 @@ fn execute(command: Command) -> ExitCode {
         Command::Network(NetworkCommand::FoundAnew(arguments)) => found_anew::run(&arguments),
         Command::Backup(arguments) => backup::back_up(&arguments),
         Command::Restore(arguments) => backup::restore(arguments),
+        Command::Recover(arguments) => recover::run(arguments),
         Command::Keys(command) => keys::run(command),
         Command::Alerts(arguments) => alerts::run(arguments),
         Command::File(arguments) => file::run(arguments),

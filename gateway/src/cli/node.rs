@@ -5,12 +5,15 @@ use crate::config::{ConnectorConfig, NodeConfig};
 use crate::credentials::{NodeKeys, Request, Root};
 use crate::logging;
 use crate::node::{Node, NodeError};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use waybill_admin::telemetry;
 use waybill_broker::broker::BrokerError;
 use waybill_consensus::node as consensus;
+use waybill_consensus::node::Stop;
 use waybill_identity::key_file;
 use waybill_storage::files::{self, Readers};
 use waybill_tasks::Tasks;
@@ -30,6 +33,9 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(8);
 pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), CliError> {
     logging::log(arguments.log_format);
     let runtime = super::node_runtime()?;
+    // Read now, since an upgrade may replace the file.
+    let program = std::env::current_exe();
+    let mut restarts = false;
     let ended = runtime.block_on(async {
         let mut interrupt = signal(SignalKind::interrupt()).map_err(CliError::System)?;
         let mut terminate = signal(SignalKind::terminate()).map_err(CliError::System)?;
@@ -48,9 +54,8 @@ pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Cli
                 CliError::Config(mistakes)
             }
             NodeError::Config(mistakes) => CliError::Misconfigured(mistakes.to_string()),
-            NodeError::Broker(BrokerError::Node(error @ consensus::NodeError::Outdated(_))) => {
-                CliError::Misconfigured(error.to_string())
-            }
+            NodeError::Broker(BrokerError::Node(error @ (consensus::NodeError::Outdated(_) | consensus::NodeError::Superseded(_)))) => { CliError::Misconfigured(error.to_string()) }
+NodeError::Broker(BrokerError::Node(error)) if error.is_damage() => CliError::NotStarted(format!("{error}. Run `waybill recover`").into()),
             other => CliError::NotStarted(other.into()),
         })?;
         tell_systemd(&[sd_notify::NotifyState::Status("waiting for the other organisations")]);
@@ -73,8 +78,15 @@ pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Cli
             _ = interrupt.recv() => Ok(()),
             _ = terminate.recv() => Ok(()),
             reason = outdated => Err(CliError::Misconfigured(reason)),
+            stop = broker.ledgers.consensus.must_stop() => match stop {
+                Stop::Superseded(reason) => Err(CliError::Misconfigured(reason.to_string())),
+                Stop::Restart => {
+                    restarts = true;
+                    Ok(())
+                }
+            },
         };
-        tell_systemd(&[sd_notify::NotifyState::Stopping]);
+        if !restarts { tell_systemd(&[sd_notify::NotifyState::Stopping]); }
         if tokio::time::timeout(SHUTDOWN_MAX, node.shutdown()).await.is_err() {
             tracing::warn!("shutdown timed out: the next start will recover from disk");
         }
@@ -82,6 +94,12 @@ pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Cli
     });
     // Give remaining writers a moment to finish.
     runtime.shutdown_timeout(Duration::from_secs(1));
+    if restarts {
+        // The process keeps its id, so whatever supervises it need not help.
+        return Err(CliError::System(
+            Command::new(program.map_err(CliError::System)?).args(std::env::args_os().skip(1)).exec(),
+        ));
+    }
     ended
 }
 

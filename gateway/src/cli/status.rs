@@ -8,6 +8,7 @@ use crate::setup::NodeDir;
 use serde_json::json;
 use waybill_admin::partners::Unanswered;
 use waybill_admin::status::{Approval, Invited, Link, OutgoingName, PendingGrant, Request, Status};
+use waybill_consensus::node::Superseded;
 use waybill_node::data_dir;
 
 /// A longer list is cut. `--json` has all of it.
@@ -48,6 +49,9 @@ pub(super) fn run(Arguments { json, node }: &Arguments) -> Result<(), CliError> 
 fn of_dir(dir: &NodeDir, address: &str, asked: Result<Status, CliError>) -> Result<Status, CliError> {
     let config = dir.load()?;
     let Ok((org, id)) = NodeKeys::owner(&config.process.keys) else { return asked };
+    if let Some(reason) = Superseded::noted_in(&config.process.data_dir) {
+        return Err(CliError::NodeDown(format!("node {id} of {org} must not run: {reason}")));
+    }
     let start = format!("Start it with: waybill node --config {}", word(&dir.config()));
     match asked {
         Ok(status) if status.node == id.0 && status.organisation == org.as_str() => Ok(status),
@@ -95,6 +99,7 @@ impl Report {
         ));
         report.section("Links", links(&status.links, flags));
         report.section("Problems", shortened(status.problems.iter().map(|problem| problem.text.clone()).collect()));
+        report.section("Safety", safety(status, flags));
         let (ours, others): (Vec<_>, Vec<_>) = status.approvals.iter().partition(|approval| approval.needs_us);
         let (to_us, from_us): (Vec<_>, Vec<_>) = status.requests.iter().partition(|request| request.owner == *we);
         let mut for_us: Vec<_> = ours.into_iter().map(|it| approval(it, flags)).collect();
@@ -127,6 +132,27 @@ impl Report {
             self.0 += &format!("\n{title}\n");
         }
         entries.iter().flat_map(|entry| entry.lines()).for_each(|line| self.0 += &format!("  {line}\n"));
+    }
+}
+
+fn safety(status: &Status, flags: &str) -> Vec<String> {
+    let Some(cost) = &status.disk_loss else { return Vec::new() };
+    let backup = match &status.last_backup {
+        Some(last) => format!(
+            "the last backup is {} old, in {}. Only a copy of the root can read it",
+            age(last.age_s),
+            last.destination
+        ),
+        None => format!("this node knows of no backup\n  to take one: waybill backup DEST{flags}"),
+    };
+    vec![format!("the loss of one disk would cost {cost}"), backup]
+}
+
+fn age(seconds: u64) -> String {
+    match seconds / 60 {
+        minutes @ ..120 => format!("{minutes} minute(s)"),
+        minutes @ ..2880 => format!("{} hours", minutes / 60),
+        minutes => format!("{} days", minutes / 1440),
     }
 }
 

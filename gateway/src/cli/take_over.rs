@@ -7,6 +7,7 @@ use super::{CliError, NodeArguments};
 use crate::credentials::Root;
 use std::path::PathBuf;
 use waybill_admin::http::Planned;
+use waybill_types::takeover::GAP;
 use waybill_types::{Codec, Takeover, hex};
 
 #[derive(Debug, clap::Args)]
@@ -14,15 +15,23 @@ pub(super) struct Arguments {
     /// The root's directory. Without it, the command only shows what it would do.
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
-    /// Do not wait for this organisation. If it has later blocks, they are given up, and its nodes cannot follow these partitions
-    /// any more. May be repeated.
+    /// Do not wait for this organisation. If it has later blocks, it keeps those as a branch. May be repeated.
     #[arg(long, value_name = "ORG")]
     without: Vec<String>,
+    #[command(flatten)]
+    gap: GapArgument,
     #[command(flatten)]
     node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { root, without, node }: &Arguments) -> Result<(), CliError> {
+#[derive(Debug, clap::Args)]
+pub(super) struct GapArgument {
+    /// Skip this many offsets instead of two billion. That is safe only if no partition took so many records after its newest copy.
+    #[arg(long, value_name = "OFFSETS", value_parser = clap::value_parser!(u32).range(1..=i64::from(GAP)))]
+    pub gap: Option<u32>,
+}
+
+pub(super) fn run(Arguments { root, without, gap: GapArgument { gap }, node }: &Arguments) -> Result<(), CliError> {
     let root = root.as_deref().map(Root::load).transpose()?;
     without.iter().try_for_each(|name| organisation(name).map(drop))?;
     let (address, runtime) = (node.address(Preferred::Trader)?, super::runtime()?);
@@ -36,6 +45,12 @@ pub(super) fn run(Arguments { root, without, node }: &Arguments) -> Result<(), C
         return super::say(format_args!(
             "Nothing to take over: no partition of this organisation has lost its quorum to dismissed nodes. If nodes are lost, dismiss them first, and make sure that `waybill network sync` succeeds."
         ));
+    }
+    if let Some(skipped) = *gap {
+        super::say(format_args!("{}", crate::backup::gap_advice(skipped)))?;
+        for step in planned.iter_mut().flat_map(|planned| &mut planned.step) {
+            *step = hex::encode(&Takeover { skipped, ..Planned::decode(step)? }.to_bytes());
+        }
     }
     if let Some(root) = &root {
         let steps = planned.iter().flat_map(|planned| &planned.step).map(|step| sign(root, step));

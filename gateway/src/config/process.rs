@@ -203,6 +203,7 @@ impl ProcessConfig {
                 IdentityError::OwnCertificate(_) => {
                     ". Put the unchanged file there that `waybill org admit` writes for this node"
                 }
+                IdentityError::OwnRefused(_) => ". `waybill recover --root DIR` renews an expired one",
                 _ => "",
             };
             self.wrong("keys", format!("{}: {error}{remedy}", path.display()))

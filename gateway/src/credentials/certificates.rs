@@ -1,22 +1,38 @@
-//! A running node's certificates: reloaded on request, and monitored for expiry.
+//! A running node's certificates: renewed while the root is at hand, reloaded on request, and monitored for expiry.
 
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use waybill_broker::security::tls::Keystore;
 use waybill_consensus::node::Node;
+use waybill_consensus::wall_ms;
 use waybill_identity::{Directory, Identity, expiry_unix_s};
+use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::genesis::Agreement;
+use waybill_node::health::{Kind, Notices, Problem};
+use waybill_tasks::blocking;
+use waybill_types::calendar::utc;
+
+use super::Root;
+use super::renewal::{self, Current};
 
 const DAY_S: u64 = 24 * 60 * 60;
-/// From this many days before expiry, a warning is logged daily.
-const WARNING_DAYS: u64 = 30;
+/// For how many days before its end the operator is warned of the certificate for links.
+const WARNING_DAYS: u64 = 60;
+/// The same for that of listeners. Public authorities issue those for a few weeks only.
+const LISTENER_WARNING_DAYS: u64 = 14;
+const LOOK_EVERY: Duration = Duration::from_secs(3600);
+/// The same while the clock is in doubt.
+const LOOK_IN_DOUBT_EVERY: Duration = Duration::from_secs(10);
 
 /// The certificates that the node presents to other nodes, and to clients on TLS listeners.
 pub struct Certificates {
     /// The genesis file.
     genesis: PathBuf,
+    /// `root.dir`.
+    root: Option<PathBuf>,
+    notices: Notices,
     consensus: Node,
     identity: Arc<Identity>,
     directory: Arc<Directory>,
@@ -27,12 +43,14 @@ impl Certificates {
     /// The certificates with which the node started.
     pub fn new(
         genesis: PathBuf,
+        root: Option<PathBuf>,
+        notices: Notices,
         consensus: Node,
         identity: Arc<Identity>,
         directory: Arc<Directory>,
         listeners: Option<Keystore>,
     ) -> Self {
-        Certificates { genesis, consensus, identity, directory, listeners }
+        Certificates { genesis, root, notices, consensus, identity, directory, listeners }
     }
 
     /// Reloads them for new connections. An unusable certificate is ignored.
@@ -49,6 +67,7 @@ impl Certificates {
             tell("listeners", listeners.reload());
         }
         self.measure();
+        self.warn();
     }
 
     /// Reads network changes from the genesis file that the organisations have signed.
@@ -62,28 +81,79 @@ impl Certificates {
         }
     }
 
-    /// Checks for expiry daily, until the node stops.
+    /// Renews or warns, until the node stops.
     pub async fn watch(self: Arc<Self>) {
-        let mut days = tokio::time::interval(Duration::from_secs(DAY_S));
+        self.measure();
+        let time = self.consensus.time();
+        time.first_look().await;
         loop {
-            days.tick().await;
-            self.measure();
+            let this = self.clone();
+            let is_postponed = blocking(move || this.renew_if_due()).await;
+            for sentence in if is_postponed { Vec::new() } else { self.warn() } {
+                if time.doubt().is_none() {
+                    let finding = Finding::failed(Check::CertificateExpires, Subject::Node(self.identity.node));
+                    self.consensus.findings().raise(finding.with("certificate", sentence));
+                }
+            }
+            waybill_tasks::tick(if time.certain_ms().is_none() { LOOK_IN_DOUBT_EVERY } else { LOOK_EVERY }).await;
         }
     }
 
-    fn measure(&self) {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let of_listeners = self.listeners.as_ref().and_then(Keystore::expiry_unix_s);
-        for (of, expiry) in [("links", expiry_unix_s(&self.identity.certificate())), ("listeners", of_listeners)] {
-            let Some(expiry) = expiry else { continue };
-            metrics::gauge!("waybill_certificate_expiry_timestamp_seconds", "of" => of).set(expiry as f64);
-            let days = expiry.saturating_sub(now) / DAY_S;
-            if expiry <= now {
-                tracing::error!(of, "a certificate has expired: renew it, and send SIGHUP");
-            } else if days < WARNING_DAYS {
-                tracing::warn!(of, days, "a certificate expires soon: renew it, and send SIGHUP");
-            }
+    /// Returns true if a renewal only waits for the clock to be certain.
+    fn renew_if_due(&self) -> bool {
+        let (Some(keys), Some(root)) = (self.identity.dir(), self.root.as_ref().filter(|root| root.exists())) else {
+            return false;
+        };
+        if !expiry_unix_s(&self.identity.certificate()).is_some_and(renewal::is_due) {
+            return false;
         }
+        let (roster, is_certain) = (self.consensus.roster(), self.consensus.time().certain_ms().is_some());
+        let renewed = Current::find(keys, &roster).and_then(|current| match is_certain {
+            true => current.renew(&Root::load(root)?).map(|()| true),
+            false if current.has_expired() => current.renew_provisionally(&Root::load(root)?).map(|()| true),
+            false => Ok(false),
+        });
+        match &renewed {
+            Ok(true) => {
+                tracing::info!("the root has renewed this node's certificate");
+                self.reload();
+            }
+            Ok(false) => {}
+            Err(error) => tracing::debug!(%error, "the certificate cannot be renewed"),
+        }
+        renewed.is_ok() && !is_certain
+    }
+
+    /// What each certificate is for, and its end in seconds since 1970.
+    fn expiries(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let of_listeners = self.listeners.as_ref().and_then(Keystore::expiry_unix_s);
+        [("links", expiry_unix_s(&self.identity.certificate())), ("listeners", of_listeners)]
+            .into_iter()
+            .filter_map(|(of, expiry)| Some((of, expiry?)))
+    }
+
+    fn measure(&self) {
+        for (of, expiry) in self.expiries() {
+            metrics::gauge!("waybill_certificate_expiry_timestamp_seconds", "of" => of).set(expiry as f64);
+        }
+    }
+
+    /// Updates the warning, and returns its sentences.
+    fn warn(&self) -> Vec<String> {
+        let sentence = |(of, expiry): (&str, u64)| {
+            let (days, remedy) = match of {
+                "links" => (WARNING_DAYS, "the node cannot renew it, so run `waybill recover --root DIR`"),
+                _ => (LISTENER_WARNING_DAYS, "renew ssl.keystore.location, and send SIGHUP"),
+            };
+            (expiry < wall_ms() / 1000 + days * DAY_S)
+                .then(|| format!("the certificate for {of} expires at {}: {remedy}", utc(expiry * 1000)))
+        };
+        let sentences: Vec<_> = self.expiries().filter_map(sentence).collect();
+        self.notices.set(
+            Kind::CertificateExpires,
+            (!sentences.is_empty()).then(|| Problem::certificates_expire(sentences.clone())),
+        );
+        sentences
     }
 }
 

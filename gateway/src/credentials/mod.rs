@@ -11,6 +11,7 @@
 
 pub mod certificates;
 mod organisation;
+pub mod renewal;
 
 pub use organisation::{Request, Root};
 
@@ -20,6 +21,7 @@ use rcgen::{
 };
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
@@ -125,7 +127,7 @@ impl Authority {
     /// Generates a CA.
     pub fn make(org: &OrgId) -> Result<Self, CredentialsError> {
         let (mut params, key) = (Self::params(org)?, generate_key()?);
-        limit_validity(&mut params, CA_YEARS);
+        limit_validity(&mut params, from_now(365 * CA_YEARS));
         let certificate = params.self_signed(&key).map_err(failed)?.der().to_vec();
         Ok(Authority { certificate, issuer: Issuer::new(params, key) })
     }
@@ -152,12 +154,22 @@ impl Authority {
     /// replaced.
     pub fn certify(
         &self,
+        who: (&OrgId, NodeId),
+        signing_key: &PublicKey,
+        tls_key: &TlsKey,
+    ) -> Result<Vec<u8>, CredentialsError> {
+        self.certify_for(from_now(NODE_DAYS), who, signing_key, tls_key)
+    }
+
+    fn certify_for(
+        &self,
+        validity: Range<Duration>,
         (org, node): (&OrgId, NodeId),
         signing_key: &PublicKey,
         tls_key: &TlsKey,
     ) -> Result<Vec<u8>, CredentialsError> {
         let mut params = CertificateParams::new(vec![node_name(org.as_str(), node, signing_key)]).map_err(failed)?;
-        limit_validity(&mut params, NODE_YEARS);
+        limit_validity(&mut params, validity);
         params.distinguished_name.push(DnType::OrganizationName, org.as_str());
         params.distinguished_name.push(DnType::CommonName, format!("{org} node {node}"));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -168,15 +180,19 @@ impl Authority {
 
 /// Informational only: links trust a CA for as long as the network names it.
 const CA_YEARS: u32 = 20;
-const NODE_YEARS: u32 = 2;
+const NODE_DAYS: u32 = 2 * 365;
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Makes a certificate valid from now on, and a day earlier for clocks that are behind this one.
-fn limit_validity(params: &mut CertificateParams, years: u32) {
-    const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// From now on, and a day earlier for clocks that are behind this one. Both ends count from 1970.
+fn from_now(days: u32) -> Range<Duration> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = rcgen::date_time_ymd(1970, 1, 1) + now;
-    params.not_before = now - DAY;
-    params.not_after = now + DAY * 365 * years;
+    now.saturating_sub(DAY)..now + DAY * days
+}
+
+fn limit_validity(params: &mut CertificateParams, validity: Range<Duration>) {
+    let epoch = rcgen::date_time_ymd(1970, 1, 1);
+    params.not_before = epoch + validity.start;
+    params.not_after = epoch + validity.end;
 }
 
 /// The public half of a node's TLS key: ECDSA over P-256.

@@ -116,7 +116,7 @@ impl Request {
 pub struct Root {
     dir: PathBuf,
     key: SigningKey,
-    authority: Authority,
+    pub(super) authority: Authority,
     part: OrganisationNodes,
 }
 

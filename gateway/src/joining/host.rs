@@ -84,7 +84,7 @@ impl Host {
         let (inviter, expires_ms) = (&self.broker.ledgers.org, issued.invitation.expires_ms);
         let refusal = match issued.usage {
             Usage::Withdrawn => format!("{inviter} has withdrawn this code, or replaced it with a newer one"),
-            Usage::Unused if !issued.is_open(self.broker.ledgers.now_ms()) => {
+            Usage::Unused if !issued.is_open(self.broker.ledgers.access_ms()) => {
                 format!("this code expired at {}: ask {inviter} for a new one", utc(expires_ms))
             }
             Usage::Used { key, at_ms, .. } if !has_key(&key) => format!(

@@ -275,7 +275,7 @@ impl<'a> Rows<'a> {
     fn next_row(&mut self) -> Result<Option<Row>, AuditError> {
         while let Some(mut walk) = self.walk.take().or_else(|| self.begin_next_ledger()) {
             while let Some(batch) = walk.next_batch()?.filter(|batch| self.reaches(walk.ledger(), batch)) {
-                if batch.time_ms < *self.asked.sent_ms.start() {
+                if !self.asked.sent_ms.contains(&batch.time_ms) {
                     continue;
                 }
                 let row = self.row(&mut walk, &batch)?;
@@ -292,12 +292,19 @@ impl<'a> Rows<'a> {
         Some(self.global.walk(self.ledgers.pop_front()?, *self.asked.offsets.start()))
     }
 
-    /// Whether the batch is within the query's upper bounds. Later batches have higher offsets and later times.
+    /// Whether the batch is within the query's upper bounds. Later batches have higher offsets, and later times unless
+    /// a later epoch has set the time back.
     fn reaches(&self, ledger: LedgerId, batch: &SentBatch) -> bool {
         let passed =
             |passed: &BTreeMap<LedgerId, Offset>| passed.get(&ledger).is_some_and(|next| batch.base_offset < *next);
+        let is_set_back = || {
+            self.global
+                .epochs_of(ledger)
+                .iter()
+                .any(|epoch| epoch.leaf_index > batch.leaf_index && epoch.time_ms < batch.time_ms)
+        };
         batch.base_offset <= *self.asked.offsets.end()
-            && batch.time_ms <= *self.asked.sent_ms.end()
+            && (batch.time_ms <= *self.asked.sent_ms.end() || is_set_back())
             && self.asked.passed.as_ref().is_none_or(passed)
     }
 

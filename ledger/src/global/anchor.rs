@@ -19,7 +19,7 @@ use crate::state_machine::{SystemEvent, SystemState, Visibility};
 use bytes::Bytes;
 use std::slice;
 use std::sync::Arc;
-use waybill_types::{Block, Body, Certificate, Codec, Header, Height, Leaf, LedgerEntry, LedgerId, Outcome, Rules};
+use waybill_types::{Block, Body, Certificate, Codec, Header, Height, Leaf, LedgerId, Outcome, Rules};
 
 /// What a command changes in memory.
 #[derive(Default)]
@@ -383,8 +383,8 @@ impl GlobalLedger {
                     terms.of(proof.epoch).map(|term| &*term.membership)
                 });
                 change.epochs.extend(stage_epoch(stage, ledger, leaf_index, leaf));
-                if let (LedgerEntry::Advance(advance), Outcome::Recorded) = (&leaf.entry, leaf.outcome) {
-                    row.log_start = Some((advance.log_start, leaf_index));
+                if let (Some(log_start), Outcome::Recorded) = (leaf.entry.log_start(), leaf.outcome) {
+                    row.log_start = Some((log_start, leaf_index));
                 }
                 if ledger != LedgerId::SYSTEM {
                     indexer.leaf(stage, leaf_index, leaf)?;

@@ -24,6 +24,16 @@ impl GlobalLedger {
         Ok(all)
     }
 
+    /// The time of the latest countersignature on a ledger's last countersigned checkpoint, in milliseconds since 1970.
+    pub fn last_countersigned_ms(&self, ledger: LedgerId) -> Result<Option<u64>, StoreError> {
+        let last = Stage::new(&self.archive).at_or_before::<Countersigned>(&Key::Countersigned(ledger, Height::MAX))?;
+        Ok(last
+            .into_iter()
+            .flat_map(|(_, record)| record.countersignatures)
+            .map(|it| it.time_s.saturating_mul(1000))
+            .max())
+    }
+
     /// The first checkpoint from a height on that has valid countersignatures, and whose blocks are here. It is of the same
     /// epoch, since a later one may be ordered by fewer organisations.
     pub(super) fn countersigned_from(

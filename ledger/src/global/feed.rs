@@ -9,10 +9,13 @@ use super::keys::Key;
 use super::rows::{KnownTopic, LedgerRow};
 use super::stage::Stage;
 use super::{CutError, GlobalLedger, StoreError, check_rules};
+use crate::partition::ChainEnd;
 use crate::partition::{Cut, SnapshotError};
 use crate::state_machine::Visibility;
 use crate::state_machine::home::Home;
 use std::sync::Arc;
+use waybill_storage::archive::Archive;
+use waybill_types::Digest;
 use waybill_types::{Header, Height, LedgerId};
 
 impl GlobalLedger {
@@ -71,6 +74,18 @@ impl GlobalLedger {
             self.stage_cut((cut, &self.scrutiny), (&mut row, &terms), &mut stage, &mut change)?;
             self.commit_locally(row, stage, change);
         }
+        Ok(())
+    }
+
+    /// Makes an archive that is not in use fit for another node, whose Raft log is empty: all its blocks count as fed, and none as shared.
+    pub fn unshare(archive: &Archive) -> Result<(), StoreError> {
+        let mut stage = Stage::new(archive);
+        for row in stage.rows::<LedgerRow>(super::keys::LEDGER)? {
+            let headers = Some(ChainEnd { height: 0, head: Digest::ZERO });
+            stage.put(&Key::Ledger(row.tip.ledger), &LedgerRow { headers, ..row });
+        }
+        stage.commit();
+        archive.write([(Key::Applied.encode(), None)]);
         Ok(())
     }
 

@@ -7,27 +7,27 @@ use waybill_types::{Codec, Epoch, Height, LedgerId, Offset, OrgId, TopicId};
 
 /// The first byte of each kind of key. All are at least [`GLOBAL`] and below the organisation ledger's.
 const NETWORK: u8 = GLOBAL;
-const APPLIED: u8 = GLOBAL + 1;
+pub(crate) const APPLIED: u8 = GLOBAL + 1;
 const REJECTED_ELSEWHERE: u8 = GLOBAL + 2;
-pub(super) const LEDGER: u8 = GLOBAL + 3;
-const CERTIFICATE: u8 = GLOBAL + 5;
+pub(crate) const LEDGER: u8 = GLOBAL + 3;
+pub(crate) const CERTIFICATE: u8 = GLOBAL + 5;
 const HASHES: u8 = GLOBAL + 6;
 const BLOCK_OF_LEAF: u8 = GLOBAL + 7;
-pub(super) const TOPIC: u8 = GLOBAL + 8;
+pub(crate) const TOPIC: u8 = GLOBAL + 8;
 const SENT: u8 = GLOBAL + 9;
 const DELIVERED: u8 = GLOBAL + 10;
 pub(super) const EQUIVOCATION: u8 = GLOBAL + 11;
 pub(super) const EPOCH: u8 = GLOBAL + 12;
 const HEADER: u8 = GLOBAL + 13;
 const SUCCESSION: u8 = GLOBAL + 14;
-const CUT: u8 = keys::REWRITTEN + 1;
+pub(crate) const CUT: u8 = keys::REWRITTEN + 1;
 const GAP: u8 = GLOBAL + 17;
 const OWN: u8 = GLOBAL + 18;
 const EXCERPT: u8 = GLOBAL + 19;
 const TXN_END: u8 = GLOBAL + 20;
 const OWN_TXN: u8 = GLOBAL + 21;
-pub(super) const HOME_TOPIC: u8 = GLOBAL + 22;
-const COUNTERSIGNED: u8 = GLOBAL + 27;
+pub(crate) const HOME_TOPIC: u8 = GLOBAL + 22;
+pub(crate) const COUNTERSIGNED: u8 = GLOBAL + 27;
 pub(super) const EXCESS: u8 = GLOBAL + 28;
 pub(super) const WRITERS: u8 = GLOBAL + 29;
 

@@ -30,7 +30,7 @@ mod epochs;
 mod equivocations;
 mod feed;
 mod hashes;
-mod keys;
+pub(crate) mod keys;
 mod memory;
 mod parties;
 mod rows;
@@ -390,6 +390,11 @@ impl GlobalLedger {
             }));
         }
         Ok(changes)
+    }
+
+    /// The state after an earlier block of the system ledger. It executes all blocks up to there.
+    pub fn system_at(&self, height: Height) -> Result<Arc<SystemState>, StoreError> {
+        self.replay_system(&self.system(), 1..=height)
     }
 
     /// The system's state after these stored blocks, given the state before them.

@@ -35,6 +35,8 @@ pub enum Command {
     ForgetTopic(TopicId),
     /// Reserves this many producer ids for a gateway to hand out.
     AllocateProducerIds(u32),
+    /// Skips the producer ids that a forgotten history may have given out before this time, in milliseconds since 1970.
+    SkipProducerIds(u64),
     /// Adds, changes or removes users.
     AlterUsers(Vec<UserChange>),
     /// Makes a node the group coordinator, in a new epoch.
@@ -98,6 +100,7 @@ codec_enum!(Command {
     31 => AccessKeys(it),
     40 => Partners(it),
     42 => NoteTopics(it),
+    43 => SkipProducerIds(it),
 });
 
 /// A coordinator's command.

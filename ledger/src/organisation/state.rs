@@ -198,6 +198,10 @@ impl State {
             Command::NoteTopics(note) => self.note_topics(note),
             Command::DeleteGroup(name) => Ok(self.delete_group(&name)),
             Command::ForgetTopic(topic) => Ok(self.forget_topic(topic)),
+            Command::SkipProducerIds(time_ms) => {
+                self.producer_ids_used = producer_ids_by(time_ms, self.producer_ids_used);
+                allocate_producer_ids(self.prefix, &mut self.producer_ids_used, 1).map(Answer::ProducerIds)
+            }
             Command::AllocateProducerIds(count) => {
                 allocate_producer_ids(self.prefix, &mut self.producer_ids_used, count).map(Answer::ProducerIds)
             }
@@ -386,6 +390,17 @@ impl State {
             return Err(Refusal::TooManyGroups);
         }
         Ok(self.groups.entry(name.to_owned()).or_default())
+    }
+}
+
+/// Each millisecond has 16 ids. If the count is ahead of the clock already, as after a wrong clock, it moves on to where it agrees with
+/// the clock in its low 32 bits. Those repeat every three days, so histories that begin at different times still get different ids.
+fn producer_ids_by(time_ms: u64, used: u64) -> u64 {
+    let by_clock = time_ms.saturating_mul(16).min(PRODUCER_IDS_MAX / 2);
+    if by_clock >= used {
+        by_clock
+    } else {
+        (used + u64::from(by_clock.wrapping_sub(used) as u32)).min(PRODUCER_IDS_MAX)
     }
 }
 

@@ -146,6 +146,9 @@ impl Tip {
         let outcome = execution.outcome(&place, &entry)?;
         if let Outcome::Appended { base_offset } = outcome {
             self.next_offset = base_offset.saturating_add(entry.offset_count().into());
+            if let LedgerEntry::TakeOver(takeover) = &entry {
+                self.time_ms = takeover.set_back_to_ms.unwrap_or(self.time_ms);
+            }
         }
         let leaf = Leaf { height: self.height, time_ms: self.time_ms, origin, entry, outcome };
         let leaf_index = self.tree.size();

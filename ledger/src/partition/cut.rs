@@ -17,9 +17,7 @@ use crate::evidence::Proof;
 use crate::state_machine::Cluster;
 use bytes::Bytes;
 use waybill_types::merkle::verify_inclusion;
-use waybill_types::{
-    Certificate, Codec, Digest, Header, Height, LedgerEntry, LedgerId, Membership, Offset, Outcome, codec_struct,
-};
+use waybill_types::{Certificate, Codec, Digest, Header, Height, LedgerId, Membership, Offset, Outcome, codec_struct};
 
 /// A ledger's certified state at a height before which all batches are deleted. Untrusted until it is verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,7 +157,7 @@ impl Proved {
     /// The new log start, if this leaf is an accepted `Advance`.
     pub fn log_start(&self) -> Option<Offset> {
         match (&self.signed.leaf.entry, self.signed.leaf.outcome) {
-            (LedgerEntry::Advance(advance), Outcome::Recorded) => Some(advance.log_start),
+            (entry, Outcome::Recorded) => entry.log_start(),
             _ => None,
         }
     }

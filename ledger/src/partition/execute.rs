@@ -176,7 +176,7 @@ impl<'a> Executing<'a> {
                         self.executed.aborted.extend((marker.ending == Ending::Abort).then_some(first_offset));
                         control_batch(&marker, origin.origin, leaf.time_ms)
                     }
-                    LedgerEntry::TakeOver(_) => gap(origin.origin, leaf.time_ms),
+                    LedgerEntry::TakeOver(takeover) => gap(origin.origin, takeover.skipped, leaf.time_ms),
                     _ => return,
                 };
                 let txn = send.txn_number().map(|_| InTxn { first_offset, ending: None });

@@ -287,6 +287,14 @@ impl Partition {
         self.stable.clone().filter(|_| !self.is_flushing()).map(|applied| self.flush_of(applied))
     }
 
+    /// Takes a flush and writes it on this thread, which may block.
+    pub fn flush_now(&mut self) -> Result<(), TableError> {
+        if let Some(flush) = self.take_flush() {
+            self.flushed(flush.write()?);
+        }
+        Ok(())
+    }
+
     fn is_flushing(&self) -> bool {
         Arc::strong_count(&self.flush_under_way) > 1
     }

@@ -502,6 +502,30 @@ impl Reader {
         Ok(None)
     }
 
+    /// The offset itself or, if takeovers have skipped it, the first after their gaps.
+    pub fn after_gaps(&self, mut offset: Offset) -> Result<Offset, ReadError> {
+        while self.membership().epoch > 0
+            && let Some(gap) = self.entry_at(offset)?.filter(|entry| entry.is_gap() && entry.base_offset <= offset)
+        {
+            offset = gap.last_offset() + 1;
+        }
+        Ok(offset)
+    }
+
+    /// How many offsets from this one on takeovers have skipped.
+    pub fn skipped_from(&self, offset: Offset) -> Result<u64, ReadError> {
+        let mut skipped = 0;
+        for term in self.terms().later().iter().rev().filter(|term| term.membership.size() == 1) {
+            let leaf = self.leaf_of_epoch(term.membership.epoch)?.map(|index| self.leaf(index)).transpose()?.flatten();
+            match leaf.as_ref().and_then(crate::epochs::taken_over).map(|takeover| takeover.gap().into_inner()) {
+                Some((_, last)) if last < offset => break,
+                Some((first, last)) => skipped += (last + 1).abs_diff(first.max(offset)),
+                None => {}
+            }
+        }
+        Ok(skipped)
+    }
+
     /// The first certificate whose tree has this leaf.
     pub fn certificate_covering_leaf(&self, leaf_index: u64) -> Result<Option<Arc<Certificate>>, ReadError> {
         match self.height_of_leaf(leaf_index)? {

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use waybill_storage::archive::Archive;
 use waybill_storage::table::TableError;
 use waybill_types::entry::{Producer, SendEntry};
-use waybill_types::takeover::GAP;
 use waybill_types::txn::{Ending, Marker};
 use waybill_types::{Codec, Commitment, Digest, Height, LedgerId, NodeId, Offset, OrgId};
 
@@ -94,17 +93,17 @@ pub(super) fn control_batch(marker: &Marker, origin: NodeId, time_ms: u64) -> Se
         txn_number: Some(marker.number),
     };
     let attributes = SendEntry::TRANSACTIONAL | SendEntry::CONTROL;
-    SendEntry { record_count: 1, attributes, producer: Some(producer), ..gap(origin, time_ms) }
+    SendEntry { attributes, producer: Some(producer), ..gap(origin, 1, time_ms) }
 }
 
 /// The metadata of the offsets that a takeover skips. Like a marker, they have no payload.
-pub(super) fn gap(origin: NodeId, time_ms: u64) -> SendEntry {
+pub(super) fn gap(origin: NodeId, skipped: u32, time_ms: u64) -> SendEntry {
     let time_ms = i64::try_from(time_ms).unwrap_or(i64::MAX);
     SendEntry {
         connector: origin,
         commitment: Commitment(Digest::ZERO),
         size_bytes: 0,
-        record_count: GAP,
+        record_count: skipped,
         attributes: SendEntry::CONTROL,
         base_timestamp_ms: time_ms,
         max_timestamp_ms: time_ms,

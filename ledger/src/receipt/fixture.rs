@@ -330,6 +330,8 @@ impl Chain {
             certified: self.certificates.last().unwrap().checkpoint.height,
             last: self.blocks.last().unwrap().header.clone(),
             without: vec![org("initech")],
+            skipped: waybill_types::takeover::GAP,
+            set_back_to_ms: None,
             root: root(root_name),
             signature: Signature([0; 64]),
             consents: Vec::new(),

@@ -10,7 +10,9 @@ impl Story {
     /// The story as a JSON object.
     pub fn to_json(&self) -> Value {
         let takeovers = self.handovers.iter().filter_map(|step| step.takeover.as_ref());
-        let (foundings, takeovers): (Vec<_>, Vec<_>) = takeovers.partition(|it| it.last.ledger == LedgerId::SYSTEM);
+        let (set_back, takeovers): (Vec<_>, Vec<_>) = takeovers.partition(|it| it.set_back_to_ms.is_some());
+        let (foundings, takeovers): (Vec<_>, Vec<_>) =
+            takeovers.into_iter().partition(|it| it.last.ledger == LedgerId::SYSTEM);
         let mut story = json!({
             "network": self.network,
             "topic": self.topic,
@@ -27,6 +29,8 @@ impl Story {
             "countersigned_by": self.countersignatures.iter().map(countersignature).collect::<Vec<_>>(),
             "takeovers": takeovers.into_iter().map(takeover).collect::<Vec<_>>(),
             "founded_anew": foundings.into_iter().map(founding).collect::<Vec<_>>(),
+            "time_set_back": set_back.into_iter().map(time_step).collect::<Vec<_>>(),
+            "times_contradict": self.time_warning().is_some(),
             "events": self.events.iter().map(event).collect::<Vec<_>>(),
         });
         if let Some((name, content)) = self.content_json() {
@@ -59,6 +63,15 @@ fn founding(takeover: &Takeover) -> Value {
         "node": takeover.successor.node.0,
         "roots": takeover.roots().map(|(org, _)| org.as_str()).collect::<Vec<_>>(),
         "without": takeover.without.iter().map(OrgId::as_str).collect::<Vec<_>>(),
+    })
+}
+
+fn time_step(step: &Takeover) -> Value {
+    json!({
+        "organisation": step.successor.org.as_str(),
+        "system_ledger": step.last.ledger == LedgerId::SYSTEM,
+        "from_ms": step.last.time_ms,
+        "to_ms": step.set_back_to_ms,
     })
 }
 

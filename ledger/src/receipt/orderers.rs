@@ -3,7 +3,11 @@
 use super::Story;
 use std::collections::BTreeSet;
 use std::fmt;
+use waybill_types::calendar::utc;
 use waybill_types::{Membership, OrgId};
+
+/// How far honest clocks may differ.
+const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
 /// The organisations that order a ledger in one epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,5 +63,14 @@ impl Story {
         }
         let all: Vec<_> = self.countersignatures.iter().map(ToString::to_string).collect();
         Some(format!("Countersigned by {}.", all.join(", by ")))
+    }
+
+    /// A sentence on the latest event, if a witness had seen it before the time that it bears.
+    pub(super) fn time_warning(&self) -> Option<String> {
+        let latest_ms = self.events.iter().map(|event| event.time_ms).max()?;
+        let witness = self.countersignatures.iter().min_by_key(|signed| signed.time_s)?;
+        let seen_ms = witness.time_s.saturating_mul(1000);
+        (latest_ms > seen_ms.saturating_add(CLOCK_TOLERANCE_MS)).then(|| format!(
+"TIMES CONTRADICT: the ledger says {}, but {} had countersigned that by {}. One of the clocks was wrong.", utc(latest_ms), witness.org, utc(seen_ms)))
     }
 }

@@ -197,7 +197,7 @@ impl Story {
             "KEYS NOT CERTIFIED: the replicas have named keys for which the receipt has no root's signature.";
         let takeovers = self.handovers.iter().filter(|handover| handover.takeover.is_some()).map(Handover::to_string);
         let keys = (!self.keys_are_certified).then(|| KEYS.to_owned());
-        takeovers.chain(self.trust_warnings()).chain(keys).chain(self.content_warnings())
+        takeovers.chain(self.time_warning()).chain(self.trust_warnings()).chain(keys).chain(self.content_warnings())
     }
 
     /// Warnings for cases where fewer independent parties were involved than a reader would assume.
@@ -333,6 +333,11 @@ impl fmt::Display for Handover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(takeover @ Takeover { successor: Member { node, org, .. }, without, .. }) = &self.takeover {
             let (height, time, gap) = (self.height, utc(self.time_ms), takeover.gap());
+            if takeover.set_back_to_ms.is_some() {
+                let (ledger, before) = (self.ledger_name(), utc(takeover.last.time_ms));
+                writeln!(f, "TIME SET BACK after block {height} of the {ledger}, from {before} to {time}.")?;
+                return write!(f, "    The root of {org} signed that its clock had run ahead.");
+            }
             if self.ledger == LedgerId::SYSTEM {
                 let roots: Vec<_> = takeover.roots().map(|(org, _)| org.as_str()).collect();
                 writeln!(

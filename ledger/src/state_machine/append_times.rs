@@ -28,6 +28,11 @@ impl AppendTimes {
         self.0.push_back((end, time_ms));
     }
 
+    /// Dates no append later than this.
+    pub(super) fn set_time_back(&mut self, time_ms: u64) {
+        self.0.iter_mut().for_each(|(_, appended_ms)| *appended_ms = time_ms.min(*appended_ms));
+    }
+
     /// A time by which an offset was ordered. It is less than a second too late, unless the offset's second is forgotten.
     pub(super) fn ordered_by_ms(&self, offset: Offset) -> Option<u64> {
         self.0.iter().find(|(end, _)| offset < *end).map(|(_, time_ms)| *time_ms)

@@ -16,7 +16,9 @@ use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
 use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
 use waybill_types::conditions::{Decide, Sealing};
 use waybill_types::digest::Hasher;
-use waybill_types::entry::{Advance, Commit, Config, Destroy, Erase, Receive, Refuse, Retrieve, Rewrite, SendEntry};
+use waybill_types::entry::{
+    Advance, ApplyRetention, Commit, Config, Destroy, Erase, Receive, Refuse, Retrieve, Rewrite, SendEntry,
+};
 use waybill_types::files::{DropFiles, FilesChecked, PIECE_BYTES_MAX, Piece, PieceKind};
 use waybill_types::txn::Marker;
 use waybill_types::{Digest, LedgerEntry, Member, NodeId, Offset, OrgId, Outcome, Rejection, Rules};
@@ -28,6 +30,8 @@ pub const RECORDS_PER_BATCH_MAX: u32 = 1 << 24;
 /// (KIP-1030). Without a limit, one batch dated far in the future would match every search by timestamp.
 pub const TIMESTAMP_AFTER_MAX_MS: u64 = 60 * 60 * 1000;
 
+/// How far the clock behind an [`ApplyRetention`] may be ahead of the block. Replicas allow each other as much.
+const RETENTION_AHEAD_MS_MAX: u64 = 60_000;
 /// The longest reason for an erasure, or for keeping erased data.
 pub const ERASE_REASON_BYTES_MAX: usize = 1000;
 /// How many batches one entry can rewrite. Each batch's receipt includes the whole entry, at 84 bytes per
@@ -185,6 +189,12 @@ impl Exchange {
         self.producers.expire(time_ms);
     }
 
+    /// Lowers the times that must never be later than the ledger's. Any other time only makes something expire later.
+    pub(super) fn set_time_back(&mut self, time_ms: u64) {
+        self.marks.set_time_back(time_ms);
+        self.append_times.set_time_back(time_ms);
+    }
+
     /// Aborts overdue transactions and returns their first offsets. This runs last, since the block may contain their
     /// markers.
     pub(super) fn end_block(&mut self, time_ms: u64) -> Vec<Offset> {
@@ -214,6 +224,7 @@ impl Exchange {
             LedgerEntry::Answer(answer) => recorded(self.answer(call, &rights, answer)),
             LedgerEntry::Config(config) => recorded(self.configure(call, &rights, config)),
             LedgerEntry::Advance(advance) => recorded(self.advance(call, &rights, *advance)),
+            LedgerEntry::ApplyRetention(retention) => recorded(self.apply_retention(call, &rights, *retention)),
             LedgerEntry::Erase(erase) => recorded(self.erase(call, &rights, erase)),
             LedgerEntry::Destroy(destroy) => recorded(self.destroy(&rights, destroy)),
             LedgerEntry::Rewrite(rewrite) => recorded(self.rewrite(call, &rights, rewrite)),
@@ -570,6 +581,13 @@ impl Exchange {
         self.marks.cut(log_start);
         self.erasures.cut(log_start);
         Ok(())
+    }
+
+    fn apply_retention(&mut self, call: &Call, rights: &Rights, retention: ApplyRetention) -> Result<(), Rejection> {
+        if retention.as_of_ms > call.time_ms.saturating_add(RETENTION_AHEAD_MS_MAX) {
+            return Err(Rejection::InvalidTimestamp);
+        }
+        self.advance(call, rights, Advance { log_start: retention.log_start })
     }
 
     /// The owner may erase any batch in its topic. A sender may erase its own records.

@@ -410,6 +410,7 @@ impl StateMachine {
     fn take_over(&mut self, call: &Call, takeover: &Takeover) -> Result<(), Rejection> {
         let Takeover { successor, last, .. } = takeover;
         let is_valid = self.rules().know_takeovers()
+            && (!takeover.has_options() || self.rules().takeovers_have_options())
             && takeover.follows(self.cluster.id, &self.terms().current().membership)
             && (call.origin, call.height - 1, call.next_offset) == (successor.node, last.height, last.next_offset)
             && self.org_of(successor.node).is_none_or(|org| *org == successor.org)
@@ -420,7 +421,12 @@ impl StateMachine {
         if !is_valid {
             return Err(Rejection::Invalid);
         }
-        self.epochs.take_over(takeover).inspect(|()| self.admit())
+        self.epochs.take_over(takeover)?;
+        self.admit();
+        if let (Some(time_ms), State::Exchange(exchange)) = (takeover.set_back_to_ms, &mut self.state) {
+            exchange.set_time_back(time_ms);
+        }
+        Ok(())
     }
 
     fn record(&mut self, call: &Call, proof: &Equivocation) -> Result<(), Rejection> {

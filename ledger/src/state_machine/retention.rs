@@ -76,6 +76,13 @@ impl Marks {
         }
     }
 
+    /// Dates no mark later than this.
+    pub(super) fn set_time_back(&mut self, time_ms: u64) {
+        for mark in Arc::make_mut(&mut self.fixed).iter_mut().chain(&mut self.end) {
+            mark.time_ms = mark.time_ms.min(time_ms);
+        }
+    }
+
     /// The offset up to which any node may delete now.
     pub fn due(&self, retention: Retention, now_ms: u64) -> Option<Offset> {
         let marks = || self.fixed.iter().chain(&self.end);

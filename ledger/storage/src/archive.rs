@@ -2,7 +2,9 @@
 //!
 //! Rows collect in memory and are flushed together within 30 seconds. After a crash the archive is therefore consistent
 //! as of some earlier moment, and its writers replay the rest from the journal and the Raft log, which only need to
-//! keep what the archive lacks. If the archive is lost, other nodes still have the blocks, unless they have cut them.
+//! keep what the archive lacks. It can have the only copy of a ledger, so its files have [parity](crate::parity).
+
+mod damage;
 
 use crate::table::{Change, Resources, Row, Table, TableError};
 use crate::vital::{Signal, Thread};
@@ -78,7 +80,11 @@ impl Archive {
     }
 
     fn open_gathering(dir: &Path, gather: Duration) -> Result<Self, TableError> {
-        let table = Arc::new(Table::open(dir, &Resources::new(CACHE_BYTES))?);
+        Self::of(damage::open_repairing(dir)?, dir, gather)
+    }
+
+    fn of(table: Table, dir: &Path, gather: Duration) -> Result<Self, TableError> {
+        let table = Arc::new(table);
         let flushing = Arc::new(Flushing::default());
         let (flushed, shared) = (table.clone(), flushing.clone());
         let flusher = Thread::spawn("archive".into(), move || shared.drive(&flushed, gather));
@@ -179,7 +185,7 @@ impl Archive {
     /// Makes all earlier writes durable.
     pub fn flush(&self) -> Result<(), TableError> {
         self.0.table.seal([]);
-        self.0.table.flush()
+        damage::flush_with_parity(&self.0.table)
     }
 }
 
@@ -223,7 +229,7 @@ impl Flushing {
             drop(state);
             table.seal([]);
             self.changed.notify();
-            let flushed = table.flush();
+            let flushed = damage::flush_with_parity(table);
             state = self.state.lock();
             if let Err(error) = flushed {
                 tracing::error!(%error, "cannot write the ledger archive; after a crash it will be rebuilt");

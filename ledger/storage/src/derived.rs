@@ -26,10 +26,7 @@ pub fn is_damage(error: &sled::Error) -> bool {
 /// earlier.
 pub fn put_aside(dir: &Path) -> io::Result<PathBuf> {
     let aside = dir.with_extension("broken");
-    match fs::remove_dir_all(&aside) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    crate::files::remove_dir(&aside)?;
     fs::rename(dir, &aside)?;
     Ok(aside)
 }

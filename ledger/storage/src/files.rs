@@ -43,6 +43,42 @@ pub fn replace_checked(
     File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }
 
+/// Like [`replace`], for a file that only [`load`] reads. It has its content twice, each with a checksum, so one damaged place loses nothing.
+pub fn store(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace(path, &with_checksum(content).repeat(2), Readers::Owner)
+}
+
+/// Reads what [`store`] has written. `None` if there is no such file.
+pub fn load(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read?,
+    };
+    let (first, second) = bytes.split_at(bytes.len() / 2);
+    let content = checked(first).or_else(|| checked(second));
+    content
+        .map(|content| Some(content.to_vec()))
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it is damaged"))
+}
+
+pub(crate) fn with_checksum(content: &[u8]) -> Vec<u8> {
+    [content, &crc32c::crc32c(content).to_be_bytes()].concat()
+}
+
+/// The content, if its checksum is right.
+pub(crate) fn checked(bytes: &[u8]) -> Option<&[u8]> {
+    let (content, sum) = bytes.split_last_chunk()?;
+    (crc32c::crc32c(content).to_be_bytes() == *sum).then_some(content)
+}
+
+/// Removes a directory with all that is in it, if there is one.
+pub fn remove_dir(dir: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
 /// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {

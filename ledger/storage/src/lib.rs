@@ -15,6 +15,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`journal`] | append-only CRC'd segments with group commit |
+//! | [`parity`] | repairs the archive's files |
 //! | [`table`] | an on-disk sorted table, for data that grows with history |
 //! | [`archive`] | the table with the rows of all ledgers of a node, and the thread that flushes it |
 //! | [`derived`] | handling of damaged databases that can be rebuilt |
@@ -35,6 +36,7 @@ pub mod derived;
 pub mod files;
 pub mod journal;
 pub mod lock;
+pub mod parity;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 pub mod table;

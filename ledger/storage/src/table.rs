@@ -28,7 +28,7 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 const MERGES_MAX: usize = 8;
 
 /// A marker file: the table was found to be damaged, so the next opening fails too.
-const DAMAGED_MARKER: &str = "condemned";
+pub(crate) const DAMAGED_MARKER: &str = "condemned";
 
 /// Why a table operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -94,6 +94,15 @@ pub type Change = (Vec<u8>, Option<Vec<u8>>);
 impl Table {
     /// Opens the table in `dir`, which is created if it is missing.
     pub fn open(dir: &Path, resources: &Resources) -> Result<Self, TableError> {
+        Self::open_after(dir, resources, || Ok(!dir.join(DAMAGED_MARKER).exists()))
+    }
+
+    /// `check` runs once no other process can have the table open, and says whether it is fit for use.
+    pub(crate) fn open_after(
+        dir: &Path,
+        resources: &Resources,
+        check: impl FnOnce() -> io::Result<bool>,
+    ) -> Result<Self, TableError> {
         let failed = |source| TableError::Io { dir: dir.to_owned(), source };
         let damaged = |what: &str| TableError::Damaged { dir: dir.to_owned(), what: what.into() };
         fs::create_dir_all(dir).map_err(failed)?;
@@ -102,7 +111,7 @@ impl Table {
             TryLockError::WouldBlock => TableError::Locked { dir: dir.to_owned() },
             TryLockError::Error(source) => failed(source),
         })?;
-        if dir.join(DAMAGED_MARKER).exists() {
+        if !check().map_err(failed)? {
             return Err(damaged("damage was found during an earlier read"));
         }
         let numbers = SequenceNumberCounter::default();
@@ -163,7 +172,19 @@ impl Table {
     /// Deletes the files that lie entirely within this range. Other rows in the range stay, and some deleted ones may
     /// reappear.
     pub fn drop_files(&self, range: impl RangeBounds<Vec<u8>>) -> Result<(), TableError> {
+        let _one_at_a_time = self.flushing.lock();
         self.read(self.tree.drop_range(range))
+    }
+
+    /// Calls `work` with the table's directory, while no file there is being written.
+    pub(crate) fn with_files<T>(&self, work: impl FnOnce(&Path) -> io::Result<T>) -> Result<T, TableError> {
+        let _one_at_a_time = self.flushing.lock();
+        work(&self.dir).map_err(|source| TableError::Io { dir: self.dir.clone(), source })
+    }
+
+    /// Whether a read has found damage that is not repaired.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.dir.join(DAMAGED_MARKER).exists()
     }
 
     /// The approximate size of the unsealed rows in memory.
@@ -193,8 +214,8 @@ impl Table {
             let error = classify(&self.dir, error);
             if matches!(error, TableError::Damaged { .. }) {
                 match File::create(self.dir.join(DAMAGED_MARKER)) {
-                    Ok(_) => tracing::error!(%error, "the next start will rebuild the table"),
-                    Err(source) => tracing::error!(%error, %source, "delete the table so that it is rebuilt"),
+                    Ok(_) => tracing::error!(%error, "the table will be repaired, or rebuilt at the next start"),
+                    Err(source) => tracing::error!(%error, %source, "the damage cannot be noted for the next start"),
                 }
             }
             error

@@ -12,7 +12,7 @@ use crate::ids::{Height, LedgerId, NodeId, Offset, OrgId};
 use crate::membership::{Admission, Member, Reconfiguration};
 use crate::network::Founding;
 use crate::rules::{Rules, decode_with_rules, encode_with_rules};
-use crate::takeover::{GAP, Takeover};
+use crate::takeover::Takeover;
 use crate::txn::{Marker, TxnId};
 use crate::vote::Equivocation;
 use crate::{codec_enum, codec_struct};
@@ -81,6 +81,8 @@ pub enum LedgerEntry {
     DropFiles(DropFiles),
     /// A receiver has checked whole files.
     FilesChecked(FilesChecked),
+    /// Retention advances the log start offset.
+    ApplyRetention(ApplyRetention),
 }
 codec_enum!(LedgerEntry {
     1 => Send(it),
@@ -108,6 +110,7 @@ codec_enum!(LedgerEntry {
     40 => Admit(it),
     41 => DropFiles(it),
     42 => FilesChecked(it),
+    43 => ApplyRetention(it),
 });
 
 impl LedgerEntry {
@@ -116,8 +119,17 @@ impl LedgerEntry {
         match self {
             LedgerEntry::Send(send) => send.record_count,
             LedgerEntry::Marker(_) => 1,
-            LedgerEntry::TakeOver(_) => GAP,
+            LedgerEntry::TakeOver(takeover) => takeover.skipped,
             _ => 0,
+        }
+    }
+
+    /// The log start offset after it, if it moves that.
+    pub fn log_start(&self) -> Option<Offset> {
+        match self {
+            LedgerEntry::Advance(Advance { log_start })
+            | LedgerEntry::ApplyRetention(ApplyRetention { log_start, .. }) => Some(*log_start),
+            _ => None,
         }
     }
 }
@@ -291,6 +303,16 @@ pub struct Advance {
     pub log_start: Offset,
 }
 codec_struct!(Advance { log_start });
+
+/// An [`Advance`] that its origin has worked out by its own clock. It is rejected if that clock is ahead of the block's time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ApplyRetention {
+    /// The first offset that is kept.
+    pub log_start: Offset,
+    /// The origin's time, in milliseconds since 1970.
+    pub as_of_ms: u64,
+}
+codec_struct!(ApplyRetention { log_start, as_of_ms });
 
 /// Offsets `first..=last` are erased.
 #[derive(Clone, Debug, PartialEq, Eq)]

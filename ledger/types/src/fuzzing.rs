@@ -317,6 +317,8 @@ pub fn sample_takeover() -> crate::Takeover {
             tree_root: zero,
         },
         without: vec![org("globex")],
+        skipped: crate::takeover::GAP,
+        set_back_to_ms: None,
         signature: Signature([2; 64]),
         consents: Vec::new(),
     }

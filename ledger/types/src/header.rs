@@ -16,7 +16,7 @@ pub struct Header {
     pub previous: Digest,
     /// The digest of the body.
     pub body: Digest,
-    /// The block's time, in milliseconds since 1970. Never decreases.
+    /// The block's time, in milliseconds since 1970. It decreases only by a step that a root has signed.
     pub time_ms: u64,
     /// The offset that the next batch will get.
     pub next_offset: Offset,

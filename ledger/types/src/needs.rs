@@ -31,6 +31,8 @@ impl Rules {
             | LedgerEntry::LoadContract(_)
             | LedgerEntry::Decide(_) => true,
             LedgerEntry::System(SystemChange::LimitMember(_) | SystemChange::MeasureMember(_)) => return Rules::FOURTH,
+            LedgerEntry::ApplyRetention(_) => return Rules::FOURTH,
+            LedgerEntry::TakeOver(takeover) if takeover.has_options() => return Rules::FOURTH,
             LedgerEntry::TakeOver(_) | LedgerEntry::Admit(_) => return Rules::THIRD,
             LedgerEntry::DropFiles(_) | LedgerEntry::FilesChecked(_) => return Rules::THIRD,
             LedgerEntry::Send(send) if send.piece.is_some() => return Rules::THIRD,

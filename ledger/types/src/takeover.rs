@@ -11,7 +11,10 @@
 //!
 //! The system ledger is *founded anew* in the same way, whoever ordered it. The roots then stand in for their lost replicas: it takes
 //! as many as could have voted for another epoch. The block may go on with the changes of the network that admit the successor.
+//!
+//! The same step sets back the time of a ledger that has run ahead. Its only replica is then its own successor.
 
+use crate::codec::decode_items;
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::codec_struct;
 use crate::digest::{Digest, Hasher};
@@ -23,9 +26,11 @@ use alloc::collections::BTreeSet;
 use alloc::{vec, vec::Vec};
 use core::ops::RangeInclusive;
 
-/// How many offsets a takeover skips, so that none is used twice if the lost replicas had gone further. One empty batch of Kafka can
+/// How many offsets a takeover skips by default and at most, so that none is used twice if the lost replicas had gone further. One empty batch of Kafka can
 /// span them.
 pub const GAP: u32 = 2_000_000_000;
+/// Flag in the number of organisations that were not waited for: the fields of rules 0.4 follow them.
+const OPTIONS_FOLLOW: u32 = 0x8000_0000;
 
 /// The step that a root signs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +47,10 @@ pub struct Takeover {
     pub last: Header,
     /// The organisations that were not waited for, in ascending order. They may know of later blocks.
     pub without: Vec<OrgId>,
+    /// How many offsets are skipped, from 1 to [`GAP`]. Fewer than that need rules 0.4.
+    pub skipped: u32,
+    /// The earlier time from which the ledger goes on, in milliseconds since 1970. It needs rules 0.4.
+    pub set_back_to_ms: Option<u64>,
     /// The root of the successor's organisation. No ledger of a partition can check that it is, so its readers do.
     pub root: PublicKey,
     /// The root's signature over [`Takeover::signed`].
@@ -73,9 +82,28 @@ impl Codec for Takeover {
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let ((cluster, epoch), (successor, certified)) = Codec::decode(input)?;
-        let ((last, without), (root, signature)): ((Header, _), _) = Codec::decode(input)?;
+        let (last, count): (Header, u32) = Codec::decode(input)?;
+        let without = decode_items(input, count & !OPTIONS_FOLLOW, OrgId::decode)?;
+        let options = (count & OPTIONS_FOLLOW != 0).then(|| Codec::decode(input)).transpose()?;
+        let (skipped, set_back_to_ms) = options.unwrap_or((GAP, None));
+        if options == Some((GAP, None)) || !(1..=GAP).contains(&skipped) {
+            return Err(DecodeError::Invalid("a takeover's gap is out of range, or its defaults are not left out"));
+        }
+        let (root, signature) = Codec::decode(input)?;
         let consents = if last.ledger == LedgerId::SYSTEM { Codec::decode(input)? } else { Vec::new() };
-        Ok(Takeover { cluster, epoch, successor, certified, last, without, root, signature, consents })
+        Ok(Takeover {
+            cluster,
+            epoch,
+            successor,
+            certified,
+            last,
+            without,
+            skipped,
+            set_back_to_ms,
+            root,
+            signature,
+            consents,
+        })
     }
 }
 
@@ -89,7 +117,18 @@ impl Takeover {
 
     fn encode_step(&self, out: &mut Vec<u8>) {
         ((self.cluster, self.epoch), (self.successor.clone(), self.certified)).encode(out);
-        ((self.last.clone(), self.without.clone()), self.root).encode(out);
+        self.last.encode(out);
+        (self.without.len() as u32 | if self.has_options() { OPTIONS_FOLLOW } else { 0 }).encode(out);
+        self.without.iter().for_each(|org| org.encode(out));
+        if self.has_options() {
+            (self.skipped, self.set_back_to_ms).encode(out);
+        }
+        self.root.encode(out);
+    }
+
+    /// Whether it has a smaller gap, or sets the time back.
+    pub fn has_options(&self) -> bool {
+        self.skipped != GAP || self.set_back_to_ms.is_some()
     }
 
     /// The organisations that have signed, with their roots.
@@ -108,7 +147,7 @@ impl Takeover {
 
     /// The offsets that are skipped.
     pub fn gap(&self) -> RangeInclusive<Offset> {
-        self.last.next_offset..=self.last.next_offset.saturating_add(Offset::from(GAP) - 1)
+        self.last.next_offset..=self.last.next_offset.saturating_add(Offset::from(self.skipped) - 1)
     }
 
     /// The replicas of the epoch that begins.
@@ -125,9 +164,29 @@ impl Takeover {
         let signed = self.signed();
         self.cluster == cluster
             && is_entitled
+// Receipts do not call this step a takeover, so it must not replace any replica.
+&& self.set_back_to_ms.is_none_or(|time_ms| time_ms < self.last.time_ms && lost.members == [self.successor.clone()])
             && lost.epoch.checked_add(1) == Some(self.epoch)
             && (1..=self.last.height).contains(&self.certified)
             && self.root.verifies(&signed.0, &self.signature)
             && self.consents.iter().all(|consent| consent.root.verifies(&signed.0, &consent.signature))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fuzzing::sample_takeover;
+
+    #[test]
+    fn options_are_signed_and_a_gap_out_of_range_does_not_decode() {
+        let plain = sample_takeover();
+        for (skipped, set_back_to_ms, decodes) in
+            [(1, None, true), (GAP, Some(5), true), (0, None, false), (GAP + 1, None, false)]
+        {
+            let step = Takeover { skipped, set_back_to_ms, ..plain.clone() };
+            assert_ne!(step.signed(), plain.signed());
+            assert_eq!(Takeover::from_bytes(&step.to_bytes()).ok(), decodes.then_some(step));
+        }
     }
 }

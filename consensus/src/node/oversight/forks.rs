@@ -164,7 +164,11 @@ impl Forks {
     fn stop_replicas(&self) {
         for (ledger, Known { epoch, reason, .. }) in self.known.lock().iter() {
             if let Some(replica) = self.context.replicas.get(*ledger)
-                && self.context.terms(*ledger).is_some_and(|terms| terms.current().membership.epoch <= *epoch)
+                && self.context.terms(*ledger).is_some_and(|terms| {
+                    // Dismissed replicas sign nothing more, and the replica must run to follow their successor.
+                    let replicas = &terms.current().membership;
+                    replicas.epoch <= *epoch && !self.context.network.roster().has_lost(replicas)
+                })
             {
                 replica.inbox.forked(reason.clone());
             }

@@ -7,6 +7,7 @@
 //! | `forks`, `doubt` | proves that two histories were signed, and stops the partition; finds where they part |
 //! | `unordered` | notices that the orderer leaves out our entries |
 //! | `orphans`, `takeover` | follows a ledger whose replicas are lost to its successor; becomes that successor |
+//! | `time_step` | sets back the time of a ledger that has run ahead |
 //! | `wire` | the calls between them |
 
 mod doubt;
@@ -14,10 +15,12 @@ mod forks;
 mod offering;
 mod orphans;
 mod takeover;
+mod time_step;
 mod unordered;
 pub(crate) mod wire;
 mod witness;
 
+pub use orphans::Stranded;
 pub use takeover::{Obstacle, Plan};
 
 use super::network::Network;
@@ -26,6 +29,8 @@ use super::replicas::Replicas;
 use super::services::Services;
 use crate::peers::{CallError, Peers, Service};
 use forks::Forks;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -52,6 +57,7 @@ pub(super) struct Context {
     pub peers: Peers,
     pub liveness: Arc<Liveness>,
     pub findings: Findings,
+    pub stranded: Arc<Mutex<BTreeMap<LedgerId, Stranded>>>,
 }
 
 /// The running jobs.
@@ -99,6 +105,11 @@ impl Oversight {
     pub fn fork(&self, ledger: LedgerId) -> Option<Fork> {
         self.forks.proof(ledger)
     }
+
+    /// See [`Node::stranded`](super::Node::stranded).
+    pub fn stranded(&self) -> Vec<Stranded> {
+        self.context.stranded.lock().values().cloned().collect()
+    }
 }
 
 /// The topic of a ledger, if other organisations know of it. Nothing about any other ledger may be sent to them.
@@ -132,6 +143,11 @@ impl Context {
 
     /// The replicas that have signed a certificate, if it is a valid one of a topic's partition.
     fn signers_of(&self, certificate: &Certificate) -> Option<Arc<Membership>> {
+        self.certifiers_of(certificate).filter(|_| certificate.checkpoint.ledger != LedgerId::SYSTEM)
+    }
+
+    /// The same for any ledger.
+    fn certifiers_of(&self, certificate: &Certificate) -> Option<Arc<Membership>> {
         let (checkpoint, network) = (&certificate.checkpoint, self.network.id());
         let cluster = match self.replicas.get(checkpoint.ledger) {
             Some(replica) => replica.cluster,
@@ -139,10 +155,7 @@ impl Context {
         };
         let replicas = self.terms(checkpoint.ledger)?.of(checkpoint.epoch)?.membership.clone();
         let is_ours = (checkpoint.network, checkpoint.cluster) == (network, cluster);
-        (is_ours
-            && checkpoint.ledger != LedgerId::SYSTEM
-            && certificate.verify_by(&replicas, waybill_ledger::signatures::verify).is_ok())
-        .then_some(replicas)
+        (is_ours && certificate.verify_by(&replicas, waybill_ledger::signatures::verify).is_ok()).then_some(replicas)
     }
 
     /// The first answer that one of our copies of a ledger gives: the replica's, then the global ledger's. They can differ

@@ -10,6 +10,7 @@ use super::{Context, ROUND};
 use crate::node::Services;
 use crate::peers::{CallError, Service};
 use crate::replica::ReplicaHandle;
+use crate::replica::catch_up::comparing;
 use futures_util::stream::{self, StreamExt};
 use std::sync::Arc;
 use waybill_ledger::epochs::taken_over;
@@ -19,8 +20,19 @@ use waybill_types::{Certificate, Codec, Header, Height, LedgerId, Membership, No
 
 /// How many ledgers are asked about concurrently.
 pub(super) const LEDGERS_AT_A_TIME: usize = 32;
-const STRANDED: &str = "the partition was taken over without blocks that this node has, so it cannot follow. To continue reading, replace this \
-                        node, for example with `waybill backup` and `waybill restore`";
+/// How many epochs a branch may have begun.
+const EPOCHS_ASKED_MAX: usize = 4;
+const STRANDED: &str = "the partition was taken over without blocks that this node has: see `waybill recover`";
+
+/// A ledger whose takeover this node cannot follow as it is. Our blocks after the last shared one are its *branch*. That is empty if
+/// the replica has only stopped for a fork.
+#[derive(Clone, Debug)]
+pub struct Stranded {
+    /// The verified step.
+    pub takeover: Takeover,
+    /// The last block that the successor has too.
+    pub shared: Height,
+}
 
 /// Our replicas of orphans, each with its lost replicas.
 pub(super) fn all(context: &Context) -> Vec<(ReplicaHandle, Arc<Membership>)> {
@@ -49,7 +61,7 @@ pub(super) async fn drive(context: Context) {
             continue;
         }
         let mut looks = Vec::new();
-        for (replica, lost) in all(&context).into_iter().filter(|(replica, _)| !replica.progress.borrow().halted) {
+        for (replica, lost) in all(&context).into_iter().filter(|(replica, _)| may_follow(&context, replica)) {
             looks.push(look_for_successor(&context, replica, lost));
         }
         stream::iter(looks).buffer_unordered(LEDGERS_AT_A_TIME).count().await;
@@ -59,42 +71,89 @@ pub(super) async fn drive(context: Context) {
 async fn look_for_founder(context: &Context) {
     let Some(replica) = context.replicas.get(LedgerId::SYSTEM) else { return };
     let (lost, roster) = (replica.reader.membership(), context.network.roster());
-    if context.reaches_quorum(&lost) || !context.network.system().rules().know_takeovers() {
+    if context.reaches_quorum(&lost)
+        || !may_follow(context, &replica)
+        || !context.network.system().rules().know_takeovers()
+    {
         return;
     }
     let is_core = |node: &NodeId| roster.member(*node).is_some_and(|member| roster.is_core(&member.org));
     for node in context.responding().into_iter().filter(is_core) {
         let ours = replica.reader.latest_certificate().map_or(0, |newest| newest.checkpoint.height);
-        if ask(context, node, &replica, &lost).await.is_ok_and(|standing| standing.height > ours) {
-            replica.inbox.fetch_from(node);
+        match takeover_at(context, node, &replica).await {
+            Ok(Standing { takeover: Some(takeover), .. }) => return follow(context, node, &replica, takeover).await,
+            Ok(Standing { height, .. }) if height > ours => replica.inbox.fetch_from(node),
+            _ => {}
         }
     }
 }
 
-/// Stops the replica if its ledger was taken over without blocks that we have.
+fn may_follow(context: &Context, replica: &ReplicaHandle) -> bool {
+    let progress = *replica.progress.borrow();
+    (!progress.halted || progress.forked) && !context.stranded.lock().contains_key(&replica.ledger)
+}
+
 async fn look_for_successor(context: &Context, replica: ReplicaHandle, lost: Arc<Membership>) {
     let (roster, responding) = (context.network.roster(), context.responding());
     let nodes = lost.members.first().into_iter().flat_map(|member| roster.nodes_of(&member.org));
     let nodes: Vec<NodeId> = nodes.map(|node| node.id).collect();
     for node in nodes.into_iter().filter(|node| responding.contains(node)) {
-        let Ok(Standing { takeover, height }) = ask(context, node, &replica, &lost).await else { continue };
-        let Some(takeover) = takeover else {
-            // Our copy may only be so old that all its replicas have been replaced since. Of a private topic, no other ledger says so.
-            if context.network.system().is_at_home(replica.ledger.topic) && height > replica.reader.executed_height() {
-                replica.inbox.fetch_from(node);
-            }
-            continue;
-        };
-        let is_known = context.network.global().scrutiny().keyring().knows_parties_of(&takeover);
-        if is_known && takeover.follows(replica.cluster, &lost) {
-            if reached(context, &replica)
-                .is_some_and(|ours| report_if_longer(context, &takeover, &ours, context.network.me()))
-            {
-                return replica.inbox.forked(STRANDED.into());
-            }
-            return replica.inbox.fetch_from(node);
+        let Ok(Standing { takeover, height }) = takeover_at(context, node, &replica).await else { continue };
+        if let Some(takeover) = takeover {
+            return follow(context, node, &replica, takeover).await;
+        }
+        // Our copy may only be so old that all its replicas have been replaced since. Of a private topic, no other ledger says so.
+        if context.network.system().is_at_home(replica.ledger.topic) && height > replica.reader.executed_height() {
+            replica.inbox.fetch_from(node);
         }
     }
+}
+
+/// A node's standing, with a takeover only if that is valid and new to us. It may end an epoch before our last.
+async fn takeover_at(context: &Context, node: NodeId, replica: &ReplicaHandle) -> Result<Standing, CallError> {
+    let terms = replica.reader.terms();
+    let mut epochs: Vec<_> = terms.iter().map(|term| term.membership.clone()).collect();
+    let last = terms.current().membership.clone();
+    // A root must not reach back behind an epoch that other organisations have ordered.
+    let is_of_same_orderers =
+        |earlier: &Membership| last.members.iter().all(|now| earlier.members.iter().any(|it| it.org == now.org));
+    let mut height = 0;
+    for _ in 0..EPOCHS_ASKED_MAX {
+        let Some(lost) = epochs.pop().filter(|lost| is_of_same_orderers(lost)) else { break };
+        let standing = ask(context, node, replica, &lost).await?;
+        let is_valid = |takeover: &Takeover| {
+            terms.of(takeover.epoch).is_none_or(|ours| *ours.membership != takeover.membership())
+                && context.network.global().scrutiny().keyring().knows_parties_of(takeover)
+                && takeover.follows(replica.cluster, &lost)
+        };
+        if standing.takeover.as_ref().is_some_and(is_valid) {
+            return Ok(standing);
+        }
+        height = standing.height;
+    }
+    Ok(Standing { height, takeover: None })
+}
+
+/// Fetches the takeover, unless it leaves out blocks that we have.
+async fn follow(context: &Context, node: NodeId, replica: &ReplicaHandle, takeover: Takeover) {
+    let ours = replica.reader.executed_height();
+    let both_have = ours.min(takeover.last.height);
+    let Ok(shared) = comparing::last_shared(&context.peers, node, &replica.reader, both_have).await else { return };
+    // The replica may have fetched the takeover meanwhile.
+    if replica.reader.terms().of(takeover.epoch).is_some_and(|term| *term.membership == takeover.membership()) {
+        return;
+    }
+    if shared == ours && !replica.progress.borrow().halted {
+        return replica.inbox.fetch_from(node);
+    }
+    if let Some(reached) = reached(context, replica) {
+        report_if_longer(context, &takeover, &reached, context.network.me());
+    }
+    // Without its system ledger the node could not even serve its own topics.
+    if replica.ledger != LedgerId::SYSTEM {
+        replica.inbox.forked(STRANDED.into());
+    }
+    context.stranded.lock().insert(replica.ledger, Stranded { takeover, shared });
 }
 
 /// Asks a node how far it has a ledger, and tells it the same.
@@ -129,23 +188,22 @@ fn report_if_longer(
     takeover: &Takeover,
     (header, certificate): &(Header, Certificate),
     holder: NodeId,
-) -> bool {
+) {
     let (checkpoint, last) = (&certificate.checkpoint, &takeover.last);
     let is_longer = (checkpoint.ledger, checkpoint.epoch.checked_add(1)) == (last.ledger, Some(takeover.epoch))
         && checkpoint.height > last.height
         && checkpoint.head == header.hash()
-        && context.signers_of(certificate).is_some();
+        && context.certifiers_of(certificate).is_some();
     if is_longer {
         let offsets = match header.next_offset > last.next_offset {
             true => format!("{} to {}", last.next_offset, header.next_offset - 1),
-            false => "none: the blocks have only evidence about earlier ones".to_owned(),
+            false => "none: the blocks have no batches".to_owned(),
         };
         let finding =
             Finding::failed(Check::LongerHistory, Subject::Topic).on(last.ledger).with("offsets left out", offsets);
         let blocks = format!("{} to {}", last.height + 1, header.height);
         context.findings.raise(finding.with("blocks", blocks).with("kept by node", holder));
     }
-    is_longer
 }
 
 fn reached(context: &Context, replica: &ReplicaHandle) -> Option<(Header, Certificate)> {

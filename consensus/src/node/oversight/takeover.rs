@@ -19,6 +19,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::state_machine::Visibility;
+use waybill_types::calendar::utc;
+use waybill_types::takeover::GAP;
 use waybill_types::{Height, LedgerId, Member, Membership, NetworkChange, NodeId, OrgId, Signature, Takeover};
 
 /// How long planning or carrying out may take in all. What was fetched meanwhile helps the next attempt.
@@ -48,6 +50,15 @@ pub enum Obstacle {
     /// Its rules do not know takeovers.
     #[error("its replicas were lost before it followed rules 0.3: delete the topic, and create it again")]
     OldRules,
+    /// Its rules know neither a smaller gap nor an earlier time.
+    #[error("a smaller gap or an earlier time needs rules 0.4, which it does not follow yet")]
+    NoOptions,
+    /// Only a single replica can set its time back.
+    #[error("this node does not order it alone: move it here first")]
+    NotAlone,
+    /// A witness has signed a later time.
+    #[error("a witness has countersigned it at {}, and its time cannot go below that", utc(*.0))]
+    Countersigned(u64),
     /// Nobody has a certified block of its last epoch's beginning.
     #[error("no node that answers has a certified copy of it: bring one back, or delete the topic and create it again")]
     NoCopy,
@@ -97,7 +108,13 @@ impl Oversight {
     pub async fn take_over(&self, takeover: Takeover, changes: Vec<NetworkChange>) -> Result<(), Obstacle> {
         let context = &self.context;
         let replica = context.replicas.get(takeover.last.ledger).ok_or(Obstacle::NotLost)?;
-        let (successor, lost) = check(context, &replica)?;
+        let (successor, lost) = match takeover.set_back_to_ms {
+            Some(time_ms) => super::time_step::check(context, &replica, time_ms)?,
+            None => check(context, &replica)?,
+        };
+        if takeover.has_options() && !replica.reader.rules().is_some_and(|rules| rules.takeovers_have_options()) {
+            return Err(Obstacle::NoOptions);
+        }
         let roster = context.network.roster();
         let are_roots = takeover.roots().all(|(org, root)| roster.has_root(org, root));
         if takeover.successor != successor || !are_roots || !takeover.follows(replica.cluster, &lost) {
@@ -166,6 +183,8 @@ impl Oversight {
             certified,
             last: orphans::header_at(context, replica, replica.reader.executed_height()).ok_or(Obstacle::NoCopy)?,
             without: left_out.into_iter().collect(),
+            skipped: GAP,
+            set_back_to_ms: None,
             signature: Signature([0; 64]),
             consents: Vec::new(),
         })
@@ -271,6 +290,6 @@ async fn fetch(replica: &ReplicaHandle, node: NodeId, height: Height, deadline: 
     }
 }
 
-fn certified(replica: &ReplicaHandle) -> Height {
+pub(super) fn certified(replica: &ReplicaHandle) -> Height {
     replica.reader.latest_certificate().map_or(0, |newest| newest.checkpoint.height)
 }

@@ -45,7 +45,7 @@ codec_struct!(Stretch { headers, certificate });
 
 /// Asks about a ledger whose replicas are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Enquiry {
+pub(in crate::node) struct Enquiry {
     pub ledger: LedgerId,
     /// The epoch of those replicas.
     pub epoch: Epoch,
@@ -56,7 +56,7 @@ codec_struct!(Enquiry { ledger, epoch, reached });
 
 /// What a node knows of such a ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(in crate::node) struct Standing {
     /// The last certified height that it has.
     pub height: Height,
     /// The takeover that ended the epoch.

@@ -3,6 +3,7 @@
 //! A witness needs no blocks. Where it has some, the checkpoint must agree with those too.
 
 use super::forks::Forks;
+use super::time_step::CLOCK_TOLERANCE_MS;
 use super::wire::{LEDGERS_PER_CALL_MAX, Offer, Verdict};
 use super::{Context, registered};
 use crate::node::Services;
@@ -87,6 +88,20 @@ impl Witness {
             return Err(Verdict::Refused);
         }
         let Some(Countersigned { certificate: last, countersignatures }) = last else { return Ok(()) };
+        // A takeover that we follow has left that checkpoint out.
+        if context
+            .terms(new.ledger)
+            .is_some_and(|terms| terms.at(last.checkpoint.height).membership.epoch != last.checkpoint.epoch)
+        {
+            return Ok(());
+        }
+        let signed_ms = countersignatures.first().map_or(0, |signed| signed.time_s * 1000);
+        if new.height > last.checkpoint.height
+            && new.time_ms.saturating_add(CLOCK_TOLERANCE_MS) < signed_ms.min(last.checkpoint.time_ms)
+        {
+            // The ledger's time was set back to before our countersignature.
+            return Err(Verdict::Refused);
+        }
         // Our own copy of the ledger may have got that far only since.
         if context.contradicts(last) {
             return Err(Verdict::Refused);

@@ -2,6 +2,7 @@
 
 use super::call::Call;
 use crate::commands::{AdminCommand, Applying, Authorised};
+use crate::reply::text;
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
@@ -13,12 +14,28 @@ use tokio::sync::mpsc;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
+use waybill_node::backup::Completed;
 use waybill_node::backup::{BackupRequest, REQUEST_BYTES_MAX};
 use waybill_protocol::error::Failure;
 use waybill_types::Codec;
 
 /// Takes an encoded [`BackupRequest`], and answers with [`Frame`](waybill_node::backup::Frame)s. Only the organisation's root can read their pieces.
 pub const BACKUP_PATH: &str = "/v1/backup";
+
+/// What `waybill backup` tells the node once a run is complete.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BackedUp {
+    /// The moment that it shows, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// Its folder or bucket.
+    pub destination: String,
+}
+
+impl BackedUp {
+    /// The route.
+    pub const PATH: &str = "/v1/backed-up";
+    const BYTES_MAX: usize = 8 << 10;
+}
 
 /// The operator's word that a restored node may serve partners although it has not caught up.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -57,6 +74,13 @@ pub(super) async fn send(mut call: Call) -> Reply {
     });
     let body = stream::poll_fn(move |context| body.poll_recv(context)).map(Ok::<_, Infallible>);
     typed("application/octet-stream", Body::from_stream(body))
+}
+
+pub(super) async fn note(mut call: Call) -> Reply {
+    let body = call.read(BackedUp::BYTES_MAX, "the destination's name is too long").await?;
+    let BackedUp { time_ms, destination } = serde_json::from_slice(&body).map_err(Refused::bad_request)?;
+    call.port.broker.last_backup.set(Completed { time_ms, destination }).await.map_err(Refused::conflict)?;
+    text("noted")
 }
 
 impl AdminCommand for Confirming {

@@ -22,10 +22,17 @@ pub(super) async fn partners(call: Call) -> Reply {
 
 pub(super) async fn status(call: Call) -> Reply {
     let status = Status::of(&call.port.broker);
-    // Whom the organisation has invited, what it is about to share, and its names are private to it.
+    // Whom the organisation has invited, what it is about to share, its names and its backups are private to it.
     json(&if call.is_insider() {
         status
     } else {
-        Status { invitations: Vec::new(), grants: Vec::new(), outgoing_names: Vec::new(), ..status }
+        Status {
+            invitations: Vec::new(),
+            grants: Vec::new(),
+            outgoing_names: Vec::new(),
+            disk_loss: None,
+            last_backup: None,
+            ..status
+        }
     })
 }

@@ -16,6 +16,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_node::reconcile::Status;
 use waybill_tasks::spawn_blocking;
 use waybill_types::LedgerId;
+use waybill_types::network::Role;
 
 /// Histogram samples stay in memory until they are aggregated. This interval bounds them when metrics are not scraped.
 const AGGREGATE_EVERY: Duration = Duration::from_secs(5);
@@ -75,6 +76,11 @@ fn peers(page: &mut Page, ledgers: &Ledgers) {
     let mut connected = page.metric("waybill_peer_connected");
     for peer in &peers {
         connected.add(&[("node", &peer.node), ("organisation", &peer.org)], u8::from(peer.connected));
+    }
+    let roster = ledgers.consensus.roster();
+    let mut optional = page.metric("waybill_peer_optional");
+    for peer in peers.iter().filter(|peer| !peer.counts && roster.role(&peer.org) == Some(Role::Member)) {
+        optional.add(&[("node", &peer.node), ("organisation", &peer.org)], 1);
     }
     let mut offsets = page.metric("waybill_peer_clock_offset_seconds");
     for (peer, offset_ms) in peers.iter().filter_map(|peer| Some((peer, peer.clock_offset_ms?))) {

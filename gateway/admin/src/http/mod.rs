@@ -26,13 +26,14 @@ mod partner_holds;
 mod proposals;
 mod query;
 mod receipts;
+mod recovery;
 mod routes;
 mod rules;
 mod takeovers;
 
 pub use crate::commands::{AccessChange, Deciding, Expecting, HoldCommand, InvitationCommand, Inviter};
 pub use crate::wire::Hex;
-pub use backups::{BACKUP_PATH, Confirming, ConfirmingError};
+pub use backups::{BACKUP_PATH, BackedUp, Confirming, ConfirmingError};
 pub use contracts::{ContractError, Installing, Unbinding};
 pub use delivery::{DeliveryCommand, DeliveryError};
 pub use erasures::{Erasing, ErasingError};
@@ -40,6 +41,7 @@ pub use losses::{GivingUp, GivingUpError};
 pub use member_limits::{Limiting, LimitingError};
 pub use network::NetworkError;
 pub use proposals::{ProposalCommand, Proposed};
+pub use recovery::{Recovering, RecoveringError};
 pub use routes::{Needs, Route, routes};
 pub use takeovers::{Founding, Planned, StepError};
 

@@ -3,10 +3,10 @@
 use super::call::Call;
 use super::member_limits::{self, Limiting};
 use super::{
-    AccessChange, BACKUP_PATH, Confirming, Deciding, DeliveryCommand, Erasing, Expecting, Founding, GivingUp,
-    HoldCommand, Installing, InvitationCommand, Planned, ProposalCommand, Unbinding, access, alerts, audit, backups,
-    contracts, delivery, detector, erasures, events, health, losses, metrics, network, partner_holds, proposals,
-    receipts, rules, takeovers,
+    AccessChange, BACKUP_PATH, BackedUp, Confirming, Deciding, DeliveryCommand, Erasing, Expecting, Founding, GivingUp,
+    HoldCommand, Installing, InvitationCommand, Planned, ProposalCommand, Recovering, Unbinding, access, alerts, audit,
+    backups, contracts, delivery, detector, erasures, events, health, losses, metrics, network, partner_holds,
+    proposals, receipts, rules, takeovers,
 };
 use crate::commands::{AdminCommand, PartnerCommand};
 use crate::partners::Partner;
@@ -102,7 +102,9 @@ pub fn routes() -> Vec<Route> {
         get(GivingUp::PATH, Topics, losses::tell),
         command::<GivingUp>(GivingUp::PATH),
         post(BACKUP_PATH, SuperUser("take a backup"), backups::send),
+        post(BackedUp::PATH, SuperUser("take a backup"), backups::note),
         command::<Confirming>(Confirming::PATH),
+        command::<Recovering>(Recovering::PATH),
         get("/v1/detector", HttpPort, detector::tell),
         get(Limiting::PATH, Cluster, member_limits::tell),
         command::<Limiting>(Limiting::PATH),

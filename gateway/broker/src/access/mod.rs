@@ -304,7 +304,7 @@ impl Session {
         if owner == org {
             return Ok(());
         }
-        let now_ms = self.gate.ledgers.now_ms();
+        let now_ms = self.gate.ledgers.access_ms();
         let allows = |operation| topic.topic.allows(org, operation, now_ms);
         let denied = |what: &str| {
             let reason = format!("topic '{}' belongs to {owner}, which does not let {org} {what}", topic.name);

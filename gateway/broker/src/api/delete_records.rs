@@ -78,7 +78,7 @@ async fn shorten(
     if log_start > reader.log_start_offset() {
         let change = Change::new("topic", "delete-records", &topic.name);
         let begun = session.begin(change.with("partition", wanted.partition_index).with("before", log_start));
-        begun.end(retention::delete_before(&partition.replica, log_start, deadline).await)?;
+        begun.end(retention::delete_before(&partition.replica, log_start, None, deadline).await)?;
     }
     Ok(reader.log_start_offset())
 }

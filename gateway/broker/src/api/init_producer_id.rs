@@ -46,5 +46,6 @@ async fn init(
         (-1, _) | (_, -1) => return Err(Refusal::InvalidRequest),
         (id, epoch) => Some(ProducerEpoch { id, epoch }),
     };
+    ids.skip_forgotten().await?;
     txns.init(&id, request.transaction_timeout_ms, current).await
 }

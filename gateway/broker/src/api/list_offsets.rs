@@ -136,7 +136,7 @@ async fn find(
     let config = partition.config()?;
     // A client with only write access may see where the log starts and ends, but nothing about its content.
     let of_content = !matches!(wanted.timestamp, LATEST | EARLIEST | EARLIEST_LOCAL | LATEST_TIERED);
-    if of_content && !partition.topic.allows(&ledgers.org, PartnerOperation::Read, ledgers.now_ms()) {
+    if of_content && !partition.topic.allows(&ledgers.org, PartnerOperation::Read, ledgers.access_ms()) {
         return Err(Refusal::TopicDenied);
     }
     // The owner's rule allows it, but the partition has not applied that yet.

@@ -27,7 +27,8 @@ use waybill_ledger::organisation::{
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::error::Refusal;
 use waybill_protocol::wire::versions::Api;
-use waybill_types::{LedgerId, TopicId};
+use waybill_types::LedgerId;
+use waybill_types::TopicId;
 
 /// A request entry's index in the ledger command, or why it was left out.
 type Placed = (i32, Result<usize, Refusal>);
@@ -296,7 +297,9 @@ fn positions(
     let unstable = ledger.txns(|txns| require_stable.then(|| txns.unstable(group))).unwrap_or_default();
     let none =
         |index, refusal| Position { index, offset: -1, leader_epoch: -1, metadata: StrBytes::default(), refusal };
-    let position = |topic: TopicId, index: i32, committed: Option<CommittedOffset>| match committed {
+    let position = |topic: TopicId, index: i32, committed: Option<CommittedOffset>| match committed
+        .map(|it| after_gaps(ledgers, LedgerId::new(topic, index as u32), it))
+    {
         _ if unstable.contains(&LedgerId::new(topic, index as u32)) => none(index, Some(Refusal::UnstableOffset)),
         Some(committed) => Position {
             index,
@@ -342,6 +345,15 @@ fn positions(
         }
     }
     all
+}
+
+/// A group that has read all before a takeover's gap is after it too. Otherwise tools would show the gap as its lag.
+fn after_gaps(ledgers: &Ledgers, ledger: LedgerId, committed: CommittedOffset) -> CommittedOffset {
+    match ledgers.consensus.replica(ledger).map(|replica| replica.reader.after_gaps(committed.offset)) {
+        // The old epoch ends before this offset, which clients would take for a truncation (KIP-320).
+        Some(Ok(offset)) if offset != committed.offset => CommittedOffset { offset, leader_epoch: -1, ..committed },
+        _ => committed,
+    }
 }
 
 #[cfg(test)]

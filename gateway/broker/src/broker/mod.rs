@@ -27,14 +27,18 @@ use crate::topics::Topics;
 use crate::txns::TxnCoordinator;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tracing::Instrument;
+use waybill_connector::Stores;
 use waybill_connector::{Connector, Entrances, NetworkContext, SeparateConnector};
 use waybill_consensus::node::{Node, NodeError, NodeParts};
 use waybill_consensus::peers::Limits as LinkLimits;
 use waybill_identity::{Directory, Identity};
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::roster::Roster;
+use waybill_node::backup::LastBackup;
 use waybill_node::backup::{Backups, RestoreCatchUp};
+use waybill_node::branches::{self, Branches, Follower};
 use waybill_node::contracts::payloads::Checker;
 use waybill_node::delivery::dial_back;
 use waybill_node::delivery::evidence::EvidenceLedgers;
@@ -55,6 +59,8 @@ use waybill_transport::{Port, TcpListener};
 /// copy into the global ledger. A lone block is certified at once. Ledgers without learners wait longer, and those with a
 /// reader that has no replica wait less.
 const CHECKPOINT_IDLE_MS: u64 = 100;
+/// How long a start waits for peers to show that this node is an outdated copy. Those that run dial every two seconds.
+const HISTORY_WAIT: Duration = Duration::from_secs(3);
 
 /// Everything needed to start a node.
 pub struct BrokerParts {
@@ -157,6 +163,10 @@ pub struct Broker {
     pub reconciler: Option<Arc<Reconciler>>,
     /// Takes backups.
     pub backups: Backups,
+    /// When and where it was last backed up.
+    pub last_backup: LastBackup,
+    /// Follows takeovers that have left out blocks of this node.
+    pub branches: Arc<Follower>,
     /// What it must catch up on, if it was restored from a backup.
     pub restore_catch_up: RestoreCatchUp,
     /// The memory for requests with many elements, while they are answered.
@@ -188,6 +198,10 @@ impl Broker {
             reconcile::mark_if_new(&dir)
                 .map_err(|source| BrokerError::File { path: dir.display().to_string(), source })?;
         }
+        if branches::will_rewind(&dir) {
+            Stores::forget_progress(&dir)
+                .map_err(|source| BrokerError::File { path: dir.display().to_string(), source })?;
+        }
         let consensus = Node::start(NodeParts {
             identity: identity.clone(),
             genesis: genesis.clone(),
@@ -199,6 +213,8 @@ impl Broker {
             timing: waybill_pbft::Timing { checkpoint_idle_ms: CHECKPOINT_IDLE_MS, ..waybill_pbft::Timing::default() },
             metadata_log_bytes: settings.metadata_log_bytes,
             preallocate: settings.payloads.disk.preallocate,
+            // The nodes of `waybill dev` share one directory, and start one after the other.
+            history_wait: if settings.own_files.is_empty() { Duration::ZERO } else { HISTORY_WAIT },
         })
         .await?;
         if let Err(error) = data_dir::record_network(&dir, &genesis) {
@@ -234,8 +250,9 @@ impl Broker {
                 detection.count_pulls(&connector);
                 connector.use_port(&port, dial_back::asking(&consensus));
                 let (restore_catch_up, startup, node) = (restore_catch_up.clone(), startup.clone(), consensus.clone());
-                let permissions = OwnLedgers::new(consensus.clone())
-                    .unless_behind(move |ledger| restore_catch_up.withholds(ledger) || startup.withholds(&node));
+                let permissions = OwnLedgers::new(consensus.clone()).unless_behind(move |ledger| {
+                    restore_catch_up.withholds(ledger) || startup.withholds(&node) || node.superseded().is_some()
+                });
                 connector.serve(entrances, Arc::new(permissions));
                 dial_back::answer(&consensus, &connector);
                 embedded = Some(connector.clone());
@@ -288,6 +305,13 @@ impl Broker {
             invitations: Invitations::open(&dir),
             proposals,
             backups: Backups::new(consensus.clone(), identity, embedded.clone(), restore_catch_up.clone(), files),
+            last_backup: LastBackup::open(&dir),
+            branches: Follower::start(
+                Branches::open(ledgers.clone(), embedded.clone(), &dir),
+                &dir,
+                health.notices.clone(),
+                &tasks,
+            ),
             restore_catch_up,
             health,
             connector: embedded.clone(),

@@ -17,6 +17,7 @@ use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_ledger::state_machine::{Erasures, FetchDenied, ReadPermit, authorise, authorise_sender};
 use waybill_node::delivery::awaiting;
 use waybill_node::delivery::claims::skip;
+use waybill_node::health::ConsumerWait;
 use waybill_node::holds;
 use waybill_node::ledgers::Partition;
 use waybill_node::log_limiter::LogLimiter;
@@ -105,7 +106,7 @@ pub async fn read(
         let org = &exchange.ledgers.org;
         is_unwanted(entry)
             && (partition.topic.is_lazy() && entry.sender != *org
-                || reader.may_fetch(org, entry, exchange.ledgers.now_ms()).is_err())
+                || reader.may_fetch(org, entry, exchange.ledgers.access_ms()).is_err())
     };
     loop {
         if first_whole && !batches.iter().any(Stamped::has_records) && Instant::now() < deadline {
@@ -138,7 +139,13 @@ pub async fn read(
         let Some(last) = entries.last() else { return Ok(batches) };
         next = last.last_offset() + 1;
         let kept: Vec<_> = entries.iter().filter(|entry| has_payload(entry)).cloned().collect();
-        let mut payloads = payloads(exchange, partition, &kept, deadline).await?.into_iter();
+        let first = kept.first().filter(|first| batches.is_empty() && !is_unwanted(first));
+        let mut wait = first.map(|first| ConsumerWait::begin(&exchange.ledgers, first));
+        let payloads = payloads(exchange, partition, &kept, deadline).await?;
+        if let Some(wait) = wait.take_if(|_| payloads.first().is_some_and(Result::is_ok)) {
+            wait.end();
+        }
+        let mut payloads = payloads.into_iter();
         if !kept.is_empty() {
             ahead::read_after(exchange, partition, &entries, offsets.end, bytes_max);
         }
@@ -198,7 +205,7 @@ fn prepare(connector: &dyn Payloads, reader: &Reader, org: &OrgId, entries: &[Ar
 /// Asks the topic's contract. A Fetch response has no room for a reason, so that goes to the log.
 pub(super) fn may_fetch(exchange: &Exchange, partition: &Partition, entry: &BatchEntry) -> Result<(), Refusal> {
     let ledgers = &exchange.ledgers;
-    partition.replica.reader.may_fetch(&ledgers.org, entry, ledgers.now_ms()).map_err(|denied| {
+    partition.replica.reader.may_fetch(&ledgers.org, entry, ledgers.access_ms()).map_err(|denied| {
         let FetchDenied::Because(reason) = denied else { return Refusal::PayloadUnreachable };
         if let Some(count) = exchange.undelivered.due((entry.sender.clone(), Refusal::TopicDenied), Instant::now()) {
             tracing::warn!(topic = %partition.topic.name, offset = entry.base_offset, reason, count, "the topic's contract denies fetches");
@@ -261,7 +268,7 @@ pub async fn pieces(
             return Err(Refusal::OffsetOutOfRange);
         }
         if entry.sender != *org {
-            if !partition.topic.allows(org, PartnerOperation::Read, exchange.ledgers.now_ms()) {
+            if !partition.topic.allows(org, PartnerOperation::Read, exchange.ledgers.access_ms()) {
                 return Err(Refusal::TopicDenied);
             }
             if holds::pauses(&partition.topic, &config, org, PartnerOperation::Read) {

@@ -185,7 +185,7 @@ impl FileTopic {
             return Err(FileError::NoTopic(self.name.to_string()));
         }
         let (partition, org) = (self.log.partition()?, self.log.org());
-        if !partition.topic.allows(org, operation, self.log.ledgers().now_ms()) {
+        if !partition.topic.allows(org, operation, self.log.ledgers().access_ms()) {
             return Err(FileError::Denied(format!(
                 "{} does not let {org} {verb} '{}'",
                 partition.topic.owner, self.name

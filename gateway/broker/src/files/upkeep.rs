@@ -53,7 +53,7 @@ pub(super) async fn follow(log: Arc<Log>, check_every: Duration) {
 }
 
 async fn abandon(log: &Log, Partition { topic, replica }: &Partition) -> Result<(), FileError> {
-    let (timeout_ms, now_ms) = (upload_timeout(&topic.policy.settings).as_millis() as u64, log.ledgers().now_ms());
+    let (timeout_ms, now_ms) = (upload_timeout(&topic.policy.settings).as_millis() as u64, log.ledgers().removal_ms());
     let (reader, mut due) = (&replica.reader, Vec::new());
     for (file, upload) in reader.uploads().iter().filter(|(_, it)| [&it.sender, &topic.owner].contains(&log.org())) {
         let idle_ms = now_ms.saturating_sub(upload.touched_ms);
@@ -82,7 +82,7 @@ async fn drop_superseded(log: &Log, partition: &Partition, after: &mut Option<Ar
     log.settle().await?;
     // Somebody may be reading it.
     let old_ms =
-        log.ledgers().now_ms().saturating_sub(delete_delay(&partition.topic.policy.settings).as_millis() as u64);
+        log.ledgers().removal_ms().saturating_sub(delete_delay(&partition.topic.policy.settings).as_millis() as u64);
     let (mut refused, mut replaced) = (Vec::new(), Vec::new());
     for name in names {
         let catalogue = log.catalogue.read();
@@ -112,7 +112,7 @@ async fn expire(log: &Log, Partition { topic, replica }: &Partition) -> Result<(
     let Some(retention) = Settings::parse(&topic.policy.settings).ok().and_then(|it| it.retention) else {
         return Ok(());
     };
-    let (reader, now_ms) = (&replica.reader, log.ledgers().now_ms());
+    let (reader, now_ms) = (&replica.reader, log.ledgers().removal_ms());
     // Read in this order, each file is behind `end`, an upload, or in the catalogue. Manifests of dropped files stay as long as
     // records would.
     let (end, uploads) = (reader.tail_start(retention, now_ms)?, reader.uploads());
@@ -123,7 +123,7 @@ async fn expire(log: &Log, Partition { topic, replica }: &Partition) -> Result<(
     expired.retain(|(_, manifest)| *manifest >= log_start);
     log.drop_files(expired.into_iter().map(|(file, _)| file).collect(), DropReason::Expired, None).await?;
     if log_start > reader.log_start_offset() {
-        delete_before(replica, log_start, Instant::now() + TIMEOUT).await?;
+        delete_before(replica, log_start, Some(now_ms), Instant::now() + TIMEOUT).await?;
     }
     Ok(())
 }

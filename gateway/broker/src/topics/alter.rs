@@ -11,6 +11,7 @@ use waybill_ledger::state_machine::{
     Orderer, Ordering, SCHEMAS, Topic, Visibility, conditions, has_files, registry_in,
 };
 use waybill_node::names::NamedTopic;
+use waybill_node::policy::by_hand;
 use waybill_node::policy::placement::{self, Placer, check_ordering, orderer_of};
 use waybill_node::policy::{PARTITIONS_MAX, ordering, settings};
 use waybill_node::registry;
@@ -139,6 +140,12 @@ impl Topics {
     pub async fn add_partitions(&self, planned: AddPartitions, timeout: Duration) -> Result<(), Failure> {
         let deadline = Instant::now() + timeout;
         let (id, count) = (planned.topic.id, planned.topic.partitions.len());
+        // With three nodes, only an operator gives a partition one.
+        if let Some(topic) = self.ledgers.system().topic(id).filter(|_| self.ledgers.consensus.organisation_size() >= 3)
+        {
+            let added: Vec<_> = (0..).zip(planned.topic.partitions.clone()).skip(topic.partitions.len()).collect();
+            by_hand::note(&self.ledgers, topic, &added, deadline).await?;
+        }
         match registry::order(&self.ledgers, SystemChange::AddPartitions(planned), deadline).await? {
             Outcome::Rejected(Rejection::UnknownTopic) => return Err(Refusal::UnknownTopicOrPartition.into()),
             Outcome::Rejected(Rejection::NotAuthorised) => return Err(self.not_authorised(id)),
@@ -173,6 +180,9 @@ impl Topics {
     ) -> Result<(), Failure> {
         let system = self.ledgers.system();
         placements.iter().try_for_each(|(_, nodes)| check_ordering(&system, &topic.topic, nodes))?;
+        if placements.iter().all(|(partition, _)| (*partition as usize) < topic.topic.partitions.len()) {
+            by_hand::note(&self.ledgers, &topic.topic, &placements, Instant::now() + timeout).await?;
+        }
         let moves = MovePartitions { topic: topic.topic.id, placements };
         match registry::order(&self.ledgers, SystemChange::MovePartitions(moves), Instant::now() + timeout).await? {
             Outcome::Rejected(Rejection::UnknownTopic) => Err(Refusal::UnknownTopicOrPartition.into()),

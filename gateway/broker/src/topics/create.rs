@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use waybill_ledger::organisation::NameTarget;
 use waybill_ledger::state_machine::{DEFAULT_ORDERING, Ordering, Topic, described_by, has_files};
 use waybill_node::names::{Use, events_topic, is_own_state};
+use waybill_node::policy::by_hand;
 use waybill_node::policy::placement::{Placer, check_ordering, orderer_of};
 use waybill_node::policy::reachability;
 use waybill_node::policy::{INTERNAL, NewTopic, PARTITIONS_MAX, check_name, random_id, settings};
@@ -60,6 +61,9 @@ impl Topics {
         let default = Some(self.settings.default_ordering).filter(|_| is_ours && system.rules().know_owner_ordering());
         let ordering = Ordering::of(&settings).or(default).filter(|ordering| *ordering != Ordering::Network);
         settings.extend(ordering.map(|ordering| (DEFAULT_ORDERING.to_owned(), ordering.to_string())));
+        let by_hand = by_hand::after("", (0..).zip(new.assigned.iter().flatten()))
+            .filter(|_| system.rules().know_manual_placement());
+        settings.extend(by_hand.map(|flags| (settings::PLACED_BY_HAND.to_owned(), flags)));
         let begins_private = !reaches_system && default.and(ordering).is_some();
         let later_readers = begins_private.then(|| std::mem::take(&mut readers));
         let (name, writers, beginnings) = (new.name.clone(), Vec::new(), Vec::new());

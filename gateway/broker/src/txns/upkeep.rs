@@ -64,8 +64,10 @@ impl TxnCoordinator {
     }
 
     fn expired<'a>(&self, txns: impl Iterator<Item = (&'a String, &'a Txn)>) -> Vec<(String, TxnStep)> {
-        let now_ms = self.ledgers.now_ms();
-        txns.filter(|(_, txn)| txn.has_expired(now_ms))
+        // An open transaction holds up consumers, so its timeout does not wait for a doubt about the clock. Forgetting an idle id does.
+        let now_ms =
+            |txn: &Txn| if txn.phase == TxnPhase::Ongoing { self.ledgers.now_ms() } else { self.ledgers.removal_ms() };
+        txns.filter(|(_, txn)| txn.has_expired(now_ms(txn)))
             .map(|(id, txn)| (id.clone(), TxnStep::Expire(txn.producer)))
             .collect()
     }

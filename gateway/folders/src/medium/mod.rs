@@ -15,6 +15,7 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use waybill_connector::backup::{MISTYPED_BUCKET, is_mistyped_bucket};
 use waybill_tasks::blocking;
 use waybill_types::digest::Hasher;
 use waybill_types::files::CHUNK_BYTES;
@@ -64,6 +65,7 @@ impl Medium {
     pub fn new(text: &str, dir: &Path, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
         match text.split_once("://") {
             _ if text.is_empty() => Err("name a folder, or a bucket as in s3://bucket/prefix".into()),
+            None if is_mistyped_bucket(text) => Err(MISTYPED_BUCKET.into()),
             _ if text.starts_with('~') => Err("`~` is not expanded here: write the whole path".into()),
             Some((scheme, _)) if !scheme.contains('/') => Ok(Medium::Bucket(Bucket::new(text, environment)?.into())),
             _ => Ok(Medium::folder(&dir.join(text))),

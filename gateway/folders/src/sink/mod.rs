@@ -29,6 +29,7 @@ use waybill_broker::files::{Backlog, FileError};
 use waybill_ledger::evidence::Level;
 use waybill_ledger::findings::Check;
 use waybill_ledger::partition::BatchEntry;
+use waybill_node::health::Waiter;
 use waybill_storage::table::Change;
 use waybill_tasks::{Backoff, tick};
 use waybill_types::digest::Hasher;
@@ -47,6 +48,8 @@ struct Sink {
     backlog: Backlog,
     /// The names that a group is writing.
     claimed: Mutex<HashSet<Key>>,
+    /// Tells it from the topic's other sinks.
+    id: u64,
     /// The files that have failed, and when they are tried again.
     retries: Mutex<HashMap<Offset, (Instant, Backoff)>>,
     /// Those of them that the folder or bucket has not taken.
@@ -82,6 +85,7 @@ async fn run(status: &Arc<Status>, settings: &SinkSettings) -> Result<Infallible
     let sink = Sink {
         session: status.begin(topic, &format!("sink-{}", hex::encode(&path.0[..8]))).await?,
         settings: settings.clone(),
+        id: u64::from_be_bytes(std::array::from_fn(|index| path.0[index])),
         owner: owner.ok_or_else(|| FileError::NoTopic(settings.topic.clone()))?,
         backlog: Backlog::default(),
         claimed: Mutex::default(),
@@ -146,6 +150,7 @@ impl Sink {
         let state = &self.session.state;
         loop {
             tick(TIDY_EVERY).await;
+            self.note_oldest_unwritten()?;
             self.unsigned.lock().retain(|offset, since| {
                 let is_signed = self.is_signed(*offset);
                 state.write(is_signed.then(|| Row::Pending(*offset).unset()));
@@ -155,6 +160,28 @@ impl Sink {
                 state.sync().await?;
             }
         }
+    }
+
+    fn note_oldest_unwritten(&self) -> Result<(), Failure> {
+        let mut pending = self.session.state.all::<Offset, Pending>(Row::Pending(0));
+        let oldest = pending.find(|row| !row.as_ref().is_ok_and(|(_, pending)| pending.is_written)).transpose()?;
+        let wait = oldest.map(|(offset, Pending { sender, .. })| {
+            let cause = if self.stalled.lock().contains(&offset) {
+                "its folder or bucket refuses it"
+            } else {
+                "it has not arrived whole"
+            };
+            (
+                offset.unsigned_abs(),
+                format!("the sink {} waits for the file of {sender} at offset {offset}: {cause}", self.settings.medium),
+            )
+        });
+        self.session.status.broker.ledgers.consensus.waits().set(
+            self.session.topic.ledger(),
+            Waiter::Sink(self.id),
+            wait,
+        );
+        Ok(())
     }
 
     fn is_signed(&self, manifest: Offset) -> bool {

@@ -55,6 +55,20 @@ pub struct RestoreState {
 codec_struct!(RestoreState { predecessor, backup_ms, is_finished, is_confirmed, behind, first_producer_id, committed });
 
 impl RestoreState {
+    /// That of a restore that has done nothing yet.
+    pub fn begun(predecessor: NodeId, backup_ms: u64) -> Self {
+        let (behind, committed) = (BTreeSet::new(), BTreeSet::new());
+        RestoreState {
+            predecessor,
+            backup_ms,
+            is_finished: false,
+            is_confirmed: false,
+            behind,
+            first_producer_id: 0,
+            committed,
+        }
+    }
+
     /// Reads that of the node with this data directory. `None` if it was not restored.
     pub fn load(dir: &Path) -> io::Result<Option<Self>> {
         let bytes = match std::fs::read(dir.join(FILE)) {
@@ -89,9 +103,9 @@ impl RestoreCatchUp {
     /// That of the node with this data directory. Fails if it is being restored.
     pub fn load(dir: &Path) -> io::Result<Self> {
         match RestoreState::load(dir)? {
-            Some(state) if !state.is_finished => {
-                Err(io::Error::other("its restore is not finished: run the same `waybill restore` again"))
-            }
+            Some(state) if !state.is_finished => Err(io::Error::other(
+                "its restore is not finished: run the same `waybill restore` or `waybill recover` again",
+            )),
             state => Ok(state.map(|state| Self::new(dir, state)).unwrap_or_default()),
         }
     }

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use waybill_consensus::node::Statement;
 use waybill_identity::Identity;
 use waybill_types::digest::Hasher;
 use waybill_types::{
@@ -16,7 +17,8 @@ use waybill_types::{
 pub const REQUEST_BYTES_MAX: usize = 256 << 20;
 
 const MAGIC: &[u8] = b"waybill-backup\n";
-const VERSION: u8 = 1;
+/// Version 1, of release 0.3, ends before [`Index::statement`].
+const VERSION: u8 = 2;
 
 /// An encrypted file of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +54,10 @@ pub struct Index {
     pub state: Option<Piece>,
     /// The ledgers of which it has anything.
     pub ledgers: BTreeMap<LedgerId, Kept>,
+    /// The node's statement of the history that it is from.
+    pub statement: Option<Statement>,
 }
-codec_struct!(Index { network, org, node, root, time_ms, state, ledgers });
+codec_struct!(Index { network, org, node, root, time_ms, state, ledgers, statement });
 
 /// What a backup has of one ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -201,10 +205,12 @@ impl Signed {
         if !key.verifies(&preimage(content), &Signature(*signature)) {
             return Err(IndexError::Damaged);
         }
-        if *version != VERSION {
-            return Err(IndexError::Later);
-        }
-        let index = Index::from_bytes(&file.slice_ref(index)).map_err(|_| IndexError::Damaged)?;
+        let index = match *version {
+            1 => [index, &None::<Statement>.to_bytes()].concat().into(),
+            VERSION => file.slice_ref(index),
+            _ => return Err(IndexError::Later),
+        };
+        let index = Index::from_bytes(&index).map_err(|_| IndexError::Damaged)?;
         Ok(Signed { signer: Member { node: index.node, org: index.org.clone(), key }, index })
     }
 }
@@ -286,6 +292,7 @@ mod tests {
             time_ms: 1_700_000_000_000,
             state: Some(piece),
             ledgers: [(LedgerId::SYSTEM, Kept { batches, end: 9, ..Kept::default() })].into(),
+            statement: None,
         };
         let pair = Ed25519KeyPair::from_seed_unchecked(&[3; 32]).unwrap();
         let key = PublicKey(pair.public_key().as_ref().try_into().unwrap());
@@ -294,13 +301,24 @@ mod tests {
     }
 
     #[test]
-    fn an_index_keeps_its_encoding_and_no_byte_of_it_can_change() {
-        let (index, file) = signed();
-        assert_eq!(Signed::open(&file).unwrap().index, index);
+    fn an_index_of_version_1_lacks_only_the_statement() {
+        let (index, _) = signed();
+        let pair = Ed25519KeyPair::from_seed_unchecked(&[3; 32]).unwrap();
+        let encoded = index.to_bytes();
+        let content = [MAGIC, &[1], pair.public_key().as_ref(), &encoded[..encoded.len() - 1]].concat();
+        let file = Bytes::from([&content, pair.sign(&preimage(&content)).as_ref()].concat());
         assert_eq!(
             Piece::of(&file).digest.to_string(),
             "393d2b7fa7ab14d6a959b4dd1f333f73a6c2cb5524fc5dfe90b5d29a9de8fe88"
         );
+        assert_eq!(Signed::open(&file).unwrap().index, index);
+    }
+
+    #[test]
+    fn no_byte_of_an_index_can_change() {
+        let (index, file) = signed();
+        assert_eq!(Signed::open(&file).unwrap().index, index);
+
         for at in 0..file.len() {
             let mut changed = file.to_vec();
             changed[at] ^= 0x10;

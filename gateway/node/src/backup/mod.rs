@@ -8,10 +8,12 @@
 //! | `format` | the index, and what the command and the node say to each other |
 //! | `run` | one run: whose backup it continues, and the moment that it shows |
 //! | `partition` | which of a ledger's pieces stay, and the new ones |
+//! | `last` | when and where the node was last backed up |
 //! | `catch_up` | what a successor must catch up on before it serves partners |
 
 mod catch_up;
 mod format;
+mod last;
 mod partition;
 mod run;
 
@@ -20,6 +22,7 @@ pub use format::{
     BackupRequest, Batches, Blocks, Chain, Frame, Index, IndexError, Kept, Lacking, Piece, REQUEST_BYTES_MAX, Signed,
     State,
 };
+pub use last::{Completed, LastBackup};
 pub use run::{Backups, BeginError, OwnFile, Run, S3_KEY_FILE};
 
 use waybill_ledger::state_machine::SystemState;

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::Connector;
 use waybill_connector::backup::RootLock;
 use waybill_consensus::node::Node;
+use waybill_consensus::node::Superseded;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
 use waybill_tasks::spawn_blocking;
@@ -119,6 +120,9 @@ pub enum BeginError {
     /// The destination's index names this node, and has another key's signature.
     #[error("the destination's index is not signed by node {0}: choose another folder or prefix")]
     NotSigned(NodeId),
+    /// The destination has a history of this node that the node lacks.
+    #[error("{0}. The backup is unchanged")]
+    Superseded(#[from] Superseded),
 }
 
 impl Backups {
@@ -154,8 +158,16 @@ impl Backups {
             return Err(BeginError::NoPayloads(storing.id));
         }
         let (network, org, root) = (node.network(), node.org().clone(), part.org.root_key);
-        let mut index =
-            Index { network, org, node: node.id(), root, time_ms: 0, state: None, ledgers: BTreeMap::new() };
+        let mut index = Index {
+            network,
+            org,
+            node: node.id(),
+            root,
+            time_ms: 0,
+            state: None,
+            ledgers: BTreeMap::new(),
+            statement: None,
+        };
         for file in &indexes {
             let earlier = self.check(file)?;
             if (earlier.node, earlier.root) == (index.node, index.root) {
@@ -169,19 +181,21 @@ impl Backups {
         Ok(Run { of: self.clone(), out, unusable, _turn })
     }
 
-    /// The index in this file, if a backup of this node may replace it. A successor may replace the one that it was made from.
+    /// The index in this file, if a backup of this node may replace it. A successor may replace that of a node which the root has dismissed.
     fn check(&self, file: &Bytes) -> Result<Index, BeginError> {
         let Signed { index, signer } = Signed::open(file).map_err(BeginError::UnreadableIndex)?;
         let node = &self.node;
         if index.network != node.network() {
             return Err(BeginError::OtherNetwork);
         }
-        if index.node != node.id() && Some(index.node) != self.restore_catch_up.predecessor() {
+        let is_dismissed = index.org == *node.org() && node.roster().member(index.node).is_none();
+        if index.node != node.id() && !(is_dismissed && self.restore_catch_up.predecessor().is_some()) {
             return Err(BeginError::OtherNode { theirs: index.node, org: index.org, ours: node.id() });
         }
         if !node.global().scrutiny().keyring().certifies(&signer) {
             return Err(BeginError::NotSigned(index.node));
         }
+        index.statement.iter().try_for_each(|statement| node.history().check(statement, "its backup"))?;
         Ok(index)
     }
 }
@@ -205,11 +219,15 @@ impl Run {
 
     async fn copy(&mut self) -> Result<Frame, Failure> {
         let (node, mut lacking) = (self.of.node.clone(), Vec::new());
+        self.out.index.statement = Some(node.history().statement().await?);
         // The first progress frame claims the destination for this node.
         self.out.note_progress().await?;
         // Without a majority of our nodes, this copy is as good as any.
         let _ = node.organisation_barrier(ORGANISATION_WITHIN).await;
         self.out.index.time_ms = node.clock().now_ms();
+        if node.replica(LedgerId::SYSTEM).is_none_or(|system| system.lost_blocks().is_some()) {
+            return Err("this node lacks blocks of the system ledger: see `waybill status`".into());
+        }
         let (organisation, system) = (node.organisation().snapshot(), node.global().system());
         let mut replicas = node.replicas();
         replicas.retain(|replica| replica.ledger == LedgerId::SYSTEM || system.topic(replica.ledger.topic).is_some());
@@ -227,6 +245,10 @@ impl Run {
         if self.out.index.pieces().any(|piece| self.unusable.contains(&piece.digest)) {
             return Err("this node lacks the ledgers to write the damaged files again: see /readyz, or choose another destination".into());
         }
+        if let Some(reason) = node.superseded() {
+            return Err(reason.into());
+        }
+        self.out.index.statement = Some(node.history().statement().await?);
         self.out.index.state = Some(self.out.piece(state).await?);
         Ok(Frame::Done { index: self.out.index.sign(&self.out.identity), lacking })
     }
@@ -239,6 +261,11 @@ impl Run {
         pauses_left: &mut u32,
     ) -> Result<Option<String>, Failure> {
         let Run { of: Backups { node, connector, .. }, out, unusable, .. } = self;
+        if replica.lost_blocks().is_some() {
+            return Ok(Some(
+                "this node lacks blocks of it, so the backup keeps what it had: see `waybill status`".into(),
+            ));
+        }
         let mut copier = Copier { node, connector: connector.as_deref(), replica, unusable, out };
         let mut attempts = 0;
         loop {

@@ -41,7 +41,7 @@ pub(crate) async fn tend(node: Node, replica: ReplicaHandle) {
             _ = tokio::time::timeout(wait, progress.changed()).await;
             continue;
         }
-        let (config, now_ms) = (reader.config(), node.clock().now_ms());
+        let (config, now_ms) = (reader.config(), node.time().removal_ms());
         if config.as_ref().is_some_and(|config| config.owner != *node.org()) {
             sleep(STAND_BY).await;
         }

@@ -30,8 +30,9 @@ pub async fn follow(
     while events_limit.is_some() && node.organisation_barrier(LOOK_EVERY_MIN).await.is_err() {
         tokio::time::sleep(LOOK_EVERY_MIN).await;
     }
+    node.time().first_look().await;
     loop {
-        let time_ms = node.clock().now_ms().saturating_sub(retention.as_millis() as u64);
+        let time_ms = node.time().removal_ms().saturating_sub(retention.as_millis() as u64);
         let living = node.global().ledgers().into_iter().map(|(ledger, _)| ledger);
         for ledger in living.chain(node.global().deleted_ledgers(None)) {
             if node.global().deleted_before(ledger) > 0

@@ -11,6 +11,7 @@ use waybill_ledger::state_machine::Settings;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::blocking;
 use waybill_types::entry::Advance;
+use waybill_types::entry::ApplyRetention;
 use waybill_types::{LedgerEntry, Offset, Outcome, Rejection, Rules};
 
 /// Partitions truncated concurrently, so that an unresponsive cluster does not hold up the rest.
@@ -23,23 +24,32 @@ pub async fn follow(node: Node, check_every: Duration) {
     let mut checks = tokio::time::interval(check_every);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut with_records = Selection::new(&node, |_, replica| !replica.reader.is_empty());
+    node.time().first_look().await;
     loop {
         checks.tick().await;
         let (looking, replicas) = (node.clone(), with_records.replicas());
-        let due = blocking(move || all_due(&looking, replicas, check_every)).await;
-        stream::iter(due).for_each_concurrent(AT_ONCE, |(replica, log_start)| shorten(replica, log_start)).await;
+        let now_ms = node.time().removal_ms();
+        let due = blocking(move || all_due(&looking, replicas, now_ms, check_every)).await;
+        stream::iter(due)
+            .for_each_concurrent(AT_ONCE, |(replica, log_start)| shorten(replica, log_start, now_ms))
+            .await;
     }
 }
 
 /// Reads the ledgers' databases.
-fn all_due(node: &Node, replicas: Vec<ReplicaHandle>, check_every: Duration) -> Vec<(ReplicaHandle, Offset)> {
-    let due = |replica: ReplicaHandle| due(node, &replica, check_every).map(|log_start| (replica, log_start));
+fn all_due(
+    node: &Node,
+    replicas: Vec<ReplicaHandle>,
+    now_ms: u64,
+    check_every: Duration,
+) -> Vec<(ReplicaHandle, Offset)> {
+    let due = |replica: ReplicaHandle| due(node, &replica, now_ms, check_every).map(|log_start| (replica, log_start));
     replicas.into_iter().filter_map(due).collect()
 }
 
 /// A partition's new log start, if retention moves it forward.
-fn due(node: &Node, replica: &ReplicaHandle, check_every: Duration) -> Option<Offset> {
-    let (reader, now_ms) = (&replica.reader, node.clock().now_ms());
+fn due(node: &Node, replica: &ReplicaHandle, now_ms: u64, check_every: Duration) -> Option<Offset> {
+    let reader = &replica.reader;
     // Files expire whole, which takes their catalogue.
     let config = reader.config().filter(|config| !config.has_files)?;
     if config.owner == *node.org() && node.looks_after(replica.ledger) {
@@ -59,8 +69,8 @@ fn due(node: &Node, replica: &ReplicaHandle, check_every: Duration) -> Option<Of
     reader.log_start_due(now_ms.saturating_sub(waited_ms))
 }
 
-async fn shorten(replica: ReplicaHandle, log_start: Offset) {
-    match delete_before(&replica, log_start, Instant::now() + TIMEOUT).await {
+async fn shorten(replica: ReplicaHandle, log_start: Offset, as_of_ms: u64) {
+    match delete_before(&replica, log_start, Some(as_of_ms), Instant::now() + TIMEOUT).await {
         Ok(()) => {
             tracing::debug!(ledger = %replica.ledger, log_start, "retention advanced the partition's log start")
         }
@@ -70,13 +80,22 @@ async fn shorten(replica: ReplicaHandle, log_start: Offset) {
     }
 }
 
-/// Orders the deletion of everything before an offset, and waits until our replica has executed it.
-pub async fn delete_before(replica: &ReplicaHandle, log_start: Offset, deadline: Instant) -> Result<(), Failure> {
+/// Orders the deletion of everything before an offset, and waits until our replica has executed it. Retention gives the time
+/// that it has gone by.
+pub async fn delete_before(
+    replica: &ReplicaHandle,
+    log_start: Offset,
+    as_of_ms: Option<u64>,
+    deadline: Instant,
+) -> Result<(), Failure> {
     if !replica.reader.rules().is_some_and(Rules::logs_can_be_cut) {
         let reason = "some nodes of the partition run a release that cannot delete records";
         return Err(Failure::new(Refusal::UnsupportedVersion, reason));
     }
-    let advance = LedgerEntry::Advance(Advance { log_start });
+    let advance = match as_of_ms.filter(|_| replica.reader.rules().is_some_and(Rules::retention_is_checked)) {
+        Some(as_of_ms) => LedgerEntry::ApplyRetention(ApplyRetention { log_start, as_of_ms }),
+        None => LedgerEntry::Advance(Advance { log_start }),
+    };
     let outcome = replica.order(advance, deadline).await.map_err(|error| {
         tracing::debug!(ledger = %replica.ledger, log_start, %error, "advancing the log start has no outcome");
         if error == SubmitError::TimedOut { Refusal::RequestTimedOut } else { Refusal::QuorumUnavailable }

@@ -43,7 +43,7 @@ impl OwnLedgers {
             return Err(Refusal::NotReached);
         }
         // The owner's revocation applies at once, even before the partition has ordered it.
-        let (system, now_ms) = (self.node.global().system(), self.node.clock().now_ms());
+        let (system, now_ms) = (self.node.global().system(), self.node.time().latest_ms());
         let topic = system.topic(ledger.topic);
         let is_revoked = topic.is_some_and(|topic| !topic.allows(org, PartnerOperation::Read, now_ms));
         let is_held = topic.is_some_and(|topic| holds::pauses(topic, &config, org, PartnerOperation::Read));
@@ -101,7 +101,7 @@ impl Permissions for OwnLedgers {
             Denied::Withheld(Withheld::Rejected) => Refusal::Gone,
         })?;
         if entry.sender != *org {
-            replica.reader.may_fetch(org, &entry, self.node.clock().now_ms()).map_err(|denied| match denied {
+            replica.reader.may_fetch(org, &entry, self.node.time().latest_ms()).map_err(|denied| match denied {
                 FetchDenied::NotLoaded => Refusal::NotReached,
                 FetchDenied::Because(_) => Refusal::ContractDenied,
             })?;

@@ -54,7 +54,7 @@ impl Startup {
 /// Keeps `stage` current, for ever.
 pub(super) async fn follow(ledgers: &Ledgers, stage: &watch::Sender<Stage>) {
     let node = &ledgers.consensus;
-    let contact_by = Instant::now() + CONTACT_TIME;
+    let contact_by = Instant::now() + CONTACT_TIME.saturating_sub(node.waited_for_peers()).max(PEERS_INTERVAL);
     let alone = async {
         // What the others know is better than what is on our disk, so they get the time to tell it.
         tokio::time::sleep_until(contact_by).await;

@@ -11,21 +11,28 @@
 //! | [`disk`] | free space |
 //! | `in_sync` | which replicas of a partition keep up: Kafka's ISR |
 //! | `quorums` | which partitions cannot be written, and whom they wait for |
+//! | `progress` | the ledgers and consumers that wait |
+//! | `safety` | what the loss of one disk would cost |
 
 mod catch_up;
 pub mod disk;
 mod in_sync;
 mod peers;
 mod problem;
+mod progress;
 mod quorums;
+mod safety;
 
 pub use catch_up::Startup;
 pub use in_sync::InSync;
 pub use peers::{Peer, clock_offset_ms, peers};
-pub use problem::{Health, Kind, Problem};
+pub use problem::{Health, Kind, Notices, Problem};
+pub use progress::ConsumerWait;
 pub use quorums::{Awaited, Quorums, Stall, Unwritable, WaitError};
+pub use safety::cost_of_a_lost_disk;
+pub use waybill_consensus::node::{CLOCK_OFFSET_MS_MAX, Waiter};
 
-use crate::backup::RestoreCatchUp;
+use crate::backup::{RestoreCatchUp, describe};
 use crate::ledgers::Ledgers;
 use crate::reconcile::{Reconciler, Status};
 use catch_up::Stage;
@@ -38,9 +45,6 @@ use tokio::time::Instant;
 use waybill_consensus::node::Selection;
 use waybill_types::LedgerId;
 
-/// A clock that is further off is wrong. Replicas refuse each other's blocks from 60 s on, which two clocks reach that are off by
-/// this much in opposite directions.
-pub const CLOCK_OFFSET_MS_MAX: u64 = 30_000;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A problem is logged when it has lasted this long. Every start and stop of a network brings shorter ones.
 const LOG_AFTER: Duration = Duration::from_secs(3);
@@ -54,6 +58,8 @@ pub struct Monitor {
     pub quorums: Arc<Quorums>,
     /// Set by the audit log.
     pub audit_log_fails: Arc<AtomicBool>,
+    /// The warnings that other tasks have found.
+    pub notices: Notices,
     ledgers: Ledgers,
     reconciler: Option<Arc<Reconciler>>,
     restore_catch_up: RestoreCatchUp,
@@ -76,6 +82,7 @@ impl Monitor {
         Monitor {
             quorums,
             audit_log_fails: Arc::default(),
+            notices: Notices::default(),
             ledgers,
             reconciler,
             restore_catch_up,
@@ -112,6 +119,10 @@ impl Monitor {
         ];
         let (failed, unwritable) = (node.tasks().failed(), self.quorums.unwritable());
         let withheld = self.restore_catch_up.withheld(node);
+        let system = self.ledgers.system();
+        let stalled = node.waits().stalled(|ledger| ledger == LedgerId::SYSTEM || system.topic(ledger.topic).is_some());
+        let stalled =
+            Vec::from_iter(stalled.iter().map(|(ledger, reason)| format!("{}: {reason}", describe(&system, *ledger))));
         let warnings = [
             (!away.is_empty()).then(|| Problem::peers_away(&away)),
             self.lacks_quorum(&peers).then(Problem::no_quorum),
@@ -126,8 +137,13 @@ impl Monitor {
             (shortfall.lost > 0).then(|| Problem::payloads_lost(shortfall.lost)),
             (!withheld.is_empty()).then(|| Problem::restored(&withheld)),
             self.audit_log_fails.load(Ordering::Relaxed).then(Problem::audit_log_failing),
+            (!stalled.is_empty()).then(|| Problem::stalled(stalled)),
+            node.time().doubt().map(|doubt| Problem::time_doubted(doubt, self.ledgers.now_ms())),
         ];
-        Health { faults: faults.into_iter().flatten().collect(), warnings: warnings.into_iter().flatten().collect() }
+        Health {
+            faults: faults.into_iter().flatten().collect(),
+            warnings: warnings.into_iter().flatten().chain(self.notices.all()).collect(),
+        }
     }
 
     /// Whether most of the core refuses our links. That is all that a node sees if it was removed while it was down or slow.
@@ -189,6 +205,7 @@ impl Monitor {
         tokio::select! {
             () = catch_up::follow(&self.ledgers, &self.stage) => {}
             () = in_sync::follow(&self.quorums, &self.lagging) => {}
+            () = progress::follow(&self.ledgers.consensus, &self.notices) => {}
             () = self.log_problems() => {}
         }
     }

@@ -2,8 +2,13 @@
 
 use super::{Peer, Unwritable};
 use crate::reconcile::{Copying, Refusing, Shortfall};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
+use waybill_consensus::node::{DOUBT_DAYS_MAX, Doubt};
 use waybill_types::OrgId;
+use waybill_types::calendar::utc;
 
 /// How many topics a warning names.
 const TOPICS_NAMED_MAX: usize = 10;
@@ -70,6 +75,37 @@ pub enum Kind {
     Restored,
     /// The last line of its audit log could not be written.
     AuditLogFailing,
+    /// Work waits, and does not advance.
+    Stalled,
+    /// It doubts its clock.
+    TimeDoubted,
+    /// Ledgers that its organisation orders have run ahead of the clock.
+    LedgerTime,
+    /// It has lost blocks of ledgers that it orders alone.
+    BlocksLost,
+    /// Ledgers of its organisation have lost their replicas.
+    NeedsTakeover,
+    /// A takeover has left out blocks that it has.
+    LeftOut,
+    /// One of its certificates expires soon.
+    CertificateExpires,
+}
+
+/// The warnings that other tasks find. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Notices(Arc<Mutex<BTreeMap<Kind, Problem>>>);
+
+impl Notices {
+    /// Replaces or ends the warning of this kind.
+    pub fn set(&self, kind: Kind, problem: Option<Problem>) {
+        let mut all = self.0.lock();
+        all.remove(&kind);
+        all.extend(problem.map(|problem| (kind, problem)));
+    }
+
+    pub(super) fn all(&self) -> Vec<Problem> {
+        self.0.lock().values().cloned().collect()
+    }
 }
 
 impl Health {
@@ -246,6 +282,63 @@ impl Problem {
         let text = format!("tasks have failed within the last minute: {}; the log says why", tasks.join(", "));
         Self::new(Kind::TasksFailed, text)
     }
+
+    pub(super) fn stalled(work: Vec<String>) -> Self {
+        Self::new(Kind::Stalled, format!("work does not advance: {}", some_of(work)))
+    }
+
+    pub(super) fn time_doubted(doubt: Doubt, now_ms: u64) -> Self {
+        let text = format!(
+            "this node doubts its clock, which shows {}: {doubt}. It removes nothing by age until others agree with the clock, or for \
+             {DOUBT_DAYS_MAX} days. If that time is wrong, set the clock and restart the node; if it is right, run `waybill recover \
+             --trust-clock`",
+            utc(now_ms)
+        );
+        Self::new(Kind::TimeDoubted, text)
+    }
+
+    pub(super) fn ledger_time(ledgers: Vec<String>) -> Self {
+        Self::to_recover(Kind::LedgerTime, "have run ahead of the clock, so new receipts bear a wrong date", ledgers)
+    }
+
+    pub(super) fn blocks_lost(ledgers: Vec<String>) -> Self {
+        Self::to_recover(
+            Kind::BlocksLost,
+            "have lost blocks that no other node has supplied, and take no writes",
+            ledgers,
+        )
+    }
+
+    pub(super) fn needs_takeover(ledgers: Vec<String>) -> Self {
+        Self::to_recover(Kind::NeedsTakeover, "have lost the nodes that ordered them, and take no writes", ledgers)
+    }
+
+    pub(crate) fn left_out(branches: Vec<String>) -> Self {
+        Self::to_recover(
+            Kind::LeftOut,
+            "were taken over without blocks that this node has, so it cannot follow them",
+            branches,
+        )
+    }
+
+    fn to_recover(kind: Kind, what: &str, ledgers: Vec<String>) -> Self {
+        Self::new(kind, format!("{} ledger(s) {what} ({}): run `waybill recover`", ledgers.len(), some_of(ledgers)))
+    }
+
+    /// Each sentence names a certificate, and says what to do.
+    pub fn certificates_expire(sentences: Vec<String>) -> Self {
+        Self::new(Kind::CertificateExpires, some_of(sentences))
+    }
+}
+
+/// The first few, in order.
+pub(super) fn some_of(mut items: Vec<String>) -> String {
+    items.sort();
+    if items.len() > TOPICS_NAMED_MAX {
+        let more = items.drain(TOPICS_NAMED_MAX..).count();
+        items.push(format!("and {more} more"));
+    }
+    items.join("; ")
 }
 
 fn offset(offset_ms: i64) -> String {

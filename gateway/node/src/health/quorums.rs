@@ -17,9 +17,12 @@ use tokio::time::{Instant, timeout_at};
 use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::replica::{Executed, Progress, ReplicaHandle};
 use waybill_ledger::state_machine::Topic;
+use waybill_types::network::Role;
 use waybill_types::txn::TxnId;
 use waybill_types::{LedgerEntry, LedgerId, NodeId, OrgId, Rules};
 
+/// For how long after a refusal its writer counts as waiting.
+const WRITER_REMEMBERED: Duration = Duration::from_secs(600);
 /// How often a waiting request looks at the links.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long a probe may take, since the time-out before it may have been a short one.
@@ -31,6 +34,8 @@ pub struct Quorums {
     probes: DashMap<LedgerId, Probe>,
     /// The ledgers with a replica that is no longer in the network.
     bereft: Mutex<Selection>,
+    /// When a writer was last refused, or last gave up.
+    refused_at: DashMap<LedgerId, Instant>,
 }
 
 struct Probe {
@@ -79,7 +84,7 @@ impl Quorums {
             let replicas = replica.membership();
             node.roster().count_among(&replicas) < replicas.size()
         });
-        Quorums { node, probes: DashMap::new(), bereft: bereft.into() }
+        Quorums { node, probes: DashMap::new(), bereft: bereft.into(), refused_at: DashMap::new() }
     }
 
     /// The node whose links count.
@@ -89,7 +94,11 @@ impl Quorums {
 
     /// Says why a batch would not be ordered now, if that is known.
     pub fn check(&self, replica: &ReplicaHandle) -> Result<(), Stall> {
-        self.check_among(replica, &self.online())
+        self.check_among(replica, &self.online()).inspect_err(|_| self.note_refusal(replica))
+    }
+
+    fn note_refusal(&self, replica: &ReplicaHandle) {
+        self.refused_at.insert(replica.ledger, Instant::now());
     }
 
     /// All stalled partitions of the topics that our organisation owns, reads or writes, by topic name.
@@ -100,6 +109,10 @@ impl Quorums {
         suspects.extend(self.probes.iter().filter_map(|probe| self.node.replica(*probe.key())));
         suspects.sort_unstable_by_key(|replica| replica.ledger);
         suspects.dedup_by_key(|replica| replica.ledger);
+        // A member may be off, and an organisation may have left. That matters only while somebody wants to write.
+        let is_expected =
+            |org: &OrgId| org == self.node.org() || system.roster().role(org).is_some_and(|role| role != Role::Member);
+        self.refused_at.retain(|_, at| at.elapsed() < WRITER_REMEMBERED);
         let mut found = BTreeMap::new();
         for replica in suspects {
             let Progress { member, learner, .. } = *replica.progress().borrow();
@@ -107,6 +120,7 @@ impl Quorums {
                 && let Err(Stall { waits_for, .. }) = self.check_among(&replica, &online)
                 && let Some(topic) = system.topic(replica.ledger.topic)
                 && topic.parties().any(|party| party == self.node.org())
+                && (self.refused_at.contains_key(&replica.ledger) || waits_for.0.values().any(is_expected))
             {
                 let key = (topic.name.clone(), topic.id, waits_for.clone());
                 let new = || Unwritable { topic: topic.clone(), partitions: Vec::new(), waits_for };
@@ -129,8 +143,11 @@ impl Quorums {
             if let Ok(outcome) = timeout_at(look_at, &mut batch).await {
                 return Ok(outcome);
             }
-            check_links(&partition.replica, &self.online()).map_err(WaitError::Stalled)?;
+            check_links(&partition.replica, &self.online())
+                .inspect_err(|_| self.note_refusal(&partition.replica))
+                .map_err(WaitError::Stalled)?;
             if look_at == deadline {
+                self.note_refusal(&partition.replica);
                 self.probe(&partition.replica);
                 return Err(WaitError::TimedOut);
             }

@@ -33,7 +33,7 @@ fn warn_of_shared_state(node: &Node, warned: &mut BTreeSet<(TopicId, OrgId)>) {
     let shared = shared.filter(|topic| described_by(&topic.name).is_none());
     for topic in shared.filter(|topic| is_own_state(&topic.name, &topic.policy.settings)) {
         let name = &topic.name;
-        let readers = topic.grantees().filter(|org| topic.grants(org, PartnerOperation::Read, node.clock().now_ms()));
+        let readers = topic.grantees().filter(|org| topic.grants(org, PartnerOperation::Read, node.time().latest_ms()));
         for reader in readers.filter(|reader| warned.insert((topic.id, (*reader).clone()))) {
             tracing::warn!(topic = %name, %reader, "a partner can read what looks like an application's own state; \
                 `kafka-acls --remove --allow-principal Org:{reader} --operation Read --topic {name}` ends that");
@@ -80,7 +80,7 @@ fn own_topic(node: &Node, replica: &ReplicaHandle) -> Option<Arc<Topic>> {
 /// A partition of ours with its topic, if it lacks the policy in force.
 fn if_behind(node: &Node, replica: &ReplicaHandle) -> Option<(Arc<Topic>, LedgerId)> {
     let topic = own_topic(node, replica)?;
-    next_config(&topic, replica, node.clock().now_ms()).map(|_| (topic, replica.ledger))
+    next_config(&topic, replica, node.time().latest_ms()).map(|_| (topic, replica.ledger))
 }
 
 fn next_config(topic: &Topic, replica: &ReplicaHandle, now_ms: u64) -> Option<Config> {
@@ -89,7 +89,7 @@ fn next_config(topic: &Topic, replica: &ReplicaHandle, now_ms: u64) -> Option<Co
 
 async fn configure(node: &Node, topic: &Topic, ledger: LedgerId) {
     let Some(replica) = node.replica(ledger) else { return };
-    let Some(config) = next_config(topic, &replica, node.clock().now_ms()) else { return };
+    let Some(config) = next_config(topic, &replica, node.time().latest_ms()) else { return };
     let version = config.version;
     match replica.order(LedgerEntry::Config(config), Instant::now() + TIMEOUT).await {
         Ok(Outcome::Recorded) => {

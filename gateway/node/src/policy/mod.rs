@@ -1,6 +1,7 @@
 //! What a topic may be: its name, its [`settings`], its [`ordering`] and the [`placement`] of its replicas. [`configuring`] carries its policy from
 //! the system ledger to its partitions, and [`reachability`] says who cannot share it. [`schema_topics`] gives it a place for its schemas.
 
+pub mod by_hand;
 pub mod configuring;
 pub mod ordering;
 pub mod placement;

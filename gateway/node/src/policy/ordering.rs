@@ -23,8 +23,6 @@ use waybill_types::{LedgerId, NodeId, Outcome};
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// How often to try again, and to see whether the node whose turn it is has done it.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// How long a move to one replica may take. Meanwhile a new node can join, and take the place of the one that has left.
-const MOVE_MS_MAX: u64 = 60_000;
 /// Topics that are handled concurrently. One rule can share thousands.
 const AT_ONCE: usize = 64;
 
@@ -61,12 +59,12 @@ pub async fn follow(ledgers: Ledgers) {
     }
 }
 
-/// The only replica of a partition makes it grow back itself, since a new node may not have the partition's epochs yet.
+/// The only replica of a partition makes it grow itself, since a new node may not have the partition's epochs yet.
 fn is_our_turn(ledgers: &Ledgers, topic: &Topic) -> bool {
     let system = ledgers.system();
     let grows_from_here = |ledger: LedgerId| {
         system.planned(topic, ledger.partition) == [ledgers.node]
-            && can_grow_back(ledgers, &system, ledger, ledgers.node)
+            && can_grow(ledgers, &system, topic, ledger, ledgers.node)
     };
     ledgers.consensus.looks_after(LedgerId::new(topic.id, 0)) || topic.ledgers().any(grows_from_here)
 }
@@ -108,29 +106,16 @@ fn misplaced(ledgers: &Ledgers, system: &SystemState, topic: &Topic, ledger: Led
         Some(Orderer::Owner) if !is_own() => Some(Orderer::Owner),
         // Release 0.2 put single replicas on partners' nodes too.
         _ if nodes.len() == 1 && !is_own() => Some(Orderer::Owner),
-        _ if nodes.len() == 1 => can_grow_back(ledgers, system, ledger, nodes[0]).then_some(Orderer::Owner),
+        _ if nodes.len() == 1 => can_grow(ledgers, system, topic, ledger, nodes[0]).then_some(Orderer::Owner),
         _ => (is_own() && nodes.len() > system.roster().nodes_of(&topic.owner).len()).then_some(Orderer::Owner),
     }
 }
 
-/// Whether a partition is planned for this one node because one of its three has left, and we have three again. A partition that an
-/// operator has moved to one node stays there while its former replicas are in the network.
-fn can_grow_back(ledgers: &Ledgers, system: &SystemState, ledger: LedgerId, planned: NodeId) -> bool {
-    let own = system.roster().nodes_of(&ledgers.org);
-    if own.len() < OWN_FACTOR_MAX {
-        return false;
-    }
-    let global = ledgers.consensus.global();
-    let Some(terms) = global.terms_of(ledger) else { return false };
-    let replicas = terms.iter().map(|term| Vec::from_iter(term.membership.members.iter().map(|member| member.node)));
-    let ends_ms = global.epochs_of(ledger).into_iter().map(|next| next.time_ms).chain([ledgers.now_ms()]);
-    let earlier: Vec<_> = replicas.zip(ends_ms).filter(|(nodes, _)| *nodes != [planned]).collect();
-    let Some((_, moved_ms)) = earlier.last() else { return false };
-    let has_left = |node: &NodeId| own.iter().all(|present| present.id != *node);
-    let mut just_before = earlier.iter().filter(|(_, end_ms)| moved_ms.saturating_sub(*end_ms) <= MOVE_MS_MAX);
-    just_before.any(|(nodes, _)| {
-        nodes.len() == OWN_FACTOR_MAX && system.are_own(&ledgers.org, nodes) && nodes.iter().any(has_left)
-    })
+/// Whether we should give three replicas to a partition that is planned for this one node.
+fn can_grow(ledgers: &Ledgers, system: &SystemState, topic: &Topic, ledger: LedgerId, planned: NodeId) -> bool {
+    system.roster().nodes_of(&ledgers.org).len() >= OWN_FACTOR_MAX
+        && (system.roster().member(planned).is_none()
+            || planned == ledgers.node && !super::by_hand::is_placed(&ledgers.consensus, system, topic, ledger))
 }
 
 async fn move_to(
@@ -186,16 +171,30 @@ pub async fn on_changed(ledgers: &Ledgers, topic: &Topic, deadline: Instant) -> 
     Ok(())
 }
 
-/// Whether a partition's replicas are no weaker than its topic's ordering. Until then no batch may be acknowledged.
+/// Whether a partition's replicas are no weaker than its topic's ordering, and what this node orders can still reach those for whom it is
+/// meant. Otherwise no batch may be acknowledged.
 pub fn is_in_force(node: &Node, replica: &ReplicaHandle) -> bool {
     !replica.membership().is_of_one_organisation() || {
         let system = node.global().system();
-        system.topic(replica.ledger.topic).is_none_or(|topic| system.due_orderer(topic) != Some(Orderer::Network))
+        system.topic(replica.ledger.topic).is_none_or(|topic| {
+            system.due_orderer(topic) != Some(Orderer::Network) && !is_cut_off(node, &system, topic)
+        })
     }
+}
+
+/// An organisation that has left the network as a whole keeps its private topics.
+fn is_cut_off(node: &Node, system: &SystemState, topic: &Topic) -> bool {
+    let roster = system.roster();
+    let has_left = roster.member(node.id()).is_none() && roster.owner(node.id()).is_some();
+    has_left && !(topic.is_at_home() && roster.nodes_of(node.org()).is_empty())
 }
 
 /// Waits for [`is_in_force`]. The error is for the producer.
 pub async fn await_in_force(node: &Node, replica: &ReplicaHandle, deadline: Instant) -> Result<(), &'static str> {
+    let system = node.global().system();
+    if system.topic(replica.ledger.topic).is_some_and(|topic| is_cut_off(node, &system, topic)) {
+        return Err("this node has left the network, so its batches would reach nobody");
+    }
     let (mut events, mut progress) = (node.topic_events(), replica.progress());
     let in_force = async {
         while !is_in_force(node, replica) {

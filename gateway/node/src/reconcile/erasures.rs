@@ -21,6 +21,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::Removal;
 use waybill_connector::store::{Disposal, Label, Labelled, Origin, StoreError};
+use waybill_consensus::node::Waiter;
 use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::audit::{self, Copies};
@@ -133,6 +134,7 @@ impl Work<'_> {
         }
         state.standing = standing;
         self.learn_of_erasures(source, state)?;
+        self.note_wait(source, state);
         if state.stages.values().all(|stage| *stage >= Stage::Answered) {
             return Ok(true);
         }
@@ -184,7 +186,24 @@ impl Work<'_> {
                 state.stages.insert(erasure, Stage::Answered);
             }
         }
+        self.note_wait(source, state);
         Ok(state.stages.values().all(|stage| *stage >= Stage::Answered))
+    }
+
+    fn note_wait(self, source: &Source, state: &State) {
+        let open = state.stages.iter().filter(|(_, stage)| **stage < Stage::Answered && source.replica().is_some());
+        let wait =
+            open.min_by_key(|(erasure, _)| erasure.height).map(|(Erasure { first, last, height, sender }, stage)| {
+                let cause = match (stage, sender) {
+                    (Stage::Seen, Some(sender)) if sender != self.node.org() => {
+                        format!("{sender} to serve the rewritten batch, or for our store")
+                    }
+                    (Stage::Seen, _) => "our store, or for its rewrite to be ordered: the log says why".to_owned(),
+                    _ => "our other nodes, or for the partition to order our answer".to_owned(),
+                };
+                (*height, format!("the erasure of offsets {first} to {last} waits for {cause}"))
+            });
+        self.node.waits().set(self.ledger, Waiter::Erasure, wait);
     }
 
     fn standing(self, source: &Source) -> Result<Standing, StepError> {

@@ -21,6 +21,8 @@ const CALL_EVERY: Duration = Duration::from_millis(500);
 
 pub struct RejoinClient {
     pub root: Root,
+    /// The nodes of our organisation that stay beside the successor.
+    kept: BTreeSet<NodeId>,
     known: Mutex<Known>,
 }
 
@@ -34,14 +36,22 @@ struct Known {
     responding: BTreeSet<NodeId>,
 }
 
-/// The agreement in which `successor` is its organisation's only node.
-pub fn with_successor(agreement: &Agreement, successor: &NodeEntry, root: &Root) -> Result<Agreement, Failure> {
+/// The agreement in which `successor` and those that are `kept` are their organisation's only nodes.
+pub fn with_successor(
+    agreement: &Agreement,
+    successor: &NodeEntry,
+    kept: &BTreeSet<NodeId>,
+    root: &Root,
+) -> Result<Agreement, Failure> {
     let (roster, mut agreement, org) = (agreement.roster(), agreement.clone(), &successor.org);
     let before = roster.part(org).ok_or_else(|| format!("{org} has left the network: it must be invited again"))?;
     if before.org.root_key != root.part().org.root_key {
         return Err(format!("{org} has replaced its root since the backup, which only the earlier one can read").into());
     }
-    let part = OrganisationNodes { org: before.org.clone(), nodes: vec![successor.clone()] };
+    let mut nodes: Vec<_> =
+        before.nodes.iter().filter(|node| kept.contains(&node.id)).chain([successor]).cloned().collect();
+    nodes.sort_by_key(|node| node.id);
+    let part = OrganisationNodes { org: before.org.clone(), nodes };
     if *before != part {
         if roster.owner(successor.id).is_some() && roster.member(successor.id) != Some(&successor.member()) {
             return Err(
@@ -57,9 +67,10 @@ pub fn with_successor(agreement: &Agreement, successor: &NodeEntry, root: &Root)
 
 impl RejoinClient {
     /// Begins with what the backup knows.
-    pub fn new(root: Root, agreement: Agreement, system: Membership) -> Self {
+    pub fn new(root: Root, kept: BTreeSet<NodeId>, agreement: Agreement, system: Membership) -> Self {
         RejoinClient {
             root,
+            kept,
             known: Mutex::new(Known { agreement, system, heard: BTreeSet::new(), responding: BTreeSet::new() }),
         }
     }
@@ -76,32 +87,57 @@ impl RejoinClient {
         let is_news = !changes.iter().all(|change| ours.contains(&content(change)));
         if is_news && next.catch_up(changes).is_ok() && next.proposed().is_none() {
             known.agreement = next;
+            return;
+        }
+        // A member that we do not know tells only of its own changes, which follow ours.
+        for change in changes.iter().filter(|change| !ours.contains(&content(change))) {
+            if known.agreement.roster().check(change).is_err() || known.agreement.propose(change.clone()).is_err() {
+                break;
+            }
         }
     }
 
     /// Whether the system ledger has no quorum without our organisation's nodes, apart from the successor.
     pub fn must_found_anew(&self, successor: &NodeEntry) -> bool {
         let system = &self.known().system;
-        let left = system.members.iter().filter(|member| member.org != successor.org || member.node == successor.id);
+        let left =
+            system.members.iter().filter(|member| member.org != successor.org || self.stays(member.node, successor));
         left.count() < system.quorum()
     }
 
+    /// Whether one of our organisation's nodes is not dismissed.
+    pub fn stays(&self, node: NodeId, successor: &NodeEntry) -> bool {
+        node == successor.id || self.kept.contains(&node)
+    }
+
+    /// The newest replicas of the system ledger that anybody has named.
+    pub fn system(&self) -> Membership {
+        self.known().system.clone()
+    }
+
+    /// The organisations that have answered.
+    pub fn heard(&self) -> BTreeSet<OrgId> {
+        self.known().heard.clone()
+    }
+
     /// Talks to others until it is safe to sign: to one node of the core or, if the system ledger is lost, to all that
-    /// [must be heard](Roster::must_be_heard) and are not among `without`.
+    /// [must be heard](Roster::must_be_heard) and are awaited.
     pub async fn ask_around(
         &self,
         successor: &NodeEntry,
-        (route, without): (Route, &BTreeSet<OrgId>),
+        route: Route,
+        is_awaited: impl Fn(&Roster, &OrgId) -> bool,
         deadline: Instant,
     ) -> Result<(), Failure> {
         // Somebody who has joined since the backup may be the only one to know of it, and may have no address.
         let listens_until = Instant::now() + SEEK_EVERY * 3;
+        self.call_lost_nodes(successor, route).await;
         loop {
             let failures = self.call_others(successor, route).await;
             let (founds_anew, unheard, is_heard) = {
                 let (founds_anew, known) = (self.must_found_anew(successor), self.known());
                 let roster = known.agreement.roster();
-                if let Some(node) = known.responding.iter().find(|node| **node != successor.id) {
+                if let Some(node) = known.responding.iter().find(|node| !self.stays(**node, successor)) {
                     let remedy = "Stop it first, or add another node in the usual way";
                     return Err(format!(
                         "node {node} of {} still runs, and nothing was changed. {remedy}",
@@ -111,7 +147,7 @@ impl RejoinClient {
                 }
                 let unheard = roster
                     .must_be_heard(&successor.org)
-                    .filter(|org| !known.heard.contains(*org) && !without.contains(*org));
+                    .filter(|org| !known.heard.contains(*org) && is_awaited(roster, org));
                 let is_heard = known.heard.iter().any(|org| roster.is_core(org)) || roster.node(successor.id).is_some();
                 (founds_anew, unheard.map(OrgId::to_string).collect::<Vec<_>>(), is_heard)
             };
@@ -127,8 +163,8 @@ impl RejoinClient {
                     let (names, list) = (unheard.join(", "), unheard.join(","));
                     return Err(format!(
                         "the system ledger was lost with the node, and {names} may have a newer copy than the backup.{failures}\nRun this \
-                         again when their nodes run. `--without {list}` continues without them: if they know of later changes, they must \
-                         then replace their nodes"
+                         again when their nodes run. `--without {list}` continues without them: if they know of later changes, they keep \
+                         those as a branch"
                     )
                     .into());
                 }
@@ -140,7 +176,7 @@ impl RejoinClient {
     /// From now on, others are told of the successor.
     pub fn sign_in(&self, successor: &NodeEntry) -> Result<Agreement, Failure> {
         let mut known = self.known();
-        known.agreement = with_successor(&known.agreement, successor, &self.root)?;
+        known.agreement = with_successor(&known.agreement, successor, &self.kept, &self.root)?;
         Ok(known.agreement.clone())
     }
 
@@ -148,11 +184,14 @@ impl RejoinClient {
     pub async fn call_others(&self, successor: &NodeEntry, route: Route) -> String {
         let (calls_all, roster): (_, Roster) =
             (self.must_found_anew(successor), self.known().agreement.roster().clone());
-        let parts =
-            roster.parts().filter(|part| part.org.id != successor.org && (calls_all || roster.is_core(&part.org.id)));
+        let parts = roster.parts().filter(|part| calls_all || roster.is_core(&part.org.id));
         let mut calls = Vec::new();
-        for NodeEntry { id, org, peer_address, .. } in parts.flat_map(|part| &part.nodes).filter(|it| it.is_reachable())
-        {
+        for entry @ NodeEntry { id, org, .. } in parts.flat_map(|part| &part.nodes) {
+            let is_called = *org != successor.org || self.kept.contains(id);
+            let Some(peer_address) = protocol::address_for(&successor.org, entry).filter(|_| is_called) else {
+                continue;
+            };
+            let route = if *org == successor.org { Route::Direct } else { route };
             calls.push(async move {
                 protocol::call(self, peer_address, route)
                     .await
@@ -163,13 +202,29 @@ impl RejoinClient {
         join_all(calls).await.into_iter().flatten().collect()
     }
 
+    /// One that answers names itself as running. No partner could, if they all dial its address and not ours.
+    async fn call_lost_nodes(&self, successor: &NodeEntry, route: Route) {
+        let agreement = self.agreement();
+        let lost = agreement.roster().nodes_of(&successor.org).iter().filter(|node| !self.stays(node.id, successor));
+        let calls = lost
+            .filter_map(|node| protocol::address_for(&successor.org, node))
+            .map(|address| protocol::call(self, address, route));
+        let _ = tokio::time::timeout(SEEK_EVERY, join_all(calls)).await;
+    }
+
     fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Side for RejoinClient {
-    const HEARS_STRANGERS: bool = true;
+    fn stranger_bytes_max(&self) -> u32 {
+        protocol::VIEW_BYTES_MAX
+    }
+
+    fn introduction(&self) -> BoxFuture<'_, Option<NetworkView>> {
+        Box::pin(std::future::ready(None))
+    }
 
     fn sign(&self, preimage: &[u8]) -> (PublicKey, Signature) {
         (self.root.part().org.root_key, self.root.sign(preimage))
@@ -177,8 +232,12 @@ impl Side for RejoinClient {
 
     fn tell(&self, to: PublicKey) -> BoxFuture<'_, Option<NetworkView>> {
         let Known { agreement, system, .. } = &*self.known();
-        let view =
-            |_| NetworkView { changes: agreement.changes().to_vec(), system: system.clone(), responding: Vec::new() };
+        let view = |_| NetworkView {
+            changes: agreement.changes().to_vec(),
+            system: system.clone(),
+            responding: Vec::new(),
+            statement: None,
+        };
         Box::pin(std::future::ready(holder(agreement.roster(), to).map(view)))
     }
 

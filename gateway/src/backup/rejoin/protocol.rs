@@ -7,7 +7,7 @@
 //! be by now: one without an address cannot be called.
 //!
 //! Changes prove themselves, so they may come from anybody. They go only to whoever has signed this TLS session with the key of a
-//! root or a node of the network.
+//! root or a node of the network. A dismissed node gets them up to its dismissal.
 
 use crate::joining::wire::{self, receive, send};
 use std::io;
@@ -15,18 +15,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
+use waybill_consensus::node::Statement;
 use waybill_ledger::roster::Roster;
 use waybill_protocol::text::plain;
 use waybill_tasks::{BoxFuture, Tasks};
 use waybill_transport::{Port, Route, TcpStream, dial};
 use waybill_types::address::split_address;
+use waybill_types::codec::{Codec, DecodeError, Reader};
+use waybill_types::network::NodeEntry;
 use waybill_types::{Membership, NetworkChange, NodeId, OrgId, PublicKey, Signature, codec_struct};
 
 const ALPN: &[u8] = b"waybill-successor/1";
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const PROOF_BYTES: u32 = 96;
-const VIEW_BYTES_MAX: u32 = 64 << 20;
+pub(super) const VIEW_BYTES_MAX: u32 = 64 << 20;
 /// How many lists of changes an answerer receives at a time.
 const HEARD_AT_ONCE: usize = 4;
 
@@ -38,8 +41,24 @@ pub struct NetworkView {
     pub system: Membership,
     /// The nodes of the other side's organisation that respond.
     pub responding: Vec<NodeId>,
+    /// Its newest statement, if the caller has its own key. Otherwise nothing is encoded, as in release 0.3.
+    pub statement: Option<Statement>,
 }
-codec_struct!(NetworkView { changes, system, responding });
+
+impl Codec for NetworkView {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.changes.encode(out);
+        self.system.encode(out);
+        self.responding.encode(out);
+        self.statement.iter().for_each(|statement| statement.encode(out));
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let ((changes, system), responding) = Codec::decode(input)?;
+        let statement = (input.remaining() > 0).then(|| Codec::decode(input)).transpose()?;
+        Ok(NetworkView { changes, system, responding, statement })
+    }
+}
 
 struct Proof {
     key: PublicKey,
@@ -49,8 +68,11 @@ codec_struct!(Proof { key, signature });
 
 /// One side of an exchange.
 pub trait Side: Send + Sync + 'static {
-    /// Whether it listens to those whom it does not know. They may have joined since.
-    const HEARS_STRANGERS: bool;
+    /// How many bytes it takes from those whom it does not know. They may have joined since its backup.
+    fn stranger_bytes_max(&self) -> u32;
+
+    /// What it tells an answerer if neither knows the other.
+    fn introduction(&self) -> BoxFuture<'_, Option<NetworkView>>;
 
     /// Its key, and its signature.
     fn sign(&self, preimage: &[u8]) -> (PublicKey, Signature);
@@ -66,6 +88,15 @@ pub trait Side: Send + Sync + 'static {
 pub(super) fn holder(roster: &Roster, key: PublicKey) -> Option<(&OrgId, Option<NodeId>)> {
     let node = || roster.members().iter().find(|member| member.key == key).map(|it| (&it.org, Some(it.node)));
     roster.parts().find(|part| part.org.root_key == key).map(|part| (&part.org.id, None)).or_else(node)
+}
+
+/// Where a node of `caller` can dial this one.
+pub(super) fn address_for<'a>(caller: &OrgId, node: &'a NodeEntry) -> Option<&'a str> {
+    if node.is_reachable() {
+        Some(&node.peer_address)
+    } else {
+        NodeEntry::internal(&node.peer_address).filter(|_| node.org == *caller)
+    }
 }
 
 /// Answers calls until `tasks` stop.
@@ -85,11 +116,11 @@ async fn answer<S: Side>(side: &S, mut stream: TlsStream<TcpStream>, turns: &Sem
     let [callers, ours] = preimages(stream.get_ref().1)?;
     let caller = receive::<Proof>(&mut stream, PROOF_BYTES).await?.key_of(&callers)?;
     let (view, (key, signature)) = (side.tell(caller).await, side.sign(&ours));
-    let listens = view.is_some() || S::HEARS_STRANGERS;
+    let bytes_max = if view.is_some() { VIEW_BYTES_MAX } else { side.stranger_bytes_max() };
     send(&mut stream, &(Proof { key, signature }, view)).await?;
-    if listens {
+    if bytes_max > 0 && caller != key {
         let _turn = turns.acquire().await;
-        let heard = side.hear(caller, receive(&mut stream, VIEW_BYTES_MAX).await?).await;
+        let heard = side.hear(caller, receive(&mut stream, bytes_max).await?).await;
         send(&mut stream, &heard.err()).await?;
     }
     Ok(())
@@ -108,7 +139,14 @@ pub(super) async fn call(side: &impl Side, address: &str, route: Route) -> Resul
         if let Some(view) = view {
             side.hear(answerer, view).await.map_err(io::Error::other)?;
         }
-        let view = side.tell(answerer).await.ok_or_else(|| io::Error::other("it is not a node of this network"))?;
+        if answerer == key {
+            return Ok(None);
+        }
+        let view = match side.tell(answerer).await {
+            None if !knows_us => side.introduction().await,
+            view => view,
+        };
+        let view = view.ok_or_else(|| io::Error::other("it is not a node of this network"))?;
         let answered = async {
             send(&mut stream, &view).await?;
             receive::<Option<String>>(&mut stream, VIEW_BYTES_MAX).await

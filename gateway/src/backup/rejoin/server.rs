@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use waybill_consensus::node::Superseded;
 use waybill_identity::Identity;
 use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_node::ledgers::Ledgers;
@@ -23,19 +24,32 @@ pub(super) const SEEK_EVERY: Duration = Duration::from_secs(2);
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 /// After this many invalid changes the rest of a list is ignored, since each may cost a signature check. Old ones cost none.
 const INVALID_MAX: usize = 16;
+/// Enough for the changes of one member.
+const STRANGER_BYTES_MAX: u32 = 256 << 10;
+/// How often a node that others do not link to asks whether it was dismissed, and how long it waits for the answers at its start.
+const ASK_EVERY: Duration = Duration::from_secs(15);
+const FIRST_ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
 struct RejoinServer {
     ledgers: Ledgers,
     identity: Arc<Identity>,
+    is_successor: bool,
     /// The changes that the links follow although the system ledger lacked them. Callers must build on them.
     adopted: Mutex<Vec<NetworkChange>>,
 }
 
-/// Starts both jobs.
-pub(crate) fn start(ledgers: Ledgers, identity: Arc<Identity>, port: &Port, tasks: &Tasks) {
-    let server = Arc::new(RejoinServer { ledgers, identity, adopted: Mutex::default() });
+/// Starts its jobs. If the node turns out to be dismissed, it has stopped by the time this returns.
+pub(crate) async fn start(ledgers: Ledgers, identity: Arc<Identity>, is_successor: bool, port: &Port, tasks: &Tasks) {
+    let server = Arc::new(RejoinServer { ledgers, identity, is_successor, adopted: Mutex::default() });
     protocol::serve(server.clone(), port, tasks);
-    tasks.restarting("successors", (server, port.clone()), |(server, port)| server.seek(port));
+    let _ = tokio::time::timeout(FIRST_ANSWERS_WITHIN, server.ask_whether_replaced(port)).await;
+    tasks.restarting("successors", (server.clone(), port.clone()), |(server, port)| server.seek(port));
+    tasks.restarting("dismissal", (server, port.clone()), |(server, port)| async move {
+        loop {
+            waybill_tasks::tick(ASK_EVERY).await;
+            server.ask_whether_replaced(&port).await;
+        }
+    });
 }
 
 impl RejoinServer {
@@ -53,6 +67,49 @@ impl RejoinServer {
                 away.map(|entry| protocol::call(&*self, &entry.peer_address, port.route(false))).collect();
             join_all(calls).await;
         }
+    }
+
+    /// Calls the nodes that refuse our links. If no link is up, also calls our own address: partners without an address dial whoever has
+    /// that, so a successor or another instance there is the only one who can tell us.
+    async fn ask_whether_replaced(&self, port: &Port) {
+        let (node, system) = (&self.ledgers.consensus, self.ledgers.system());
+        let roster = system.roster();
+        if roster.member(node.id()).is_none()
+            || node.global().height(LedgerId::SYSTEM) == 0
+            || !system.rules().know_backups()
+        {
+            return;
+        }
+        let is_alone = node.connected().is_empty() && roster.members().len() > 1;
+        let mut calls = Vec::new();
+        for entry in node.linked().iter().filter_map(|member| roster.node(member.node)) {
+            let is_asked = if entry.id == node.id() { is_alone } else { node.links().refuses_us(entry.id) };
+            let address = protocol::address_for(node.org(), entry).filter(|_| is_asked);
+            calls.extend(address.map(|address| protocol::call(self, address, port.route(entry.org == *node.org()))));
+        }
+        join_all(calls).await;
+    }
+
+    /// All changes that we know of.
+    async fn view(&self) -> Option<NetworkView> {
+        let node = &self.ledgers.consensus;
+        let (global, adopted) = (node.global().clone(), self.adopted.lock().await.clone());
+        let mut changes = blocking(move || global.network_changes()).await.ok()?;
+        changes.extend(self.beyond_ledger(adopted).0);
+        let system = node.replica(LedgerId::SYSTEM)?.reader.membership().as_ref().clone();
+        Some(NetworkView { changes, system, responding: Vec::new(), statement: None })
+    }
+
+    /// The changes up to the dismissal of the node that had this key.
+    async fn view_for_dismissed(&self, key: PublicKey) -> Option<NetworkView> {
+        let node = &self.ledgers.consensus;
+        let former = node.global().scrutiny().keyring().holder_of(key)?.clone();
+        let mut view = self.view().await?;
+        let lists_it = |change: &NetworkChange| change.part.nodes.iter().any(|entry| entry.id == former.node);
+        let after = view.changes.iter().rposition(lists_it).map_or(0, |last| last + 1);
+        let dismissal = after + view.changes[after..].iter().position(|change| change.part.org.id == former.org)?;
+        view.changes.truncate(dismissal + 1);
+        Some(view)
     }
 
     /// Those of the changes that follow the system ledger's, and the roster after them.
@@ -79,7 +136,17 @@ impl RejoinServer {
 }
 
 impl Side for RejoinServer {
-    const HEARS_STRANGERS: bool = false;
+    fn stranger_bytes_max(&self) -> u32 {
+        if self.is_successor { STRANGER_BYTES_MAX } else { 0 }
+    }
+
+    fn introduction(&self) -> BoxFuture<'_, Option<NetworkView>> {
+        Box::pin(async {
+            let mut view = self.view().await?;
+            view.changes.retain(|change| change.part.org.id == self.ledgers.org);
+            Some(view)
+        })
+    }
 
     fn sign(&self, preimage: &[u8]) -> (PublicKey, Signature) {
         let key = self.identity.public_key();
@@ -89,19 +156,38 @@ impl Side for RejoinServer {
     fn tell(&self, to: PublicKey) -> BoxFuture<'_, Option<NetworkView>> {
         Box::pin(async move {
             let (node, roster) = (&self.ledgers.consensus, self.ledgers.consensus.roster());
-            let theirs = roster.nodes_of(holder(&roster, to)?.0).iter().map(|entry| entry.id);
-            let responding = theirs.filter(|id| node.responds(*id)).collect();
-            let (global, adopted) = (node.global().clone(), self.adopted.lock().await.clone());
-            let mut changes = blocking(move || global.network_changes()).await.ok()?;
-            changes.extend(self.beyond_ledger(adopted).0);
-            let system = node.replica(LedgerId::SYSTEM)?.reader.membership().as_ref().clone();
-            Some(NetworkView { changes, system, responding })
+            let Some((org, _)) = holder(&roster, to) else { return self.view_for_dismissed(to).await };
+            if to == self.identity.public_key() {
+                let system = node.replica(LedgerId::SYSTEM)?.reader.membership().as_ref().clone();
+                return Some(NetworkView {
+                    changes: Vec::new(),
+                    system,
+                    responding: Vec::new(),
+                    statement: node.history().statement().await.ok(),
+                });
+            }
+            let responding =
+                roster.nodes_of(org).iter().map(|entry| entry.id).filter(|id| node.responds(*id)).collect();
+            Some(NetworkView { responding, ..self.view().await? })
         })
     }
 
     fn hear(&self, from: PublicKey, view: NetworkView) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             let (node, (mut changes, roster)) = (&self.ledgers.consensus, self.beyond_ledger(view.changes));
+            if let Some(statement) = &view.statement {
+                node.history().check(statement, "the node at its address").map_err(|reason| reason.to_string())?;
+            }
+            // The roster has verified the signatures. The core can remove an organisation without its root, which stops no node.
+            let dismisses_us = |change: &NetworkChange| {
+                change.part.org.id == *node.org()
+                    && !change.part.nodes.is_empty()
+                    && change.consents.iter().any(|(org, _)| org == node.org())
+                    && change.part.nodes.iter().all(|entry| entry.id != node.id())
+            };
+            if self.ledgers.system().roster().member(node.id()).is_some() && changes.iter().any(dismisses_us) {
+                return Err(node.supersede(Superseded::Dismissed).to_string());
+            }
             let Some(system) = node.replica(LedgerId::SYSTEM).filter(|_| !changes.is_empty()) else { return Ok(()) };
             let replicas = system.reader.membership();
             if roster.count_among(&replicas) < replicas.quorum() && !registry::reaches_system(&self.ledgers) {
@@ -114,7 +200,11 @@ impl Side for RejoinServer {
                 return Ok(());
             }
             // Any other change that the caller has is on the ledger already, and on its way here.
-            changes.retain(|change| change.part.org.root_key == from);
+            // That is not so for the join of a member that our predecessor has admitted after its backup.
+            let forgotten = holder(&roster, from)
+                .map(|(org, _)| org)
+                .filter(|_| self.is_successor && holder(&node.roster(), from).is_none());
+            changes.retain(|change| change.part.org.root_key == from || Some(&change.part.org.id) == forgotten);
             for change in changes {
                 self.order(change).await?;
             }

@@ -35,7 +35,7 @@ pub enum BindingError {
     #[error(
         "the key next to {} has voted with the journal {bound}, but the journal in {} is {}. Its votes are recorded \
          nowhere else, so this node does not start. Put that journal back as it was when the node last ran; if it is \
-         lost, let it join as another node, with a new key in another directory",
+         lost, the node needs a successor with a new key",
         note.display(), journal.display(), described(found)
     )]
     AnotherJournal {

@@ -189,6 +189,16 @@ pub(super) fn parse_segment_header(block: &[u8], number: u64) -> Result<u64, &'s
     Ok(u64_at(header, 16))
 }
 
+/// The nonce of a segment whose header fails its checksum, from the first record's header at the end of `start`. In a reused file that
+/// record may be a stale one, so the damaged header must still agree with it in the nonce or in the checksum.
+pub(super) fn nonce_despite_damage(start: &[u8], number: u64) -> Option<u64> {
+    let record = start.get(FIRST_RECORD as usize..(FIRST_RECORD + RECORD_HEADER_BYTES) as usize)?;
+    let nonce = RecordHeader::parse(record, u64_at(record, 8), FIRST_RECORD)?.nonce;
+    let is_damaged = crc32c::crc32c(&start[..24]) != u32_at(start, 24);
+    let agrees = u64_at(start, 16) == nonce || u32_at(start, 24) == u32_at(&segment_header(number, nonce), 24);
+    (is_damaged && agrees).then_some(nonce)
+}
+
 /// The checksum of a record header covers all of it but itself.
 fn header_crc(bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&bytes[0..4]), &bytes[8..])

@@ -93,6 +93,7 @@ mod writer;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvError};
 use std::sync::{Arc, OnceLock};
 
@@ -205,6 +206,7 @@ pub struct Journal {
     segments: Arc<Segments>,
     writer: Arc<Mutex<Writer>>,
     thread: Thread,
+    appends: AtomicU64,
     _lock: Arc<FileLock>,
 }
 
@@ -238,12 +240,27 @@ impl Journal {
             drop(held);
         });
         let thread = spawned.map_err(OpenError::io("start the writer thread of", dir))?;
-        Ok(Self { id, memory, memory_name: OnceLock::new(), queue, segments, writer, thread, _lock: lock })
+        Ok(Self {
+            id,
+            memory,
+            memory_name: OnceLock::new(),
+            queue,
+            segments,
+            writer,
+            thread,
+            appends: AtomicU64::new(0),
+            _lock: lock,
+        })
     }
 
     /// The journal's id, which is unique and never changes.
     pub fn id(&self) -> JournalId {
         self.id
+    }
+
+    /// How many appends have begun since it was opened.
+    pub fn appends(&self) -> u64 {
+        self.appends.load(Ordering::Relaxed)
     }
 
     /// Names the current period in which no written data, synced or not, has been lost. The name differs at the next
@@ -284,6 +301,7 @@ impl Journal {
         done: impl FnOnce(Position) + Send + 'static,
     ) -> Result<(), AppendError> {
         let draft = Draft::new(stream, parts)?;
+        self.appends.fetch_add(1, Ordering::Relaxed);
         self.queue.push(Entry::Record { draft, sync: true, done: Box::new(done) })
     }
 
@@ -295,6 +313,7 @@ impl Journal {
         done: impl FnOnce(&[Position]) + Send + 'static,
     ) -> Result<Plug<'_>, AppendError> {
         let drafts = records.into_iter().map(|(stream, parts)| Draft::new(stream, parts)).collect::<Result<_, _>>()?;
+        self.appends.fetch_add(1, Ordering::Relaxed);
         self.queue.push_plugged(Entry::Batch { drafts, done: Box::new(done) })
     }
 
@@ -308,6 +327,7 @@ impl Journal {
         done: impl FnOnce(Position) + Send + 'static,
     ) -> Result<(), AppendError> {
         let draft = Draft::new(stream, parts)?;
+        self.appends.fetch_add(1, Ordering::Relaxed);
         let small = draft.framed_bytes() <= AT_ONCE_BYTES_MAX;
         let entry = Entry::Record { draft, sync: false, done: Box::new(done) };
         if small

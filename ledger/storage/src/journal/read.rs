@@ -143,14 +143,38 @@ pub(super) fn records(segments: &Segments, number: u64) -> Result<Vec<Listed>, R
     list(segments, number).map(|(records, _)| records)
 }
 
-/// The records of a full segment, and where its end mark ends.
+/// The records, and the segment's length. What lies between a damaged header and the next valid one counts as one record of no
+/// stream, so that it is [blanked](blank) like others.
 fn list(segments: &Segments, number: u64) -> Result<(Vec<Listed>, u64), ReadError> {
-    let mut records = Vec::new();
-    let end = walk(segments, number, &mut |record| {
-        records.push(Listed { position: record.position, stream: record.stream, length: record.length });
-        Ok::<_, ReadError>(())
-    })?;
-    Ok((records, end))
+    let first = Position { segment: number, offset: FIRST_RECORD as u32 };
+    let segment = open(segments, first)?;
+    let mut reader = SegmentReader::new(segment.clone(), false).map_err(io_error(&segment))?;
+    let (mut records, mut at) = (Vec::new(), FIRST_RECORD);
+    while at < reader.file_bytes {
+        let position = Position { offset: at as u32, ..first };
+        match reader.header_at(at).map_err(io_error(&segment))? {
+            Some(header) if header.kind == Kind::End => return Ok((records, header.next_at())),
+            Some(header) => {
+                records.extend((header.kind == Kind::Record).then_some(Listed {
+                    position,
+                    stream: header.stream,
+                    length: header.length,
+                }));
+                at = header.next_at();
+            }
+            None if number == *segments.numbers_range().end() => {
+                return Err(corrupt(&segment, position, "the segment has no end yet"));
+            }
+            None => {
+                let next =
+                    reader.headers_behind(at + 8).map_err(io_error(&segment))?.first.unwrap_or(reader.file_bytes);
+                let length = next.saturating_sub(at + RECORD_HEADER_BYTES) as u32;
+                records.push(Listed { position, stream: StreamId([0; 16]), length });
+                at = next;
+            }
+        }
+    }
+    Ok((records, at))
 }
 
 /// Visits every record of a full segment, in order.
@@ -159,15 +183,6 @@ pub(super) fn visit(
     number: u64,
     visit: &mut Visitor<'_>,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    walk(segments, number, visit).map(drop)
-}
-
-/// Visits every record of a full segment, and returns the offset after its end mark.
-fn walk<E: From<ReadError>>(
-    segments: &Segments,
-    number: u64,
-    visit: &mut (dyn FnMut(Visited<'_>) -> Result<(), E> + '_),
-) -> Result<u64, E> {
     let first = Position { segment: number, offset: FIRST_RECORD as u32 };
     let segment = open(segments, first)?;
     let mut reader = SegmentReader::new(segment.clone(), false).map_err(io_error(&segment))?;
@@ -178,7 +193,7 @@ fn walk<E: From<ReadError>>(
         let header = header.ok_or_else(|| corrupt(&segment, position, "no valid record header is there"))?;
         at = header.next_at();
         match header.kind {
-            Kind::End => return Ok(at),
+            Kind::End => return Ok(()),
             Kind::Mark => {}
             Kind::Record => visit(Visited::new(&mut reader, header, None))?,
         }

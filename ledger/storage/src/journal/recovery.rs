@@ -47,15 +47,29 @@ struct Recovery<'a, 'v> {
 }
 
 impl Recovery<'_, '_> {
-    /// Skips the rest of a damaged segment if records are independent. Otherwise returns the error.
+    /// Reports damage that is skipped, if records are independent. Otherwise returns the error.
     fn pass_over(&self, segment: u64, error: OpenError) -> Result<(), OpenError> {
         if !self.options.independent || !matches!(error, OpenError::Corrupt { .. }) {
             return Err(error);
         }
         let name = [metrics::Label::new("journal", self.options.name.clone())];
         metrics::counter!("waybill_journal_damaged_segments_total", name.iter()).increment(1);
-        tracing::error!(journal = self.options.name, segment, %error, "the rest of this segment cannot be read because of the damage");
+        tracing::error!(journal = self.options.name, segment, %error, "a part of this segment cannot be read because of the damage");
         Ok(())
+    }
+
+    /// Where independent records go on behind a header that was synced, and is damaged. `None` at the end of what was synced.
+    fn resume_behind(&self, reader: &mut SegmentReader, at: u64) -> Result<Option<u64>, OpenError> {
+        if !self.options.independent {
+            return Ok(None);
+        }
+        let path = reader.segment.path.clone();
+        let behind = reader.headers_behind(at + 8).map_err(OpenError::io("read", &path))?;
+        if behind.synced_max <= at {
+            return Ok(None);
+        }
+        self.pass_over(reader.segment.number, corrupt(&path, at, "this record's header is damaged"))?;
+        Ok(behind.first)
     }
 
     fn create(&self, number: u64) -> Result<Tail, OpenError> {
@@ -73,11 +87,13 @@ impl Recovery<'_, '_> {
         let mut at = FIRST_RECORD;
         loop {
             let Some(header) = reader.header_at(at).map_err(OpenError::io("read", &path))? else {
-                return Err(corrupt(
-                    &path,
-                    at,
-                    "no valid record header is here, although the journal continues after it",
-                ));
+                let what = "no valid record header is here, although the journal continues after it";
+                self.pass_over(number, corrupt(&path, at, what))?;
+                let Some(next) = reader.headers_behind(at + 8).map_err(OpenError::io("read", &path))?.first else {
+                    return Ok(());
+                };
+                at = next;
+                continue;
             };
             match header.kind {
                 Kind::End => return Ok(()),
@@ -100,7 +116,13 @@ impl Recovery<'_, '_> {
         let (mut at, mut synced, mut sealed) = (FIRST_RECORD, FIRST_RECORD, false);
         let mut damaged = Damaged::default();
         while !sealed {
-            let Some(header) = reader.header_at(at).map_err(OpenError::io("read", &path))? else { break };
+            let Some(header) = reader.header_at(at).map_err(OpenError::io("read", &path))? else {
+                match self.resume_behind(&mut reader, at)? {
+                    Some(next) => at = next,
+                    None => break,
+                }
+                continue;
+            };
             let valid = match self.options.scan {
                 Scan::Headers => reader.verify(&header).map(|valid| valid.then_some(None)),
                 Scan::Full => reader.payload(&header).map(|payload| payload.map(Some)),

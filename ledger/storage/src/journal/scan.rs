@@ -143,7 +143,7 @@ impl SegmentReader {
     /// Counts the valid headers at or after `from`, and finds their highest `synced`. This distinguishes a torn tail
     /// from corruption: see the parent module.
     pub fn headers_behind(&mut self, from: u64) -> io::Result<HeadersBehind> {
-        let mut behind = HeadersBehind { count: 0, synced_max: 0 };
+        let mut behind = HeadersBehind { count: 0, synced_max: 0, first: None };
         let mut at = from.max(FIRST_RECORD);
         let nonce = self.segment.nonce;
         while at + RECORD_HEADER_BYTES <= self.file_bytes {
@@ -163,6 +163,7 @@ impl SegmentReader {
                     && let Some(header) = RecordHeader::parse(&bytes[index..], nonce, at + index as u64)
                 {
                     behind.count += 1;
+                    behind.first.get_or_insert(at + index as u64);
                     behind.synced_max = behind.synced_max.max(u64::from(header.synced));
                 }
                 index += 8;
@@ -178,4 +179,6 @@ impl SegmentReader {
 pub(super) struct HeadersBehind {
     pub count: u64,
     pub synced_max: u64,
+    /// The offset of the first.
+    pub first: Option<u64>,
 }

@@ -197,7 +197,7 @@ fn open_segment(dir: &Path, number: u64) -> Result<Segment, SegmentError> {
     let path = directory::segment_path(dir, number);
     let mut block = Vec::new();
     let opened = OpenOptions::new().read(true).write(true).open(&path).and_then(|file| {
-        block = vec![0; FIRST_RECORD.min(file.metadata()?.len()) as usize];
+        block = vec![0; (FIRST_RECORD + format::RECORD_HEADER_BYTES).min(file.metadata()?.len()) as usize];
         file.read_exact_at(&mut block, 0)?;
         Ok(file)
     });
@@ -205,7 +205,9 @@ fn open_segment(dir: &Path, number: u64) -> Result<Segment, SegmentError> {
         Ok(file) => file,
         Err(source) => return Err(SegmentError::Io { file: path, source }),
     };
-    match format::parse_segment_header(&block, number) {
+    match format::parse_segment_header(&block, number)
+        .or_else(|what| format::nonce_despite_damage(&block, number).ok_or(what))
+    {
         Ok(nonce) => Ok(Segment { number, nonce, path, file }),
         Err(what) => Err(SegmentError::Header { file: path, what }),
     }

@@ -62,7 +62,7 @@ impl Coordinator {
 
     /// Failures are retried at the next check.
     async fn look_after(&self, name: &str) {
-        match fate(self.node.organisation(), name, self.clock.now_ms(), self.limits.offsets_retention_ms) {
+        match fate(self.node.organisation(), name, self.node.time().removal_ms(), self.limits.offsets_retention_ms) {
             Fate::Stays => {}
             Fate::Wakes => drop(self.ask(name, Request::Describe).await),
             // The group's task decides again, in order with the group's other requests.

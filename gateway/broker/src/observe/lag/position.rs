@@ -52,7 +52,8 @@ fn first_needed(
                 entry.withheld == Some(Withheld::Rejected) || erasures.touch(entry.base_offset, entry.last_offset());
             if !entry.is_marker() && !is_gone && needs(entry)? {
                 let (next, oldest_ms) = (next.max(entry.base_offset), Some(entry.time_ms));
-                return Ok(PartitionBacklog { partition, next, end, records: end.abs_diff(next), oldest_ms });
+                let records = end.abs_diff(next).saturating_sub(reader.skipped_from(next)?);
+                return Ok(PartitionBacklog { partition, next, end, records, oldest_ms });
             }
         }
         (next, passed) = (last.last_offset() + 1, passed + entries.len());

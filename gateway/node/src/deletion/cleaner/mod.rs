@@ -197,8 +197,10 @@ impl Log<'_> {
             state.erased_through = newest;
         }
         let Some(settings) = self.compaction().filter(|_| state.next_compaction <= Some(began)) else { return Ok(()) };
+        // Compaction goes by the age of batches and tombstones.
+        let Some(now_ms) = self.node.time().certain_ms() else { return Ok(()) };
         let retries = !state.compacting.is_waiting();
-        if let Some(pass) = compacted.due(reader, &settings, retries, self.node.clock().now_ms())? {
+        if let Some(pass) = compacted.due(reader, &settings, retries, now_ms)? {
             let done = self.compact(pass).await?;
             compacted.note(pass, done, settings.delete_retention_ms, self.node.clock().now_ms());
             state.compacting.note(done.redo_from.is_none(), began, COMPACTING_RETRY_MAX);

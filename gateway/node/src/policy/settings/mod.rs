@@ -33,6 +33,8 @@ const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
 pub const MIN_INSYNC: &str = "min.insync.replicas";
 /// Repeats a `min.insync.replicas` that was set while it had an effect. Clients neither see nor set it.
 const MIN_INSYNC_MEANT: &str = "waybill.min.insync.replicas";
+/// Hidden from clients: see [`by_hand`](super::by_hand).
+pub const PLACED_BY_HAND: &str = "waybill.placed.by.hand";
 /// The setting for the subjects that a topic's keys may name schemas of.
 pub const KEY_SUBJECTS: &str = "waybill.schemas.key.subjects";
 /// The same for its values.
@@ -61,7 +63,11 @@ pub fn min_insync(settings: &[(String, String)]) -> u8 {
 
 /// The settings that clients know of.
 pub fn visible(settings: &[(String, String)]) -> Vec<(String, String)> {
-    settings.iter().filter(|(name, _)| name != MIN_INSYNC_MEANT && name != DEFAULT_ORDERING).cloned().collect()
+    settings
+        .iter()
+        .filter(|(name, _)| ![MIN_INSYNC_MEANT, DEFAULT_ORDERING, PLACED_BY_HAND].contains(&name.as_str()))
+        .cloned()
+        .collect()
 }
 
 /// What a topic stores for the [visible] settings that it is given. `is_meant` says that `min.insync.replicas` is being set now, and has
@@ -81,6 +87,7 @@ pub fn stored(
     let is_removed = given(before, ORDERING).is_some() && given(&settings, ORDERING).is_none();
     let default = given(before, DEFAULT_ORDERING).or(is_removed.then_some(Ordering::Network.name()));
     settings.extend(meant.into_iter().chain(default.map(|value| (DEFAULT_ORDERING.to_owned(), value.to_owned()))));
+    settings.extend(before.iter().find(|(name, _)| name == PLACED_BY_HAND).cloned());
     settings
 }
 

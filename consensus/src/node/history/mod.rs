@@ -1,0 +1,127 @@
+//! Whether this node is its newest and only instance.
+//!
+//! ```text
+//! the journal has grown -> it is synced -> the chain is stored -> a statement is signed -> peers and backups keep it
+//! next contact: they show it -> our current key has signed it, and our chain lacks it -> this node is a copy, and stops
+//! ```
+//! Nobody else can make such a statement, so no partner can stop a node.
+//!
+//! | module | job |
+//! |---|---|
+//! | `chain` | the chain and its statements |
+//! | `telling` | gives our statements to peers, and checks what they have kept |
+//! | `keeping` | keeps theirs |
+
+mod chain;
+mod keeping;
+mod telling;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use ring::rand::{SystemRandom, generate};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use waybill_identity::Identity;
+use waybill_storage::journal::Journal;
+use waybill_types::NetworkId;
+
+use super::ending::{Ending, Superseded};
+use super::small_file::SmallFile;
+use chain::Chain;
+pub use chain::Statement;
+pub(super) use keeping::{Exchange, Keeper};
+pub(super) use telling::Teller;
+
+/// A node's own chain.
+pub struct History {
+    file: SmallFile,
+    network: NetworkId,
+    identity: Arc<Identity>,
+    journal: Arc<Journal>,
+    ending: Ending,
+    /// As it is on the disk.
+    chain: Mutex<Chain>,
+    run: AtomicU64,
+    newest: tokio::sync::Mutex<Option<Newest>>,
+}
+
+struct Newest {
+    statement: Statement,
+    made_at: Instant,
+    run: u64,
+    journal_appends: u64,
+}
+
+impl History {
+    pub(super) fn open(
+        dir: &Path,
+        network: NetworkId,
+        identity: Arc<Identity>,
+        journal: Arc<Journal>,
+        ending: Ending,
+    ) -> Self {
+        let file = SmallFile::new(dir.join("history"));
+        let chain = Mutex::new(file.load().unwrap_or_default());
+        History { file, network, identity, journal, ending, chain, run: AtomicU64::new(0), newest: Default::default() }
+    }
+
+    /// A statement that covers all that the node has written so far.
+    pub async fn statement(&self) -> io::Result<Statement> {
+        let mut newest = self.newest.lock().await;
+        let (run, journal_appends) = (self.run(), self.journal.appends());
+        let mut chain = self.chain.lock().clone();
+        match newest.as_ref().filter(|newest| newest.run == run) {
+            Some(newest) if newest.journal_appends == journal_appends => return Ok(newest.statement.clone()),
+            Some(newest) => chain.advance(newest.made_at.elapsed().as_secs()),
+            None => {
+                let random: [u8; 16] =
+                    generate(&SystemRandom::new()).map_err(|_| io::Error::other("no random numbers"))?.expose();
+                // A snapshot with memory may repeat random numbers.
+                chain.begin_run(&[&random[..], &crate::wall_ms().to_be_bytes()].concat());
+            }
+        }
+        let (synced, is_synced) = oneshot::channel();
+        self.journal.sync(move || _ = synced.send(())).map_err(io::Error::other)?;
+        is_synced.await.map_err(io::Error::other)?;
+        self.file.store(&chain).await?;
+
+        let (number, hash) = chain.head();
+        *self.chain.lock() = chain;
+        let signature = self.identity.sign(&chain::preimage((self.network, self.identity.node), (number, hash)));
+        let statement = Statement { number, hash, signature };
+        *newest = Some(Newest { statement: statement.clone(), made_at: Instant::now(), run, journal_appends });
+        Ok(statement)
+    }
+
+    /// Whether another instance of this node has made a statement.
+    pub fn is_of_another_instance(&self, statement: &Statement) -> bool {
+        let head = (statement.number, statement.hash);
+        !self.chain.lock().contains(head)
+            && self
+                .identity
+                .public_key()
+                .verifies(&chain::preimage((self.network, self.identity.node), head), &statement.signature)
+    }
+
+    /// Stops the node for good if so. `keeper` says who has shown the statement.
+    pub fn check(&self, statement: &Statement, keeper: impl ToString) -> Result<(), Superseded> {
+        if self.is_of_another_instance(statement) {
+            Err(self.ending.supersede(Superseded::Reset(keeper.to_string())))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Changes whenever the process may have been resumed from a snapshot.
+    pub fn run(&self) -> u64 {
+        self.run.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn on_clock_jump(&self) {
+        self.run.fetch_add(1, Ordering::Relaxed);
+    }
+}

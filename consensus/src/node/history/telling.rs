@@ -1,0 +1,136 @@
+//! Asks each peer at each new contact which of our statements it keeps, and gives newer ones to peers in turn.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+use waybill_types::{Codec, NodeId};
+
+use super::{Exchange, History, Statement};
+use crate::node::network::Network;
+use crate::peers::{CallError, Peers, Service};
+
+/// A reset that loses less than this can go unnoticed.
+const ROUND: Duration = Duration::from_secs(1);
+/// How many peers get a statement in one round, so that a hub's cost does not grow with its members.
+const TOLD_PER_ROUND: usize = 8;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const LOOK_FOR_LINK_EVERY: Duration = Duration::from_millis(20);
+
+pub struct Teller {
+    history: Arc<History>,
+    network: Arc<Network>,
+    /// The peers that have answered since their link came up.
+    known: Mutex<BTreeMap<NodeId, Known>>,
+    new_contact: Notify,
+}
+
+#[derive(Clone)]
+enum Known {
+    /// What it keeps, and when it was last called.
+    Keeps(Option<Statement>, Instant),
+    /// It runs a release up to 0.3.
+    Unable,
+}
+
+impl Teller {
+    pub fn new(history: Arc<History>, network: Arc<Network>) -> Arc<Self> {
+        Arc::new(Teller { history, network, known: Mutex::default(), new_contact: Notify::new() })
+    }
+
+    pub fn on_connected(&self, peer: NodeId) {
+        self.known.lock().remove(&peer);
+        self.new_contact.notify_one();
+    }
+
+    /// Before the node signs anything: waits for most of the nodes that are likely to have its last statement, up to a limit.
+    pub async fn ask_at_start(&self, peers: &Peers, limit: Duration) {
+        let (roster, own) = (self.network.roster(), self.network.org());
+        let organisations: BTreeSet<_> = roster.must_be_heard(own).chain([own]).collect();
+        let mut awaited = self.network.linked();
+        awaited.retain(|member| member.node != peers.me() && organisations.contains(&member.org));
+        let answers = FuturesUnordered::new();
+        for node in awaited.iter().map(|member| member.node) {
+            answers.push(async move {
+                while !peers.is_connected(node) || !self.exchange(peers, node, Exchange::default()).await {
+                    sleep(LOOK_FOR_LINK_EVERY).await;
+                }
+            });
+        }
+        // Those that are off are asked when they return.
+        let _ = timeout(limit, answers.take(TOLD_PER_ROUND.min(awaited.len() / 2 + 1)).count()).await;
+    }
+
+    pub async fn drive(self: Arc<Self>, peers: Peers) {
+        let asking = async {
+            loop {
+                let mut unasked = peers.connected();
+                unasked.retain(|peer| !self.known.lock().contains_key(peer));
+                let mut calls = Vec::new();
+                for peer in unasked {
+                    calls.push(self.exchange(&peers, peer, Exchange::default()));
+                }
+                join_all(calls).await;
+                let _ = tokio::time::timeout_at(waybill_tasks::next_tick(ROUND), self.new_contact.notified()).await;
+            }
+        };
+        let telling = async {
+            loop {
+                self.tell(&peers).await;
+                waybill_tasks::tick(ROUND).await;
+            }
+        };
+        tokio::join!(asking, telling);
+    }
+
+    /// Gives the newest statement to those peers that lack it and have waited longest.
+    pub async fn tell(&self, peers: &Peers) {
+        if !self.known.lock().keys().any(|peer| peers.is_connected(*peer)) {
+            return;
+        }
+        let newest = match self.history.statement().await {
+            Ok(newest) => Some(newest),
+            Err(error) => return tracing::debug!(%error, "this node's history cannot be stored now"),
+        };
+        let mut due = Vec::new();
+        for (peer, known) in self.known.lock().iter() {
+            if let Known::Keeps(kept, since) = known
+                && *kept != newest
+                && peers.is_connected(*peer)
+            {
+                due.push((*since, *peer, kept.clone()));
+            }
+        }
+        due.sort_by_key(|(since, ..)| *since);
+        let mut calls = Vec::new();
+        for (_, peer, replaces) in due.into_iter().take(TOLD_PER_ROUND) {
+            calls.push(self.exchange(peers, peer, Exchange { newest: newest.clone(), replaces }));
+        }
+        join_all(calls).await;
+    }
+
+    /// False if the peer does not answer. It then gets no statement until it does, so it delays no further round.
+    async fn exchange(&self, peers: &Peers, peer: NodeId, exchange: Exchange) -> bool {
+        let known = match peers.call(peer, Service::History, exchange.to_bytes(), ANSWER_TIMEOUT).await {
+            Ok(answer) => Codec::from_bytes(&answer).map_or(Known::Unable, |kept| Known::Keeps(kept, Instant::now())),
+            Err(CallError::Refused) => Known::Unable,
+            Err(CallError::NoAnswer | CallError::NoLink) => {
+                self.known.lock().remove(&peer);
+                return false;
+            }
+        };
+        if let Known::Keeps(Some(kept), _) = &known
+            && self.history.check(kept, self.network.name_of(peer)).is_err()
+        {
+            return true;
+        }
+        self.known.lock().insert(peer, known);
+        true
+    }
+}

@@ -1,0 +1,122 @@
+//! What a [`Node`] offers for noticing accidents, and for the way back from them.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use waybill_ledger::partition::applied_heights;
+use waybill_storage::table::TableError;
+use waybill_tasks::BoxFuture;
+use waybill_types::LedgerId;
+
+use super::start::{self, Mode};
+use super::{History, Node, NodeError, NodeParts, Parts, Plan, Stop, Stranded, Superseded, Time, Waits};
+
+/// How long a shutdown waits for peers to take the last statement.
+const LAST_STATEMENT_WITHIN: Duration = Duration::from_millis(300);
+/// How long a node that runs alone may go without progress before it counts as settled.
+const SETTLED_AFTER: Duration = Duration::from_secs(6);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+impl Node {
+    /// Like [`start`](Self::start), without any link. Nothing that it signs leaves its directory.
+    pub fn start_alone(parts: NodeParts) -> BoxFuture<'static, Result<Self, NodeError>> {
+        Box::pin(start::start(parts, Mode::Alone, None))
+    }
+
+    /// Waits until such a node has certified what it can by itself, and has all certified blocks in its archive.
+    pub fn settle(&self) -> BoxFuture<'_, Result<(), TableError>> {
+        Box::pin(async {
+            let (mut before, mut since) = (None, Instant::now());
+            loop {
+                sleep(LOOK_EVERY).await;
+                let archived: HashMap<_, _> = applied_heights(&self.0.storage.archive)?.into_iter().collect();
+                let mut blocks_left = u64::from(self.has_unstarted());
+                for replica in self.replicas() {
+                    let progress = *replica.progress.borrow();
+                    let is_alone = progress.member && replica.membership().size() == 1;
+                    let wanted = if is_alone { progress.executed } else { progress.stable };
+                    let kept = archived
+                        .get(&replica.ledger)
+                        .copied()
+                        .unwrap_or(0)
+                        .min(self.global().whole_height(replica.ledger));
+                    if kept < wanted && !progress.halted {
+                        blocks_left += wanted - kept;
+                        // No segment is that old, so this only flushes.
+                        replica.inbox.leave_segments_before(0);
+                    }
+                }
+                if before.replace(blocks_left) != Some(blocks_left) {
+                    since = Instant::now();
+                } else if blocks_left == 0 || since.elapsed() > SETTLED_AFTER {
+                    return Ok(());
+                }
+            }
+        })
+    }
+
+    /// The hash chain of this node's history.
+    pub fn history(&self) -> &History {
+        &self.0.history
+    }
+
+    /// Whether the clock is in doubt.
+    pub fn time(&self) -> &Time {
+        &self.0.time
+    }
+
+    /// Where every part of this node notes the work that waits.
+    pub fn waits(&self) -> &Waits {
+        &self.0.waits
+    }
+
+    /// How long the start has waited for peers.
+    pub fn waited_for_peers(&self) -> Duration {
+        self.0.waited
+    }
+
+    /// Stops all signing at once and for good. The caller must have verified the proof.
+    pub fn supersede(&self, reason: Superseded) -> Superseded {
+        self.0.ending.supersede(reason)
+    }
+
+    /// Why the node has stopped for good, if it has.
+    pub fn superseded(&self) -> Option<Superseded> {
+        self.0.ending.superseded()
+    }
+
+    /// Asks the node's process to start it again.
+    pub fn restart(&self, reason: &str) {
+        self.0.ending.restart(reason);
+    }
+
+    /// Waits until the process must shut the node down.
+    pub async fn must_stop(&self) -> Stop {
+        self.0.ending.wait().await
+    }
+
+    /// The ledgers whose takeover this node cannot follow without leaving blocks behind.
+    pub fn stranded(&self) -> Vec<Stranded> {
+        self.0.oversight.stranded()
+    }
+
+    /// The ledgers that our organisation orders alone, and whose time is ahead of the clock.
+    pub fn ledgers_ahead(&self) -> Vec<LedgerId> {
+        self.0.oversight.ahead().into_iter().map(|replica| replica.ledger).collect()
+    }
+
+    /// For each of those, the step that sets it back, for [`take_over`](Self::take_over) once the root has signed it.
+    pub fn plan_time_steps(&self) -> Vec<Plan> {
+        self.0.oversight.plan_time_steps()
+    }
+
+    /// Runs during a shutdown, when the replicas have written their last.
+    pub(super) async fn leave_last_notes(&self) {
+        let Parts { teller, keeper, time, peers, .. } = &*self.0;
+        if self.superseded().is_none() {
+            let _ = timeout(LAST_STATEMENT_WITHIN, teller.tell(peers)).await;
+        }
+        tokio::join!(keeper.store(), time.store());
+    }
+}

@@ -1,0 +1,45 @@
+//! Small files in a node's directory that hold one value, and survive damage in one place.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::sync::Mutex;
+use waybill_storage::files;
+use waybill_tasks::spawn_blocking;
+use waybill_types::Codec;
+
+/// One such file.
+#[derive(Clone, Debug)]
+pub struct SmallFile {
+    path: PathBuf,
+    /// A write goes on when its caller is cancelled, and must not overtake a later one.
+    writing: Arc<Mutex<()>>,
+}
+
+impl SmallFile {
+    /// It need not exist yet.
+    pub fn new(path: PathBuf) -> Self {
+        SmallFile { path, writing: Arc::default() }
+    }
+
+    /// `None` if there is no such file, or if it cannot be read, which is logged.
+    pub fn load<T: Codec>(&self) -> Option<T> {
+        let decode = |bytes: Vec<u8>| T::from_bytes(&bytes.into()).map_err(io::Error::other);
+        files::load(&self.path).and_then(|bytes| bytes.map(decode).transpose()).unwrap_or_else(|error| {
+            tracing::error!(file = %self.path.display(), %error, "a file cannot be read, and counts as absent");
+            None
+        })
+    }
+
+    /// Resolves when the value is durable.
+    pub async fn store(&self, value: &(impl Codec + Sync)) -> io::Result<()> {
+        let turn = self.writing.clone().lock_owned().await;
+        let (path, bytes) = (self.path.clone(), value.to_bytes());
+        let written = spawn_blocking("small-file", move || {
+            let _turn = turn;
+            files::store(&path, &bytes)
+        });
+        written.await.map_err(io::Error::other)?
+    }
+}

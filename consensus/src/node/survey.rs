@@ -1,0 +1,76 @@
+//! Asks other nodes what they know of this one, over links on which it neither signs nor answers anything.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use waybill_identity::{Identity, Peer};
+use waybill_transport::Port;
+use waybill_types::{ClusterId, Codec, Header, Height, NodeId};
+
+use super::history::Exchange;
+use super::oversight::wire::{Enquiry, Standing};
+use super::{Node, NodeError, Statement};
+use crate::peers::{BoxFuture, CallError, Handler, Limits, Peers, QueuePermit, Service};
+use crate::replica::ReplicaHandle;
+use crate::replica::catch_up::comparing;
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Links for a node that was [started alone](Node::start_alone). They close with it.
+pub struct Survey(Peers);
+
+/// Another node's copy of a ledger.
+#[derive(Clone, Debug)]
+pub struct TheirCopy {
+    /// Its last block, by its own word.
+    pub last: Header,
+    /// The last block that we share, if it has proved that our next one was also signed in another form.
+    pub parts_after: Option<Height>,
+}
+
+impl Survey {
+    /// Begins to connect.
+    pub fn start(node: &Node, identity: Arc<Identity>, port: Port) -> Result<Self, NodeError> {
+        let directory = node.0.directory.clone();
+        Ok(Survey(Peers::start(identity, directory, port, Limits::default(), Arc::new(Silent), node.tasks())?))
+    }
+
+    /// The newest statement of ours that a peer keeps. An error means that it does not answer.
+    pub async fn statement_at(&self, peer: NodeId) -> Result<Option<Statement>, CallError> {
+        if !self.0.is_connected(peer) {
+            return Err(CallError::NoLink);
+        }
+        match self.0.call(peer, Service::History, Exchange::default().to_bytes(), ANSWER_TIMEOUT).await {
+            Err(CallError::Refused) => Ok(None),
+            answer => Ok(Codec::from_bytes(&answer?).unwrap_or_default()),
+        }
+    }
+
+    /// `None` if the peer shows no copy.
+    pub fn copy_at<'a>(&'a self, peer: NodeId, replica: &'a ReplicaHandle) -> BoxFuture<'a, Option<TheirCopy>> {
+        Box::pin(async move {
+            let (peers, reader) = (&self.0, &replica.reader);
+            let enquiry = Enquiry { ledger: replica.ledger, epoch: reader.membership().epoch, reached: None };
+            let answer = peers.call(peer, Service::Standing, enquiry.to_bytes(), ANSWER_TIMEOUT).await.ok()?;
+            let height = Standing::from_bytes(&answer).ok()?.height;
+            let last = comparing::header_at(peers, peer, replica.ledger, height).await.ok()??;
+            let both_have = height.min(reader.executed_height());
+            let shared = comparing::last_shared(peers, peer, reader, both_have).await.ok()?;
+            let parts = shared < both_have && comparing::proves_other_block(peers, peer, reader, shared + 1).await;
+            Some(TheirCopy { last, parts_after: parts.then_some(shared) })
+        })
+    }
+}
+
+struct Silent;
+
+impl Handler for Silent {
+    fn on_message(&self, _: NodeId, _: ClusterId, _: Bytes, _: QueuePermit) {}
+
+    fn on_call(&self, _: Peer, _: Service, _: Bytes) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    fn on_connected(&self, _: NodeId) {}
+}

@@ -1,0 +1,79 @@
+//! Finds where our copy of a ledger and another node's part.
+
+use waybill_ledger::partition::Reader;
+use waybill_types::{Codec, Header, Height, LedgerId, NodeId};
+
+use super::{ANSWER_TIMEOUT, Answer, Request};
+use crate::peers::{CallError, Peers, Service};
+
+/// The last block up to `last` that both have, by the other node's word. Blocks that either has cut off count as shared.
+pub(crate) async fn last_shared(
+    peers: &Peers,
+    node: NodeId,
+    reader: &Reader,
+    last: Height,
+) -> Result<Height, CallError> {
+    let (mut shared, mut differing) = (0, last + 1);
+    // The last is nearly always shared.
+    let mut next = last;
+    while shared + 1 < differing {
+        let theirs = header_at(peers, node, reader.ledger(), next).await?;
+        let ours = reader.header(next).map_err(|_| CallError::Refused)?;
+        if theirs.zip(ours).is_none_or(|(theirs, ours)| theirs == ours) {
+            shared = next;
+        } else {
+            differing = next;
+        }
+        next = shared.midpoint(differing);
+    }
+    Ok(shared)
+}
+
+/// Whether the node shows another block than ours at this height, which leads to a valid certificate.
+pub(crate) async fn proves_other_block(peers: &Peers, node: NodeId, reader: &Reader, height: Height) -> bool {
+    let ledger = reader.ledger();
+    let Ok(Some(ours)) = reader.header(height) else { return false };
+    let Ok(Answer { mut blocks, certificate: Some(certificate) }) =
+        ask(peers, node, Request { ledger, from: height, to: None }).await
+    else {
+        return false;
+    };
+    if blocks.first().is_none_or(|first| first.header == ours)
+        || certificate.verify(&reader.membership_at(height)).is_err()
+    {
+        return false;
+    }
+    let (mut head, mut from, to) = (ours.previous, height, certificate.checkpoint.height);
+    while !blocks.is_empty() {
+        for block in blocks {
+            if block.header.previous != head {
+                return false;
+            }
+            (head, from) = (block.header.hash(), from + 1);
+        }
+        if from > to {
+            break;
+        }
+        blocks = ask(peers, node, Request { ledger, from, to: Some(to) })
+            .await
+            .map(|answer| answer.blocks)
+            .unwrap_or_default();
+    }
+    head == certificate.checkpoint.head
+}
+
+/// `None` if the node has cut that block off.
+pub(crate) async fn header_at(
+    peers: &Peers,
+    node: NodeId,
+    ledger: LedgerId,
+    height: Height,
+) -> Result<Option<Header>, CallError> {
+    let answer = ask(peers, node, Request { ledger, from: height, to: Some(height) }).await?;
+    Ok(answer.blocks.into_iter().map(|block| block.header).find(|header| header.height == height))
+}
+
+async fn ask(peers: &Peers, node: NodeId, request: Request) -> Result<Answer, CallError> {
+    let answer = peers.call(node, Service::Blocks, request.to_bytes(), ANSWER_TIMEOUT).await?;
+    Answer::from_bytes(&answer).map_err(|_| CallError::Refused)
+}

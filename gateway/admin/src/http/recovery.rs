@@ -1,0 +1,62 @@
+//! What `waybill recover` asks of a running node.
+
+use crate::commands::{AdminCommand, Applying, Authorised};
+use serde::{Deserialize, Serialize};
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::broker::Broker;
+use waybill_protocol::error::Failure;
+use waybill_types::calendar::utc;
+
+/// An operator's word.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(tag = "action", rename_all = "kebab-case")]
+pub enum Recovering {
+    /// The node's clock is right.
+    TrustClock,
+    /// The node is to follow the takeovers that have left out blocks of it.
+    LeaveBranches,
+}
+
+impl Recovering {
+    /// The route.
+    pub const PATH: &str = "/v1/recovery";
+}
+
+/// Our disk or store has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("the branches cannot be written to files: {0}")]
+pub struct RecoveringError(waybill_node::branches::Failure);
+
+impl AdminCommand for Recovering {
+    type Error = RecoveringError;
+
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.super_user("recover a node")
+    }
+
+    fn change(&self, broker: &Broker) -> Change {
+        let action = match self {
+            Recovering::TrustClock => "trust-clock",
+            Recovering::LeaveBranches => "leave-branches",
+        };
+        Change::new("node", action, broker.ledgers.node.to_string())
+    }
+
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(async move {
+            Ok(match self {
+                Recovering::TrustClock => {
+                    broker.ledgers.consensus.time().confirm().await;
+                    format!("The node trusts its clock, which shows {}.", utc(broker.ledgers.now_ms()))
+                }
+                Recovering::LeaveBranches => match broker.branches.leave_all().await.map_err(RecoveringError)? {
+                    Some(dir) => {
+                        format!("The branches are kept in {}. The node starts again by itself.", dir.display())
+                    }
+                    None => "The node has no branch to leave.".to_owned(),
+                },
+            })
+        })
+    }
+}

@@ -1,0 +1,131 @@
+//! What the blocks of one ledger after some height contain.
+
+use std::fmt;
+use std::ops::Range;
+
+use waybill_consensus::node::Node;
+use waybill_ledger::partition::{ReadError, Reader};
+use waybill_types::entry::SystemChange;
+use waybill_types::files::DropReason;
+use waybill_types::{Height, LedgerEntry, Offset, Outcome};
+
+use crate::backup::describe;
+
+/// Blocks of this node that the ledger goes on without.
+#[derive(Clone, Debug)]
+pub struct Branch {
+    /// The ledger with the branch.
+    pub reader: Reader,
+    /// The last block that is not part of it.
+    pub shared: Height,
+    /// The offsets of its batches.
+    pub offsets: Range<Offset>,
+    name: String,
+    /// How many of its entries our organisation has signed.
+    pub(super) own_entries: u64,
+    /// Those of them that are submitted again afterwards.
+    pub(super) repeated: Vec<LedgerEntry>,
+    /// The blocks in which other organisations have restricted or erased something.
+    pub(super) restricting: Vec<Height>,
+}
+
+impl Branch {
+    /// Reads all its blocks.
+    pub fn after(node: &Node, reader: &Reader, shared: Height) -> Result<Self, ReadError> {
+        let system = node.global().system();
+        let first = reader.header(shared)?.map_or(reader.log_start_offset(), |header| header.next_offset);
+        let mut branch = Branch {
+            reader: reader.clone(),
+            shared,
+            offsets: first..reader.log_end_offset(),
+            name: describe(&system, reader.ledger()),
+            own_entries: 0,
+            repeated: Vec::new(),
+            restricting: Vec::new(),
+        };
+        for height in shared + 1..=reader.executed_height() {
+            for leaf in reader.leaves(height)?.into_iter().flatten() {
+                let Some((envelope, _)) = leaf.origin.filter(|_| !matches!(leaf.outcome, Outcome::Rejected(_))) else {
+                    continue;
+                };
+                if system.roster().owner(envelope.origin) == Some(node.org()) {
+                    branch.own_entries += 1;
+                    branch.repeated.extend(repeated(node, leaf.entry, first));
+                } else if restriction(leaf.entry, first).is_some() && branch.restricting.last() != Some(&height) {
+                    branch.restricting.push(height);
+                }
+            }
+        }
+        Ok(branch)
+    }
+}
+
+impl fmt::Display for Branch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {} block(s)", self.name, self.reader.executed_height().saturating_sub(self.shared))?;
+        if !self.offsets.is_empty() {
+            write!(f, " with offsets {} to {}", self.offsets.start, self.offsets.end - 1)?;
+        }
+        write!(f, ", in which we have signed {} time(s)", self.own_entries)
+    }
+}
+
+/// What of an entry must stay in force on the other branch. That has the same batches before the offset `end`.
+pub(super) fn restriction(entry: LedgerEntry, end: Offset) -> Option<LedgerEntry> {
+    match entry {
+        LedgerEntry::Erase(mut erase) if erase.first < end => {
+            erase.last = erase.last.min(end - 1);
+            Some(LedgerEntry::Erase(erase))
+        }
+        LedgerEntry::DropFiles(mut drop) if drop.reason == DropReason::Erased => {
+            drop.files.retain(|file| *file < end);
+            drop.guard = None;
+            (!drop.files.is_empty()).then_some(LedgerEntry::DropFiles(drop))
+        }
+        LedgerEntry::System(change) => match change.unnumbered().clone() {
+            SystemChange::AlterAccess(mut change) => {
+                change.removed.retain(|rule| rule.allow);
+                change.added.retain(|rule| !rule.allow);
+                (change.removed.len() + change.added.len() > 0).then_some(SystemChange::AlterAccess(change))
+            }
+            // Roots have signed it, and it may remove an organisation.
+            change @ SystemChange::ChangeNetwork(_) => Some(change),
+            change => change.only_restricts().then_some(change),
+        }
+        .map(LedgerEntry::System),
+        _ => None,
+    }
+}
+
+/// What we submit again of an entry of ours.
+fn repeated(node: &Node, entry: LedgerEntry, end: Offset) -> Option<LedgerEntry> {
+    let LedgerEntry::System(change) = &entry else { return restriction(entry, end) };
+    match change {
+        // The organisation's ledger forwards these again by itself, in their order.
+        SystemChange::Numbered(numbered)
+            if node.organisation().home().queue().iter().any(|it| it.numbered == *numbered) =>
+        {
+            None
+        }
+        SystemChange::DeleteTopic(_)
+        | SystemChange::AlterSettings(_)
+        | SystemChange::InstallContract(_)
+        | SystemChange::OfferTopics(_)
+        | SystemChange::AskAccess(_) => Some(entry),
+        _ => restriction(entry, end),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use waybill_types::entry::Erase;
+
+    #[test]
+    fn an_erasure_never_reaches_offsets_that_the_other_branch_may_use_for_other_records() {
+        let erase =
+            |first, last| LedgerEntry::Erase(Erase { first, last, reason: "asked".into(), records_only: false });
+        assert_eq!(restriction(erase(3, 9), 5), Some(erase(3, 4)));
+        assert_eq!(restriction(erase(5, 9), 5), None);
+    }
+}

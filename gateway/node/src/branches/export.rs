@@ -1,0 +1,209 @@
+//! Writes a branch to files that need no node.
+//!
+//! ```text
+//! blocks             its blocks and certificates, as the ledger encodes them
+//! proof.receipt      the receipts of all its batches, without content
+//! FIRST-LAST.jsonl   the records of some batches, one on each line
+//! FIRST-LAST.receipt their receipts, with content
+//! ```
+//! A private topic has no receipts.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+use waybill_connector::Connector;
+use waybill_consensus::node::{Node, Stretch};
+use waybill_ledger::evidence::SourceError;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::receipt::{ContentIo, ExportError, Extent, Opening, Selection, export_bundle, export_content};
+use waybill_protocol::batch::read_for_receipt;
+use waybill_storage::files::{self, Readers};
+use waybill_tasks::blocking;
+use waybill_types::{Codec, LedgerId, Offset, codec_struct, hex};
+
+use super::{Branch, Failure};
+
+/// An erasure deletes whole files, so each has few batches.
+const BATCHES_PER_FILE: usize = 64;
+const FILE_BYTES: u64 = 16 << 20;
+pub(super) const EXTENSIONS: [&str; 2] = ["jsonl", "receipt"];
+
+/// Files with records.
+#[derive(Clone, Debug)]
+pub(super) struct Content {
+    pub ledger: LedgerId,
+    pub first: Offset,
+    pub last: Offset,
+    /// The branch's directory.
+    pub dir: String,
+}
+codec_struct!(Content { ledger, first, last, dir });
+
+impl Content {
+    pub fn file(&self, extension: &str) -> String {
+        format!("{}/{}-{}.{extension}", self.dir, self.first, self.last)
+    }
+}
+
+/// Writes a directory below `parent`. Without a connector it gets no records.
+pub(super) async fn write(
+    node: &Node,
+    connector: Option<&Connector>,
+    branch: &Branch,
+    parent: &Path,
+) -> Result<Vec<Content>, Failure> {
+    let (reader, ledger) = (&branch.reader, branch.reader.ledger());
+    let (Some(config), true) = (reader.config(), branch.shared < reader.executed_height()) else {
+        return Ok(Vec::new());
+    };
+    let head = reader.header(branch.shared + 1)?.map(|header| hex::encode(&header.hash().0[..4])).unwrap_or_default();
+    let dir = format!("{}.{:.150}-{}-{head}", config.owner, config.topic, ledger.partition);
+    let (ours, copy, path) = (node.clone(), branch.clone(), parent.join(&dir));
+    blocking(move || write_evidence(&ours, &copy, &path)).await?;
+
+    let (mut written, mut next) = (Vec::new(), branch.offsets.start);
+    while let (Some(connector), Some(mut entries)) = (connector, page(branch, &mut next)?) {
+        let content = Content { ledger, first: entries[0].base_offset, last: next - 1, dir: dir.clone() };
+        entries.retain(|entry| reader.is_live(entry) && !reader.erasures().await_rewrite(entry));
+        let mut openings = BTreeMap::new();
+        for batch in connector.export(&entries).await?.into_iter().flatten() {
+            let first = batch.first;
+            openings.extend(batch.opening().await.map(|opening| (first, opening)));
+        }
+        if !openings.is_empty() {
+            written.push(content.clone());
+            let (node, parent) = (node.clone(), parent.to_owned());
+            blocking(move || write_content(&node, &entries, openings, &content, &parent)).await?;
+        }
+    }
+    Ok(written)
+}
+
+/// The next few entries of a branch, if it has more.
+pub(super) fn page(branch: &Branch, next: &mut Offset) -> Result<Option<Vec<Arc<BatchEntry>>>, Failure> {
+    let mut entries = branch.reader.entries(*next, BATCHES_PER_FILE)?;
+    let mut bytes = 0;
+    entries.retain(|entry| {
+        let fits = bytes < FILE_BYTES;
+        bytes += u64::from(entry.send.size_bytes);
+        fits
+    });
+    let Some(last) = entries.last() else { return Ok(None) };
+    *next = last.last_offset() + 1;
+    Ok(Some(entries))
+}
+
+fn write_evidence(node: &Node, branch: &Branch, dir: &Path) -> Result<(), Failure> {
+    fs::create_dir_all(dir)?;
+    let reader = &branch.reader;
+    let mut file = File::create(dir.join("blocks"))?;
+    let mut height = branch.shared.max(Stretch::cut(node.global(), reader)?.map_or(0, |(height, _)| height));
+    while let Some(newest) = reader.latest_certificate().filter(|newest| newest.checkpoint.height > height) {
+        let (last, stretch) = Stretch::blocks(reader, height, newest.checkpoint.height)?;
+        file.write_all(&stretch.to_bytes())?;
+        height = last;
+    }
+    file.sync_all()?;
+    let offsets = branch.offsets.start..=branch.offsets.end - 1;
+    if let Some(selection) = selection(node, reader.ledger(), offsets) {
+        let mut file = File::create(dir.join("proof.receipt"))?;
+        unless_unprovable(export_bundle(node.global(), &selection, |bytes| Ok(file.write_all(&bytes)?)))?;
+        file.sync_all()?;
+    }
+    Ok(())
+}
+
+fn write_content(
+    node: &Node,
+    entries: &[Arc<BatchEntry>],
+    openings: BTreeMap<Offset, Opening>,
+    content: &Content,
+    parent: &Path,
+) -> Result<(), Failure> {
+    let mut lines = Vec::new();
+    for (entry, opening) in entries.iter().filter_map(|entry| Some((entry, openings.get(&entry.base_offset)?))) {
+        let line =
+            |offset| json!({ "offset": offset, "sender": entry.sender.as_str(), "committed": entry.is_committed() });
+        match read_for_receipt(&opening.batch) {
+            Ok(records) => {
+                for record in records {
+                    let mut line = line(entry.base_offset + record.offset);
+                    line["timestamp_ms"] = record.timestamp_ms.into();
+                    line["key"] = text(record.key.as_ref());
+                    line["value"] = text(record.value.as_ref());
+                    line["headers"] = record
+                        .headers
+                        .iter()
+                        .map(|(name, value)| json!([text(Some(name)), text(value.as_ref())]))
+                        .collect();
+                    writeln!(lines, "{line}")?;
+                }
+            }
+            Err(_) => {
+                let mut line = line(entry.base_offset);
+                line["malformed_batch"] = text(Some(&opening.batch));
+                writeln!(lines, "{line}")?;
+            }
+        }
+    }
+    let [records, receipt] = EXTENSIONS.map(|extension| parent.join(content.file(extension)));
+    files::replace(&records, &lines, Readers::Owner)?;
+    if let Some(selection) = selection(node, content.ledger, content.first..=content.last) {
+        let mut io = InMemory { openings, receipt: Vec::new() };
+        let exported = export_content(
+            node.global(),
+            (content.ledger.topic, &selection),
+            Extent::WholeBatches,
+            read_for_receipt,
+            &mut io,
+        );
+        if unless_unprovable(exported)?.is_some() {
+            files::replace(&receipt, &io.receipt, Readers::Owner)?;
+        }
+    }
+    Ok(())
+}
+
+/// A string if the bytes are UTF-8, and otherwise an object with `hex`.
+fn text(bytes: Option<&Bytes>) -> Value {
+    bytes.map_or(Value::Null, |bytes| {
+        str::from_utf8(bytes).map_or_else(|_| json!({ "hex": hex::encode(bytes) }), Value::from)
+    })
+}
+
+fn selection(node: &Node, ledger: LedgerId, offsets: RangeInclusive<Offset>) -> Option<Selection> {
+    let is_shared = node.global().system().topic(ledger.topic).is_some_and(|topic| !topic.is_at_home());
+    let selection =
+        Selection { topic: hex::encode(&ledger.topic.0), partition: Some(ledger.partition), offsets, receiver: None };
+    (is_shared && !selection.offsets.is_empty()).then_some(selection)
+}
+
+/// Only a failing disk is an error. A branch may well have nothing that a receipt can show.
+fn unless_unprovable<T>(exported: Result<T, ExportError>) -> Result<Option<T>, Failure> {
+    match exported {
+        Err(error @ ExportError::Source(_)) => Err(error.into()),
+        exported => Ok(exported.inspect_err(|error| tracing::warn!(%error, "a part of a branch has no receipt")).ok()),
+    }
+}
+
+struct InMemory {
+    openings: BTreeMap<Offset, Opening>,
+    receipt: Vec<u8>,
+}
+
+impl ContentIo for InMemory {
+    fn open(&mut self, _: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError> {
+        Ok(offsets.iter().map(|offset| self.openings.get(offset).cloned()).collect())
+    }
+
+    fn write(&mut self, bytes: Vec<u8>) -> Result<(), SourceError> {
+        self.receipt.extend(bytes);
+        Ok(())
+    }
+}

@@ -1,0 +1,171 @@
+//! Decides when a running node leaves a branch.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use waybill_consensus::node::{Node, REWINDS_FILE, Rewinds, SmallFile, Stranded};
+use waybill_consensus::peers::Service;
+use waybill_ledger::global::Anchor;
+use waybill_tasks::{Tasks, blocking};
+use waybill_types::{Codec, Height, LedgerId, Takeover};
+
+use super::{Branch, Branches, Failure, restrictions};
+use crate::health::{Kind, Notices, Problem};
+use crate::log_limiter::LogLimiter;
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Leaving restarts the node, so a partner must not be able to cause it more often than this in a day.
+const UNASKED_PER_DAY_MAX: usize = 4;
+const DAY_MS: u64 = 24 * 3_600_000;
+
+/// Follows the takeovers that have left out blocks of this node.
+pub struct Follower {
+    branches: Branches,
+    rewinds: SmallFile,
+    notices: Notices,
+    /// `None` once the node is about to start again.
+    pending: Mutex<Option<BTreeMap<LedgerId, Pending>>>,
+}
+
+struct Pending {
+    takeover: Takeover,
+    /// The branch of the ledger that was taken over, and then those that go with it.
+    branches: Vec<Branch>,
+    /// Whether the successor has the blocks with its restrictions.
+    is_told: bool,
+}
+
+/// Whether the next start in this data directory takes ledgers back.
+pub fn will_rewind(data_dir: &Path) -> bool {
+    SmallFile::new(data_dir.join(REWINDS_FILE)).load::<Rewinds>().is_some_and(|rewinds| !rewinds.is_empty())
+}
+
+/// A ledger's branch. That of the system ledger is followed by the whole partitions that were registered in it, except our own that were
+/// private before: those are published again.
+pub fn with_dependants(node: &Node, ledger: LedgerId, shared: Height) -> Result<Vec<Branch>, Failure> {
+    let mut branches = vec![Branch::after(node, &node.replica(ledger).ok_or("the topic was deleted")?.reader, shared)?];
+    if ledger == LedgerId::SYSTEM {
+        let before = node.global().system_at(shared)?.with_home(&node.organisation().home());
+        for replica in node.replicas() {
+            if replica.ledger != ledger && before.membership(replica.ledger).is_none() {
+                branches.push(Branch::after(node, &replica.reader, 0)?);
+            }
+        }
+    }
+    Ok(branches)
+}
+
+impl Follower {
+    /// Starts its task, and answers other followers.
+    pub fn start(branches: Branches, data_dir: &Path, notices: Notices, tasks: &Tasks) -> Arc<Self> {
+        let rewinds = SmallFile::new(data_dir.join(REWINDS_FILE));
+        let follower = Arc::new(Follower { branches, rewinds, notices, pending: Mutex::new(Some(BTreeMap::new())) });
+        let hearing = follower.clone();
+        follower.node().services().register(Service::Branch, move |from, request| {
+            let follower = hearing.clone();
+            async move {
+                let heard = follower.branches.hear(Anchor::from_bytes(&request).ok()?).await;
+                heard
+                    .inspect_err(|error| tracing::debug!(%from, %error, "blocks are not taken"))
+                    .ok()
+                    .map(|()| true.to_bytes())
+            }
+        });
+        tasks.restarting("branches", follower.clone(), Follower::follow);
+        follower
+    }
+
+    /// Leaves all branches on an operator's word. Returns where their files are, or `None` if there was none.
+    pub async fn leave_all(&self) -> Result<Option<&Path>, Failure> {
+        Ok(self.leave(|_| true).await?.then(|| self.branches.dir()))
+    }
+
+    fn node(&self) -> &Node {
+        &self.branches.ledgers.consensus
+    }
+
+    async fn follow(self: Arc<Self>) {
+        let failures = LogLimiter::default();
+        loop {
+            waybill_tasks::tick(LOOK_EVERY).await;
+            let rounds =
+                [self.branches.submit_repeated().await, self.branches.carry_out_erasures().await, self.look().await];
+            for error in rounds.into_iter().filter_map(Result::err) {
+                if let Some(count) = failures.due((), Instant::now()) {
+                    tracing::warn!(%error, count, "a branch that a takeover has left out cannot be dealt with yet");
+                }
+            }
+        }
+    }
+
+    async fn look(&self) -> Result<(), Failure> {
+        let node = self.node();
+        let mut guard = self.pending.lock().await;
+        let Some(pending) = guard.as_mut() else { return Ok(()) };
+        pending.retain(|ledger, _| node.replica(*ledger).is_some());
+        let known = pending.len();
+        for Stranded { takeover, shared } in node.stranded() {
+            let (ledger, ours) = (takeover.last.ledger, node.clone());
+            if !pending.contains_key(&ledger) && node.replica(ledger).is_some() {
+                let branches = blocking(move || with_dependants(&ours, ledger, shared)).await?;
+                pending.insert(ledger, Pending { is_told: branches[0].restricting.is_empty(), takeover, branches });
+            }
+        }
+        let all: Vec<_> = pending.values().flat_map(|it| &it.branches).map(Branch::to_string).collect();
+        self.notices.set(Kind::LeftOut, (!all.is_empty()).then(|| Problem::left_out(all)));
+        for Pending { takeover, branches, is_told } in pending.values_mut() {
+            // After a fork, the same offsets mean other records at the successor.
+            if !*is_told && branches[0].shared == takeover.last.height {
+                *is_told = restrictions::tell(node, takeover.successor.node, &branches[0]).await.is_ok();
+            }
+        }
+        // One restart should do for all partitions of a successor.
+        let is_complete = pending.len() == known;
+        drop(guard);
+
+        let now_ms = node.clock().now_ms();
+        let lately = self.branches.state.lock().await.left_ms.iter().filter(|at_ms| now_ms < **at_ms + DAY_MS).count();
+        if is_complete && lately < UNASKED_PER_DAY_MAX {
+            // Rewinding a ledger that is cut also drops the receipts that we have kept from before the cut.
+            let is_free =
+                |branch: &Branch| branch.own_entries == 0 && node.global().cut_at(branch.reader.ledger()).height == 0;
+            self.leave(|pending| pending.is_told && pending.branches.iter().all(is_free)).await?;
+        }
+        Ok(())
+    }
+
+    /// True if any branch was chosen. The node then starts again.
+    async fn leave(&self, is_chosen: impl Fn(&Pending) -> bool) -> Result<bool, Failure> {
+        let mut guard = self.pending.lock().await;
+        let (mut branches, mut rewinds) = (Vec::new(), Rewinds::new());
+        for pending in guard.iter().flat_map(BTreeMap::values).filter(|pending| is_chosen(pending)) {
+            branches.extend(pending.branches.iter().cloned());
+            rewinds.extend(
+                pending.branches.iter().map(|it| (it.reader.ledger(), it.shared.min(pending.takeover.certified))),
+            );
+        }
+        if branches.is_empty() {
+            return Ok(false);
+        }
+        self.branches.keep(&branches).await?;
+        let now_ms = self.node().clock().now_ms();
+        self.branches
+            .change(|state| {
+                state.left_ms.retain(|at_ms| now_ms < at_ms + DAY_MS);
+                state.left_ms.push(now_ms);
+            })
+            .await?;
+        self.rewinds.store(&rewinds).await?;
+        *guard = None;
+        let destroyed = self.branches.destroy_payloads(&branches).await;
+        branches.iter().for_each(
+            |branch| tracing::warn!(%branch, dir = %self.branches.dir().display(), "a branch is kept in files"),
+        );
+        self.node().restart("it follows a takeover that has left out some of its blocks");
+        destroyed.map(|()| true)
+    }
+}

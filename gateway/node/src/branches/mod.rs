@@ -1,0 +1,181 @@
+//! *Branches*: blocks of this node that a takeover has left out.
+//!
+//! ```text
+//! the successor hears of its own restrictions there -> the branch is written to files -> the node starts again, with the ledger rewound
+//!     -> it follows the takeover -> it submits its own restrictions again
+//! ```
+//! The node does that unasked only if its organisation has signed nothing in the branch. Otherwise a partner could roll it back.
+//!
+//! | module | job |
+//! |---|---|
+//! | `branch` | what a branch contains |
+//! | `export` | writes it to files |
+//! | `restrictions` | keeps its erasures, revocations and holds in force |
+//! | `following` | decides when a running node leaves one |
+
+mod branch;
+mod export;
+mod following;
+mod restrictions;
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tokio::sync::Mutex;
+use waybill_connector::Connector;
+use waybill_connector::store::Disposal;
+use waybill_consensus::node::SmallFile;
+use waybill_ledger::global::Anchor;
+use waybill_tasks::blocking;
+use waybill_types::{Digest, LedgerEntry, LedgerId, codec_struct};
+
+use crate::ledgers::Ledgers;
+pub use branch::Branch;
+use export::Content;
+pub use following::{Follower, will_rewind, with_dependants};
+
+/// A message for the operator: the disk or a store has failed.
+pub type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// The branches that a node has left.
+pub struct Branches {
+    ledgers: Ledgers,
+    connector: Option<Arc<Connector>>,
+    dir: PathBuf,
+    file: SmallFile,
+    state: Mutex<State>,
+}
+
+#[derive(Clone, Default)]
+struct State {
+    /// Our entries that are yet to be submitted again, in their order.
+    repeated: Vec<(LedgerId, LedgerEntry)>,
+    /// The blocks from which a successor has taken such entries.
+    heard: BTreeSet<Digest>,
+    content: Vec<Content>,
+    /// When the node has lately left branches, in milliseconds since 1970.
+    left_ms: Vec<u64>,
+}
+codec_struct!(State { repeated, heard, content, left_ms });
+
+impl Branches {
+    /// Those in this data directory. `connector` is the one in this process.
+    pub fn open(ledgers: Ledgers, connector: Option<Arc<Connector>>, data_dir: &Path) -> Self {
+        let file = SmallFile::new(data_dir.join("branches.state"));
+        Branches {
+            ledgers,
+            connector,
+            dir: data_dir.join("branches"),
+            state: Mutex::new(file.load().unwrap_or_default()),
+            file,
+        }
+    }
+
+    /// Where their files are.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Writes branches to files, and notes what is to be submitted again.
+    pub async fn keep(&self, branches: &[Branch]) -> Result<(), Failure> {
+        for branch in branches {
+            let content = export::write(&self.ledgers.consensus, self.connector.as_deref(), branch, &self.dir).await?;
+            let repeated = branch.repeated.iter().map(|entry| (branch.reader.ledger(), entry.clone()));
+            self.change(|state| {
+                state.content.extend(content);
+                state.repeated.extend(repeated);
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Takes the payloads of kept branches out of the stores, where no erasure would find them any more.
+    pub async fn destroy_payloads(&self, branches: &[Branch]) -> Result<(), Failure> {
+        let Some(connector) = &self.connector else { return Ok(()) };
+        let mut keys = Vec::new();
+        for branch in branches {
+            let mut next = branch.offsets.start;
+            while let Some(entries) = export::page(branch, &mut next)? {
+                for entry in entries.iter().filter(|entry| !entry.is_marker()) {
+                    keys.extend(connector.keys_of(entry, entry.send.commitment));
+                }
+            }
+        }
+        connector.dispose(&[], &keys, Disposal::Destroy).await?;
+        Ok(())
+    }
+
+    /// As a successor: takes a follower's blocks.
+    async fn hear(&self, range: Anchor) -> Result<(), Failure> {
+        let (node, ledger) = (self.ledgers.consensus.clone(), range.ledger);
+        let mut found =
+            blocking(move || restrictions::ours_in(&node, &range)).await.ok_or("they are not from a branch")?;
+        let heard = self.state.lock().await.heard.clone();
+        found.retain(|(block, _)| !heard.contains(block));
+        if found.is_empty() {
+            return Ok(());
+        }
+        tracing::warn!(%ledger, "a partner has shown erasures or revocations that were lost, and they are made again");
+        self.change(|state| {
+            for (_, entries) in found.into_iter().filter(|(block, _)| state.heard.insert(*block)) {
+                state.repeated.extend(entries.into_iter().map(|entry| (ledger, entry)));
+            }
+        })
+        .await
+    }
+
+    async fn submit_repeated(&self) -> Result<(), Failure> {
+        let repeated = self.state.lock().await.repeated.clone();
+        let mut waiting: BTreeSet<_> =
+            self.ledgers.consensus.stranded().iter().map(|it| it.takeover.last.ledger).collect();
+        let mut kept = 0;
+        for (ledger, entry) in repeated {
+            if !waiting.contains(&ledger) && restrictions::submit(&self.ledgers, ledger, entry).await {
+                // Others only append.
+                self.change(|state| drop(state.repeated.remove(kept))).await?;
+            } else {
+                waiting.insert(ledger);
+                kept += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the files with records whose offsets the ledger has skipped, and erased since.
+    async fn carry_out_erasures(&self) -> Result<(), Failure> {
+        let is_erased = |Content { ledger, first, last, .. }: &Content| {
+            self.ledgers.consensus.replica(*ledger).is_some_and(|replica| {
+                let is_skipped = |offset| matches!(replica.reader.entry_at(offset), Ok(Some(entry)) if entry.is_gap());
+                replica
+                    .reader
+                    .erasures()
+                    .iter()
+                    .any(|it| it.first <= *last && *first <= it.last && is_skipped(it.last.min(*last)))
+            })
+        };
+        let erased: Vec<_> = self.state.lock().await.content.iter().filter(|it| is_erased(it)).cloned().collect();
+        for content in erased {
+            for extension in export::EXTENSIONS {
+                match std::fs::remove_file(self.dir.join(content.file(extension))) {
+                    Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
+                    _ => {}
+                }
+            }
+            self.change(|state| state.content.retain(|it| (&it.dir, it.first) != (&content.dir, content.first)))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn change(&self, change: impl FnOnce(&mut State)) -> Result<(), Failure> {
+        let mut state = self.state.lock().await;
+        let mut next = state.clone();
+        change(&mut next);
+        self.file.store(&next).await?;
+        *state = next;
+        Ok(())
+    }
+}

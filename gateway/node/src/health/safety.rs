@@ -1,0 +1,39 @@
+//! What the loss of one disk would cost.
+
+use waybill_consensus::node::Node;
+
+use super::problem::some_of;
+
+/// From this many nodes that store payloads on, `acks=all` waits for two disks.
+const COPYING_NODES_MIN: usize = 3;
+
+/// In words that continue "The loss of one disk would cost".
+pub fn cost_of_a_lost_disk(node: &Node, has_backup: bool) -> String {
+    let system = node.global().system();
+    let nodes = system.roster().nodes_of(node.org());
+    let own = || system.topics().filter(|topic| topic.owner == *node.org());
+    if nodes.len() <= 1 {
+        let private = own().filter(|topic| topic.is_at_home()).count();
+        let extent = if has_backup { "what is newer than the last backup in" } else { "all of" };
+        return format!(
+            "{extent}: users, groups, {private} private topic(s), and the batches that no partner has pulled"
+        );
+    }
+    let is_single = |ledger| node.replica(ledger).is_some_and(|replica| replica.membership().size() == 1);
+    let single: Vec<_> = own().filter(|topic| topic.ledgers().any(is_single)).map(|topic| topic.name.clone()).collect();
+    let away = nodes.iter().filter(|other| !node.responds(other.id)).count();
+    let costs = [
+        (!single.is_empty()).then(|| {
+            format!("the last writes to {} topic(s) that one node orders ({})", single.len(), some_of(single))
+        }),
+        match nodes.iter().filter(|node| node.connector_address.is_some()).count() {
+            1 => Some("the batches that neither a partner nor a backup has, since one node stores them".to_owned()),
+            2..COPYING_NODES_MIN => Some("the batches that are not copied to the other node yet".to_owned()),
+            _ => None,
+        },
+        (2 * (nodes.len() - away).saturating_sub(1) <= nodes.len())
+            .then(|| "an outage until `waybill recover`, since no majority of our nodes would be left".to_owned()),
+    ];
+    let costs: Vec<_> = costs.into_iter().flatten().collect();
+    if costs.is_empty() { "nothing that was acknowledged with acks=all".to_owned() } else { costs.join("; ") }
+}

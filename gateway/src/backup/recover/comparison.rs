@@ -1,0 +1,102 @@
+//! Compares the ledgers on a node's disk with the copies of its partners and of its backup.
+//!
+//! Where they contradict the disk, they win: partners must not be rolled back. The disk's blocks from there on are a branch.
+
+use std::collections::BTreeSet;
+
+use futures_util::{StreamExt, stream};
+use waybill_consensus::node::{Rewinds, Stretch};
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_node::backup::describe;
+use waybill_node::branches::{Branch, with_dependants};
+use waybill_types::{Height, LedgerId};
+
+use super::Plan;
+use super::examination::{NodeCopy, incomplete};
+use crate::backup::Failure;
+use crate::backup::source::Source;
+
+/// A peer answers only 16 of our calls at a time.
+const LEDGERS_AT_ONCE: usize = 8;
+
+#[derive(Default)]
+pub(super) struct Comparison {
+    /// What the disk has, and the successor will not.
+    pub branches: Vec<Branch>,
+    pub rewinds: Rewinds,
+    /// The ledgers of which the backup has such a branch too.
+    pub unusable: BTreeSet<LedgerId>,
+}
+
+/// With `takes_backups_state`, the organisation's private topics are those of the backup.
+pub(super) async fn compare(
+    copy: &NodeCopy,
+    backup: Option<&Source>,
+    takes_backups_state: bool,
+    plan: &mut Plan,
+) -> Result<Comparison, Failure> {
+    let (node, system) = (&copy.node, copy.node.global().system());
+    let mut replicas = node.replicas();
+    replicas.retain(|replica| replica.reader.membership().members.iter().all(|member| member.org == *node.org()));
+    replicas.sort_by_key(|replica| describe(&system, replica.ledger));
+    let asked = stream::iter(&replicas).map(|replica| {
+        stream::iter(copy.keepers_of(replica)).filter_map(|peer| copy.survey.copy_at(peer, replica)).collect::<Vec<_>>()
+    });
+    let copies: Vec<_> = asked.buffered(LEDGERS_AT_ONCE).collect().await;
+
+    let mut comparison = Comparison::default();
+    comparison
+        .rewinds
+        .extend(incomplete(node).iter().map(|replica| (replica.ledger, replica.reader.executed_height())));
+    for (replica, theirs) in replicas.iter().zip(copies) {
+        let (ledger, name) = (replica.ledger, describe(&system, replica.ledger));
+        let from_backup = parting_from_backup(replica, backup).await?;
+        let shared = theirs.iter().filter_map(|theirs| theirs.parts_after).chain(from_backup).min();
+        let backed_up =
+            backup.and_then(|backup| Some(backup.index.ledgers.get(&ledger)?.chain.as_ref()?.height())).unwrap_or(0);
+        if let Some(shared) = shared {
+            let branches = with_dependants(node, ledger, shared)?;
+            comparison.rewinds.extend(branches.iter().map(|branch| (branch.reader.ledger(), branch.shared)));
+            comparison.branches.extend(branches);
+            comparison.unusable.extend((from_backup != Some(shared) && backed_up > shared).then_some(ledger));
+        }
+        let ours = shared.unwrap_or(replica.reader.executed_height());
+        let (longest, keeper) = match theirs.iter().map(|theirs| theirs.last.height).max() {
+            Some(height) if height >= backed_up || comparison.unusable.contains(&ledger) => (height, "other nodes"),
+            _ => (backed_up, "the backup"),
+        };
+        plan.steps.extend(
+            (longest > ours).then(|| format!("{name}: gets {} later block(s) back from {keeper}.", longest - ours)),
+        );
+    }
+    if let Some(backup) = backup.filter(|_| takes_backups_state) {
+        node.organisation().install(&backup.state.organisation)?;
+        let after = node
+            .global()
+            .system_at(node.global().whole_height(LedgerId::SYSTEM))?
+            .with_home(&node.organisation().home());
+        for replica in replicas.iter().filter(|replica| system.is_at_home(replica.ledger.topic)) {
+            if after.membership(replica.ledger).is_none() && !after.is_deleted(replica.ledger.topic) {
+                comparison.branches.push(Branch::after(node, &replica.reader, 0)?);
+            }
+        }
+    }
+    Ok(comparison)
+}
+
+/// The last block that the disk shares with the backup, if the two contradict each other.
+async fn parting_from_backup(replica: &ReplicaHandle, backup: Option<&Source>) -> Result<Option<Height>, Failure> {
+    let Some(backup) = backup else { return Ok(None) };
+    let chain = backup.index.ledgers.get(&replica.ledger).and_then(|kept| kept.chain.as_ref());
+    for blocks in chain.iter().flat_map(|chain| &chain.blocks) {
+        for stretch in backup.read::<Vec<Stretch>>(blocks.piece).await?.unwrap_or_default() {
+            let Stretch::Blocks(range) = stretch else { continue };
+            for block in &range.blocks {
+                if replica.reader.header(block.header.height)?.is_some_and(|ours| ours != block.header) {
+                    return Ok(Some(block.header.height - 1));
+                }
+            }
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,244 @@
+//! Starts a copy of a node's ledgers without links, and asks its peers and its backup whether the node is outdated.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+use waybill_consensus::node::{Node, NodeError, NodeParts, REWINDS_FILE, Seeding, Superseded, Survey};
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_identity::Identity;
+use waybill_node::backup::describe;
+use waybill_storage::files;
+use waybill_storage::journal::OpenError;
+use waybill_types::{LedgerId, NodeId};
+
+use super::{Case, Plan};
+use crate::backup::Failure;
+use crate::backup::source::Source;
+
+/// What in a data directory belongs to the node's key. A successor inherits the archive, and all that is not listed.
+pub(super) const OF_THE_KEY: [&str; 7] =
+    ["archive", "journal", "journal.recovery", "journal.earlier-recovery", "snapshots", "history", REWINDS_FILE];
+/// A peer that has not answered by then counts as off. Those that run dial every two seconds.
+const PEERS_AWAITED: Duration = Duration::from_secs(8);
+const ASK_EVERY: Duration = Duration::from_millis(200);
+
+/// What is known of a node.
+pub(super) struct Examination {
+    /// `None` if its journal is of no use.
+    pub copy: Option<NodeCopy>,
+    pub needs_successor: bool,
+    /// Whether the backup has a later state of the organisation than the disk.
+    pub backup_is_newer: bool,
+}
+
+/// The running copy.
+pub(super) struct NodeCopy {
+    pub node: Node,
+    pub identity: Arc<Identity>,
+    pub survey: Survey,
+    /// The peers that have answered.
+    pub answered: BTreeSet<NodeId>,
+    /// The ledgers whose lost blocks the backup has supplied.
+    pub completed: BTreeSet<LedgerId>,
+}
+
+impl Examination {
+    pub async fn begin(case: Case<'_>, backup: Option<&Source>, plan: &mut Plan) -> Result<Self, Failure> {
+        let data = &case.directory.process().data_dir;
+        copy_ledgers(data, &case.scratch())?;
+        let mut has_lost_votes = false;
+        let mut node = match start(case).await? {
+            Ok(node) => node,
+            Err(error) => {
+                plan.found.push(format!("This node has lost a part of its journal: {error}."));
+                has_lost_votes = true;
+                drop_damaged_journal(case, &error)?;
+                match start(case).await? {
+                    Ok(node) => node,
+                    Err(_) => return Ok(Examination { copy: None, needs_successor: true, backup_is_newer: true }),
+                }
+            }
+        };
+        let mut completed: BTreeSet<_> = incomplete(&node).iter().map(|replica| replica.ledger).collect();
+        if let Some(backup) = backup.filter(|_| !completed.is_empty()) {
+            node.shutdown().await;
+            drop(node);
+            backup.seed(&case.scratch(), |ledger| completed.contains(&ledger)).await?;
+            node = start(case).await??;
+        }
+        incomplete(&node).iter().for_each(|replica| _ = completed.remove(&replica.ledger));
+
+        let prepared = case.directory.load()?;
+        let port = case.directory.port(prepared.ports).await?;
+        let identity = Arc::new(prepared.identity);
+        let survey = Survey::start(&node, identity.clone(), port)?;
+        let mut copy = NodeCopy { node, identity, survey, answered: BTreeSet::new(), completed };
+        let mut keepers = copy.ask_peers(plan).await;
+        let statement = backup.and_then(|backup| backup.index.statement.as_ref());
+        let backup_is_newer = statement.is_some_and(|statement| copy.node.history().is_of_another_instance(statement));
+        keepers.extend(backup_is_newer.then(|| "its backup".to_owned()));
+        if let Some(Superseded::Reset(keeper)) = Superseded::noted_in(data) {
+            keepers.push(keeper);
+        }
+        if let Some(keeper) = keepers.first() {
+            plan.found.insert(
+                0,
+                format!("This node was reset to an older copy of its disk: {keeper} knows of a history that it lacks."),
+            );
+        }
+        let has_lost_blocks = copy.report_lost_blocks(plan).await;
+        let needs_successor = has_lost_votes || has_lost_blocks || !keepers.is_empty();
+        Ok(Examination { copy: Some(copy), needs_successor, backup_is_newer: backup_is_newer || has_lost_votes })
+    }
+}
+
+impl NodeCopy {
+    /// Returns those that have a statement of another instance.
+    async fn ask_peers(&mut self, plan: &mut Plan) -> Vec<String> {
+        let mut peers = self.node.linked();
+        peers.retain(|peer| peer.node != self.node.id());
+        let ask = async |peer| loop {
+            match self.survey.statement_at(peer).await {
+                Ok(statement) => return statement,
+                Err(_) => sleep(ASK_EVERY).await,
+            }
+        };
+        let answers = join_all(peers.iter().map(|peer| timeout(PEERS_AWAITED, ask(peer.node)))).await;
+        let (mut keepers, mut silent) = (Vec::new(), Vec::new());
+        for (peer, answer) in peers.iter().zip(answers) {
+            let name = format!("node {} of {}", peer.node, peer.org);
+            self.answered.extend(answer.is_ok().then_some(peer.node));
+            match answer {
+                Ok(Some(statement)) if self.node.history().is_of_another_instance(&statement) => keepers.push(name),
+                Ok(_) => {}
+                Err(_) => silent.push(name),
+            }
+        }
+        plan.found.extend((!silent.is_empty()).then(|| format!("No answer from {}.", silent.join(", "))));
+        keepers
+    }
+
+    /// True if a ledger can go on only by a takeover.
+    async fn report_lost_blocks(&self, plan: &mut Plan) -> bool {
+        let mut needs_takeover = false;
+        for replica in incomplete(&self.node) {
+            let Some((first, last)) = replica.lost_blocks().map(|heights| heights.into_inner()) else { continue };
+            let name = describe(&self.node.global().system(), replica.ledger);
+            let mut elsewhere = 0;
+            for peer in self.keepers_of(&replica) {
+                elsewhere =
+                    elsewhere.max(self.survey.copy_at(peer, &replica).await.map_or(0, |theirs| theirs.last.height));
+            }
+            plan.found.push(format!("{name}: blocks {first} to {last} are missing from the archive."));
+            if elsewhere >= last {
+                plan.found.push(format!("{name}: a partner has them, and the node fetches them when it runs."));
+            } else if first == 1 && elsewhere == 0 {
+                plan.lost.push(format!(
+                    "{name}: no copy is in reach. Name a backup with --backup, or delete the topic and create it again."
+                ));
+            } else {
+                plan.lost.push(format!(
+                    "{name}: the records from offset {} on that no partner has.",
+                    replica.reader.log_end_offset()
+                ));
+                needs_takeover = true;
+            }
+        }
+        needs_takeover
+    }
+
+    /// The peers that answer and may have a ledger. Nobody outside the organisation is asked about a private topic.
+    pub fn keepers_of(&self, replica: &ReplicaHandle) -> Vec<NodeId> {
+        self.answered.iter().copied().filter(|peer| replica.concerns(*peer)).collect()
+    }
+
+    /// The organisation's other nodes.
+    pub fn siblings(&self) -> BTreeSet<NodeId> {
+        let node = &self.node;
+        node.roster().nodes_of(node.org()).iter().map(|other| other.id).filter(|other| *other != node.id()).collect()
+    }
+
+    /// Frees its port and its directory.
+    pub async fn close(self) {
+        self.node.shutdown().await;
+    }
+}
+
+/// The ledgers that the node orders alone, and of which it has lost blocks.
+pub(super) fn incomplete(node: &Node) -> Vec<ReplicaHandle> {
+    let is_ours =
+        |replica: &ReplicaHandle| matches!(&replica.membership().members[..], [only] if only.org == *node.org());
+    node.replicas().into_iter().filter(|replica| replica.lost_blocks().is_some() && is_ours(replica)).collect()
+}
+
+/// The inner error is damage to the journal.
+async fn start(case: Case<'_>) -> Result<Result<Node, NodeError>, Failure> {
+    match Node::start_alone(NodeParts { dir: case.scratch(), preallocate: false, ..case.directory.parts_alone()? })
+        .await
+    {
+        Ok(node) => {
+            node.settle().await?;
+            Ok(Ok(node))
+        }
+        Err(error) if error.is_damage() => Ok(Err(error)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Cuts the copy's journal off where it is damaged. It then looks like that of a node that was reset.
+fn drop_damaged_journal(case: Case<'_>, error: &NodeError) -> Result<(), Failure> {
+    if let NodeError::Journal(OpenError::Corrupt { file, offset, .. }) = error {
+        File::options().write(true).open(file)?.set_len(*offset)?;
+        for entry in fs::read_dir(case.scratch().join("journal"))? {
+            let path = entry?.path();
+            if path.extension() == file.extension() && path > *file {
+                fs::remove_file(path)?;
+            }
+        }
+    }
+    let seeding = Seeding::open(&case.scratch(), case.directory.load()?.genesis.network_id())?;
+    seeding.do_without_journal()?;
+    seeding.finish()
+}
+
+fn copy_ledgers(data: &Path, scratch: &Path) -> Result<(), Failure> {
+    files::remove_dir(scratch)?;
+    fs::create_dir_all(scratch)?;
+    if fs::metadata(scratch)?.uid() != fs::metadata(data)?.uid() {
+        return Err(format!(
+            "run this as the user that owns {}, or the node could not read its new files",
+            data.display()
+        )
+        .into());
+    }
+    for name in OF_THE_KEY.iter().filter(|name| data.join(name).exists()) {
+        copy(&data.join(name), &scratch.join(name))
+            .map_err(|error| format!("{name} cannot be copied to {}: {error}", scratch.display()))?;
+    }
+    Ok(())
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    if from.is_dir() {
+        fs::create_dir(to)?;
+        for entry in fs::read_dir(from)? {
+            let name = entry?.file_name();
+            copy(&from.join(&name), &to.join(&name))?;
+        }
+    } else {
+        // The archive's tables are large, and never change.
+        let is_linked =
+            from.parent().is_some_and(|dir| dir.ends_with("archive/tables")) && fs::hard_link(from, to).is_ok();
+        if !is_linked {
+            fs::copy(from, to)?;
+        }
+    }
+    File::open(to)?.sync_all()
+}

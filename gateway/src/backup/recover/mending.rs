@@ -1,0 +1,187 @@
+//! What a node can get back and keep its key: blocks and batches from its backup, the ledgers of lost nodes, and the right time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use waybill_consensus::node::Node;
+use waybill_ledger::genesis::Agreement;
+use waybill_node::backup::describe;
+use waybill_tasks::Tasks;
+use waybill_types::calendar::utc;
+use waybill_types::takeover::GAP;
+use waybill_types::{LedgerId, Membership, NodeId, Takeover};
+
+use super::examination::NodeCopy;
+use super::{Case, Plan};
+use crate::backup::rejoin::client::RejoinClient;
+use crate::backup::running::Running;
+use crate::backup::source::Source;
+use crate::backup::{Failure, payloads};
+use crate::credentials::Root;
+
+/// The network as a node knows it that takes over from lost ones.
+struct Survivor {
+    agreement: Agreement,
+    system: Membership,
+    /// The organisation's other nodes that go on.
+    kept: BTreeSet<NodeId>,
+}
+
+pub(super) async fn mend(
+    case: Case<'_>,
+    copy: NodeCopy,
+    backup: Option<&Source>,
+    mut plan: Plan,
+) -> Result<(), Failure> {
+    let Case { asked, directory, say } = case;
+    let (node, completed) = (&copy.node, copy.completed.clone());
+    for name in completed.iter().map(|ledger| describe(&node.global().system(), *ledger)) {
+        plan.found.push(format!("{name}: blocks are missing from the archive."));
+        plan.steps.push(format!("{name}: takes them from the backup."));
+    }
+    let survivor = plan_takeovers(case, &copy, &mut plan)?;
+    let sets_time_back = plan_time_steps(node, &mut plan);
+    let is_confirmed = match backup.filter(|_| directory.load().is_ok_and(|prepared| prepared.has_connector)) {
+        Some(backup) => {
+            payloads::with_stores(directory, node, &copy.identity, async |importer| {
+                let missing = payloads::import(backup, node, importer, false).await?.added;
+                plan.found.extend(
+                    (missing > 0)
+                        .then(|| format!("{missing} batch(es) that the backup has are missing from the stores.")),
+                );
+                plan.steps.extend((missing > 0).then(|| "Takes those batches from the backup.".to_owned()));
+                let is_confirmed = plan.present(asked.is_confirmed, say);
+                if is_confirmed && missing > 0 {
+                    payloads::import(backup, node, importer, true).await?;
+                }
+                Ok(is_confirmed)
+            })
+            .await?
+        }
+        None => plan.present(asked.is_confirmed, say),
+    };
+    copy.close().await;
+    if !is_confirmed {
+        return Ok(());
+    }
+
+    if let Some(backup) = backup.filter(|_| !completed.is_empty()) {
+        // A start salvages the archive, if none has yet.
+        Node::start_alone(directory.parts_alone()?).await?.shutdown().await;
+        backup.seed(&directory.process().data_dir, |ledger| completed.contains(&ledger)).await?;
+    }
+    if sets_time_back {
+        set_time_back(case).await?;
+    }
+    if let Some(survivor) = survivor {
+        let tasks = Tasks::default();
+        let taken = Box::pin(take_over(case, survivor, &tasks)).await;
+        tasks.shutdown().await;
+        taken?;
+    }
+    say(format!("Done. Start the node with:\n  {}", directory.command()));
+    Ok(())
+}
+
+fn plan_takeovers(case: Case<'_>, copy: &NodeCopy, plan: &mut Plan) -> Result<Option<Survivor>, Failure> {
+    let (node, restore, mut kept) = (&copy.node, &case.asked.restore, copy.siblings());
+    let roster = node.roster();
+    if restore.dismisses_all
+        && let Some(running) = kept.intersection(&copy.answered).next()
+    {
+        return Err(format!(
+            "our node {running} still runs: leave out --dismiss-all, and dismiss a lost node with `waybill remove`"
+        )
+        .into());
+    }
+    let dismissed = if restore.dismisses_all { std::mem::take(&mut kept) } else { BTreeSet::new() };
+    if !kept.is_empty() && kept.is_disjoint(&copy.answered) {
+        plan.found.push("If all our other nodes are lost for good, add --dismiss-all.".into());
+    }
+    plan.steps.extend(dismissed.iter().map(|node| format!("Dismisses node {node}, which must never start again.")));
+    let is_orphan = |replicas: &Membership| {
+        replicas.members.iter().all(|member| member.org == *node.org())
+            && !replicas.has_quorum(|member| roster.member(member.node).is_some() && !dismissed.contains(&member.node))
+    };
+    let orphans = node.replicas().iter().filter(|replica| is_orphan(&replica.reader.membership())).count();
+    if orphans == 0 && dismissed.is_empty() {
+        return Ok(None);
+    }
+    plan.found.push(format!("{orphans} ledger(s) have lost the nodes that ordered them."));
+    plan.steps.push(format!("Takes them over. Their offsets jump by {}.", restore.gap.unwrap_or(GAP)));
+    plan.lost.push("Writes that only the lost nodes had.".into());
+    restore.check_gap(Some(node.global().system().rules()), case.say)?;
+
+    let mut agreement = case.directory.load()?.agreement;
+    agreement.catch_up(&node.global().network_changes()?)?;
+    let system =
+        node.replica(LedgerId::SYSTEM).ok_or("the system ledger has not started")?.reader.membership().as_ref().clone();
+    Ok(Some(Survivor { agreement, system, kept }))
+}
+
+async fn take_over(Case { asked, directory, say }: Case<'_>, survivor: Survivor, tasks: &Tasks) -> Result<(), Failure> {
+    let (restore, prepared) = (&asked.restore, directory.load()?);
+    let successor =
+        &survivor.agreement.roster().node(prepared.identity.node).ok_or("this node has left the network")?.clone();
+    let rejoin =
+        &Arc::new(RejoinClient::new(Root::load(&restore.root)?, survivor.kept, survivor.agreement, survivor.system));
+    let port = directory.port(prepared.ports).await?;
+    restore.ask_around(rejoin, successor, &port, tasks).await?;
+
+    let node = Node::start(directory.parts(prepared, port.clone())).await?;
+    let running = Running { restore, directory, rejoin, successor, node: &node, started: Instant::now(), say };
+    let taken = async {
+        running.get_admitted(&port).await?;
+        running.catch_up().await;
+        let obstacles = running.take_over().await;
+        for (ledger, obstacle) in &obstacles {
+            say(format!("{}: NOT taken over: {obstacle}.", describe(&node.global().system(), *ledger)));
+        }
+        if obstacles.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{} partition(s) cannot be taken over yet", obstacles.len()).into())
+        }
+    };
+    let taken = taken.await;
+    node.shutdown().await;
+    taken
+}
+
+/// True if any can be taken.
+fn plan_time_steps(node: &Node, plan: &mut Plan) -> bool {
+    let before = plan.steps.len();
+    for (ledger, step) in node.plan_time_steps() {
+        let name = describe(&node.global().system(), ledger);
+        match step {
+            Ok(step) => {
+                plan.found.push(format!("{name}: its time has run ahead to {}.", utc(step.last.time_ms)));
+                plan.steps.push(format!(
+                    "{name}: sets its time back to this machine's, {}. Receipts will say so.",
+                    utc(node.clock().now_ms())
+                ));
+            }
+            Err(obstacle) => {
+                plan.found.push(format!("{name}: its time is ahead of this machine's, and stays: {obstacle}."))
+            }
+        }
+    }
+    plan.steps.len() > before
+}
+
+/// The node has no links meanwhile, so no block comes between the plan and the root's signature.
+async fn set_time_back(case: Case<'_>) -> Result<(), Failure> {
+    let root = Root::load(&case.asked.restore.root)?;
+    let node = Node::start_alone(case.directory.parts_alone()?).await?;
+    let stepped = async {
+        node.settle().await?;
+        for step in node.plan_time_steps().into_iter().filter_map(|(_, step)| step.ok()) {
+            node.take_over(Takeover { signature: root.sign(&step.signed().0), ..step }).await?;
+        }
+        Ok(node.settle().await?)
+    };
+    let stepped = stepped.await;
+    node.shutdown().await;
+    stepped
+}

@@ -1,0 +1,289 @@
+//! Puts a successor in a node's directory. It has a new key and an empty journal, and inherits the archive, the stores and all else.
+//!
+//! Everything is tried on the copy first. Storing the [`Handover`] is the first step that cannot be undone, and all later ones can be repeated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use waybill_connector::{Connector, NetworkContext, Stores};
+use waybill_consensus::node::{Node, Seeding};
+use waybill_consensus::wall_ms;
+use waybill_ledger::genesis::Agreement;
+use waybill_node::backup::{Index, RestoreState, State};
+use waybill_node::branches::{Branch, Branches};
+use waybill_node::delivery::evidence::EvidenceLedgers;
+use waybill_node::ledgers::Ledgers;
+use waybill_node::siblings::CopyRule;
+use waybill_storage::files;
+use waybill_tasks::Tasks;
+use waybill_types::calendar::utc;
+use waybill_types::takeover::GAP;
+use waybill_types::{Codec, LedgerId, NodeId, codec_struct};
+
+use super::comparison::{Comparison, compare};
+use super::examination::{Examination, NodeCopy, OF_THE_KEY};
+use super::{Case, Plan};
+use crate::backup::Failure;
+use crate::backup::restore::placeholder;
+use crate::backup::source::Source;
+use crate::credentials::{NodeKeys, Root};
+
+const FILE: &str = "handover";
+/// The files of a signing key. The successor inherits the other keys.
+const KEY_FILES: [&str; 5] = ["signing.pk8", "tls.key.der", NodeKeys::CERTIFICATE, "journal", "node"];
+/// After our links have closed, another instance of the node gets this long to connect again, so that its peers can name it.
+const RECONNECTED_WITHIN: Duration = Duration::from_secs(3);
+
+/// What a successor needs beside the archive.
+pub(super) struct Handover {
+    predecessor: NodeId,
+    /// The organisation's other nodes that go on.
+    kept: BTreeSet<NodeId>,
+    state: State,
+    /// The moment that the state shows, in milliseconds since 1970.
+    time_ms: u64,
+    backup: Option<String>,
+    /// The ledgers that are not taken from the backup.
+    unusable: BTreeSet<LedgerId>,
+    /// Whether the predecessor's files are out of the way.
+    has_moved: bool,
+}
+codec_struct!(Handover { predecessor, kept, state, time_ms, backup, unusable, has_moved });
+
+pub(super) async fn replace(
+    case: Case<'_>,
+    examination: Examination,
+    (address, backup): (Option<String>, Option<Source>),
+    mut plan: Plan,
+) -> Result<(), Failure> {
+    let Case { asked, directory, say } = case;
+    let Examination { copy, backup_is_newer, .. } = examination;
+    let mut handover = Handover::new(case, copy.as_ref(), backup.as_ref().filter(|_| backup_is_newer), address)?;
+    let gap = asked.restore.gap.unwrap_or(GAP);
+    plan.steps.push(format!(
+        "Replaces node {} by a successor with new keys in this directory, which keeps what this disk has.",
+        handover.predecessor
+    ));
+    plan.steps.push(format!("Takes over the partitions that the node ordered alone. Their offsets jump by {gap}."));
+    plan.steps.extend(handover.backup.iter().map(|address| format!("Takes what this disk lacks from {address}.")));
+    plan.steps.extend(asked.restore.dismisses_all.then(|| "Dismisses the organisation's other nodes.".to_owned()));
+    if handover.kept.is_empty() {
+        plan.lost.push(format!(
+            "What only this node knew after {}: changes to users, ACLs and offsets, records and erasures in private topics, and batches \
+             that no partner has pulled.{}",
+            utc(handover.time_ms),
+            if backup.is_none() { " If you have a backup, name it with --backup." } else { "" }
+        ));
+    }
+
+    let Comparison { branches, rewinds, unusable } = match &copy {
+        Some(copy) => compare(copy, backup.as_ref(), backup_is_newer && handover.kept.is_empty(), &mut plan).await?,
+        None => Comparison::default(),
+    };
+    handover.unusable = unusable;
+    let place = directory.process().data_dir.join("branches");
+    plan.lost.extend(branches.iter().map(|branch| {
+        format!("{branch}. They are not in the history that goes on, and are kept in {}.", place.display())
+    }));
+    if let Some(copy) = copy {
+        if asked.is_confirmed && !branches.is_empty() {
+            keep_branches(case, &copy, &branches).await?;
+        }
+        copy.close().await;
+    }
+    drop(branches);
+
+    let source = handover.source(case, backup)?;
+    let seeding = Seeding::open(&case.scratch(), source.index.network)?;
+    rewinds.into_iter().try_for_each(|(ledger, last)| seeding.rewind(ledger, last))?;
+    seeding.inherit()?;
+    seeding.finish()?;
+    if let Err(obstacle) = rehearse(case, &source).await {
+        Plan { found: plan.found, ..Plan::default() }.present(false, say);
+        return Err(obstacle);
+    }
+    if !plan.present(asked.is_confirmed, say) {
+        return Ok(());
+    }
+    handover.store(case)?;
+    handover.carry_out(case).await
+}
+
+async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> Result<(), Failure> {
+    let (node, data, prepared) = (&copy.node, &case.directory.process().data_dir, case.directory.load()?);
+    let mut connector = None;
+    if prepared.has_connector {
+        let context = NetworkContext {
+            identity: copy.identity.clone(),
+            directory: prepared.directory,
+            network: node.network(),
+            tasks: node.tasks().clone(),
+        };
+        let evidence = Arc::new(EvidenceLedgers(node.clone(), CopyRule::new(node.clone(), &case.scratch())));
+        connector = Some(Connector::open(data, context, evidence, case.directory.settings().payloads).await?);
+    }
+    let ledgers =
+        Ledgers { org: node.org().clone(), node: node.id(), trades: prepared.has_connector, consensus: node.clone() };
+    let kept = Branches::open(ledgers, connector.clone(), data).keep(branches).await;
+    if let Some(connector) = connector {
+        connector.shutdown().await;
+    }
+    kept
+}
+
+/// Fails unless the backup can be read, its ledgers continue those of the disk, and the others will let the successor in.
+async fn rehearse(case: Case<'_>, source: &Source) -> Result<(), Failure> {
+    let restore = &case.asked.restore;
+    let root = Root::load(&restore.root)?;
+    if source.agreement.roster().part(&source.lost.org).is_none_or(|part| part.org != root.part().org) {
+        return Err(format!("{} is not the root of {}: check --root", restore.root.display(), source.lost.org).into());
+    }
+    source.check_batches().await?;
+    let seed = source.seed(&case.scratch(), |_| true).await?;
+    restore.check_gap(seed.rules, case.say)?;
+    if seed.rules.is_some_and(|rules| !rules.know_takeovers()) {
+        return Err("a successor needs rules 0.3: replace this node by hand".into());
+    }
+    tokio::time::sleep(RECONNECTED_WITHIN).await;
+    let (rejoin, tasks) = (restore.client(source, seed.system)?, Tasks::default());
+    let port = case.directory.port(case.directory.load()?.ports).await?;
+    let asked = restore.ask_around(&rejoin, &placeholder(&source.lost), &port, &tasks).await;
+    tasks.shutdown().await;
+    asked.and_then(|()| restore.check_dismissal(&rejoin.agreement(), source, None))
+}
+
+impl Handover {
+    /// That of a recovery that was interrupted.
+    pub fn unfinished(case: Case<'_>) -> Result<Option<Self>, Failure> {
+        let Some(bytes) = files::load(&case.scratch().join(FILE))? else { return Ok(None) };
+        let handover = Handover::from_bytes(&bytes.into())?;
+        let is_finished = handover.has_moved
+            && RestoreState::load(&case.directory.process().data_dir)?.is_some_and(|it| it.is_finished);
+        Ok((!is_finished).then_some(handover))
+    }
+
+    fn new(
+        case: Case<'_>,
+        copy: Option<&NodeCopy>,
+        newer: Option<&Source>,
+        backup: Option<String>,
+    ) -> Result<Self, Failure> {
+        let prepared = case.directory.load()?;
+        let (predecessor, mut agreement) = (prepared.identity.node, prepared.agreement);
+        if let Some(copy) = copy {
+            agreement.catch_up(&copy.node.global().network_changes()?)?;
+        }
+        if let Some(newer) = newer {
+            agreement.catch_up(&newer.state.changes)?;
+        }
+        let others = agreement.roster().nodes_of(&prepared.identity.org).iter().map(|node| node.id);
+        let kept: BTreeSet<_> =
+            others.filter(|node| *node != predecessor && !case.asked.restore.dismisses_all).collect();
+        if let Some(silent) = kept.iter().find(|node| copy.is_some_and(|copy| !copy.answered.contains(node))) {
+            return Err(format!("this node needs a successor, and our node {silent} does not answer: start it, or add --dismiss-all if all others are lost").into());
+        }
+        let (organisation, time_ms) = match (newer, copy) {
+            (Some(newer), _) => (newer.state.organisation.clone(), newer.index.time_ms),
+            (None, Some(copy)) => (copy.node.organisation().snapshot(), last_block_ms(&copy.node)),
+            (None, None) if !kept.is_empty() => (Default::default(), wall_ms()),
+            (None, None) => return Err("this node's journal is lost, and with it its users, groups and private topics: name a backup with --backup".into()),
+        };
+        let state = State { organisation, changes: agreement.changes().to_vec(), files: BTreeMap::new() };
+        Ok(Handover {
+            predecessor,
+            kept,
+            state,
+            time_ms: time_ms.min(wall_ms()),
+            backup,
+            unusable: BTreeSet::new(),
+            has_moved: false,
+        })
+    }
+
+    fn store(&self, case: Case<'_>) -> Result<(), Failure> {
+        Ok(files::store(&case.scratch().join(FILE), &self.to_bytes())?)
+    }
+
+    fn source(&self, case: Case<'_>, backup: Option<Source>) -> Result<Source, Failure> {
+        let mut agreement = Agreement::load(&case.directory.process().genesis)?.unchanged();
+        agreement.catch_up(&self.state.changes)?;
+        let lost = agreement
+            .roster()
+            .node(self.predecessor)
+            .ok_or("the backup is that of a successor: this node was replaced already")?
+            .clone();
+        let root = agreement.roster().part(&lost.org).ok_or("the organisation has left the network")?.org.root_key;
+        let (mut ledgers, pieces) = backup.map(|backup| (backup.index.ledgers, backup.pieces)).unwrap_or_default();
+        ledgers.iter_mut().filter(|(ledger, _)| self.unusable.contains(ledger)).for_each(|(_, kept)| kept.chain = None);
+        let network = agreement.genesis.network_id();
+        let index = Index {
+            network,
+            org: lost.org.clone(),
+            node: lost.id,
+            root,
+            time_ms: self.time_ms,
+            state: None,
+            ledgers,
+            statement: None,
+        };
+        Ok(Source {
+            index,
+            state: self.state.clone(),
+            agreement,
+            lost,
+            kept: self.kept.clone(),
+            has_own_disk: true,
+            pieces,
+        })
+    }
+
+    pub async fn carry_out(mut self, case: Case<'_>) -> Result<(), Failure> {
+        let config = case.directory.process();
+        let (data, aside) = (&config.data_dir, Path::new("replaced").join(format!("node-{}", self.predecessor)));
+        let address = case.asked.backup.as_deref().or(self.backup.as_deref()).filter(|_| !case.asked.ignores_backup);
+        let source = self.source(case, case.open_backup(address).await?)?;
+        if !self.has_moved {
+            // From here on neither node starts until the successor is complete.
+            RestoreState::begun(self.predecessor, self.time_ms).save(data)?;
+            Stores::bequeath(data, self.predecessor)?;
+            move_all(OF_THE_KEY.into_iter().chain(["superseded"]), data, &data.join(&aside))?;
+            let other_keys =
+                fs::read_dir(&config.keys)?.flatten().filter(|entry| entry.path().join(KEY_FILES[0]).exists());
+            let other_keys: Vec<_> = other_keys.map(|entry| entry.file_name()).collect();
+            move_all(other_keys.into_iter().chain(KEY_FILES.map(Into::into)), &config.keys, &config.keys.join(&aside))?;
+            self.has_moved = true;
+            self.store(case)?;
+        }
+        move_all(["archive"], &case.scratch(), data)?;
+        let state = RestoreState::load(data)?.unwrap_or_else(|| RestoreState::begun(self.predecessor, self.time_ms));
+        (case.say)(format!(
+            "The old journal and archive are in {}. Delete them once nothing is missing.",
+            data.join(aside).display()
+        ));
+        case.asked.restore.succeed(&source, case.directory, state, case.say).await?;
+        Ok(files::remove_dir(&case.scratch())?)
+    }
+}
+
+/// The time of the newest batch or change. The copy may have added empty blocks.
+fn last_block_ms(node: &Node) -> u64 {
+    let last_leaf = |replica: waybill_consensus::replica::ReplicaHandle| {
+        let size = replica.reader.latest_certificate()?.checkpoint.tree_size;
+        Some(replica.reader.leaf(size.checked_sub(1)?).ok()??.time_ms)
+    };
+    node.replicas().into_iter().filter_map(last_leaf).max().unwrap_or(0)
+}
+
+/// Moves those of the files or directories that exist.
+fn move_all(names: impl IntoIterator<Item: AsRef<Path>>, from: &Path, to: &Path) -> Result<(), Failure> {
+    fs::create_dir_all(to)?;
+    for name in names.into_iter().filter(|name| from.join(name).exists()) {
+        let path = from.join(&name);
+        fs::rename(&path, to.join(&name))
+            .map_err(|error| format!("{} cannot be moved to {}: {error}", path.display(), to.display()))?;
+    }
+    Ok([to, from].into_iter().try_for_each(|dir| File::open(dir)?.sync_all())?)
+}

@@ -1,0 +1,103 @@
+//! Tells the operator what a successor has, and what is lost.
+
+use super::Failure;
+use super::Say;
+use super::payloads::{Imported, Missing};
+use super::source::Source;
+use std::collections::{BTreeMap, BTreeSet};
+use waybill_consensus::node::{Node, Obstacle};
+use waybill_node::backup::{describe, takeovers_since};
+use waybill_types::calendar::utc;
+use waybill_types::{LedgerId, Takeover};
+
+pub(super) struct Report<'a> {
+    pub node: &'a Node,
+    pub source: &'a Source,
+    pub imported: Imported,
+    pub missing: BTreeMap<LedgerId, Missing>,
+    pub obstacles: Vec<(LedgerId, Obstacle)>,
+    /// The ledgers that end at a damaged piece.
+    pub shortened: &'a [LedgerId],
+    /// From how many partitions partners are not served yet.
+    pub withheld: usize,
+}
+
+impl Report<'_> {
+    pub fn print(&self, say: Say<'_>) -> Result<(), Failure> {
+        let &Report {
+            node,
+            source,
+            imported: Imported { stored, gone, added },
+            ref missing,
+            ref obstacles,
+            shortened,
+            withheld,
+        } = self;
+        let system = node.global().system();
+        let (own, time) = (node.organisation(), utc(source.index.time_ms));
+        let private = system.topics().filter(|topic| topic.is_at_home()).count();
+        let (users, acls, groups) = (own.users().len(), own.acls().len(), own.groups().len());
+        let (batches, place) = match source.has_own_disk {
+            true => (format!("the batches on this disk and {added} from the backup"), "here"),
+            false => (format!("{stored} batch(es)"), "in the backup"),
+        };
+        say(format!(
+            "Restored: {batches}, {private} private topic(s), {users} user(s), {acls} ACL(s), {groups} group(s)."
+        ));
+        if gone > 0 {
+            say(format!("Left out: {gone} batch(es) that were erased or deleted after the backup."));
+        }
+        let mut lines = BTreeSet::new();
+        for replica in node.replicas() {
+            let name = describe(&system, replica.ledger);
+            let mut takeovers = takeovers_since(&replica.reader, source.index.time_ms)?;
+            takeovers.retain(|step| step.successor.node == node.id() || replica.ledger == LedgerId::SYSTEM);
+            for Takeover { last, .. } in takeovers {
+                let (newest, next) = (utc(last.time_ms), last.next_offset);
+                lines.insert(match replica.ledger {
+                    LedgerId::SYSTEM => {
+                        format!("The system ledger is founded anew, from its block {} of {newest}.", last.height)
+                    }
+                    _ => format!(
+                        "{name}: taken over from its block of {newest}. If there were records from offset {next} on, they are lost."
+                    ),
+                });
+            }
+            let Some(Missing { at_partners, lost, offsets }) = missing.get(&replica.ledger) else { continue };
+            if *at_partners > 0 {
+                lines.insert(format!("{name}: {at_partners} batch(es) are not {place}, and come back from partners."));
+            }
+            if let Some((first, last)) = offsets.clone().map(|offsets| offsets.into_inner()) {
+                lines.insert(format!(
+                    "{name}: {lost} batch(es) within offsets {first} to {last} are LOST. `waybill payload lost` lets consumers skip them."
+                ));
+            }
+        }
+        for ledger in shortened {
+            lines.insert(format!(
+                "{}: its blocks in the backup are damaged from some point on.",
+                describe(&system, *ledger)
+            ));
+        }
+        for (ledger, obstacle) in obstacles {
+            lines.insert(format!("{}: NOT taken over: {obstacle}.", describe(&system, *ledger)));
+        }
+        lines.into_iter().for_each(say);
+        if source.kept.is_empty() {
+            say(format!(
+                "Lost: what only the node knew after {time}. That is changes to users, ACLs and offsets, new records and erasures in private \
+             topics, and revocations that were still pending. Make those again, and restart transactional producers."
+            ));
+        }
+        if !obstacles.is_empty() {
+            say("Once the node runs, `waybill network take-over` takes over what is left.".into());
+        }
+
+        if withheld > 0 {
+            say(format!(
+                "Partners get nothing from {withheld} partition(s) until the node has caught up there: see /readyz."
+            ));
+        }
+        Ok(())
+    }
+}

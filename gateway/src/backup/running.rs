@@ -1,0 +1,162 @@
+//! A node whose consensus runs inside a command, with the root at hand: it gets into the network, and takes ledgers over.
+
+use super::Failure;
+use super::directory::Directory;
+use super::rejoin::client::RejoinClient;
+use super::{Restore, Say};
+use crate::credentials::Root;
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_consensus::node::{Node, Obstacle};
+use waybill_ledger::genesis::Agreement;
+use waybill_node::backup::RestoreCatchUp;
+use waybill_node::health::{Monitor, Startup};
+use waybill_node::ledgers::Ledgers;
+use waybill_transport::Port;
+use waybill_types::{LedgerId, NodeEntry, OrgId, Takeover};
+
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+const ASK_EVERY: Duration = Duration::from_secs(1);
+/// A member that has not connected by then counts as off.
+const MEMBERS_AWAITED: Duration = Duration::from_secs(10);
+pub(super) const NEEDS_OTHER_ROOTS: &str = "the system ledger has lost its quorum, and other organisations ordered it too. One of them must run \
+     `waybill network found-anew` at its node, and get this root's signature. Then run this again";
+
+#[derive(Clone, Copy)]
+pub(super) struct Running<'a> {
+    pub restore: &'a Restore,
+    pub directory: &'a Directory,
+    pub rejoin: &'a RejoinClient,
+    /// A new node, or the one that is left of several.
+    pub successor: &'a NodeEntry,
+    pub node: &'a Node,
+    pub started: Instant,
+    pub say: Say<'a>,
+}
+
+impl Running<'_> {
+    pub fn deadline(&self) -> Instant {
+        Instant::now() + self.restore.patience
+    }
+
+    /// Returns when our copy of the system ledger has the change that admits the successor.
+    pub async fn get_admitted(&self, port: &Port) -> Result<(), Failure> {
+        let (Running { node, rejoin, successor, .. }, deadline) = (*self, self.deadline());
+        let is_admitted = || {
+            let system = node.global().system();
+            let nodes = system.roster().nodes_of(node.org());
+            nodes.contains(successor) && nodes.iter().all(|other| rejoin.stays(other.id, successor))
+        };
+        let admitted = async {
+            while !is_admitted() {
+                sleep(LOOK_EVERY).await;
+            }
+        };
+        let trying = async {
+            loop {
+                let mut failures = rejoin.call_others(successor, port.route(false)).await;
+                let agreement = rejoin.sign_in(successor)?;
+                node.adopt_roster(agreement.roster().clone());
+                if rejoin.must_found_anew(successor) {
+                    failures =
+                        self.found_anew(&agreement).await?.map(|reason| format!("\n  {reason}")).unwrap_or_default()
+                            + &failures;
+                }
+                // Nothing is wrong while the system ledger is only being fetched.
+                let height = || node.global().height(LedgerId::SYSTEM);
+                let before = height();
+                sleep(ASK_EVERY).await;
+                if Instant::now() >= deadline && height() == before {
+                    let remedy = "Run this again when the others are back. If the system ledger's quorum is lost for good, \
+                                  `waybill network found-anew` at a node of the core comes first";
+                    return Err::<(), Failure>(
+                        format!("the network has not admitted the successor yet.{failures}\n{remedy}").into(),
+                    );
+                }
+            }
+        };
+        tokio::select! {
+            () = admitted => {}
+            failed = trying => failed?,
+        }
+        let mut agreement = rejoin.agreement();
+        agreement.catch_up(&node.global().network_changes()?)?;
+        agreement.save(&self.directory.process().genesis)?;
+        let part = agreement.roster().part(node.org()).ok_or("the organisation has left the network")?;
+        if let Err(error) = Root::load(&self.restore.root).and_then(|mut root| root.adopt(part.clone())) {
+            (self.say)(format!(
+                "The root's organisation.json still names the lost nodes, since it cannot be written: {error}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// One attempt. Returns what has prevented it.
+    async fn found_anew(&self, agreement: &Agreement) -> Result<Option<Obstacle>, Failure> {
+        let step = match self.node.plan_founding(self.without()).await {
+            Ok(step) => self.sign(step),
+            Err(obstacle) => return Ok(Some(obstacle)),
+        };
+        let lost = self.node.replica(LedgerId::SYSTEM).ok_or("the system ledger has not started")?.reader.membership();
+        if !step.lacking_consent(&lost).is_empty() {
+            return Err(NEEDS_OTHER_ROOTS.into());
+        }
+        // Our replica may have fetched more than the global ledger has yet. The state machine rejects what it has already.
+        let mut roster = self.node.global().system().roster().as_ref().clone();
+        let mut changes = agreement.changes().to_vec();
+        changes.retain(|change| roster.check(change).map(|()| roster.apply(change)).is_ok());
+        Ok(self.node.found_anew(step, changes).await.err())
+    }
+
+    fn sign(&self, mut step: Takeover) -> Takeover {
+        step.skipped = self.restore.gap.filter(|_| step.last.ledger != LedgerId::SYSTEM).unwrap_or(step.skipped);
+        Takeover { signature: self.rejoin.root.sign(&step.signed().0), ..step }
+    }
+
+    /// A takeover should know all that the network knows. Without a leader of the global ledger, the parties' copies must do.
+    pub async fn catch_up(&self) {
+        let (node, deadline) = (self.node, self.deadline());
+        let ledgers = Ledgers { org: node.org().clone(), node: node.id(), trades: false, consensus: node.clone() };
+        let monitor = Monitor::new(ledgers, None, RestoreCatchUp::default(), Startup::default());
+        while !monitor.has_joined() && Instant::now() < deadline || node.has_unstarted() {
+            sleep(LOOK_EVERY).await;
+        }
+        monitor.catch_up().await;
+    }
+
+    /// Returns what cannot be taken over in time.
+    pub async fn take_over(&self) -> Vec<(LedgerId, Obstacle)> {
+        let deadline = self.deadline();
+        loop {
+            let mut steps = Vec::new();
+            for (ledger, step) in self.node.plan_takeovers(self.without()).await {
+                steps.push(async move {
+                    let done = async { self.node.take_over(self.sign(step?)).await };
+                    done.await.err().map(|obstacle| (ledger, obstacle))
+                });
+            }
+            let (count, left) = (steps.len(), Vec::from_iter(join_all(steps).await.into_iter().flatten()));
+            let is_final = |obstacle: &Obstacle| {
+                matches!(obstacle, Obstacle::OtherSuccessor(_) | Obstacle::OldRules | Obstacle::NoOptions)
+            };
+            if left.iter().all(|(_, obstacle)| is_final(obstacle)) || left.len() == count && Instant::now() >= deadline
+            {
+                return left;
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    /// The organisations that are not waited for by now.
+    fn without(&self) -> BTreeSet<OrgId> {
+        let roster = self.node.roster();
+        let is_over =
+            self.restore.leaves_out_members && self.started.elapsed() >= MEMBERS_AWAITED.min(self.restore.patience);
+        let is_off = |org: &&OrgId| {
+            roster.is_member(org) && roster.nodes_of(org).iter().any(|node| !self.node.responds(node.id))
+        };
+        roster.organisations().filter(|org| is_over && is_off(org)).chain(&self.restore.without).cloned().collect()
+    }
+}

@@ -1,0 +1,109 @@
+//! `waybill recover`. A running node is asked over HTTP, and does what it can while it runs. [`Recover`] looks at one that does not run.
+
+use std::path::PathBuf;
+
+use waybill_admin::http::{Confirming, Recovering};
+use waybill_admin::status::Status;
+use waybill_node::data_dir;
+use waybill_node::health::Kind;
+
+use super::backup::{TakeoverArguments, run_with_node};
+use super::client::{Preferred, get_json, post_json};
+use super::{CliError, NodeArguments};
+use crate::backup::{Plan, Recover, Restore};
+use crate::setup::{Listening, NodeDir};
+
+/// The problems that only a stopped node can be rid of.
+const NEED_A_STOP: [Kind; 5] =
+    [Kind::LedgerTime, Kind::BlocksLost, Kind::NeedsTakeover, Kind::PayloadsLost, Kind::CertificateExpires];
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// Carry out the plan. Without this, nothing is changed.
+    #[arg(long)]
+    yes: bool,
+    /// The directory of the organisation's root, if it is not the node's root.dir.
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+    /// The folder or bucket that `waybill backup` was given. By default the last one that the node knows of.
+    #[arg(long, value_name = "SOURCE")]
+    backup: Option<String>,
+    /// Do not use that one.
+    #[arg(long, conflicts_with = "backup")]
+    no_backup: bool,
+    /// Instead, tell a running node that its clock is right, so that retention goes on.
+    #[arg(long, conflicts_with_all = ["root", "backup"])]
+    trust_clock: bool,
+    #[command(flatten)]
+    takeover: TakeoverArguments,
+    #[command(flatten)]
+    listening: Listening,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+pub(super) fn run(arguments: Arguments) -> Result<(), CliError> {
+    let dir = match &arguments.node.dir {
+        Some(dir) if !arguments.node.login.is_given() => Some(NodeDir::new(dir)),
+        _ => arguments.node.found_dir()?,
+    };
+    let config =
+        dir.as_ref().map(|dir| Recover::config_in(dir.path())).transpose().map_err(CliError::Restore)?.flatten();
+    let runs = config.as_ref().is_some_and(|config| data_dir::check_unused(&config.data_dir).is_err());
+    let Some(dir) = dir.filter(|_| !runs && !arguments.trust_clock) else {
+        return super::runtime()?.block_on(ask_node(&arguments));
+    };
+
+    let root = arguments.root.or(config.and_then(|config| config.root)).unwrap_or_else(|| dir.root());
+    let restore = Restore { leaves_out_members: true, ..arguments.takeover.restore(root, dir, arguments.listening)? };
+    let recover =
+        Recover { restore, backup: arguments.backup, ignores_backup: arguments.no_backup, is_confirmed: arguments.yes };
+    run_with_node(recover.run(&|line| println!("{line}")))
+}
+
+async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
+    let address = arguments.node.address(Preferred::Trader)?;
+    if arguments.trust_clock {
+        println!("{}", post_json(&address, Recovering::PATH, &Recovering::TrustClock).await?);
+        return Ok(());
+    }
+    let status: Status = get_json(&address, Status::PATH).await?;
+    let has = |kind: Kind| status.problems.iter().any(|problem| problem.kind == <&str>::from(kind));
+    let found =
+        status.problems.iter().map(|problem| problem.text.trim_end_matches(": run `waybill recover`").to_owned());
+    let mut plan = Plan { found: found.collect(), ..Plan::default() };
+    if has(Kind::Restored) {
+        plan.steps.push(
+            "Serves partners, although an organisation that is off may know of later erasures or revocations.".into(),
+        );
+    }
+    if has(Kind::LeftOut) {
+        plan.steps.push("Writes those blocks to files with their records and receipts, restarts the node, and follows the takeover.".into());
+        plan.lost.push(
+            "Consumers can no longer read the records of those blocks. Send yours again, and restart their producers."
+                .into(),
+        );
+    }
+    let mut siblings = status.links.iter().filter(|link| link.organisation == status.organisation).peekable();
+    let is_alone = siblings.peek().is_some() && siblings.all(|link| !link.connected);
+    plan.found.extend(
+        is_alone.then(|| {
+            "none of our other nodes is connected: start them, or add --dismiss-all if they are lost".to_owned()
+        }),
+    );
+
+    if plan.present(arguments.yes, &|line| println!("{line}")) {
+        if has(Kind::Restored) {
+            println!("{}", post_json(&address, Confirming::PATH, &Confirming {}).await?);
+        }
+        if has(Kind::LeftOut) {
+            println!("{}", post_json(&address, Recovering::PATH, &Recovering::LeaveBranches).await?);
+        }
+    }
+    if is_alone || NEED_A_STOP.into_iter().any(has) {
+        return Err(CliError::Incomplete(
+            "the rest cannot be done while the node runs: stop it, and run this again on its machine".into(),
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,142 @@
+//! Rebuilds ledgers in the archive of a node that has not started yet.
+//!
+//! Blocks, certificates and cuts are the facts, and all other rows of a ledger follow from them. [`reset`] deletes those other rows.
+//! When the ledger's replica starts, [`replay`] executes the blocks again, and the global ledger gets them from the replica or from Raft.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::ops::Range;
+
+use bytes::Bytes;
+use waybill_storage::archive::Archive;
+use waybill_storage::table::TableError;
+use waybill_types::{Certificate, Codec, Height, LedgerId};
+
+use crate::global::keys as global;
+use crate::keys::{self, Key};
+use crate::partition::{self, BlockRow, Cut, Partition, Reader};
+
+/// Copies every row that can be read, and resets the ledgers that may have lost one. Returns those.
+pub fn salvage(damaged: &Archive, new: &Archive) -> Result<BTreeSet<LedgerId>, TableError> {
+    let mut ledgers = BTreeSet::from([LedgerId::SYSTEM]);
+    let holes = damaged.readable_rows(&mut |key, value| {
+        ledgers.extend(ledger_of(key));
+        new.write([(key.to_vec(), Some(value.to_vec()))]);
+    });
+    let has_hole = |rows: Range<Vec<u8>>| holes.iter().any(|hole| hole.start < rows.end && rows.start < hole.end);
+    ledgers.retain(|ledger| {
+        (0..keys::ORGANISATION).filter(|kind| is_per_ledger(*kind)).any(|kind| has_hole(rows_of(kind, *ledger)))
+            || *ledger == LedgerId::SYSTEM && has_hole(topic_rows())
+    });
+    ledgers.iter().try_for_each(|ledger| reset(new, *ledger, Height::MAX))?;
+    Ok(ledgers)
+}
+
+/// Leaves only the facts of a ledger, up to the block `last`. After a crash it can be repeated.
+pub fn reset(archive: &Archive, ledger: LedgerId, last: Height) -> Result<(), TableError> {
+    reset_replica(archive, ledger, last)?;
+    // Without this row Raft applies its snapshot and its log again, and what is stored already is skipped.
+    archive.write([(vec![global::APPLIED], None)]);
+    for kind in (keys::GLOBAL..keys::ORGANISATION).filter(|kind| is_per_ledger(*kind)) {
+        let mut rows = rows_of(kind, ledger);
+        if [keys::BLOCK, global::COUNTERSIGNED].contains(&kind) {
+            last.saturating_add(1).encode(&mut rows.start);
+        }
+        archive.remove(rows)?;
+    }
+    if ledger == LedgerId::SYSTEM {
+        archive.remove(topic_rows())?;
+    }
+    Ok(())
+}
+
+/// The same for the rows of the ledger's replica alone. The global ledger may be open meanwhile.
+pub fn reset_replica(archive: &Archive, ledger: LedgerId, last: Height) -> Result<(), TableError> {
+    let own = Key::Certificate(ledger, 0).encode()..Key::Certificate(ledger, Height::MAX).encode();
+    for row in archive.range(own).chain(archive.range(rows_of(global::CERTIFICATE, ledger))) {
+        let (key, certificate) = row?;
+        let key = keys::trailing_number(&key).map(|height| Key::Replay(ledger, height).encode());
+        archive.write(key.map(|key| (key, Some(certificate.to_vec()))));
+    }
+    let mut cuts = Vec::new();
+    for key in [Key::Cut(ledger).encode(), rows_of(global::CUT, ledger).start, Key::Replay(ledger, 0).encode()] {
+        cuts.extend(archive.get(key)?.and_then(|row| decode::<Cut>(&row)));
+    }
+    let cut = cuts.into_iter().filter(|cut| cut.height() <= last).max_by_key(Cut::height);
+    archive.write([(Key::Replay(ledger, 0).encode(), cut.map(|cut| cut.to_bytes().into()))]);
+    let next = last.saturating_add(1);
+    archive.remove(Key::Replay(ledger, next).encode()..Key::Replay(ledger, Height::MAX).encode())?;
+    partition::forget(archive, ledger)
+}
+
+/// Has replicas execute the blocks that the global ledger has beyond theirs, for when the journal has lost them.
+pub fn adopt_global_blocks(archive: &Archive) -> Result<(), TableError> {
+    let applied: BTreeMap<_, _> = partition::applied_heights(archive)?.into_iter().collect();
+    for row in archive.scan(&[global::CERTIFICATE]) {
+        let (key, certificate) = row?;
+        let place = ledger_of(&key)
+            .zip(keys::trailing_number(&key))
+            .filter(|(ledger, height)| applied.get(ledger) < Some(height));
+        archive.write(place.map(|(ledger, height)| (Key::Replay(ledger, height).encode(), Some(certificate.to_vec()))));
+    }
+    Ok(())
+}
+
+/// Executes what a [`reset`] has left, up to the first block that is missing. The rest waits for a later start, by which a backup may
+/// have supplied that block.
+pub fn replay(
+    archive: &Archive,
+    partition: &mut Partition,
+    reader: &Reader,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let ledger = reader.ledger();
+    let up_to =
+        |height: Height| Key::Replay(ledger, 0).encode()..Key::Replay(ledger, height.saturating_add(1)).encode();
+    for row in archive.range(up_to(Height::MAX)) {
+        let (key, row) = row?;
+        let row = Bytes::copy_from_slice(&row);
+        let height = keys::trailing_number(&key).unwrap_or(0);
+        if height == 0 {
+            partition.skip_to(reader.verify_cut(&row)?)?;
+        } else if height > partition.executed_height() {
+            let Some(blocks) = blocks(archive, ledger, partition.executed_height() + 1..height + 1)? else { break };
+            for BlockRow { block, .. } in blocks {
+                partition.apply(block.header.height, block.body)?;
+            }
+            partition.certified(&Certificate::from_bytes(&row)?)?;
+        }
+        if partition.should_flush() {
+            partition.flush_now()?;
+        }
+    }
+    partition.flush_now()?;
+    Ok(archive.remove(up_to(partition.flushed_height()))?)
+}
+
+/// `None` unless all are there.
+fn blocks(archive: &Archive, ledger: LedgerId, heights: Range<Height>) -> Result<Option<Vec<BlockRow>>, TableError> {
+    heights.map(|height| Ok(archive.get(Key::Block(ledger, height).encode())?.and_then(|row| decode(&row)))).collect()
+}
+
+fn decode<T: Codec>(row: &[u8]) -> Option<T> {
+    T::from_bytes(&Bytes::copy_from_slice(row)).ok()
+}
+
+/// Whether a ledger's id follows this first byte of a key.
+fn is_per_ledger(kind: u8) -> bool {
+    !(keys::GLOBAL..global::LEDGER).contains(&kind) && ![global::TOPIC, global::HOME_TOPIC].contains(&kind)
+}
+
+fn ledger_of(key: &[u8]) -> Option<LedgerId> {
+    let (_, rest) = key.split_first().filter(|(kind, _)| is_per_ledger(**kind))?;
+    decode(rest.get(..size_of::<LedgerId>())?)
+}
+
+fn rows_of(kind: u8, ledger: LedgerId) -> Range<Vec<u8>> {
+    let prefix = (kind, ledger).to_bytes();
+    prefix.to_vec()..[&prefix[..], &[u8::MAX; 9]].concat()
+}
+
+fn topic_rows() -> Range<Vec<u8>> {
+    vec![global::TOPIC]..vec![global::TOPIC + 1]
+}
