@@ -1,5 +1,8 @@
 //! What a seed decides, and what each fault does. A plan has only faults after which the manual promises to keep every record.
 
+mod accidents;
+
+use self::accidents::Accident;
 use crate::sim::organisation_of;
 use crate::{Joining, Sim};
 use std::time::Duration;
@@ -61,6 +64,8 @@ enum Fault {
     Revocation(Duration),
     /// globex declines acme for a while.
     Decline(Duration),
+    /// Each plan has one.
+    Accident(Accident),
 }
 
 impl Plan {
@@ -81,6 +86,8 @@ impl Plan {
             let (pause, fault) = (random.millis(0, 4_000), plan.draw_fault(&mut random));
             plan.faults.push((pause, fault));
         }
+        let accident = Accident::draw(&plan, seed, &mut random);
+        plan.faults.insert(random.below(FAULTS + 1), (random.millis(0, 4_000), Fault::Accident(accident)));
         plan
     }
 
@@ -93,7 +100,15 @@ impl Plan {
             let (owner, readers) = (TRADERS[topic.site], self.readers_of(topic));
             sim.create_with_partitions(owner, topic.name, topic.partitions(), &topic.settings());
             readers.iter().for_each(|reader| sim.grant(owner, reader, topic.name));
-            sim.add_flow(owner, topic.clone(), &readers);
+        }
+        if self.grows_late() {
+            self.grow(sim);
+            for topic in self.topics.iter().filter(|topic| self.has_three_nodes[topic.site]) {
+                sim.wait_for_spare_replicas(TRADERS[topic.site], topic.name);
+            }
+        }
+        for topic in &self.topics {
+            sim.add_flow(TRADERS[topic.site], topic.clone(), &self.readers_of(topic));
         }
         sim.keep_erasing();
         let mut doomed = Some(BRIEF[0]);
@@ -122,7 +137,18 @@ impl Plan {
             sim.join("initech", Joining::BehindFirewall);
             sim.join("umbrella", Joining::AsMember);
         }
+        if !self.grows_late() {
+            self.grow(sim);
+        }
+    }
+
+    fn grow(&self, sim: &mut Sim) {
         self.organisations_of_three().into_iter().for_each(|organisation| sim.grow_to_three(organisation));
+    }
+
+    /// Whether the topics are older than the second and third nodes.
+    fn grows_late(&self) -> bool {
+        self.faults.iter().any(|(_, fault)| matches!(fault, Fault::Accident(Accident::FirstNodeLost(_))))
     }
 
     fn inflict(&self, sim: &mut Sim, fault: &Fault, doomed: &mut Option<&'static str>) {
@@ -183,7 +209,8 @@ impl Plan {
                     sim.wait_for_spare_replicas(name, topic.name);
                 }
             }
-            Fault::Restore(name) => restore(sim, name),
+            Fault::Restore(name) => after_a_backup(sim, name, |sim| drop(sim.restore(name))),
+            Fault::Accident(accident) => accident.inflict(self, sim),
             Fault::Revocation(time) => {
                 self.suspend_access(sim, time, "acme", ["access revoke globex", "access grant globex"])
             }
@@ -275,7 +302,7 @@ impl Plan {
 
 /// What only the lost node knows is lost with it. So writers wait from the backup on, and so do erasures in private topics. Other
 /// erasures go on for a while, and then get the time to reach a partner.
-fn restore(sim: &mut Sim, name: &str) {
+fn after_a_backup(sim: &mut Sim, name: &str, lose_node: impl FnOnce(&mut Sim)) {
     wait_until_all_are_ready(sim);
     let _writes = sim.pause_writes(|flow| flow.owner() == name);
     let _private = sim.pause_erasures(|flow| flow.owner() == name && flow.topic.is_private());
@@ -283,7 +310,7 @@ fn restore(sim: &mut Sim, name: &str) {
     sim.sleep(Duration::from_secs(6));
     let _shared = sim.pause_erasures(|flow| flow.owner() == name && !flow.topic.is_private());
     sim.sleep(Duration::from_secs(5));
-    sim.restore(name);
+    lose_node(sim);
 }
 
 fn wait_until_all_are_ready(sim: &mut Sim) {

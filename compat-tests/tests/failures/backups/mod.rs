@@ -3,6 +3,7 @@
 
 mod destination;
 mod schemas;
+mod snapshot;
 mod two_companies;
 
 use std::fs;

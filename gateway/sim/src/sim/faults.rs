@@ -70,6 +70,20 @@ impl Sim {
         file.file_name().expect("a file").to_string_lossy().into_owned()
     }
 
+    /// Changes one bit in the header of the journal record that has this text.
+    pub fn corrupt_header(&mut self, name: &str, dir: &str, text: &str) {
+        for file in self.files(name, dir) {
+            for (start, bytes) in disk::extents(&file) {
+                let header = memchr::memmem::find(&bytes, text.as_bytes())
+                    .and_then(|at| memchr::memmem::rfind(&bytes[..at], b"WBJR"));
+                if let Some(at) = header.map(|header| header + 20) {
+                    return self.overwrite(&file, start + at as u64, &[bytes[at] ^ 4]);
+                }
+            }
+        }
+        panic!("{name}/{dir} has no record with {text:?}");
+    }
+
     /// Writes half a record behind the last whole one of a node's journal.
     pub fn tear_journal(&mut self, name: &str) {
         const MAGIC: &[u8] = b"WBJR";
@@ -144,7 +158,7 @@ impl Sim {
         self.update_links();
     }
 
-    fn overwrite(&self, file: &Path, offset: u64, bytes: &[u8]) {
+    pub(super) fn overwrite(&self, file: &Path, offset: u64, bytes: &[u8]) {
         self.note(format_args!("{} is damaged at byte {offset}", file.display()));
         let opened = fs::File::options().write(true).open(file);
         opened.and_then(|file| file.write_all_at(bytes, offset)).expect("a file of the node");

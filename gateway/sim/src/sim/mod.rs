@@ -12,6 +12,7 @@
 //! | `clients` | topics and records |
 //! | `traffic` | writers in the background, and [`Sim::settle`] |
 
+mod accidents;
 mod clients;
 mod faults;
 mod misdeeds;
@@ -20,6 +21,7 @@ mod operator;
 mod roots;
 mod traffic;
 
+pub use accidents::DAY_MS;
 pub use operator::{Finished, Joining};
 
 use crate::system::{self, Machine, TICK, trace};
@@ -65,6 +67,8 @@ struct Host {
     has_power: bool,
     /// Machines reach each other if they are on the same side of a partition.
     is_cut_off: bool,
+    /// A node that ends by itself does not take the command with it.
+    runs_command: bool,
 }
 
 impl Sim {

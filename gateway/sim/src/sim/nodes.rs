@@ -6,12 +6,14 @@ use crate::system::Machine;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
-use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use waybill_gateway::config::{ConnectorConfig, NodeConfig, with_settings};
+use waybill_gateway::node::Stop;
 use waybill_gateway::node::{Node, NodeError};
 
 /// The time that `waybill node` takes to stop, at most.
@@ -24,6 +26,8 @@ pub(super) struct Process {
     /// A message is SIGHUP, and dropping it is SIGTERM.
     signals: Option<mpsc::UnboundedSender<()>>,
     task: JoinHandle<()>,
+    /// Set when it ends to start again.
+    restarts: Arc<AtomicBool>,
 }
 
 impl Sim {
@@ -49,12 +53,15 @@ impl Sim {
         self.switch_on(name);
         let (config, machine) = (self.write_config(name), self.machine(name));
         let (signals, received) = mpsc::unbounded_channel();
+        let restarts = Arc::new(AtomicBool::new(false));
+        let asks_for_restart = restarts.clone();
         let task = machine.spawn(async move {
-            if let Err(error) = run_node(machine, config, received).await {
-                tracing::error!(%error, "{NOT_STARTED}");
+            match run_node(machine, config, received).await {
+                Ok(stop) => asks_for_restart.store(stop == Some(Stop::Restart), Ordering::Relaxed),
+                Err(error) => tracing::error!(%error, "{NOT_STARTED}"),
             }
         });
-        self.host(name).node = Some(Process { signals: Some(signals), task });
+        self.host(name).node = Some(Process { signals: Some(signals), task, restarts });
     }
 
     /// Starts a node that must end by itself, and give this reason. Returns the line of its log that does.
@@ -142,11 +149,16 @@ impl Sim {
     pub(super) fn reap_nodes(&mut self) {
         while let Some(host) = self.hosts.iter().find(|host| {
             host.machine.has_aborted.load(Ordering::Relaxed)
-                || host.node.as_ref().is_some_and(|it| it.task.is_finished())
+                || host.node.as_ref().is_some_and(|it| it.task.is_finished() && !host.runs_command)
         }) {
             let name = host.machine.name;
+            let restarts =
+                host.node.as_ref().is_some_and(|it| it.signals.is_some() && it.restarts.load(Ordering::Relaxed));
             self.note(format_args!("{name} has exited"));
             self.end_process(name);
+            if restarts {
+                self.spawn(name);
+            }
         }
     }
 
@@ -179,21 +191,27 @@ async fn run_node(
     machine: &Machine,
     config: PathBuf,
     mut signals: mpsc::UnboundedReceiver<()>,
-) -> Result<(), NodeError> {
+) -> Result<Option<Stop>, NodeError> {
     let mut node = match config.ends_with(CONNECTOR_CONFIG) {
         true => Node::start_connector(&ConnectorConfig::load(&config)?, machine.metrics()).await?,
         false => Node::start(&NodeConfig::load(&config)?, machine.metrics()).await?,
     };
     let renewal = node.renewal();
-    let mut stopped = pin!(async {
+    let consensus = node.broker().ledgers.consensus.clone();
+    let signalled = async {
         while signals.recv().await.is_some() {
             renewal.start();
         }
-    });
-    tokio::select! {
-        () = node.open() => stopped.await,
-        () = &mut stopped => {}
-    }
+    };
+    let open = async {
+        node.open().await;
+        std::future::pending().await
+    };
+    let stop = tokio::select! {
+        () = open => None,
+        () = signalled => None,
+        stop = consensus.must_stop() => Some(stop),
+    };
     node.shutdown().await;
-    Ok(())
+    Ok(stop)
 }

@@ -166,7 +166,9 @@ impl Sim {
     pub fn try_waybill(&mut self, name: &str, line: &str) -> Finished {
         self.switch_on(name);
         let command = spawn_command(self.machine(name), &format!("{line} --dir {name}"));
+        self.host(name).runs_command = true;
         let finished = self.wait_for(command);
+        self.host(name).runs_command = false;
         if !self.is_running(name) {
             // What the command has left running ends with its process.
             self.end_process(name);
@@ -319,6 +321,7 @@ impl Sim {
             has_address,
             has_power: true,
             is_cut_off: false,
+            runs_command: false,
         });
     }
 

@@ -43,6 +43,22 @@ pub fn forgets(sim: &mut Sim, name: &str, text: &str) {
     sim.eventually(&format!("{name} has no copy of {text}"), |sim| holds(!sim.is_on_disk(name, text), "it has one"));
 }
 
+/// Waits until `/readyz` reports nothing at all.
+#[track_caller]
+pub fn is_healthy(sim: &mut Sim, name: &str) {
+    sim.eventually(&format!("{name} has no problem"), |sim| {
+        let health = sim.get(name, "/readyz");
+        holds(health.trim() == "ok", health)
+    });
+}
+
+/// The records in the branches that a node has kept, as lines of JSON.
+pub fn kept_records(sim: &Sim, name: &str) -> String {
+    let files =
+        sim.files(name, "data/branches").into_iter().filter(|file| file.extension().is_some_and(|it| it == "jsonl"));
+    files.map(|file| std::fs::read_to_string(file).expect("a file of the node")).collect()
+}
+
 /// Waits until these nodes give the same audit of a topic, with this many batches.
 #[track_caller]
 pub fn audits_agree(sim: &mut Sim, machines: &[&str], topic: &str, batches: usize) {

@@ -2,8 +2,11 @@
 
 mod absences;
 mod attacks;
+mod branches;
+mod clocks;
 mod common;
 mod copies;
+mod damage;
 mod detector;
 mod disks;
 mod forgetting;
@@ -21,5 +24,7 @@ mod restores;
 mod sealing;
 mod seeds;
 mod siblings;
+mod snapshots;
+mod stalls;
 mod takeovers;
 mod transactions;

@@ -1,4 +1,4 @@
-//! A node comes back with its old keys and an old copy of its data.
+//! A node comes back with its old keys and an old copy of its data, and nobody has a statement to show that.
 
 use crate::common::{BY_NETWORK, BY_OWNER, assert_has, audits_agree, global_leader, global_metric, holds, trade};
 use serde_json::Value;
@@ -21,7 +21,7 @@ fn the_global_ledgers_leader_comes_back_from_an_old_copy_before_it_is_missed() {
         assert_eq!(global_leader(sim), leader);
 
         sim.kill(leader);
-        sim.copy("snapshot", &format!("{leader}/data"));
+        reset_unnoticed(sim, leader);
         sim.spawn(leader);
         (0..3).for_each(|_| sim.send(owner, "orders", "c=after"));
         audits_agree(sim, &all, "orders", 7);
@@ -44,10 +44,10 @@ fn a_node_that_has_forgotten_its_votes_votes_no_more_and_the_others_go_on() {
         sim.stop(witness);
         sim.send(owner, "orders", "b=2");
         sim.kill(leader);
-        sim.delete(leader, "data");
+        sim.delete(leader, "data/journal");
         assert_has(&sim.fails_to_start(leader, "has voted with the journal"), &["gone or empty"]);
 
-        sim.copy("snapshot", &format!("{leader}/data"));
+        reset_unnoticed(sim, leader);
         sim.spawn(leader);
         sim.counts(leader, "waybill_replicas_halted_total");
         assert_has(&sim.log(leader), &["the replica stops", "its journal has no record of that"]);
@@ -94,7 +94,7 @@ fn a_lone_orderer_that_writes_on_from_an_old_copy_is_proved_to_have_forked() {
 
         // Nobody is there to tell the node what it has lost.
         sim.machines().into_iter().for_each(|name| sim.kill(name));
-        sim.copy("snapshot", "acme/data");
+        reset_unnoticed(sim, "acme");
         sim.start(&["acme"]);
         sim.send("acme", "orders", "d=another");
         sim.machines().into_iter().for_each(|name| sim.spawn(name));
@@ -112,6 +112,12 @@ fn a_lone_orderer_that_writes_on_from_an_old_copy_is_proved_to_have_forked() {
         sim.counts("globex", "waybill_replica_halted{topic=\"orders\"");
         sim.reads("globex", "prices", "0:a=1 1:b=2 2:c=3 3:d=4 4:e=5");
     });
+}
+
+/// The node keeps its newest chain, which has the same effect as partners on release 0.3.
+fn reset_unnoticed(sim: &mut Sim, name: &str) {
+    std::fs::copy(format!("{name}/data/history"), "snapshot/history").expect("a node's chain");
+    sim.copy("snapshot", &format!("{name}/data"));
 }
 
 fn others_than(sim: &Sim, name: &str) -> [&'static str; 3] {

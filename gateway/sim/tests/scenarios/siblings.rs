@@ -1,5 +1,6 @@
 //! Organisations with more than one node.
 
+use crate::common::trade;
 use crate::common::{BY_NETWORK, holds, refused};
 use kafka_protocol::ResponseError::{NotLeaderOrFollower, OffsetOutOfRange};
 use waybill_sim::scenario;
@@ -16,6 +17,47 @@ fn a_gateway_with_siblings_takes_time_to_catch_up_before_it_calls_an_offset_out_
                 holds(sim.try_fetch(name, "orders", 5) == refused(OffsetOutOfRange), name)
             });
             assert_eq!(sim.try_fetch(name, "orders", 6), refused(NotLeaderOrFollower), "clients retry after this one");
+        }
+    });
+}
+
+#[test]
+fn older_topics_grow_to_three_replicas_and_survive_the_loss_of_the_first_node() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.create("acme", "notes", &[]);
+        sim.create_on("acme", "pinned", &[&["acme"]], &[]).expect("a new topic");
+        sim.alter("acme", "pinned", &[("retention.ms", "86400000")]).expect("new settings");
+        sim.grow_to_three("acme");
+        ["orders", "notes"].iter().for_each(|topic| sim.wait_for_spare_replicas("acme", topic));
+        sim.says("acme", "status", "1 topic(s) that one node orders (pinned)");
+        sim.send("acme", "notes", "a=first");
+        sim.lose_disk("acme");
+        for topic in ["orders", "notes"] {
+            sim.send("acme-2", topic, "b=2");
+            sim.reads("acme-3", topic, "0:a=first 1:b=2");
+        }
+    });
+}
+
+#[test]
+fn the_last_of_a_founders_three_nodes_recovers_with_one_command() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.grow_to_three("acme");
+        trade(sim, "acme", "globex", "orders");
+        sim.create("acme", "notes", &[]);
+        sim.send("acme", "notes", "a=first");
+        sim.reads("acme-3", "notes", "0:a=first");
+        sim.wait_for_system_replicas("acme", 3);
+        ["acme", "acme-2"].iter().for_each(|name| sim.retire(name));
+        sim.says("acme-3", "recover", "--dismiss-all");
+        sim.stop("acme-3");
+        sim.recover("acme-3", "--dismiss-all --gap 10");
+        for (reader, topic) in [("globex", "orders"), ("acme-3", "notes")] {
+            sim.send("acme-3", topic, "b=2");
+            sim.reads(reader, topic, "0:a=first 11:b=2");
         }
     });
 }

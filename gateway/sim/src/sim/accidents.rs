@@ -1,0 +1,69 @@
+//! What ordinary operators and their machines do by accident, and `waybill recover`.
+
+use std::fs;
+use std::sync::atomic::Ordering;
+
+use super::{Joining, Sim, organisation_of};
+
+/// For clocks.
+pub const DAY_MS: i64 = 24 * 3_600_000;
+
+impl Sim {
+    /// Copies a machine's disk to `NAME.snapshot`, whether its node runs or not.
+    pub fn snapshot(&mut self, name: &str) {
+        self.copy(name, &format!("{name}.snapshot"));
+    }
+
+    /// Resets a machine to that copy, and does not start its node.
+    pub fn roll_back(&mut self, name: &str) {
+        self.power_cut(name);
+        self.copy(&format!("{name}.snapshot"), name);
+    }
+
+    /// Boots that copy on another machine, where it must stop for this reason before it serves anybody.
+    #[track_caller]
+    pub fn boot_snapshot_elsewhere(&mut self, name: &str, reason: &str) -> &'static str {
+        let other: &str = format!("{}-copy{}", organisation_of(name), self.now().as_secs()).leak();
+        self.add_host(other, Joining::AsMember);
+        self.copy(&format!("{name}.snapshot"), other);
+        self.fails_to_start(other, reason);
+        other
+    }
+
+    /// Waits until a node has ended by itself, with this reason in its log.
+    #[track_caller]
+    pub fn ends(&mut self, name: &str, reason: &str) {
+        self.eventually(
+            &format!("{name} ends"),
+            |sim| if sim.is_running(name) { Err("it runs".into()) } else { Ok(()) },
+        );
+        self.logs(name, reason);
+    }
+
+    /// `waybill recover --yes` for a node that does not run, and its start. Returns what the command has said.
+    #[track_caller]
+    pub fn recover(&mut self, name: &str, options: &str) -> String {
+        let said = self.waybill(name, &format!("recover --yes --root {}.root {options}", organisation_of(name)));
+        self.start(&[name]);
+        said
+    }
+
+    /// Flips one bit of a file below a node's directory. `choice` picks the file and the place.
+    pub fn flip_bit(&mut self, name: &str, dir: &str, choice: u64) {
+        let mut files = self.files(name, dir);
+        files.retain(|file| file.metadata().is_ok_and(|metadata| metadata.len() > 0));
+        let file = &files[choice as usize % files.len()];
+        let bytes = fs::read(file).expect("a file of the node");
+        let at = choice / files.len() as u64 % bytes.len() as u64;
+        self.overwrite(file, at, &[bytes[at as usize] ^ 4]);
+    }
+
+    /// All nodes stop, and all clocks move on by so many days.
+    pub fn stop_all_for(&mut self, days: i64) {
+        self.stop_all();
+        self.note(format_args!("{days} days pass"));
+        for machine in self.hosts.iter().map(|host| host.machine).chain([self.clients]) {
+            machine.clock_offset_ms.fetch_add(days * DAY_MS, Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! A founder is restored while a member is off that knows more than the backup.
+
+use std::time::Duration;
+
+use crate::common::{GAP, SEALED, assert_has, assert_lacks, forgets, holds, is_healthy, kept_records, trade};
+use waybill_sim::{Joining, Sim, scenario};
+
+#[test]
+fn a_member_that_has_signed_nothing_follows_unasked_and_the_lost_revocation_stays_in_force() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.grant("acme", "globex", "secret-*");
+        sim.back_up("acme");
+        sim.revoke("acme", "globex", "secret-*");
+        sim.grant("acme", "globex", "other");
+        sim.sleep(Duration::from_secs(2));
+        restore_without(sim, "globex");
+        assert_has(&sim.waybill("acme", "access"), &["secret"]);
+
+        sim.spawn("globex");
+        sim.send("acme", "orders", "b=2");
+        sim.reads("globex", "orders", &format!("0:a=first {}:b=2", GAP + 1));
+        ["acme", "globex"].iter().for_each(|name| assert_lacks(&sim.waybill(name, "access"), &["secret", "other"]));
+        sim.alert("globex", "longer-history");
+        sim.kill_and_restart(&["globex"]);
+        trade(sim, "globex", "acme", "replies");
+    });
+}
+
+#[test]
+fn a_member_that_has_signed_for_records_keeps_them_and_follows_only_after_its_own_recover() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.share("acme", "orders", &[SEALED], &["globex"]);
+        ["a=1", "b=a-private-matter"].iter().for_each(|records| sim.send("acme", "orders", records));
+        sim.has_signed("acme", "orders", 1, "received globex");
+        sim.back_up("acme");
+        sim.erase("acme", "orders", 1);
+        sim.send("acme", "orders", "c=only-at-globex");
+        sim.reads("globex", "orders", "0:a=1 2:c=only-at-globex");
+        sim.has_signed("globex", "orders", 2, "received globex");
+        restore_without(sim, "globex");
+        sim.send("acme", "orders", "d=4");
+
+        sim.start(&["globex"]);
+        sim.shows("globex", "/readyz", "with offsets 2 to 2");
+        let after = format!("0:a=1 {}:d=4", GAP + 2);
+        sim.reads("acme", "orders", &after);
+        sim.sleep(Duration::from_secs(20));
+        assert_has(&sim.waybill("globex", "recover"), &["with offsets 2 to 2", "Nothing was changed"]);
+        sim.receipt_says("globex", "orders", 2, "by acme");
+
+        sim.waybill("globex", "recover --yes");
+        sim.reads("globex", "orders", &after);
+        sim.receipt_says("globex", "orders", GAP + 2, "Countersigned by globex");
+        assert_has(&kept_records(sim, "globex"), &["only-at-globex"]);
+        let receipt = sim
+            .files("globex", "data/branches")
+            .into_iter()
+            .find(|file| file.ends_with("2-2.receipt"))
+            .expect("a receipt");
+        sim.offline(&format!("receipt verify {} --genesis genesis.json", receipt.display()));
+        sim.kill_and_restart(&["globex"]);
+        is_healthy(sim, "globex");
+
+        sim.erase("acme", "orders", 2);
+        forgets(sim, "globex", "only-at-globex");
+    });
+}
+
+#[test]
+fn a_member_that_joined_after_the_backup_gets_back_in_with_its_topics() {
+    scenario(|sim| {
+        sim.found("acme");
+        sim.back_up("acme");
+        sim.join("globex", Joining::BehindFirewall);
+        sim.share("globex", "replies", &[], &["acme"]);
+        sim.send("globex", "replies", "a=1");
+        sim.has_signed("globex", "replies", 0, "received acme");
+        trade(sim, "acme", "globex", "orders");
+        restore_without(sim, "globex");
+
+        sim.spawn("globex");
+        sim.says("globex", "recover", "orders, partition 0");
+        sim.waybill("globex", "recover --yes");
+        sim.says("acme", "status", "globex grants us");
+        sim.waybill("acme", "partner accept globex");
+        sim.send("globex", "replies", "b=2");
+        sim.reads("acme", "globex.replies", "0:a=1 1:b=2");
+        assert_has(&kept_records(sim, "globex"), &["first"]);
+        trade(sim, "acme", "globex", "orders");
+    });
+}
+
+#[test]
+fn a_member_whose_backup_has_the_branch_can_be_restored() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.back_up("acme");
+        sim.grant("acme", "globex", "other");
+        sim.sleep(Duration::from_secs(2));
+        sim.back_up("globex");
+        restore_without(sim, "globex");
+        sim.restore("globex");
+        sim.reads("globex", "orders", "0:a=first");
+    });
+}
+
+#[test]
+fn a_drill_changes_nothing_and_a_group_that_has_read_everything_has_no_lag_for_the_gap() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        assert_has(&sim.waybill("acme", "status"), &["would cost all of", "knows of no backup"]);
+        sim.refuses("acme", "backup s3:/bucket", "two slashes");
+        sim.back_up("acme");
+        assert_has(&sim.waybill("acme", "status"), &["newer than the last backup", "is 0 minute(s) old"]);
+        assert_has(
+            &sim.offline("restore acme.backup --root acme.root --check"),
+            &["1 batch(es)", "Nothing was changed"],
+        );
+        sim.copy("acme.backup", "damaged");
+        sim.flip_bit("damaged", "pieces", 100);
+        sim.try_offline("restore damaged --root acme.root --check").expect_refusal("is damaged");
+        sim.commit("globex", "done", "orders", 1);
+        sim.commit("globex", "behind", "orders", 0);
+
+        sim.restore("acme");
+        sim.eventually("the group is after the gap", |sim| {
+            let offset = sim.committed("globex", "done", "orders");
+            holds(offset == Some(GAP + 1), offset)
+        });
+        assert_eq!(sim.committed("globex", "behind", "orders"), Some(0));
+    });
+}
+
+fn restore_without(sim: &mut Sim, member: &str) {
+    sim.stop(member);
+    sim.lose_disk("acme");
+    sim.recover("acme", "--backup acme.backup");
+    sim.waybill("acme", "recover --yes");
+}
