@@ -393,3 +393,20 @@ tests:
         exp_alerts:
           - exp_labels: {instance: acme, job: waybill}
             exp_annotations: {summary: "acme cannot write its audit log"}
+
+  - interval: 1m
+    input_series:
+      - series: 'waybill_problem{instance="acme", job="waybill", kind="stalled"}'
+        values: 1x20
+      - series: 'waybill_peer_connected{instance="acme", job="waybill", node="7", organisation="initech"}'
+        values: 0x20
+      - series: 'waybill_peer_optional{instance="acme", job="waybill", node="7", organisation="initech"}'
+        values: 1x20
+    alert_rule_test:
+      - {alertname: WaybillPeerAway, eval_time: 15m, exp_alerts: []}
+      - {alertname: WaybillNeedsOperator, eval_time: 5m, exp_alerts: []}
+      - alertname: WaybillNeedsOperator
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill, kind: stalled}
+            exp_annotations: {summary: "acme reports stalled: see /readyz"}

@@ -81,6 +81,11 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} is not ready: see /readyz"
+      - alert: WaybillNeedsOperator
+        expr: waybill_problem{kind=~"stalled|time-doubted|ledger-time|blocks-lost|needs-takeover|left-out"} == 1
+        for: 10m
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.kind }}: see /readyz"
       - alert: WaybillClockOff
         expr: abs(waybill_clock_offset_seconds) > 10
         for: 1m
@@ -92,7 +97,7 @@ groups:
         annotations:
           summary: "The clock of node {{ $labels.node }} of {{ $labels.organisation }} is {{ $value }} s off the median of the organisations"
       - alert: WaybillPeerAway
-        expr: waybill_peer_connected == 0
+        expr: waybill_peer_connected == 0 unless waybill_peer_optional
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} is not connected to node {{ $labels.node }} of {{ $labels.organisation }}"
