@@ -10,7 +10,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use waybill_storage::archive::Archive;
 use waybill_storage::table::TableError;
-use waybill_types::{Certificate, Codec, Height, LedgerId};
+use waybill_types::{Certificate, Codec, Height, LedgerId, Offset};
 
 use crate::global::keys as global;
 use crate::keys::{self, Key};
@@ -83,7 +83,7 @@ pub fn adopt_global_blocks(archive: &Archive) -> Result<(), TableError> {
 }
 
 /// Executes what a [`reset`] has left, up to the first block that is missing. The rest waits for a later start, by which a backup may
-/// have supplied that block.
+/// have supplied that block. After an error, the partition must be opened again.
 pub fn replay(
     archive: &Archive,
     partition: &mut Partition,
@@ -103,7 +103,11 @@ pub fn replay(
             for BlockRow { block, .. } in blocks {
                 partition.apply(block.header.height, block.body)?;
             }
-            partition.certified(&Certificate::from_bytes(&row)?)?;
+            if let Err(error) = partition.certified(&Certificate::from_bytes(&row)?) {
+                // An epoch's last certificate may be lost. What was certified before it stays.
+                partition.flush_now()?;
+                return Err(error.into());
+            }
         }
         if partition.should_flush() {
             partition.flush_now()?;
@@ -111,6 +115,12 @@ pub fn replay(
     }
     partition.flush_now()?;
     Ok(archive.remove(up_to(partition.flushed_height()))?)
+}
+
+/// The offset after the last block that the archive has of a ledger, also behind missing ones.
+pub fn known_end(archive: &Archive, ledger: LedgerId) -> Result<Offset, TableError> {
+    let last = archive.range(rows_of(keys::BLOCK, ledger)).last().transpose()?;
+    Ok(last.and_then(|(_, row)| decode::<BlockRow>(&row)).map_or(0, |row| row.block.header.next_offset))
 }
 
 /// `None` unless all are there.

@@ -43,10 +43,8 @@ fn two_companies_get_from_nothing_to_a_receipt_and_each_mistake_is_named() {
     exchange(&acme, &globex);
     globex.kill();
     acme.shows("member  away");
-    acme.shows("invoices of globex (0) waits for");
-    // Its own topic is all that misses it.
     let status = acme.status();
-    assert!(status["ready"] == true && status["problems"].as_array().unwrap().len() == 1, "{status}");
+    assert!(status["ready"] == true && status["problems"].as_array().unwrap().is_empty(), "{status}");
 }
 
 fn found(acme: &mut Machine) {

@@ -90,6 +90,7 @@ impl Importer {
     pub async fn keep(&self, ledger: LedgerId, batch: Exported) -> Result<(), StoreError> {
         let Exported { first, last, commitment, salt, payload, key } = batch;
         let label = Some(Label { ledger, origin: Origin::Ordered { first, last } });
+        self.outbox.suspect(commitment).await?;
         // The key first, so that a payload that is here needs nothing more when an interrupted restore goes on.
         if let Some(key) = key {
             let record = self.secret.protect(Slot::new(&self.org, commitment), key);
@@ -97,6 +98,27 @@ impl Importer {
             self.keys.keep(Record { label, ..record.ok_or_else(failed)? }).await?;
         }
         self.outbox.keep(Record { commitment, parts: vec![payload], salt, label }).await
+    }
+
+    /// Whether the stores have each of these batches undamaged, and with its key.
+    pub async fn has_intact(&self, batches: &[Exported]) -> Result<Vec<bool>, StoreError> {
+        let unless_damaged = |reading| match reading {
+            Err(StoreError::Corrupt(_)) => Ok(None),
+            other => other,
+        };
+        let payloads = self.outbox.read(batches.iter().map(|batch| batch.commitment).collect()).await;
+        let mut intact = Vec::new();
+        for (batch, reading) in batches.iter().zip(payloads) {
+            let mut is_intact =
+                unless_damaged(reading)?.is_some_and(|kept| kept.salt == batch.salt && kept.batch == batch.payload);
+            if is_intact && batch.key.is_some() {
+                let slot = Slot::new(&self.org, batch.commitment);
+                let kept = self.keys.read(vec![slot.key()]).await.pop().map_or(Ok(None), unless_damaged)?;
+                is_intact = kept.is_some_and(|kept| self.secret.recover(slot, &kept).is_some());
+            }
+            intact.push(is_intact);
+        }
+        Ok(intact)
     }
 
     /// Whether the outbox has each of these payloads.

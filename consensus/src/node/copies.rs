@@ -67,9 +67,13 @@ impl Seeding {
 
     /// Opens a ledger as far as the archive has it. `first` are the replicas of its first epoch.
     pub fn ledger(&self, ledger: LedgerId, cluster: ClusterId, first: Membership) -> Result<Seeded, Failure> {
-        let (mut partition, reader) =
-            Partition::open(self.archive.clone(), self.network, ledger, cluster, first, CHECKPOINT_INTERVAL)?;
-        rebuild::replay(&self.archive, &mut partition, &reader)?;
+        let open =
+            || Partition::open(self.archive.clone(), self.network, ledger, cluster, first.clone(), CHECKPOINT_INTERVAL);
+        let (mut partition, mut reader) = open()?;
+        if let Err(error) = rebuild::replay(&self.archive, &mut partition, &reader) {
+            tracing::warn!(%ledger, %error, "the stored blocks cannot all be executed again");
+            (partition, reader) = open()?;
+        }
         Ok(Seeded { partition, reader })
     }
 

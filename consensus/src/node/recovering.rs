@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use waybill_ledger::partition::applied_heights;
+use waybill_ledger::rebuild;
 use waybill_storage::table::TableError;
 use waybill_tasks::BoxFuture;
-use waybill_types::LedgerId;
+use waybill_types::{LedgerId, Offset};
 
 use super::start::{self, Mode};
 use super::{History, Node, NodeError, NodeParts, Parts, Plan, Stop, Stranded, Superseded, Time, Waits};
@@ -54,6 +55,16 @@ impl Node {
                 }
             }
         })
+    }
+
+    /// How far a ledger that has lost blocks is known to have used offsets.
+    pub fn known_end(&self, ledger: LedgerId) -> Result<Offset, TableError> {
+        rebuild::known_end(&self.0.storage.archive, ledger)
+    }
+
+    /// How many entries of the organisation's ledger this node has applied.
+    pub fn organisation_entries(&self) -> u64 {
+        self.0.groups.organisation.watch().current().applied_index.unwrap_or(0)
     }
 
     /// The hash chain of this node's history.

@@ -25,11 +25,15 @@ impl SmallFile {
 
     /// `None` if there is no such file, or if it cannot be read, which is logged.
     pub fn load<T: Codec>(&self) -> Option<T> {
+        self.try_load().ok()?
+    }
+
+    /// Tells the two apart.
+    pub fn try_load<T: Codec>(&self) -> io::Result<Option<T>> {
         let decode = |bytes: Vec<u8>| T::from_bytes(&bytes.into()).map_err(io::Error::other);
-        files::load(&self.path).and_then(|bytes| bytes.map(decode).transpose()).unwrap_or_else(|error| {
-            tracing::error!(file = %self.path.display(), %error, "a file cannot be read, and counts as absent");
-            None
-        })
+        files::load(&self.path).and_then(|bytes| bytes.map(decode).transpose()).inspect_err(|error| {
+tracing::error!(file = %self.path.display(), %error, "a file cannot be read, and the node goes on without it");
+})
     }
 
     /// Resolves when the value is durable.

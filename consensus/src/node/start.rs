@@ -133,12 +133,14 @@ impl NodeError {
     /// Whether the node has lost a part of its journal, so that only a successor can go on.
     pub fn is_damage(&self) -> bool {
         use journal::OpenError::{Corrupt, EndsBefore, MissingSegment};
+        if let NodeError::Raft { .. } | NodeError::Replica(_) = self {
+            // These have only a text, which is all that openraft keeps of an I/O error. A full or busy disk is no damage.
+            return !self.to_string().contains("(os error ");
+        }
         matches!(
             self,
             NodeError::Journal(Corrupt { .. } | EndsBefore { .. } | MissingSegment { .. })
                 | NodeError::PromisesLost { .. }
-                | NodeError::Raft { .. }
-                | NodeError::Replica(_)
                 | NodeError::Binding(waybill_identity::BindingError::AnotherJournal { .. })
         )
     }

@@ -119,9 +119,15 @@ fn open_archive(
 fn salvage(dir: &Path, new: &Path, keeps_rows: bool) -> Result<(), Failure> {
     files::remove_dir(new)?;
     let archive = Archive::open(new)?;
-    if let Some(Ok(damaged)) = keeps_rows.then(|| Archive::open_damaged(dir)) {
-        let ledgers = rebuild::salvage(&damaged, &archive)?.len();
-        tracing::warn!(ledgers, "these ledgers may have lost rows, and are executed again");
+    match keeps_rows.then(|| Archive::open_damaged(dir)) {
+        Some(Ok(damaged)) => {
+            let ledgers = rebuild::salvage(&damaged, &archive)?.len();
+            tracing::warn!(ledgers, "these ledgers may have lost rows, and are executed again");
+        }
+        Some(Err(TableError::Damaged { .. })) | None => {
+            tracing::error!("nothing of the archive can be used, so all ledgers are affected")
+        }
+        Some(Err(error)) => return Err(error.into()),
     }
     archive.flush()?;
     drop(archive);

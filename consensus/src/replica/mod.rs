@@ -243,6 +243,12 @@ impl ReplicaHandle {
         Some(self.reader.executed_height() + 1..=self.certified_at_start).filter(|heights| !heights.is_empty())
     }
 
+    /// Halts the replica, because a takeover has left out some of its blocks. They can still be read.
+    pub fn stop_on_branch(&self) {
+        self.inbox
+            .forked("the partition was taken over without blocks that this node has: see `waybill recover`".into());
+    }
+
     /// A number for our oldest envelope that is not executed yet.
     pub fn oldest_unanswered(&self) -> Option<u64> {
         self.oldest_unanswered.load(Ordering::Relaxed).checked_sub(1)

@@ -46,8 +46,7 @@ pub(super) async fn import(
         for piece in kept.batches.iter().map(|batches| batches.piece) {
             let batches: Vec<Exported> = source.read(piece).await?.unwrap_or_default();
             for batches in batches.chunks(AT_ONCE) {
-                let (here, mut keeping) =
-                    (importer.has(batches.iter().map(|it| it.commitment).collect()).await?, Vec::new());
+                let (here, mut keeping) = (importer.has_intact(batches).await?, Vec::new());
                 for (batch, is_here) in batches.iter().zip(here) {
                     if replica.as_ref().map_or(Ok(false), |replica| is_gone(&replica.reader, batch))? {
                         imported.gone += 1;

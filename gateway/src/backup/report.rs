@@ -10,6 +10,9 @@ use waybill_node::backup::{describe, takeovers_since};
 use waybill_types::calendar::utc;
 use waybill_types::{LedgerId, Takeover};
 
+/// A node that has run on after a reset cannot tell when its snapshot was taken.
+pub(super) const SINCE_THE_COPY: &str = "since the snapshot or the damaged place, unless the backup has it";
+
 pub(super) struct Report<'a> {
     pub node: &'a Node,
     pub source: &'a Source,
@@ -84,8 +87,9 @@ impl Report<'_> {
         }
         lines.into_iter().for_each(say);
         if source.kept.is_empty() {
+            let since = if source.has_own_disk { SINCE_THE_COPY.to_owned() } else { format!("after {time}") };
             say(format!(
-                "Lost: what only the node knew after {time}. That is changes to users, ACLs and offsets, new records and erasures in private \
+                "Lost: what only the node knew {since}. That is changes to users, ACLs and offsets, new records and erasures in private \
              topics, and revocations that were still pending. Make those again, and restart transactional producers."
             ));
         }

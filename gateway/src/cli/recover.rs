@@ -13,9 +13,14 @@ use super::{CliError, NodeArguments};
 use crate::backup::{Plan, Recover, Restore};
 use crate::setup::{Listening, NodeDir};
 
-/// The problems that only a stopped node can be rid of.
-const NEED_A_STOP: [Kind; 5] =
-    [Kind::LedgerTime, Kind::BlocksLost, Kind::NeedsTakeover, Kind::PayloadsLost, Kind::CertificateExpires];
+/// The problems that only a stopped node can be rid of, each with what is done then.
+const NEED_A_STOP: [(Kind, &str); 5] = [
+    (Kind::LedgerTime, "sets the time of those ledgers back"),
+    (Kind::BlocksLost, "takes the blocks from the backup, or else goes on without them"),
+    (Kind::NeedsTakeover, "takes over those partitions"),
+    (Kind::PayloadsLost, "takes those batches that the backup has"),
+    (Kind::CertificateExpires, "renews the certificate for links"),
+];
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -74,7 +79,7 @@ async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
     let mut plan = Plan { found: found.collect(), ..Plan::default() };
     if has(Kind::Restored) {
         plan.steps.push(
-            "Serves partners, although an organisation that is off may know of later erasures or revocations.".into(),
+            "Serves partners, although an organisation that was off may know of later erasures or revocations.".into(),
         );
     }
     if has(Kind::LeftOut) {
@@ -84,6 +89,8 @@ async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
                 .into(),
         );
     }
+    let later: Vec<_> = NEED_A_STOP.into_iter().filter(|(kind, _)| has(*kind)).collect();
+    plan.steps.extend(later.iter().map(|(_, step)| format!("Once the node is stopped: {step}.")));
     let mut siblings = status.links.iter().filter(|link| link.organisation == status.organisation).peekable();
     let is_alone = siblings.peek().is_some() && siblings.all(|link| !link.connected);
     plan.found.extend(
@@ -100,7 +107,10 @@ async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
             println!("{}", post_json(&address, Recovering::PATH, &Recovering::LeaveBranches).await?);
         }
     }
-    if is_alone || NEED_A_STOP.into_iter().any(has) {
+    if plan.found.is_empty() && status.last_backup.is_some() {
+        println!("Its backup was not looked at, since the node runs. `waybill backup` compares the two.");
+    }
+    if is_alone || !later.is_empty() {
         return Err(CliError::Incomplete(
             "the rest cannot be done while the node runs: stop it, and run this again on its machine".into(),
         ));

@@ -522,3 +522,17 @@ impl Codec for State {
         Ok(state)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::producer_ids_by;
+
+    #[test]
+    fn two_histories_from_one_snapshot_get_different_producer_ids_also_after_a_wrong_clock() {
+        let now_ms = 1_800_000_000_000;
+        for used in [0, producer_ids_by(now_ms + 365 * 86_400_000, 0)] {
+            let [first, second] = [now_ms, now_ms + 60_000].map(|time_ms| producer_ids_by(time_ms, used));
+            assert!(first.min(second) >= used && first.abs_diff(second) >= 960_000, "{used}: {first}, {second}");
+        }
+    }
+}

@@ -204,7 +204,7 @@ mod tests {
         assert_eq!(archive.repair().unwrap(), Condition::Damaged);
 
         let mut saved = BTreeSet::new();
-        let holes = archive.readable_rows(&mut |key, _| drop(saved.insert(key.to_vec())));
+        let holes = archive.readable_rows(&mut |key, _| _ = saved.insert(key.to_vec()));
         let lost =
             Vec::from_iter((0..ROWS).map(|number| number.to_be_bytes().to_vec()).filter(|key| !saved.contains(key)));
         assert!((1..700).contains(&lost.len()), "{} rows are lost", lost.len());

@@ -93,7 +93,7 @@ fn the_founder_of_two_companies_comes_back() {
     assert!(Login { mechanism: "SCRAM-SHA-256", user: "alice", password: "wonderland" }.is_accepted(&sasl));
     assert_eq!(key.status_at(&endpoint), Some(200));
     assert_eq!(committed(&kafka, "clerks", "notes", 1), [Some(1)]);
-    assert!(wire::new_producer(&kafka).0 > last_id + 1_000_000);
+    assert!(wire::new_producer(&kafka).0 > last_id);
     let producer = transactions::producer(&kafka, "till");
     transactions::begin_with(&producer, &["books"], "afterwards");
     transactions::commit(&producer);

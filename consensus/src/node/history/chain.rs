@@ -28,6 +28,11 @@ pub(super) struct Chain {
 codec_struct!(Chain { runs, newest });
 
 impl Chain {
+    /// Replaces one that cannot be read, and takes all its statements for our own. Their numbers have grown more slowly than `now_ms`.
+    pub fn forgotten(now_ms: u64) -> Self {
+        Chain { runs: Vec::new(), newest: now_ms }
+    }
+
     pub fn begin_run(&mut self, random: &[u8]) {
         let seed = Hasher::digest(b"waybill-history-run-v1", &[&self.head().1.0, random].concat());
         self.newest += 1;
@@ -87,7 +92,9 @@ mod tests {
             chain.advance(run % 3);
             stated.push(chain.head());
         }
-        assert!(stated.into_iter().all(|head| chain.contains(head)));
+        let mut replacement = Chain::forgotten(1_700_000_000_000);
+        replacement.begin_run(b"after damage");
+        assert!(stated.into_iter().all(|head| chain.contains(head) && replacement.contains(head)));
         assert_eq!(chain.runs.len(), RUNS_MAX);
     }
 }

@@ -65,7 +65,8 @@ impl History {
         ending: Ending,
     ) -> Self {
         let file = SmallFile::new(dir.join("history"));
-        let chain = Mutex::new(file.load().unwrap_or_default());
+        let chain =
+            Mutex::new(file.try_load().map_or_else(|_| Chain::forgotten(crate::wall_ms()), Option::unwrap_or_default));
         History { file, network, identity, journal, ending, chain, run: AtomicU64::new(0), newest: Default::default() }
     }
 

@@ -16,13 +16,12 @@ use std::sync::Arc;
 use waybill_ledger::epochs::taken_over;
 use waybill_ledger::evidence::LedgerSource;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_types::{Certificate, Codec, Header, Height, LedgerId, Membership, NodeId, Takeover};
+use waybill_types::{Certificate, Codec, Epoch, Header, Height, LedgerId, Membership, NodeId, Takeover};
 
 /// How many ledgers are asked about concurrently.
 pub(super) const LEDGERS_AT_A_TIME: usize = 32;
 /// How many epochs a branch may have begun.
 const EPOCHS_ASKED_MAX: usize = 4;
-const STRANDED: &str = "the partition was taken over without blocks that this node has: see `waybill recover`";
 
 /// A ledger whose takeover this node cannot follow as it is. Our blocks after the last shared one are its *branch*. That is empty if
 /// the replica has only stopped for a fork.
@@ -122,7 +121,8 @@ async fn takeover_at(context: &Context, node: NodeId, replica: &ReplicaHandle) -
         let Some(lost) = epochs.pop().filter(|lost| is_of_same_orderers(lost)) else { break };
         let standing = ask(context, node, replica, &lost).await?;
         let is_valid = |takeover: &Takeover| {
-            terms.of(takeover.epoch).is_none_or(|ours| *ours.membership != takeover.membership())
+            takeover.last.ledger == replica.ledger
+                && terms.of(takeover.epoch).is_none_or(|ours| *ours.membership != takeover.membership())
                 && context.network.global().scrutiny().keyring().knows_parties_of(takeover)
                 && takeover.follows(replica.cluster, &lost)
         };
@@ -151,7 +151,7 @@ async fn follow(context: &Context, node: NodeId, replica: &ReplicaHandle, takeov
     }
     // Without its system ledger the node could not even serve its own topics.
     if replica.ledger != LedgerId::SYSTEM {
-        replica.inbox.forked(STRANDED.into());
+        replica.stop_on_branch();
     }
     context.stranded.lock().insert(replica.ledger, Stranded { takeover, shared });
 }
@@ -169,10 +169,7 @@ pub(super) async fn ask(
 
 fn answer(context: &Context, from: NodeId, Enquiry { ledger, epoch, reached }: &Enquiry) -> Option<Standing> {
     let replica = context.replicas.get(*ledger).filter(|replica| replica.keeps_it(from))?;
-    let view = context.network.global().view(*ledger);
-    let index = view.leaf_of_epoch(epoch.checked_add(1)?).ok()?;
-    let leaf = index.and_then(|index| view.signed_leaf(index).ok()?);
-    let takeover = leaf.and_then(|signed| taken_over(&signed.leaf).cloned());
+    let takeover = takeover_of(context, *ledger, epoch.checked_add(1)?);
     if let (Some(takeover), Some(theirs)) = (&takeover, reached) {
         report_if_longer(context, takeover, theirs, from);
     }
@@ -180,6 +177,13 @@ fn answer(context: &Context, from: NodeId, Enquiry { ledger, epoch, reached }: &
         height: replica.reader.latest_certificate().map_or(0, |newest| newest.checkpoint.height),
         takeover,
     })
+}
+
+/// The takeover that has begun an epoch, if one has.
+pub(super) fn takeover_of(context: &Context, ledger: LedgerId, epoch: Epoch) -> Option<Takeover> {
+    let view = context.network.global().view(ledger);
+    let signed = view.signed_leaf(view.leaf_of_epoch(epoch).ok()??).ok()??;
+    taken_over(&signed.leaf).cloned()
 }
 
 /// Raises an alert if the lost replicas have certified this block of `holder`, and the takeover has left it out.

@@ -3,6 +3,7 @@
 //! A witness needs no blocks. Where it has some, the checkpoint must agree with those too.
 
 use super::forks::Forks;
+use super::orphans;
 use super::time_step::CLOCK_TOLERANCE_MS;
 use super::wire::{LEDGERS_PER_CALL_MAX, Offer, Verdict};
 use super::{Context, registered};
@@ -88,11 +89,7 @@ impl Witness {
             return Err(Verdict::Refused);
         }
         let Some(Countersigned { certificate: last, countersignatures }) = last else { return Ok(()) };
-        // A takeover that we follow has left that checkpoint out.
-        if context
-            .terms(new.ledger)
-            .is_some_and(|terms| terms.at(last.checkpoint.height).membership.epoch != last.checkpoint.epoch)
-        {
+        if self.is_left_out(last) {
             return Ok(());
         }
         let signed_ms = countersignatures.first().map_or(0, |signed| signed.time_s * 1000);
@@ -123,6 +120,20 @@ impl Witness {
             return Err(Verdict::Refused);
         }
         Ok(())
+    }
+
+    /// Whether a takeover that we follow has left out a checkpoint that we have signed.
+    fn is_left_out(&self, signed: &Certificate) -> bool {
+        let checkpoint = &signed.checkpoint;
+        let Some(terms) = self.context.terms(checkpoint.ledger) else { return false };
+        let epoch = terms.at(checkpoint.height).membership.epoch;
+        // We sign only in epochs that we know, and forget one only by leaving its branch.
+        let is_forgotten = terms
+            .of(checkpoint.epoch)
+            .map_or(epoch < checkpoint.epoch, |term| checkpoint.epoch > 0 && signed.verify(&term.membership).is_err());
+        let mut takeovers = (checkpoint.epoch + 1..=epoch)
+            .filter_map(|epoch| orphans::takeover_of(&self.context, checkpoint.ledger, epoch));
+        is_forgotten || takeovers.any(|takeover| takeover.set_back_to_ms.is_none())
     }
 
     /// The size and root of a tree that a new checkpoint may be proved to extend: the one that we signed last, or a later one whose

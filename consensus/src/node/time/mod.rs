@@ -126,7 +126,10 @@ impl Watch {
             let (now_ms, wall_ms) = (time.clock.now_ms(), wall_ms());
             let skew_ms = wall_ms as i64 - now_ms as i64;
             let has_jumped = skew_ms.abs_diff(known_skew_ms) > JUMP_MS;
-            let offsets = self.offsets(has_jumped || time.certain_ms().is_none());
+            let mut offsets = self.offsets(has_jumped || time.certain_ms().is_none());
+            let core_disagrees = self.core_disagrees(&offsets);
+            // Our own nodes are likely to have their time from the same source.
+            offsets.remove(self.network.org());
             let others_agree = agree_with(0, &offsets);
             if !others_agree && started.elapsed() < FIRST_PINGS_WITHIN {
                 continue;
@@ -138,10 +141,7 @@ impl Watch {
             if skew_ms.unsigned_abs() > JUMP_MS && agree_with(skew_ms, &offsets) {
                 self.ending.restart("the machine's clock was corrected, and a node reads it only when it starts");
             }
-            time.look(
-                Seen { now_ms, has_jumped, others_agree, core_disagrees: self.core_disagrees(&offsets) },
-                wall_ms,
-            );
+            time.look(Seen { now_ms, has_jumped, others_agree, core_disagrees }, wall_ms);
             if stored.is_none_or(|(at, doubt)| at.elapsed() >= STORE_EVERY || doubt != time.doubt()) {
                 stored = Some((Instant::now(), time.doubt()));
                 time.store().await;

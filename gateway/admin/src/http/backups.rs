@@ -79,7 +79,9 @@ pub(super) async fn send(mut call: Call) -> Reply {
 pub(super) async fn note(mut call: Call) -> Reply {
     let body = call.read(BackedUp::BYTES_MAX, "the destination's name is too long").await?;
     let BackedUp { time_ms, destination } = serde_json::from_slice(&body).map_err(Refused::bad_request)?;
-    call.port.broker.last_backup.set(Completed { time_ms, destination }).await.map_err(Refused::conflict)?;
+    let begun = call.session.begin(Change::new("node", "note-backup", call.ledgers().node.to_string()));
+    let noted = call.port.broker.last_backup.set(Completed { time_ms, destination }).await;
+    begun.end_with_result(noted).map_err(Refused::conflict)?;
     text("noted")
 }
 

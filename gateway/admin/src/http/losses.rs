@@ -151,5 +151,5 @@ fn table(lost: &[Lost]) -> String {
         };
         let _ = writeln!(out, "{topic:<width$}  {partition:<9} {:<24} {batches:<8} {state}", format!("{first}-{last}"));
     }
-    out + "Restore a backup (for a sealed topic, of its keys too), or let consumers skip them: waybill payload lost --skip --topic TOPIC\n"
+    out + "Take them from a backup with `waybill recover`, or let consumers skip them: waybill payload lost --skip --topic TOPIC\n"
 }

@@ -52,7 +52,10 @@ impl AdminCommand for Recovering {
                 }
                 Recovering::LeaveBranches => match broker.branches.leave_all().await.map_err(RecoveringError)? {
                     Some(dir) => {
-                        format!("The branches are kept in {}. The node starts again by itself.", dir.display())
+                        format!(
+                            "The branches are kept in {}. The node starts again by itself. Check `waybill status` in a minute: further branches may show.",
+                            dir.display()
+                        )
                     }
                     None => "The node has no branch to leave.".to_owned(),
                 },

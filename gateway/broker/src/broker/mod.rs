@@ -310,6 +310,7 @@ impl Broker {
                 Branches::open(ledgers.clone(), embedded.clone(), &dir),
                 &dir,
                 health.notices.clone(),
+                settings.keeps_erased.is_some(),
                 &tasks,
             ),
             restore_catch_up,

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 use waybill_consensus::node::Node;
+use waybill_consensus::node::SmallFile;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::epochs::taken_over;
 use waybill_ledger::partition::{ReadError, Reader};
@@ -27,6 +28,8 @@ use waybill_types::txn::{Ending, Marker, TxnId};
 use waybill_types::{Codec, LedgerEntry, LedgerId, NodeId, Offset, OrgId, Takeover, codec_struct};
 
 const FILE: &str = "restored";
+/// Where a successor that has inherited a disk notes the time of the newest backup whose content it has.
+pub const INHERITED_BACKUP_FILE: &str = "inherited-backup";
 const PARTITIONS_AT_ONCE: usize = 64;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -118,6 +121,13 @@ impl RestoreCatchUp {
     /// The node whose backup this one was restored from.
     pub fn predecessor(&self) -> Option<NodeId> {
         Some(self.0.as_ref()?.state.read().predecessor)
+    }
+
+    /// Whether this node has inherited all that a predecessor's backup of this time can have.
+    pub(super) fn has_inherited(&self, backup_ms: u64) -> bool {
+        self.0.as_ref().is_some_and(|it| {
+            backup_ms <= SmallFile::new(it.dir.join(INHERITED_BACKUP_FILE)).load().unwrap_or(it.state.read().backup_ms)
+        })
     }
 
     /// Whether partners must not be served from this partition yet.

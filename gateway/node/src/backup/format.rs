@@ -56,8 +56,10 @@ pub struct Index {
     pub ledgers: BTreeMap<LedgerId, Kept>,
     /// The node's statement of the history that it is from.
     pub statement: Option<Statement>,
+    /// How many entries of the organisation's ledger its state shows at most. 0 in version 1.
+    pub organisation_entries: u64,
 }
-codec_struct!(Index { network, org, node, root, time_ms, state, ledgers, statement });
+codec_struct!(Index { network, org, node, root, time_ms, state, ledgers, statement, organisation_entries });
 
 /// What a backup has of one ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -206,7 +208,7 @@ impl Signed {
             return Err(IndexError::Damaged);
         }
         let index = match *version {
-            1 => [index, &None::<Statement>.to_bytes()].concat().into(),
+            1 => [index, &(None::<Statement>, 0_u64).to_bytes()].concat().into(),
             VERSION => file.slice_ref(index),
             _ => return Err(IndexError::Later),
         };
@@ -293,6 +295,7 @@ mod tests {
             state: Some(piece),
             ledgers: [(LedgerId::SYSTEM, Kept { batches, end: 9, ..Kept::default() })].into(),
             statement: None,
+            organisation_entries: 0,
         };
         let pair = Ed25519KeyPair::from_seed_unchecked(&[3; 32]).unwrap();
         let key = PublicKey(pair.public_key().as_ref().try_into().unwrap());
@@ -301,11 +304,11 @@ mod tests {
     }
 
     #[test]
-    fn an_index_of_version_1_lacks_only_the_statement() {
+    fn an_index_of_version_1_lacks_only_the_last_two_fields() {
         let (index, _) = signed();
         let pair = Ed25519KeyPair::from_seed_unchecked(&[3; 32]).unwrap();
         let encoded = index.to_bytes();
-        let content = [MAGIC, &[1], pair.public_key().as_ref(), &encoded[..encoded.len() - 1]].concat();
+        let content = [MAGIC, &[1], pair.public_key().as_ref(), &encoded[..encoded.len() - 9]].concat();
         let file = Bytes::from([&content, pair.sign(&preimage(&content)).as_ref()].concat());
         assert_eq!(
             Piece::of(&file).digest.to_string(),

@@ -17,7 +17,7 @@ mod last;
 mod partition;
 mod run;
 
-pub use catch_up::{RestoreCatchUp, RestoreState, may_have_sent, takeovers_since};
+pub use catch_up::{INHERITED_BACKUP_FILE, RestoreCatchUp, RestoreState, may_have_sent, takeovers_since};
 pub use format::{
     BackupRequest, Batches, Blocks, Chain, Frame, Index, IndexError, Kept, Lacking, Piece, REQUEST_BYTES_MAX, Signed,
     State,

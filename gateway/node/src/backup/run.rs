@@ -120,6 +120,11 @@ pub enum BeginError {
     /// The destination's index names this node, and has another key's signature.
     #[error("the destination's index is not signed by node {0}: choose another folder or prefix")]
     NotSigned(NodeId),
+    /// The destination has a later backup of a predecessor than the one that this node was made from.
+    #[error(
+        "the destination has a backup of node {0} that this successor was not made from, and that may have records which it lacks: choose another folder or prefix"
+    )]
+    NotInherited(NodeId),
     /// The destination has a history of this node that the node lacks.
     #[error("{0}. The backup is unchanged")]
     Superseded(#[from] Superseded),
@@ -167,6 +172,7 @@ impl Backups {
             state: None,
             ledgers: BTreeMap::new(),
             statement: None,
+            organisation_entries: 0,
         };
         for file in &indexes {
             let earlier = self.check(file)?;
@@ -194,6 +200,9 @@ impl Backups {
         }
         if !node.global().scrutiny().keyring().certifies(&signer) {
             return Err(BeginError::NotSigned(index.node));
+        }
+        if index.node != node.id() && index.state.is_some() && !self.restore_catch_up.has_inherited(index.time_ms) {
+            return Err(BeginError::NotInherited(index.node));
         }
         index.statement.iter().try_for_each(|statement| node.history().check(statement, "its backup"))?;
         Ok(index)
@@ -229,6 +238,7 @@ impl Run {
             return Err("this node lacks blocks of the system ledger: see `waybill status`".into());
         }
         let (organisation, system) = (node.organisation().snapshot(), node.global().system());
+        self.out.index.organisation_entries = node.organisation_entries();
         let mut replicas = node.replicas();
         replicas.retain(|replica| replica.ledger == LedgerId::SYSTEM || system.topic(replica.ledger.topic).is_some());
         let points = join_all(replicas.iter().map(|replica| Point::now(&node, replica))).await;

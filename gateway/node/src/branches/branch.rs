@@ -18,10 +18,12 @@ pub struct Branch {
     pub reader: Reader,
     /// The last block that is not part of it.
     pub shared: Height,
+    /// The last block that stays certified when the branch is left. The successor may never serve those up to `shared` again.
+    pub(super) certified: Height,
     /// The offsets of its batches.
     pub offsets: Range<Offset>,
     name: String,
-    /// How many of its entries our organisation has signed.
+    /// How many entries after `certified` our organisation has signed.
     pub(super) own_entries: u64,
     /// Those of them that are submitted again afterwards.
     pub(super) repeated: Vec<LedgerEntry>,
@@ -32,24 +34,45 @@ pub struct Branch {
 impl Branch {
     /// Reads all its blocks.
     pub fn after(node: &Node, reader: &Reader, shared: Height) -> Result<Self, ReadError> {
+        Self::of_takeover(node, reader, shared, shared)
+    }
+
+    /// The same where certificates above a height are left out too.
+    pub(super) fn of_takeover(
+        node: &Node,
+        reader: &Reader,
+        shared: Height,
+        certified: Height,
+    ) -> Result<Self, ReadError> {
+        let (mut certified, cut) = (certified.min(shared), node.global().cut_at(reader.ledger()).height);
+        while certified > cut
+            && reader.certificate_covering(certified)?.is_none_or(|it| it.checkpoint.height != certified)
+        {
+            certified -= 1;
+        }
         let system = node.global().system();
         let first = reader.header(shared)?.map_or(reader.log_start_offset(), |header| header.next_offset);
         let mut branch = Branch {
             reader: reader.clone(),
             shared,
+            certified,
             offsets: first..reader.log_end_offset(),
             name: describe(&system, reader.ledger()),
             own_entries: 0,
             repeated: Vec::new(),
             restricting: Vec::new(),
         };
-        for height in shared + 1..=reader.executed_height() {
+        for height in certified + 1..=reader.executed_height() {
             for leaf in reader.leaves(height)?.into_iter().flatten() {
                 let Some((envelope, _)) = leaf.origin.filter(|_| !matches!(leaf.outcome, Outcome::Rejected(_))) else {
                     continue;
                 };
-                if system.roster().owner(envelope.origin) == Some(node.org()) {
-                    branch.own_entries += 1;
+                let is_ours = system.roster().owner(envelope.origin) == Some(node.org());
+                branch.own_entries += u64::from(is_ours);
+                if height <= shared {
+                    continue;
+                }
+                if is_ours {
                     branch.repeated.extend(repeated(node, leaf.entry, first));
                 } else if restriction(leaf.entry, first).is_some() && branch.restricting.last() != Some(&height) {
                     branch.restricting.push(height);

@@ -25,7 +25,7 @@ use waybill_ledger::receipt::{ContentIo, ExportError, Extent, Opening, Selection
 use waybill_protocol::batch::read_for_receipt;
 use waybill_storage::files::{self, Readers};
 use waybill_tasks::blocking;
-use waybill_types::{Codec, LedgerId, Offset, codec_struct, hex};
+use waybill_types::{Codec, LedgerId, Offset, OrgId, codec_struct, hex};
 
 use super::{Branch, Failure};
 
@@ -38,12 +38,13 @@ pub(super) const EXTENSIONS: [&str; 2] = ["jsonl", "receipt"];
 #[derive(Clone, Debug)]
 pub(super) struct Content {
     pub ledger: LedgerId,
+    pub sender: OrgId,
     pub first: Offset,
     pub last: Offset,
     /// The branch's directory.
     pub dir: String,
 }
-codec_struct!(Content { ledger, first, last, dir });
+codec_struct!(Content { ledger, sender, first, last, dir });
 
 impl Content {
     pub fn file(&self, extension: &str) -> String {
@@ -59,17 +60,26 @@ pub(super) async fn write(
     parent: &Path,
 ) -> Result<Vec<Content>, Failure> {
     let (reader, ledger) = (&branch.reader, branch.reader.ledger());
-    let (Some(config), true) = (reader.config(), branch.shared < reader.executed_height()) else {
+    let (Some(config), true) = (reader.config(), branch.certified < reader.executed_height()) else {
         return Ok(Vec::new());
     };
-    let head = reader.header(branch.shared + 1)?.map(|header| hex::encode(&header.hash().0[..4])).unwrap_or_default();
+    let head = reader
+        .header(reader.executed_height().min(branch.shared + 1))?
+        .map(|header| hex::encode(&header.hash().0[..4]))
+        .unwrap_or_default();
     let dir = format!("{}.{:.150}-{}-{head}", config.owner, config.topic, ledger.partition);
     let (ours, copy, path) = (node.clone(), branch.clone(), parent.join(&dir));
     blocking(move || write_evidence(&ours, &copy, &path)).await?;
 
     let (mut written, mut next) = (Vec::new(), branch.offsets.start);
     while let (Some(connector), Some(mut entries)) = (connector, page(branch, &mut next)?) {
-        let content = Content { ledger, first: entries[0].base_offset, last: next - 1, dir: dir.clone() };
+        let content = Content {
+            ledger,
+            sender: entries[0].sender.clone(),
+            first: entries[0].base_offset,
+            last: next - 1,
+            dir: dir.clone(),
+        };
         entries.retain(|entry| reader.is_live(entry) && !reader.erasures().await_rewrite(entry));
         let mut openings = BTreeMap::new();
         for batch in connector.export(&entries).await?.into_iter().flatten() {
@@ -85,9 +95,10 @@ pub(super) async fn write(
     Ok(written)
 }
 
-/// The next few entries of a branch, if it has more.
+/// The next few entries of a branch, if it has more. They have one sender, who may erase them.
 pub(super) fn page(branch: &Branch, next: &mut Offset) -> Result<Option<Vec<Arc<BatchEntry>>>, Failure> {
     let mut entries = branch.reader.entries(*next, BATCHES_PER_FILE)?;
+    entries.truncate(entries.iter().take_while(|entry| entry.sender == entries[0].sender).count());
     let mut bytes = 0;
     entries.retain(|entry| {
         let fits = bytes < FILE_BYTES;
@@ -103,14 +114,15 @@ fn write_evidence(node: &Node, branch: &Branch, dir: &Path) -> Result<(), Failur
     fs::create_dir_all(dir)?;
     let reader = &branch.reader;
     let mut file = File::create(dir.join("blocks"))?;
-    let mut height = branch.shared.max(Stretch::cut(node.global(), reader)?.map_or(0, |(height, _)| height));
+    let mut height = branch.certified.max(Stretch::cut(node.global(), reader)?.map_or(0, |(height, _)| height));
     while let Some(newest) = reader.latest_certificate().filter(|newest| newest.checkpoint.height > height) {
         let (last, stretch) = Stretch::blocks(reader, height, newest.checkpoint.height)?;
         file.write_all(&stretch.to_bytes())?;
         height = last;
     }
     file.sync_all()?;
-    let offsets = branch.offsets.start..=branch.offsets.end - 1;
+    let first = reader.header(branch.certified)?.map_or(reader.log_start_offset(), |header| header.next_offset);
+    let offsets = first..=branch.offsets.end - 1;
     if let Some(selection) = selection(node, reader.ledger(), offsets) {
         let mut file = File::create(dir.join("proof.receipt"))?;
         unless_unprovable(export_bundle(node.global(), &selection, |bytes| Ok(file.write_all(&bytes)?)))?;

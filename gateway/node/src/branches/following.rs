@@ -6,20 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use waybill_consensus::node::{Node, REWINDS_FILE, Rewinds, SmallFile, Stranded};
 use waybill_consensus::peers::Service;
-use waybill_ledger::global::Anchor;
 use waybill_tasks::{Tasks, blocking};
-use waybill_types::{Codec, Height, LedgerId, Takeover};
+use waybill_types::{Codec, LedgerId};
 
-use super::{Branch, Branches, Failure, restrictions};
+use super::{Branch, Branches, Failure};
 use crate::health::{Kind, Notices, Problem};
 use crate::log_limiter::LogLimiter;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Leaving restarts the node, so a partner must not be able to cause it more often than this in a day.
 const UNASKED_PER_DAY_MAX: usize = 4;
+const HALTED_WITHIN: Duration = Duration::from_secs(10);
 const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Follows the takeovers that have left out blocks of this node.
@@ -27,16 +27,43 @@ pub struct Follower {
     branches: Branches,
     rewinds: SmallFile,
     notices: Notices,
+    keeps_erased: bool,
     /// `None` once the node is about to start again.
     pending: Mutex<Option<BTreeMap<LedgerId, Pending>>>,
 }
 
 struct Pending {
-    takeover: Takeover,
+    stranded: Stranded,
     /// The branch of the ledger that was taken over, and then those that go with it.
     branches: Vec<Branch>,
-    /// Whether the successor has the blocks with its restrictions.
-    is_told: bool,
+}
+
+impl Pending {
+    async fn read(node: &Node, stranded: Stranded) -> Result<Self, Failure> {
+        let node = node.clone();
+        blocking(move || {
+            let Stranded { takeover, shared } = &stranded;
+            let replica = node.replica(takeover.last.ledger).ok_or("the topic was deleted")?;
+            let branch = Branch::of_takeover(&node, &replica.reader, *shared, takeover.certified)?;
+            Ok(Pending { branches: with_dependants(&node, branch)?, stranded })
+        })
+        .await
+    }
+
+    /// Halts its partitions. Those that go with the system ledger have taken writes so far.
+    async fn halt(&self, node: &Node) -> Result<(), Failure> {
+        let partitions =
+            self.branches.iter().map(|branch| branch.reader.ledger()).filter(|ledger| *ledger != LedgerId::SYSTEM);
+        for replica in partitions.filter_map(|ledger| node.replica(ledger)) {
+            replica.stop_on_branch();
+            let mut progress = replica.progress().clone();
+            // A replica that has ended takes no writes either.
+            let _ = timeout(HALTED_WITHIN, progress.wait_for(|progress| progress.halted))
+                .await
+                .map_err(|_| "a partition has not stopped yet")?;
+        }
+        Ok(())
+    }
 }
 
 /// Whether the next start in this data directory takes ledgers back.
@@ -46,8 +73,9 @@ pub fn will_rewind(data_dir: &Path) -> bool {
 
 /// A ledger's branch. That of the system ledger is followed by the whole partitions that were registered in it, except our own that were
 /// private before: those are published again.
-pub fn with_dependants(node: &Node, ledger: LedgerId, shared: Height) -> Result<Vec<Branch>, Failure> {
-    let mut branches = vec![Branch::after(node, &node.replica(ledger).ok_or("the topic was deleted")?.reader, shared)?];
+pub fn with_dependants(node: &Node, branch: Branch) -> Result<Vec<Branch>, Failure> {
+    let (ledger, shared) = (branch.reader.ledger(), branch.shared);
+    let mut branches = vec![branch];
     if ledger == LedgerId::SYSTEM {
         let before = node.global().system_at(shared)?.with_home(&node.organisation().home());
         for replica in node.replicas() {
@@ -61,14 +89,21 @@ pub fn with_dependants(node: &Node, ledger: LedgerId, shared: Height) -> Result<
 
 impl Follower {
     /// Starts its task, and answers other followers.
-    pub fn start(branches: Branches, data_dir: &Path, notices: Notices, tasks: &Tasks) -> Arc<Self> {
+    pub fn start(
+        branches: Branches,
+        data_dir: &Path,
+        notices: Notices,
+        keeps_erased: bool,
+        tasks: &Tasks,
+    ) -> Arc<Self> {
         let rewinds = SmallFile::new(data_dir.join(REWINDS_FILE));
-        let follower = Arc::new(Follower { branches, rewinds, notices, pending: Mutex::new(Some(BTreeMap::new())) });
+        let follower =
+            Arc::new(Follower { branches, rewinds, notices, keeps_erased, pending: Mutex::new(Some(BTreeMap::new())) });
         let hearing = follower.clone();
         follower.node().services().register(Service::Branch, move |from, request| {
             let follower = hearing.clone();
             async move {
-                let heard = follower.branches.hear(Anchor::from_bytes(&request).ok()?).await;
+                let heard = follower.branches.hear(Codec::from_bytes(&request).ok()?).await;
                 heard
                     .inspect_err(|error| tracing::debug!(%from, %error, "blocks are not taken"))
                     .ok()
@@ -92,8 +127,13 @@ impl Follower {
         let failures = LogLimiter::default();
         loop {
             waybill_tasks::tick(LOOK_EVERY).await;
-            let rounds =
-                [self.branches.submit_repeated().await, self.branches.carry_out_erasures().await, self.look().await];
+            let rounds = [
+                self.branches.submit_repeated().await,
+                self.branches.destroy_exported().await,
+                if self.keeps_erased { Ok(()) } else { self.branches.carry_out_erasures().await },
+                self.look().await,
+                self.branches.tell_successors().await,
+            ];
             for error in rounds.into_iter().filter_map(Result::err) {
                 if let Some(count) = failures.due((), Instant::now()) {
                     tracing::warn!(%error, count, "a branch that a takeover has left out cannot be dealt with yet");
@@ -108,21 +148,16 @@ impl Follower {
         let Some(pending) = guard.as_mut() else { return Ok(()) };
         pending.retain(|ledger, _| node.replica(*ledger).is_some());
         let known = pending.len();
-        for Stranded { takeover, shared } in node.stranded() {
-            let (ledger, ours) = (takeover.last.ledger, node.clone());
+        for stranded in node.stranded() {
+            let (ledger, successor) = (stranded.takeover.last.ledger, stranded.takeover.successor.node);
             if !pending.contains_key(&ledger) && node.replica(ledger).is_some() {
-                let branches = blocking(move || with_dependants(&ours, ledger, shared)).await?;
-                pending.insert(ledger, Pending { is_told: branches[0].restricting.is_empty(), takeover, branches });
+                let found = Pending::read(node, stranded).await?;
+                self.branches.note_restrictions(successor, found.branches[0].clone()).await?;
+                pending.insert(ledger, found);
             }
         }
         let all: Vec<_> = pending.values().flat_map(|it| &it.branches).map(Branch::to_string).collect();
         self.notices.set(Kind::LeftOut, (!all.is_empty()).then(|| Problem::left_out(all)));
-        for Pending { takeover, branches, is_told } in pending.values_mut() {
-            // After a fork, the same offsets mean other records at the successor.
-            if !*is_told && branches[0].shared == takeover.last.height {
-                *is_told = restrictions::tell(node, takeover.successor.node, &branches[0]).await.is_ok();
-            }
-        }
         // One restart should do for all partitions of a successor.
         let is_complete = pending.len() == known;
         drop(guard);
@@ -133,7 +168,7 @@ impl Follower {
             // Rewinding a ledger that is cut also drops the receipts that we have kept from before the cut.
             let is_free =
                 |branch: &Branch| branch.own_entries == 0 && node.global().cut_at(branch.reader.ledger()).height == 0;
-            self.leave(|pending| pending.is_told && pending.branches.iter().all(is_free)).await?;
+            self.leave(|pending| pending.branches.iter().all(is_free)).await?;
         }
         Ok(())
     }
@@ -142,26 +177,35 @@ impl Follower {
     async fn leave(&self, is_chosen: impl Fn(&Pending) -> bool) -> Result<bool, Failure> {
         let mut guard = self.pending.lock().await;
         let (mut branches, mut rewinds) = (Vec::new(), Rewinds::new());
-        for pending in guard.iter().flat_map(BTreeMap::values).filter(|pending| is_chosen(pending)) {
+        for pending in guard.iter_mut().flat_map(BTreeMap::values_mut).filter(|pending| is_chosen(pending)) {
+            pending.halt(self.node()).await?;
+            *pending = Pending::read(self.node(), pending.stranded.clone()).await?;
+            if !is_chosen(pending) {
+                continue;
+            }
             branches.extend(pending.branches.iter().cloned());
             rewinds.extend(
-                pending.branches.iter().map(|it| (it.reader.ledger(), it.shared.min(pending.takeover.certified))),
+                pending
+                    .branches
+                    .iter()
+                    .map(|it| (it.reader.ledger(), it.shared.min(pending.stranded.takeover.certified))),
             );
         }
         if branches.is_empty() {
             return Ok(false);
         }
         self.branches.keep(&branches).await?;
-        let now_ms = self.node().clock().now_ms();
+        let (now_ms, exported) = (self.node().clock().now_ms(), self.branches.payloads_of(&branches)?);
         self.branches
             .change(|state| {
+                state.exported.extend(exported);
                 state.left_ms.retain(|at_ms| now_ms < at_ms + DAY_MS);
                 state.left_ms.push(now_ms);
             })
             .await?;
         self.rewinds.store(&rewinds).await?;
         *guard = None;
-        let destroyed = self.branches.destroy_payloads(&branches).await;
+        let destroyed = self.branches.destroy_exported().await;
         branches.iter().for_each(
             |branch| tracing::warn!(%branch, dir = %self.branches.dir().display(), "a branch is kept in files"),
         );

@@ -23,18 +23,19 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tokio::sync::Mutex;
 use waybill_connector::Connector;
 use waybill_connector::store::Disposal;
 use waybill_consensus::node::SmallFile;
-use waybill_ledger::global::Anchor;
 use waybill_tasks::blocking;
-use waybill_types::{Digest, LedgerEntry, LedgerId, codec_struct};
+use waybill_types::{Codec, Commitment, Digest, LedgerEntry, LedgerId, NodeId, codec_struct};
 
 use crate::ledgers::Ledgers;
 pub use branch::Branch;
 use export::Content;
 pub use following::{Follower, will_rewind, with_dependants};
+use restrictions::Shown;
 
 /// A message for the operator: the disk or a store has failed.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -54,11 +55,15 @@ struct State {
     repeated: Vec<(LedgerId, LedgerEntry)>,
     /// The blocks from which a successor has taken such entries.
     heard: BTreeSet<Digest>,
+    /// What successors have yet to hear from us.
+    untold: Vec<(NodeId, Bytes)>,
+    /// The keys of payloads that are in files now, and still in the stores, where no erasure would find them any more.
+    exported: Vec<Commitment>,
     content: Vec<Content>,
     /// When the node has lately left branches, in milliseconds since 1970.
     left_ms: Vec<u64>,
 }
-codec_struct!(State { repeated, heard, content, left_ms });
+codec_struct!(State { repeated, heard, untold, exported, content, left_ms });
 
 impl Branches {
     /// Those in this data directory. `connector` is the one in this process.
@@ -92,9 +97,8 @@ impl Branches {
         Ok(())
     }
 
-    /// Takes the payloads of kept branches out of the stores, where no erasure would find them any more.
-    pub async fn destroy_payloads(&self, branches: &[Branch]) -> Result<(), Failure> {
-        let Some(connector) = &self.connector else { return Ok(()) };
+    fn payloads_of(&self, branches: &[Branch]) -> Result<Vec<Commitment>, Failure> {
+        let Some(connector) = &self.connector else { return Ok(Vec::new()) };
         let mut keys = Vec::new();
         for branch in branches {
             let mut next = branch.offsets.start;
@@ -104,15 +108,47 @@ impl Branches {
                 }
             }
         }
+        Ok(keys)
+    }
+
+    async fn destroy_exported(&self) -> Result<(), Failure> {
+        let keys = self.state.lock().await.exported.clone();
+        let Some(connector) = self.connector.as_ref().filter(|_| !keys.is_empty()) else { return Ok(()) };
         connector.dispose(&[], &keys, Disposal::Destroy).await?;
+        let keys = BTreeSet::from_iter(keys);
+        self.change(|state| state.exported.retain(|key| !keys.contains(key))).await
+    }
+
+    /// Notes what a successor must hear of a branch. That outlasts the branch, since the successor may be off.
+    async fn note_restrictions(&self, successor: NodeId, branch: Branch) -> Result<(), Failure> {
+        let shown = blocking(move || restrictions::to_show(&branch)).await?;
+        self.change(|state| {
+            for request in shown.iter().map(|shown| (successor, shown.to_bytes())) {
+                if !state.untold.contains(&request) {
+                    state.untold.push(request);
+                }
+            }
+        })
+        .await
+    }
+
+    async fn tell_successors(&self) -> Result<(), Failure> {
+        let (untold, mut silent) = (self.state.lock().await.untold.clone(), BTreeSet::new());
+        for request in untold {
+            let (successor, shown) = request.clone();
+            if !silent.contains(&successor) && restrictions::tell(&self.ledgers.consensus, successor, shown).await {
+                self.change(|state| state.untold.retain(|other| *other != request)).await?;
+            } else {
+                silent.insert(successor);
+            }
+        }
         Ok(())
     }
 
     /// As a successor: takes a follower's blocks.
-    async fn hear(&self, range: Anchor) -> Result<(), Failure> {
-        let (node, ledger) = (self.ledgers.consensus.clone(), range.ledger);
-        let mut found =
-            blocking(move || restrictions::ours_in(&node, &range)).await.ok_or("they are not from a branch")?;
+    async fn hear(&self, shown: Shown) -> Result<(), Failure> {
+        let (node, ledger) = (self.ledgers.consensus.clone(), shown.start.ledger);
+        let mut found = blocking(move || restrictions::ours_in(&node, &shown)).await.unwrap_or_default();
         let heard = self.state.lock().await.heard.clone();
         found.retain(|(block, _)| !heard.contains(block));
         if found.is_empty() {
@@ -146,13 +182,14 @@ impl Branches {
 
     /// Deletes the files with records whose offsets the ledger has skipped, and erased since.
     async fn carry_out_erasures(&self) -> Result<(), Failure> {
-        let is_erased = |Content { ledger, first, last, .. }: &Content| {
+        let is_erased = |Content { ledger, sender, first, last, .. }: &Content| {
             self.ledgers.consensus.replica(*ledger).is_some_and(|replica| {
                 let is_skipped = |offset| matches!(replica.reader.entry_at(offset), Ok(Some(entry)) if entry.is_gap());
                 replica
                     .reader
                     .erasures()
                     .iter()
+                    .filter(|it| it.sender.as_ref().is_none_or(|eraser| eraser == sender))
                     .any(|it| it.first <= *last && *first <= it.last && is_skipped(it.last.min(*last)))
             })
         };

@@ -1,17 +1,19 @@
 //! Keeps the erasures, revocations and holds of a branch in force: each organisation submits its own again.
 //!
 //! A successor learns of those of its predecessor from the followers that have them. It takes only blocks that its lost replicas have
-//! certified after the point of the takeover, and each only once, so nobody can bring back an old revocation.
+//! certified and that its own history lacks, and each only once, so nobody can bring back an old revocation.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::Instant;
 use waybill_consensus::node::{Node, Stretch};
 use waybill_consensus::peers::Service;
+use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::global::Anchor;
 use waybill_ledger::partition::decode_body;
 use waybill_protocol::error::Refusal;
-use waybill_types::{Body, Codec, Digest, LedgerEntry, LedgerId, NodeId};
+use waybill_types::{Body, Digest, Header, Height, LedgerEntry, LedgerId, Membership, NodeId, codec_struct};
 
 use super::branch::restriction;
 use super::{Branch, Failure};
@@ -21,54 +23,81 @@ use crate::registry;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Gives the successor the blocks that restrict anything.
-pub(super) async fn tell(node: &Node, successor: NodeId, branch: &Branch) -> Result<(), Failure> {
-    let certified = branch.reader.latest_certificate().map_or(0, |newest| newest.checkpoint.height);
-    let mut told = 0;
+/// What a follower shows to a successor.
+pub(super) struct Shown {
+    /// The branch's first blocks. They prove up to which offset both histories have the same records.
+    pub start: Anchor,
+    restricting: Anchor,
+}
+codec_struct!(Shown { start, restricting });
+
+/// The certified blocks of a branch in which others have restricted anything.
+pub(super) fn to_show(branch: &Branch) -> Result<Vec<Shown>, Failure> {
+    let from = |height: Height| -> Result<Option<Anchor>, Failure> {
+        let Some(certificate) = branch.reader.certificate_covering(height)? else { return Ok(None) };
+        let (_, stretch) = Stretch::blocks(&branch.reader, height - 1, certificate.checkpoint.height)?;
+        Ok(if let Stretch::Blocks(range) = stretch { Some(*range) } else { None })
+    };
+    let mut shown = Vec::<Shown>::new();
     for height in &branch.restricting {
-        if (told + 1..=certified).contains(height)
-            && let (last, Stretch::Blocks(range)) = Stretch::blocks(&branch.reader, height - 1, certified)?
+        if shown.last().is_none_or(|last| last.restricting.certificate.checkpoint.height < *height)
+            && let (Some(start), Some(restricting)) = (from(branch.shared + 1)?, from(*height)?)
         {
-            node.call(successor, Service::Branch, range.to_bytes(), TIMEOUT).await?;
-            told = last;
+            shown.push(Shown { start, restricting });
         }
     }
-    Ok(())
+    Ok(shown)
+}
+
+/// False if it must be tried again.
+pub(super) async fn tell(node: &Node, successor: NodeId, shown: Bytes) -> bool {
+    node.call(successor, Service::Branch, shown, TIMEOUT).await.is_ok()
 }
 
 /// Our organisation's restrictions in blocks that a takeover has left out, by the hash of their block. `None` for any other blocks.
-pub(super) fn ours_in(
-    node: &Node,
-    Anchor { ledger, blocks, certificate }: &Anchor,
-) -> Option<Vec<(Digest, Vec<LedgerEntry>)>> {
-    let (replica, checkpoint, roster) = (node.replica(*ledger)?, &certificate.checkpoint, node.roster());
-    let takeovers = takeovers_since(&replica.reader, 0).ok()?;
-    let last = takeovers.into_iter().find(|takeover| takeover.epoch - 1 == checkpoint.epoch)?.last;
-    let lost = replica.reader.terms().of(checkpoint.epoch)?.membership.clone();
-    // A partner that has ordered the blocks could have put any old envelope of ours into them.
-    let is_ours = lost.members.iter().any(|member| member.org == *node.org());
-    if !is_ours || checkpoint.cluster != replica.cluster || certificate.verify(&lost).is_err() {
+pub(super) fn ours_in(node: &Node, Shown { start, restricting }: &Shown) -> Option<Vec<(Digest, Vec<LedgerEntry>)>> {
+    let (replica, epoch, roster) = (node.replica(start.ledger)?, start.certificate.checkpoint.epoch, node.roster());
+    let lost = replica.reader.terms().of(epoch)?.membership.clone();
+    let first = &start.blocks.first()?.header;
+    let shared = replica.reader.header(first.height.checked_sub(1)?).ok()??;
+    let is_branch = first.previous == shared.hash()
+&& takeovers_since(&replica.reader, 0).ok()?.iter().any(|takeover| takeover.epoch > epoch)
+// A partner that has ordered the blocks could have put any old envelope of ours into them.
+&& lost.members.iter().any(|member| member.org == *node.org())
+&& [start, restricting].into_iter().all(|range| is_left_out(&replica, &lost, range));
+    if !is_branch {
         return None;
     }
-    let (mut found, mut head) = (Vec::new(), checkpoint.head);
-    for block in blocks.iter().rev() {
-        if block.header.hash() != head
-            || block.header.body != Body::digest(&block.body)
-            || block.header.height <= last.height
-        {
-            return None;
-        }
+    let mut found = Vec::new();
+    for block in &restricting.blocks {
         let envelopes = decode_body(&block.body).ok()?.envelopes.into_iter();
         let ours = envelopes.filter(|envelope| roster.owner(envelope.header.origin) == Some(node.org()));
         let entries: Vec<_> = ours
             .flat_map(|envelope| envelope.entries)
-            .filter_map(|entry| restriction(entry, last.next_offset))
+            .filter_map(|entry| restriction(entry, shared.next_offset))
             .collect();
-        found.extend((!entries.is_empty()).then_some((head, entries)));
-        head = block.header.previous;
+        found.extend((!entries.is_empty()).then(|| (block.header.hash(), entries)));
     }
-    found.reverse();
     Some(found)
+}
+
+/// Whether the lost replicas have certified these blocks, and our ledger has none of them.
+fn is_left_out(replica: &ReplicaHandle, lost: &Membership, Anchor { blocks, certificate, .. }: &Anchor) -> bool {
+    let (reader, checkpoint) = (&replica.reader, &certificate.checkpoint);
+    // They may have begun further epochs in the branch.
+    let signers = Membership { epoch: checkpoint.epoch, ..lost.clone() };
+    let is_unknown = |header: &Header| {
+        header.height > reader.executed_height()
+            || matches!(reader.header(header.height), Ok(Some(ours)) if ours != *header)
+    };
+    let mut head = checkpoint.head;
+    checkpoint.cluster == replica.cluster
+        && certificate.verify(&signers).is_ok()
+        && blocks.iter().rev().all(|block| {
+            block.header.hash() == std::mem::replace(&mut head, block.header.previous)
+                && block.header.body == Body::digest(&block.body)
+                && is_unknown(&block.header)
+        })
 }
 
 /// False if it must be tried again. The ledger may well reject it, if it has it already.

@@ -220,8 +220,8 @@ impl Problem {
 
     pub(super) fn payloads_lost(batches: u64) -> Self {
         let text = format!(
-            "{batches} batch(es) that this organisation has sent are lost, and consumers stop at them: `waybill payload lost` lists \
-             them, and lets consumers skip them"
+            "{batches} batch(es) that this organisation has sent are lost, and consumers stop at them: `waybill recover` takes \
+             them from a backup. Otherwise `waybill payload lost` lists them, and lets consumers skip them"
         );
         Self::new(Kind::PayloadsLost, text)
     }
@@ -267,7 +267,10 @@ impl Problem {
         let clocks: Vec<_> = peers.iter().map(describe).collect();
         Self::new(
             Kind::PeerClock,
-            format!("{}: at 60 s or more such a node counts as failed, so tell its operators", clocks.join(", ")),
+            format!(
+                "{}: at 60 s or more such a node counts as failed. If this machine's clock is right, tell its operators",
+                clocks.join(", ")
+            ),
         )
     }
 

@@ -89,7 +89,12 @@ pub(super) async fn follow(node: &Node, notices: &Notices) {
 fn ledger_wait(replica: &ReplicaHandle, online: &BTreeSet<NodeId>) -> Option<(u64, String)> {
     let progress = *replica.progress().borrow();
     let (position, what) = match replica.oldest_unanswered() {
-        _ if progress.halted || !progress.takes_part() => return None,
+        _ if progress.halted
+            || !progress.takes_part()
+            || replica.lost_blocks().is_some() && replica.membership().size() == 1 =>
+        {
+            return None;
+        }
         Some(number) => (number, "order an entry of ours"),
         None if progress.behind || progress.executed == 0 => (progress.executed, "supply its next blocks"),
         None => return None,

@@ -58,7 +58,7 @@ fn was_placed_earlier(node: &Node, system: &SystemState, ledger: LedgerId) -> Op
             >= 3
     };
     let terms = node.global().terms_of(ledger)?;
-    Some(match terms.iter().filter(|term| term.membership.size() > 1).last() {
+    Some(match terms.iter().rfind(|term| term.membership.size() > 1) {
         Some(term) => {
             !terms.rules_at(term.base + 1, first.rules).know_manual_placement()
                 && are_three_of_ours(&term.membership.members)

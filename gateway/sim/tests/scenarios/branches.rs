@@ -70,6 +70,33 @@ fn a_member_that_has_signed_for_records_keeps_them_and_follows_only_after_its_ow
 }
 
 #[test]
+fn a_successor_that_is_off_while_its_follower_leaves_a_branch_hears_of_its_erasure_later() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.waybill("acme", "access grant globex orders --write");
+        sim.sleep(Duration::from_secs(3));
+        sim.back_up("acme");
+
+        sim.send("globex", "orders", "b=from-globex");
+        sim.erase("acme", "orders", 0);
+        sim.reads("globex", "orders", "1:b=from-globex");
+        sim.sleep(Duration::from_secs(2));
+        restore_without(sim, "globex");
+        sim.reads("acme", "orders", "0:a=first");
+
+        sim.spawn("globex");
+        sim.says("globex", "recover", "orders, partition 0");
+        sim.kill("acme");
+        sim.waybill("globex", "recover --yes");
+        sim.start(&["acme"]);
+        sim.send("acme", "orders", "c=3");
+        ["acme", "globex"].iter().for_each(|name| sim.reads(name, "orders", &format!("{}:c=3", GAP + 1)));
+        assert_has(&kept_records(sim, "globex"), &["from-globex"]);
+    });
+}
+
+#[test]
 fn a_member_that_joined_after_the_backup_gets_back_in_with_its_topics() {
     scenario(|sim| {
         sim.found("acme");

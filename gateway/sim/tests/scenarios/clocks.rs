@@ -80,6 +80,22 @@ fn a_members_clock_causes_no_doubt_and_an_operator_ends_that_of_a_long_stop() {
 }
 
 #[test]
+fn own_nodes_with_the_same_wrong_clock_do_not_end_a_doubt() {
+    scenario(|sim| {
+        sim.configure("*", "log.retention.check.interval.ms", "1000");
+        sim.found("acme");
+        sim.grow_to_three("acme");
+        sim.create("acme", "month", &[A_MONTH]);
+        sim.send("acme", "month", "a=1");
+        sim.stop_all_for(365);
+        sim.start(&["acme", "acme-2", "acme-3"]);
+        sim.sleep(Duration::from_secs(10));
+        sim.shows("acme", "/readyz", "doubts its clock");
+        sim.reads("acme", "month", "0:a=1");
+    });
+}
+
+#[test]
 fn certificates_renew_while_the_root_is_at_hand_and_otherwise_warn() {
     scenario(|sim| {
         sim.configure("globex", "root.dir", "");

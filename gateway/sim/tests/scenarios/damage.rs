@@ -60,16 +60,17 @@ fn lost_blocks_come_back_from_a_partner_and_from_the_backup() {
 }
 
 #[test]
-fn a_damaged_header_costs_one_batch_which_the_backup_has_and_stops_no_erasure() {
+fn a_damaged_header_or_payload_costs_one_batch_which_the_backup_has_and_stops_no_erasure() {
     scenario(|sim| {
         sim.found("acme");
         sim.create("acme", "notes", &[]);
-        ["a=first-matter", "b=second-matter", "c=third-matter", "d=4"]
+        ["a=first-matter", "b=second-matter", "c=third-matter", "d=fourth-matter"]
             .iter()
             .for_each(|records| sim.send("acme", "notes", records));
         sim.back_up("acme");
         sim.stop("acme");
         ["first-matter", "second-matter"].iter().for_each(|text| sim.corrupt_header("acme", "data/outbox", text));
+        sim.corrupt("acme", "data/outbox", "fourth-matter");
         sim.start(&["acme"]);
         sim.erase("acme", "notes", 1);
         sim.erase("acme", "notes", 2);
@@ -77,8 +78,8 @@ fn a_damaged_header_costs_one_batch_which_the_backup_has_and_stops_no_erasure() 
         sim.shows("acme", "/readyz", "are lost");
 
         sim.stop("acme");
-        assert_has(&sim.recover("acme", ""), &["1 batch(es) that the backup has"]);
-        sim.reads("acme", "notes", "0:a=first-matter 3:d=4");
+        assert_has(&sim.recover("acme", ""), &["2 batch(es) that the backup has"]);
+        sim.reads("acme", "notes", "0:a=first-matter 3:d=fourth-matter");
     });
 }
 

@@ -231,7 +231,7 @@ fn a_successor_keeps_groups_aborts_open_transactions_and_gives_out_new_producer_
 
         assert_has(&sim.restore("globex"), &["1 group(s)"]);
         assert_eq!(sim.committed("globex", "clerks", "books"), Some(1));
-        assert!(sim.producer("globex", None).id() > last_id + 1_000_000);
+        assert!(sim.producer("globex", None).id() > last_id);
         let producer = sim.producer("globex", Some("till"));
         let producer = sim.send_with(producer, "books", "c=afterwards");
         sim.end_transaction(producer, true).expect("a commit");

@@ -79,6 +79,22 @@ fn a_backup_refuses_a_node_that_was_reset_and_gives_it_its_private_records_back(
 }
 
 #[test]
+fn a_successor_does_not_overwrite_a_backup_that_it_has_never_read() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.create("acme", "notes", &[]);
+        sim.snapshot("acme");
+        sim.send("acme", "notes", "a=only-in-the-backup");
+        sim.back_up("acme");
+        sim.sleep(TOLD_WITHIN);
+        sim.roll_back("acme");
+        sim.fails_to_start("acme", "was reset");
+        sim.recover("acme", "");
+        sim.refuses("acme", "backup acme.backup", "may have records which it lacks");
+    });
+}
+
+#[test]
 fn a_node_that_has_written_while_its_partner_was_off_stops_when_that_returns() {
     scenario(|sim| {
         sim.two_companies();
@@ -154,6 +170,19 @@ fn the_old_machine_of_a_founder_or_a_member_learns_of_its_dismissal_before_it_se
             let old = sim.boot_snapshot_elsewhere(name, "was dismissed");
             assert_has(&sim.waybill(old, "recover --yes"), &["no longer in the network"]);
         }
+    });
+}
+
+#[test]
+fn a_node_whose_chain_is_unreadable_does_not_take_itself_for_a_copy() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.stop("acme");
+        let chain = sim.files("acme", "data").into_iter().find(|file| file.ends_with("history")).expect("a chain");
+        fs::write(chain, [0; 100]).expect("a file of ours");
+        sim.start(&["acme"]);
+        trade(sim, "acme", "globex", "later");
     });
 }
 

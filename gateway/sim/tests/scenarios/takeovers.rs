@@ -3,6 +3,7 @@
 use crate::common::{BY_OWNER, GAP, assert_has};
 use serde_json::Value;
 use std::fs;
+use std::time::Duration;
 use waybill_sim::scenario;
 
 #[test]
@@ -51,6 +52,11 @@ fn a_new_node_continues_from_partners_and_a_longer_history_raises_alerts() {
         sim.share("acme", "orders", &[BY_OWNER], &["globex", "umbrella"]);
         sim.send("acme", "orders", "a=for-all");
         ["globex", "umbrella"].iter().for_each(|name| sim.reads(name, "orders", "0:a=for-all"));
+
+        // Otherwise the witness that stops last may countersign a block that only umbrella gets.
+        sim.has_signed("observer", "orders", 0, "received globex");
+        sim.has_signed("observer", "orders", 0, "received umbrella");
+        sim.sleep(Duration::from_secs(3));
 
         // Without a majority, the global ledger does not learn of the next batch. Only umbrella does.
         let others = ["globex", "notary", "observer"];

@@ -55,7 +55,7 @@ pub(super) async fn compare(
         let backed_up =
             backup.and_then(|backup| Some(backup.index.ledgers.get(&ledger)?.chain.as_ref()?.height())).unwrap_or(0);
         if let Some(shared) = shared {
-            let branches = with_dependants(node, ledger, shared)?;
+            let branches = with_dependants(node, Branch::after(node, &replica.reader, shared)?)?;
             comparison.rewinds.extend(branches.iter().map(|branch| (branch.reader.ledger(), branch.shared)));
             comparison.branches.extend(branches);
             comparison.unusable.extend((from_backup != Some(shared) && backed_up > shared).then_some(ledger));
@@ -78,6 +78,10 @@ pub(super) async fn compare(
         for replica in replicas.iter().filter(|replica| system.is_at_home(replica.ledger.topic)) {
             if after.membership(replica.ledger).is_none() && !after.is_deleted(replica.ledger.topic) {
                 comparison.branches.push(Branch::after(node, &replica.reader, 0)?);
+                plan.lost.push(format!(
+                    "{}: the backup does not know its topic. Create that again.",
+                    describe(&system, replica.ledger)
+                ));
             }
         }
     }

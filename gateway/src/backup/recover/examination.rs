@@ -16,6 +16,7 @@ use waybill_identity::Identity;
 use waybill_node::backup::describe;
 use waybill_storage::files;
 use waybill_storage::journal::OpenError;
+use waybill_types::takeover::GAP;
 use waybill_types::{LedgerId, NodeId};
 
 use super::{Case, Plan};
@@ -27,6 +28,8 @@ pub(super) const OF_THE_KEY: [&str; 7] =
     ["archive", "journal", "journal.recovery", "journal.earlier-recovery", "snapshots", "history", REWINDS_FILE];
 /// A peer that has not answered by then counts as off. Those that run dial every two seconds.
 const PEERS_AWAITED: Duration = Duration::from_secs(8);
+/// How many entries the copy's own elections may have added to the organisation's ledger.
+const ENTRIES_OF_A_START: u64 = 2;
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// What is known of a node.
@@ -57,7 +60,8 @@ impl Examination {
         let mut node = match start(case).await? {
             Ok(node) => node,
             Err(error) => {
-                plan.found.push(format!("This node has lost a part of its journal: {error}."));
+                let reason = error.to_string().replace(&*case.scratch().to_string_lossy(), &data.to_string_lossy());
+                plan.found.push(format!("This node has lost a part of its journal: {reason}."));
                 has_lost_votes = true;
                 drop_damaged_journal(case, &error)?;
                 match start(case).await? {
@@ -93,9 +97,15 @@ impl Examination {
                 format!("This node was reset to an older copy of its disk: {keeper} knows of a history that it lacks."),
             );
         }
-        let has_lost_blocks = copy.report_lost_blocks(plan).await;
+        let has_lost_blocks = copy.report_lost_blocks(case.asked.restore.gap.unwrap_or(GAP), plan).await?;
         let needs_successor = has_lost_votes || has_lost_blocks || !keepers.is_empty();
-        Ok(Examination { copy: Some(copy), needs_successor, backup_is_newer: backup_is_newer || has_lost_votes })
+        let is_beyond_backup = backup.is_some_and(|Source { index, .. }| {
+            index.node == copy.node.id()
+                && index.statement.is_some()
+                && copy.node.organisation_entries() > index.organisation_entries + ENTRIES_OF_A_START
+        });
+        let backup_is_newer = backup_is_newer || has_lost_votes && !is_beyond_backup;
+        Ok(Examination { copy: Some(copy), needs_successor, backup_is_newer })
     }
 }
 
@@ -126,7 +136,7 @@ impl NodeCopy {
     }
 
     /// True if a ledger can go on only by a takeover.
-    async fn report_lost_blocks(&self, plan: &mut Plan) -> bool {
+    async fn report_lost_blocks(&self, gap: u32, plan: &mut Plan) -> Result<bool, Failure> {
         let mut needs_takeover = false;
         for replica in incomplete(&self.node) {
             let Some((first, last)) = replica.lost_blocks().map(|heights| heights.into_inner()) else { continue };
@@ -143,6 +153,8 @@ impl NodeCopy {
                 plan.lost.push(format!(
                     "{name}: no copy is in reach. Name a backup with --backup, or delete the topic and create it again."
                 ));
+            } else if self.node.known_end(replica.ledger)? > replica.reader.log_end_offset() + i64::from(gap) {
+                return Err(format!("{name} has lost blocks with more than {gap} offsets, so a takeover would use some twice: name a backup with --backup, leave out --gap, or delete the topic").into());
             } else {
                 plan.lost.push(format!(
                     "{name}: the records from offset {} on that no partner has.",
@@ -151,7 +163,7 @@ impl NodeCopy {
                 needs_takeover = true;
             }
         }
-        needs_takeover
+        Ok(needs_takeover)
     }
 
     /// The peers that answer and may have a ledger. Nobody outside the organisation is asked about a private topic.

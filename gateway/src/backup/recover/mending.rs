@@ -46,10 +46,9 @@ pub(super) async fn mend(
         Some(backup) => {
             payloads::with_stores(directory, node, &copy.identity, async |importer| {
                 let missing = payloads::import(backup, node, importer, false).await?.added;
-                plan.found.extend(
-                    (missing > 0)
-                        .then(|| format!("{missing} batch(es) that the backup has are missing from the stores.")),
-                );
+                plan.found.extend((missing > 0).then(|| {
+                    format!("{missing} batch(es) that the backup has are missing from the stores, or damaged.")
+                }));
                 plan.steps.extend((missing > 0).then(|| "Takes those batches from the backup.".to_owned()));
                 let is_confirmed = plan.present(asked.is_confirmed, say);
                 if is_confirmed && missing > 0 {

@@ -165,7 +165,8 @@ impl Recover {
             say(format!("The node's certificate, which was valid until {end}, is renewed."));
         } else {
             say(format!(
-                "The node's certificate is valid until {end}. If this machine's clock is right, --yes renews it."
+                "The node's certificate ends at {end}. If this machine's clock is right, --yes renews it with the root in {}.",
+                self.restore.root.display()
             ));
         }
         Ok(self.is_confirmed || !current.has_expired())

@@ -1,6 +1,6 @@
 //! Puts a successor in a node's directory. It has a new key and an empty journal, and inherits the archive, the stores and all else.
 //!
-//! Everything is tried on the copy first. Storing the [`Handover`] is the first step that cannot be undone, and all later ones can be repeated.
+//! Everything is tried on the copy first. Saving the [`RestoreState`] is the first step that cannot be undone, and all later ones can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -12,14 +12,14 @@ use waybill_connector::{Connector, NetworkContext, Stores};
 use waybill_consensus::node::{Node, Seeding};
 use waybill_consensus::wall_ms;
 use waybill_ledger::genesis::Agreement;
-use waybill_node::backup::{Index, RestoreState, State};
+use waybill_node::backup::{INHERITED_BACKUP_FILE, Index, LastBackup, RestoreState, State};
 use waybill_node::branches::{Branch, Branches};
+use waybill_node::data_dir;
 use waybill_node::delivery::evidence::EvidenceLedgers;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::siblings::CopyRule;
 use waybill_storage::files;
 use waybill_tasks::Tasks;
-use waybill_types::calendar::utc;
 use waybill_types::takeover::GAP;
 use waybill_types::{Codec, LedgerId, NodeId, codec_struct};
 
@@ -27,6 +27,7 @@ use super::comparison::{Comparison, compare};
 use super::examination::{Examination, NodeCopy, OF_THE_KEY};
 use super::{Case, Plan};
 use crate::backup::Failure;
+use crate::backup::report::SINCE_THE_COPY;
 use crate::backup::restore::placeholder;
 use crate::backup::source::Source;
 use crate::credentials::{NodeKeys, Root};
@@ -72,10 +73,9 @@ pub(super) async fn replace(
     plan.steps.extend(asked.restore.dismisses_all.then(|| "Dismisses the organisation's other nodes.".to_owned()));
     if handover.kept.is_empty() {
         plan.lost.push(format!(
-            "What only this node knew after {}: changes to users, ACLs and offsets, records and erasures in private topics, and batches \
-             that no partner has pulled.{}",
-            utc(handover.time_ms),
-            if backup.is_none() { " If you have a backup, name it with --backup." } else { "" }
+            "What only this node knew {SINCE_THE_COPY}: changes to users, ACLs and offsets, records and erasures in private topics, and \
+             batches that no partner has pulled.{}",
+            if backup.is_none() { " If you have a backup, name it with --backup: it cannot be added afterwards." } else { "" }
         ));
     }
 
@@ -84,6 +84,10 @@ pub(super) async fn replace(
         None => Comparison::default(),
     };
     handover.unusable = unusable;
+    let is_beyond_gap = |branch: &&Branch| branch.offsets.end - branch.offsets.start > i64::from(gap);
+    if let Some(branch) = branches.iter().find(is_beyond_gap).filter(|_| gap < GAP) {
+        return Err(format!("--gap {gap} is too small for what the node took after its reset ({branch})").into());
+    }
     let place = directory.process().data_dir.join("branches");
     plan.lost.extend(branches.iter().map(|branch| {
         format!("{branch}. They are not in the history that goes on, and are kept in {}.", place.display())
@@ -160,9 +164,9 @@ impl Handover {
     pub fn unfinished(case: Case<'_>) -> Result<Option<Self>, Failure> {
         let Some(bytes) = files::load(&case.scratch().join(FILE))? else { return Ok(None) };
         let handover = Handover::from_bytes(&bytes.into())?;
-        let is_finished = handover.has_moved
-            && RestoreState::load(&case.directory.process().data_dir)?.is_some_and(|it| it.is_finished);
-        Ok((!is_finished).then_some(handover))
+        // Without this state the node may have run since, and the copy is outdated.
+        let state = RestoreState::load(&case.directory.process().data_dir)?;
+        Ok(state.is_some_and(|state| !state.is_finished).then_some(handover))
     }
 
     fn new(
@@ -228,6 +232,7 @@ impl Handover {
             state: None,
             ledgers,
             statement: None,
+            organisation_entries: 0,
         };
         Ok(Source {
             index,
@@ -244,10 +249,15 @@ impl Handover {
         let config = case.directory.process();
         let (data, aside) = (&config.data_dir, Path::new("replaced").join(format!("node-{}", self.predecessor)));
         let address = case.asked.backup.as_deref().or(self.backup.as_deref()).filter(|_| !case.asked.ignores_backup);
-        let source = self.source(case, case.open_backup(address).await?)?;
+        let backup = case.open_backup(address).await?;
+        let known_ms =
+            LastBackup::open(data).get().map(|last| last.time_ms).max(backup.as_ref().map(|it| it.index.time_ms));
+        let source = self.source(case, backup)?;
         if !self.has_moved {
+            data_dir::check_unused(data)?;
             // From here on neither node starts until the successor is complete.
             RestoreState::begun(self.predecessor, self.time_ms).save(data)?;
+            files::store(&data.join(INHERITED_BACKUP_FILE), &known_ms.unwrap_or(0).to_bytes())?;
             Stores::bequeath(data, self.predecessor)?;
             move_all(OF_THE_KEY.into_iter().chain(["superseded"]), data, &data.join(&aside))?;
             let other_keys =

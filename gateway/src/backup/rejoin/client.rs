@@ -138,7 +138,7 @@ impl RejoinClient {
                 let (founds_anew, known) = (self.must_found_anew(successor), self.known());
                 let roster = known.agreement.roster();
                 if let Some(node) = known.responding.iter().find(|node| !self.stays(**node, successor)) {
-                    let remedy = "Stop it first, or add another node in the usual way";
+                    let remedy = "If this is a clone of it, delete the clone. Otherwise stop it first, or add another node in the usual way";
                     return Err(format!(
                         "node {node} of {} still runs, and nothing was changed. {remedy}",
                         successor.org

@@ -20,6 +20,8 @@ const TOPIC: &str = "orders-none";
 /// These take what only a root or a backup's destination can make. `invitations::from_afar` of the stories and `takeovers` of
 /// the simulator's scenarios look for their lines.
 const IN_STORIES: [&str; 3] = ["/v1/backup", "/v1/network", "/v1/takeovers"];
+/// These succeed, and disturb no other test.
+const HARMLESS: [&str; 2] = ["/v1/backed-up", "/v1/recovery"];
 
 #[test]
 fn every_command_leaves_its_line() {
@@ -52,6 +54,8 @@ fn every_command_leaves_its_line() {
         ("/v1/delivery", json!({"action": "skip", "topic": TOPIC}), ("delivery", "skip")),
         ("/v1/erasures", in_range(json!({"reason": "a \"request\"\n{\"event\":\"forged\"}"})), ("topic", "erase")),
         ("/v1/losses", json!({"topic": TOPIC, "without_partners": false}), ("topic", "give-up-lost")),
+        ("/v1/recovery", json!({"action": "leave-branches"}), ("node", "leave-branches")),
+        ("/v1/backed-up", json!({"time_ms": 1, "destination": "nowhere"}), ("node", "note-backup")),
         ("/v1/restored", json!({}), ("node", "confirm-restore")),
         ("/v1/member-limits", json!({"member": "nobody", "measure": "partitions", "limit": 1}), ("network", "limit")),
         ("/v1/rules", json!(987), ("rules", "leave-out")),
@@ -65,9 +69,10 @@ fn every_command_leaves_its_line() {
         let request = format!("POST {path}");
         let response = ask(network().acme.http, &request, &command.to_string());
         let line = expect_change(&request, change);
+        let (status, outcome) = if HARMLESS.contains(&path) { (200, "done") } else { (409, "failed") };
         assert_eq!(
             (response.status, &line["outcome"], &line["via"]),
-            (409, &json!("failed"), &json!("http")),
+            (status, &json!(outcome), &json!("http")),
             "{line}"
         );
         assert_eq!(line["user"], json!((path == "/v1/holds").then_some("User:bob")));

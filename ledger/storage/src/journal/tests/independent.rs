@@ -46,7 +46,8 @@ fn what_lies_behind_damage_is_passed_over_and_the_journal_goes_on() {
         let dir = filled();
         let file = &segment_files(dir.path())[damaged - 1];
         let mut bytes = fs::read(file).unwrap();
-        bytes[10] ^= 1;
+        // Less damage to a header is made up for.
+        bytes[10..28].fill(0xff);
         fs::write(file, bytes).unwrap();
         assert_eq!(numbers(dir.path()), left);
         let (journal, _) = open_with(dir.path(), independent()).unwrap();

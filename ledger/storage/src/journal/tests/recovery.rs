@@ -333,14 +333,17 @@ fn a_crash_between_the_end_mark_and_the_next_segment() {
 }
 
 #[test]
-fn a_segment_header_with_any_bit_flipped_is_refused() {
+fn a_segment_header_with_any_bit_flipped_loses_nothing_and_one_that_is_gone_is_refused() {
     let groups = three_groups();
     for bit in 0..28 * 8 {
         let mut flipped = groups.after_last.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
-        let dir = journal_of(&flipped);
-        assert_corrupt(open(dir.path()), &directory::segment_path(dir.path(), 1), 0);
+        assert_eq!(open(journal_of(&flipped).path()).unwrap().1.len(), 9, "bit {bit}");
     }
+    let mut gone = groups.after_last.clone();
+    gone[..28].fill(0xff);
+    let dir = journal_of(&gone);
+    assert_corrupt(open(dir.path()), &directory::segment_path(dir.path(), 1), 0);
 }
 
 #[test]
