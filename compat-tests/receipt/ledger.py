@@ -115,6 +115,7 @@ class Ledger:
         signers.check(*self.replicas)
         self.earlier: list[tuple[int, list[Member]]] = []  # The last height and the replicas of each earlier epoch.
         self.takeovers: list[TakeOver] = []
+        self.time_steps: list[TakeOver] = []
         self.fault_tolerant = tolerates_a_fault(self.replicas)
 
     def check_epoch(self, checkpoint: Checkpoint) -> None:
@@ -204,6 +205,7 @@ class Ledger:
         follows = (
             (step.cluster, step.epoch) == (self.cluster, self.epoch + 1)
             and is_entitled
+            and (step.set_back_to_ms is None or (step.set_back_to_ms < step.last_time_ms and self.replicas == [step.successor]))
             and 1 <= step.certified <= step.last_height
             and all(verifies(root, signed, signature) for _, root, signature in step.consents)
         )
@@ -213,7 +215,7 @@ class Ledger:
         require(are_roots and (is_system or step.successor in keyring.keys), "key", UNCERTIFIED)
         self.signers.add([step.successor], organisations(self.replicas), FIRST_RULES)
         self.earlier.append((step.last_height, self.replicas))
-        self.takeovers.append(step)
+        (self.takeovers if step.set_back_to_ms is None else self.time_steps).append(step)
         self.epoch, self.replicas, self.fault_tolerant = step.epoch, [step.successor], False
 
     def step(self, checkpoint: Checkpoint, leaf: Leaf) -> None:

@@ -6,6 +6,7 @@ from ledger import Leaf, Ledger, Topic
 from transactions import APPENDED, RECORDED, REJECTED, Expired, Marker, Outcome, Report, Send
 from wire import Invalid, Json, require
 
+CLOCK_TOLERANCE_MS = 60_000
 LEVELS = [
     "sent",
     "retrieved",
@@ -92,6 +93,7 @@ class Story:
         return max([recorded_ms, *(self.time_ms(step, org) for step in earlier if (step, org) in self.events)])
 
     def to_json(self, topic: Topic, ledger: Ledger, witnesses: list[str], countersigners: list[Json]) -> Json:
+        latest_ms = max(self.time_ms(level, org) for level, org in self.events)
         return {
             "network": topic.genesis.name,
             "topic": topic.created.name,
@@ -124,6 +126,17 @@ class Story:
                 }
                 for step in topic.system.takeovers
             ],
+            "time_set_back": [
+                {
+                    "organisation": step.successor.org,
+                    "system_ledger": each is topic.system,
+                    "from_ms": step.last_time_ms,
+                    "to_ms": step.set_back_to_ms,
+                }
+                for each in (topic.system, ledger)
+                for step in each.time_steps
+            ],
+            "times_contradict": any(latest_ms > each["time_ms"] + CLOCK_TOLERANCE_MS for each in countersigners),
             "events": [
                 {
                     "level": level,

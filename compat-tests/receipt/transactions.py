@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple, Union
 
-from wire import FIRST_RULES, SYSTEM, Json, Member, Reader
+from wire import FIRST_RULES, SYSTEM, Json, Member, Reader, require
 
 APPENDED, DUPLICATE, RECORDED, REJECTED, RECONFIGURED = range(1, 6)
 SEALED = 1 << 14
@@ -76,8 +76,10 @@ class TakeOver(NamedTuple):
     certified: int
     ledger: bytes
     last_height: int
+    last_time_ms: int
     next_offset: int
     without: list[str]
+    set_back_to_ms: int | None
     signed_fields: bytes
     consents: list[Consent]  # That of the successor's own root is the last.
 
@@ -209,11 +211,23 @@ def read_reconfigure(data: Reader) -> Reconfigure:
 def read_take_over(data: Reader) -> TakeOver:
     start = data.position
     cluster, epoch, successor, certified = data.digest(), data.u32(), data.member(), data.u64()
-    ledger, height, _, next_offset, _ = data.take(20), data.u64(), data.take(32 + 32 + 8), data.i64(), data.take(8 + 32)
-    without, root = data.many(data.org), data.take(32)
+    ledger, height, _, time_ms, next_offset, _ = data.take(20), data.u64(), data.take(32 + 32), data.u64(), data.i64(), data.take(8 + 32)
+    has_options, count = data.flagged()
+    without = [data.org() for _ in range(count)]
+    set_back_to_ms, root = read_take_over_options(data) if has_options else None, data.take(32)
     signed_fields, own = data.since(start), Consent(successor.org, root, data.take(64))
     others = data.many(lambda: Consent(data.org(), data.take(32), data.take(64))) if ledger == SYSTEM else []
-    return TakeOver(cluster, epoch, successor, certified, ledger, height, next_offset, without, signed_fields, [*others, own])
+    consents = [*others, own]
+    return TakeOver(cluster, epoch, successor, certified, ledger, height, time_ms, next_offset, without, set_back_to_ms, signed_fields, consents)
+
+
+def read_take_over_options(data: Reader) -> int | None:
+    """Returns the time to which the ledger is set back."""
+    default_gap = 2_000_000_000
+    skipped, set_back_to_ms = data.u32(), data.u64() if data.boolean() else None
+    is_valid = 1 <= skipped <= default_gap and (skipped, set_back_to_ms) != (default_gap, None)
+    require(is_valid, "malformed", "a takeover's gap is out of range, or its defaults are not left out")
+    return set_back_to_ms
 
 
 def read_erase(data: Reader) -> Report:

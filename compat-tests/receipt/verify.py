@@ -92,6 +92,10 @@ def print_text(proved: Iterator[Json]) -> None:
             print("  TAKEN OVER by {organisation} (node {node}), with a gap from offset {first_skipped_offset}".format_map(each) + without)
         for each in story["founded_anew"]:
             print(f"  the system ledger was FOUNDED ANEW by {each['organisation']}, on the word of {', '.join(each['roots'])}")
+        for each in story["time_set_back"]:
+            print(f"  TIME SET BACK by {each['organisation']}, from {utc(each['from_ms'])} to {utc(each['to_ms'])}")
+        if story["times_contradict"]:
+            print("  TIMES CONTRADICT: an event is dated after a countersignature that covers it")
         for each in story["countersigned_by"]:
             print(f"  countersigned by {each['organisation']} (node {each['node']}) at {utc(each['time_ms'])}")
         if not story["countersigned_by"] and len(last := story["ordered_by"][-1]["organisations"]) == 1:

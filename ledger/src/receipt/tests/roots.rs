@@ -5,6 +5,7 @@ use super::vectors::{Draft, Part, check, record};
 use super::*;
 use crate::genesis::Agreement;
 use crate::receipt::fixture::{change, countersign, member, root, rooted, sign, sign_as_root};
+use crate::witness::Countersignature;
 use waybill_types::entry::{Beginning, Founders, Retrieve, SystemChange};
 use waybill_types::network::Role;
 use waybill_types::request::PullRequest;
@@ -169,6 +170,13 @@ fn a_receipt_says_who_ordered_and_who_countersigned_when() {
             draft.story()
         );
     });
+    good.check("valid.times-contradict", |draft| {
+        let (checkpoint, witness) = (&draft.evidence.certificate.checkpoint, &witnesses[0]);
+        let early =
+            Countersignature::new(checkpoint, witness, START_MS / 1000 - 3600, |message| sign(witness.node, message));
+        draft.countersignatures = vec![early];
+        assert!(draft.story().to_string().contains("TIMES CONTRADICT"), "{}", draft.story());
+    });
     good.check("countersignature.another-time", |draft| {
         draft.countersign(&witnesses);
         draft.countersignatures[1].time_s -= 1;
@@ -218,6 +226,17 @@ fn a_takeover_counts_only_by_the_root_of_the_lost_replicas() {
         assert!(
             draft.story().to_string().contains(said) && draft.story().explain().contains("initech was not waited for")
         );
+    });
+    good.check("valid.smaller-gap", |draft| signed_by(draft, "acme", |it| it.skipped = 100));
+    good.check("valid.time-set-back", |draft| {
+        signed_by(draft, "acme", |it| {
+            (it.successor, it.skipped, it.set_back_to_ms) = (member(1, "acme"), 1, Some(it.last.time_ms - 1))
+        });
+        let said = draft.story().to_string();
+        assert!(said.contains("TIME SET BACK") && !said.contains("TAKEN OVER"), "{said}");
+    });
+    good.check("statement.time-step-to-another-node", |draft| {
+        signed_by(draft, "acme", |it| it.set_back_to_ms = Some(it.last.time_ms - 1))
     });
     good.check("key.takeover-by-another-root", |draft| signed_by(draft, "globex", |_| {}));
     good.check("key.takeover-by-an-invented-node", |draft| {
