@@ -7,6 +7,7 @@ use crate::replica::catch_up;
 use bytes::Bytes;
 use std::future::ready;
 use std::sync::Arc;
+use waybill_identity::Peer;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::state_machine::Visibility;
 use waybill_types::{Codec, LedgerId, NodeId};
@@ -14,8 +15,8 @@ use waybill_types::{Codec, LedgerId, NodeId};
 pub(super) fn register(services: &Services, replicas: &Arc<Replicas>, global: &Arc<GlobalLedger>) {
     let serving = Serving { replicas: replicas.clone(), global: global.clone() };
     let [blocks, cut, snapshot, height] = std::array::from_fn(|_| serving.clone());
-    services.register_blocking(Service::Blocks, move |from, request| blocks.blocks(from.node, &request));
-    services.register_blocking(Service::Cut, move |from, request| cut.cut(from.node, &request));
+    services.register_blocking(Service::Blocks, move |from, request| blocks.blocks(&from, &request));
+    services.register_blocking(Service::Cut, move |from, request| cut.cut(&from, &request));
     services.register_blocking(Service::Snapshot, move |from, request| snapshot.snapshot(from.node, &request));
     services.register(Service::Height, move |_, request| ready(height.height(&request)));
 }
@@ -27,12 +28,12 @@ struct Serving {
 }
 
 impl Serving {
-    fn blocks(&self, from: NodeId, request: &Bytes) -> Option<Bytes> {
+    fn blocks(&self, from: &Peer, request: &Bytes) -> Option<Bytes> {
         let request = catch_up::Request::from_bytes(request).ok()?;
         let Some(replica) = self.replicas.get(request.ledger) else {
             return catch_up::serve_shared(&request, &self.global);
         };
-        if !replica.may_copy(from, request.from) {
+        if !replica.may_copy(from.node, request.from) && !replica.may_be_taken_over_by(&from.org) {
             return None;
         }
         let cut_height = replica.reader.skipped_height().max(self.global.cut_at(request.ledger).height);
@@ -40,12 +41,14 @@ impl Serving {
         catch_up::serve(&request, &replica.reader).or_else(|| is_cut_off.then(catch_up::cut_off))
     }
 
-    fn cut(&self, from: NodeId, request: &Bytes) -> Option<Bytes> {
+    fn cut(&self, from: &Peer, request: &Bytes) -> Option<Bytes> {
         let ledger = LedgerId::from_bytes(request).ok()?;
         let is_public =
             self.global.visibility(ledger) == Visibility::Network && !self.global.system().is_at_home(ledger.topic);
         match self.replicas.get(ledger) {
-            Some(replica) if is_public || replica.keeps_it(from) => catch_up::serve_cut(&self.global, &replica.reader),
+            Some(replica) if is_public || replica.keeps_it(from.node) || replica.may_be_taken_over_by(&from.org) => {
+                catch_up::serve_cut(&self.global, &replica.reader)
+            }
             None if is_public => Some(self.global.cut_of(ledger).ok()??.to_bytes()),
             _ => None,
         }

@@ -27,6 +27,8 @@ pub struct TheirCopy {
     pub last: Header,
     /// The last block that we share, if it has proved that our next one was also signed in another form.
     pub parts_after: Option<Height>,
+    /// Whether it has proved that the replicas have certified more than we have.
+    pub is_longer: bool,
 }
 
 impl Survey {
@@ -57,8 +59,12 @@ impl Survey {
             let last = comparing::header_at(peers, peer, replica.ledger, height).await.ok()??;
             let both_have = height.min(reader.executed_height());
             let shared = comparing::last_shared(peers, peer, reader, both_have).await.ok()?;
-            let parts = shared < both_have && comparing::proves_other_block(peers, peer, reader, shared + 1).await;
-            Some(TheirCopy { last, parts_after: parts.then_some(shared) })
+            // A branch of a predecessor was left out by a takeover, and must not bring the ledger back there.
+            let is_ours = reader.membership_at(shared + 1).index_of(peers.me()).is_some();
+            let is_longer = height > both_have && comparing::proves_later_block(peers, peer, reader).await;
+            let parts =
+                shared < both_have && is_ours && comparing::proves_other_block(peers, peer, reader, shared + 1).await;
+            Some(TheirCopy { last, parts_after: parts.then_some(shared), is_longer })
         })
     }
 }

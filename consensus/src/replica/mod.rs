@@ -88,7 +88,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::Span;
 use waybill_ledger::partition::Reader;
 use waybill_pbft::{View, primary_of};
-use waybill_types::{ClusterId, Codec, Height, LedgerEntry, LedgerId, Membership, NodeId, Outcome};
+use waybill_types::{ClusterId, Codec, Height, LedgerEntry, LedgerId, Membership, NodeId, OrgId, Outcome};
 
 /// Why a replica has to stop permanently.
 #[derive(Debug)]
@@ -247,6 +247,11 @@ impl ReplicaHandle {
     pub fn stop_on_branch(&self) {
         self.inbox
             .forked("the partition was taken over without blocks that this node has: see `waybill recover`".into());
+    }
+
+    /// Whether a peer may be the successor of a halted replica's orderers. Such a replica hears of no new nodes.
+    pub(crate) fn may_be_taken_over_by(&self, org: &OrgId) -> bool {
+        self.progress.borrow().halted && self.reader.membership().members.iter().all(|member| member.org == *org)
     }
 
     /// A number for our oldest envelope that is not executed yet.

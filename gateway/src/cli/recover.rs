@@ -36,8 +36,11 @@ pub(super) struct Arguments {
     /// Do not use that one.
     #[arg(long, conflicts_with = "backup")]
     no_backup: bool,
+    /// The stopped node was reset to a snapshot, even if no partner or backup can show that.
+    #[arg(long)]
+    was_reset: bool,
     /// Instead, tell a running node that its clock is right, so that retention goes on.
-    #[arg(long, conflicts_with_all = ["root", "backup"])]
+    #[arg(long, conflicts_with_all = ["root", "backup", "was_reset"])]
     trust_clock: bool,
     #[command(flatten)]
     takeover: TakeoverArguments,
@@ -61,12 +64,22 @@ pub(super) fn run(arguments: Arguments) -> Result<(), CliError> {
 
     let root = arguments.root.or(config.and_then(|config| config.root)).unwrap_or_else(|| dir.root());
     let restore = Restore { leaves_out_members: true, ..arguments.takeover.restore(root, dir, arguments.listening)? };
-    let recover =
-        Recover { restore, backup: arguments.backup, ignores_backup: arguments.no_backup, is_confirmed: arguments.yes };
+    let recover = Recover {
+        restore,
+        backup: arguments.backup,
+        ignores_backup: arguments.no_backup,
+        was_reset: arguments.was_reset,
+        is_confirmed: arguments.yes,
+    };
     run_with_node(recover.run(&|line| println!("{line}")))
 }
 
 async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
+    if arguments.was_reset {
+        return Err(CliError::Incomplete(
+            "--was-reset is for a stopped node: stop it, and run this on its machine".into(),
+        ));
+    }
     let address = arguments.node.address(Preferred::Trader)?;
     if arguments.trust_clock {
         println!("{}", post_json(&address, Recovering::PATH, &Recovering::TrustClock).await?);
@@ -89,8 +102,10 @@ async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
                 .into(),
         );
     }
-    let later: Vec<_> = NEED_A_STOP.into_iter().filter(|(kind, _)| has(*kind)).collect();
-    plan.steps.extend(later.iter().map(|(_, step)| format!("Once the node is stopped: {step}.")));
+    let mut later: Vec<_> = NEED_A_STOP.into_iter().filter(|(kind, _)| has(*kind)).map(|(_, step)| step).collect();
+    let has_halted = (has(Kind::PartitionsHalted) || has(Kind::SystemHalted)) && !has(Kind::LeftOut);
+    later.extend(has_halted.then_some("compares its ledgers with partners', and makes a successor if it was reset"));
+    plan.steps.extend(later.iter().map(|step| format!("Once the node is stopped: {step}.")));
     let mut siblings = status.links.iter().filter(|link| link.organisation == status.organisation).peekable();
     let is_alone = siblings.peek().is_some() && siblings.all(|link| !link.connected);
     plan.found.extend(

@@ -142,7 +142,9 @@ impl Certificates {
     fn warn(&self) -> Vec<String> {
         let sentence = |(of, expiry): (&str, u64)| {
             let (days, remedy) = match of {
-                "links" => (WARNING_DAYS, "the node cannot renew it, so run `waybill recover --root DIR`"),
+                "links" => {
+                    (WARNING_DAYS, "the node cannot renew it, so stop it, and run `waybill recover --yes --root DIR`")
+                }
                 _ => (LISTENER_WARNING_DAYS, "renew ssl.keystore.location, and send SIGHUP"),
             };
             (expiry < wall_ms() / 1000 + days * DAY_S)

@@ -158,7 +158,7 @@ impl Offering {
             if let Some(height) = ahead.get(ledger).filter(|_| state.rounds_behind >= ROUNDS_BEHIND_MAX) {
                 turn.replica.inbox.forked(format!(
                     "a witness has countersigned block {height}, which this node has lost, perhaps with a restored backup: \
-                     continuing would sign a second history"
+                     continuing would sign a second history. Stop the node, and run `waybill recover --was-reset`"
                 ));
             }
         }

@@ -13,6 +13,7 @@ use crate::replica::ReplicaHandle;
 use crate::replica::catch_up::comparing;
 use futures_util::stream::{self, StreamExt};
 use std::sync::Arc;
+use waybill_identity::Peer;
 use waybill_ledger::epochs::taken_over;
 use waybill_ledger::evidence::LedgerSource;
 use waybill_ledger::findings::{Check, Finding, Subject};
@@ -48,7 +49,7 @@ pub(super) fn all(context: &Context) -> Vec<(ReplicaHandle, Arc<Membership>)> {
 pub(super) fn register(context: &Context, services: &Services) {
     let context = context.clone();
     services.register_blocking(Service::Standing, move |from, request| {
-        Some(answer(&context, from.node, &Enquiry::from_bytes(&request).ok()?)?.to_bytes())
+        Some(answer(&context, &from, &Enquiry::from_bytes(&request).ok()?)?.to_bytes())
     });
 }
 
@@ -167,11 +168,14 @@ pub(super) async fn ask(
     context.call(node, Service::Standing, &enquiry).await
 }
 
-fn answer(context: &Context, from: NodeId, Enquiry { ledger, epoch, reached }: &Enquiry) -> Option<Standing> {
-    let replica = context.replicas.get(*ledger).filter(|replica| replica.keeps_it(from))?;
+fn answer(context: &Context, from: &Peer, Enquiry { ledger, epoch, reached }: &Enquiry) -> Option<Standing> {
+    let replica = context
+        .replicas
+        .get(*ledger)
+        .filter(|replica| replica.keeps_it(from.node) || replica.may_be_taken_over_by(&from.org))?;
     let takeover = takeover_of(context, *ledger, epoch.checked_add(1)?);
     if let (Some(takeover), Some(theirs)) = (&takeover, reached) {
-        report_if_longer(context, takeover, theirs, from);
+        report_if_longer(context, takeover, theirs, from.node);
     }
     Some(Standing {
         height: replica.reader.latest_certificate().map_or(0, |newest| newest.checkpoint.height),

@@ -62,6 +62,18 @@ pub(crate) async fn proves_other_block(peers: &Peers, node: NodeId, reader: &Rea
     head == certificate.checkpoint.head
 }
 
+/// Whether the node shows a valid certificate for a block after our last.
+pub(crate) async fn proves_later_block(peers: &Peers, node: NodeId, reader: &Reader) -> bool {
+    let from = reader.executed_height() + 1;
+    let answer = ask(peers, node, Request { ledger: reader.ledger(), from, to: None }).await;
+    answer.ok().and_then(|answer| answer.certificate).is_some_and(|certificate| {
+        let checkpoint = &certificate.checkpoint;
+        checkpoint.cluster == reader.cluster()
+            && checkpoint.height >= from
+            && certificate.verify(&reader.membership()).is_ok()
+    })
+}
+
 /// `None` if the node has cut that block off.
 pub(crate) async fn header_at(
     peers: &Peers,

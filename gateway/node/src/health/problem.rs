@@ -276,7 +276,7 @@ impl Problem {
 
     pub(super) fn partitions_halted(count: usize) -> Self {
         let text = format!(
-            "{count} partition(s) have stopped on this node: waybill_replica_halted names them, the log says why"
+            "{count} partition(s) have stopped on this node: waybill_replica_halted names them, the log says why. See `waybill recover`"
         );
         Self::new(Kind::PartitionsHalted, text)
     }

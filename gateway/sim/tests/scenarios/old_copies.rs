@@ -1,6 +1,8 @@
 //! A node comes back with its old keys and an old copy of its data, and nobody has a statement to show that.
 
-use crate::common::{BY_NETWORK, BY_OWNER, assert_has, audits_agree, global_leader, global_metric, holds, trade};
+use std::time::Duration;
+
+use crate::common::{BY_NETWORK, BY_OWNER, GAP, assert_has, audits_agree, global_leader, global_metric, holds, trade};
 use serde_json::Value;
 use waybill_sim::{Sim, scenario};
 
@@ -111,6 +113,39 @@ fn a_lone_orderer_that_writes_on_from_an_old_copy_is_proved_to_have_forked() {
         sim.kill_and_restart(&["globex"]);
         sim.counts("globex", "waybill_replica_halted{topic=\"orders\"");
         sim.reads("globex", "prices", "0:a=1 1:b=2 2:c=3 3:d=4 4:e=5");
+
+        sim.stop("acme");
+        assert_has(&sim.recover("acme", ""), &["was reset"]);
+        for topic in ["orders", "prices"] {
+            sim.send("acme", topic, "f=6");
+            sim.reads("globex", topic, &format!("0:a=1 1:b=2 2:c=3 3:d=4 4:e=5 {}:f=6", GAP + 5));
+        }
+    });
+}
+
+#[test]
+fn a_founder_that_has_forked_its_system_ledger_is_recovered_from_its_member() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.copy("acme/data", "snapshot");
+        trade(sim, "acme", "globex", "prices");
+        sim.send("acme", "orders", "b=2");
+        sim.has_signed("globex", "orders", 1, "received globex");
+        ["globex", "acme"].iter().for_each(|name| sim.stop(name));
+        reset_unnoticed(sim, "acme");
+        sim.start(&["acme"]);
+        sim.send("acme", "orders", "b=another");
+        (0..8).for_each(|number| sim.grant("acme", "globex", &format!("other-{number}")));
+        sim.spawn("globex");
+        sim.alert("globex", "fork");
+        sim.sleep(Duration::from_secs(10));
+
+        sim.stop("acme");
+        sim.recover("acme", "");
+        sim.send("acme", "orders", "c=3");
+        sim.reads("globex", "orders", &format!("0:a=first 1:b=2 {}:c=3", GAP + 2));
+        trade(sim, "acme", "globex", "later");
     });
 }
 

@@ -95,6 +95,29 @@ fn a_successor_does_not_overwrite_a_backup_that_it_has_never_read() {
 }
 
 #[test]
+fn a_node_without_partners_takes_its_operators_word_for_a_reset_and_insists_on_a_backup_that_has_shown_one() {
+    scenario(|sim| {
+        sim.found("acme");
+        sim.create("acme", "notes", &[]);
+        sim.send("acme", "notes", "a=1");
+        sim.refuses("acme", "recover --was-reset --yes", "stop it");
+        sim.stop("acme");
+        sim.recover("acme", "--was-reset --gap 10");
+
+        sim.snapshot("acme");
+        sim.send("acme", "notes", "b=2");
+        sim.back_up("acme");
+        sim.roll_back("acme");
+        sim.start(&["acme"]);
+        sim.refuses("acme", "backup acme.backup", "The backup is unchanged");
+        sim.ends("acme", "its backup knows");
+        sim.refuses("acme", "recover --yes", "name that with --backup");
+        sim.recover("acme", "--backup acme.backup");
+        sim.reads("acme", "notes", "0:a=1 11:b=2");
+    });
+}
+
+#[test]
 fn a_node_that_has_written_while_its_partner_was_off_stops_when_that_returns() {
     scenario(|sim| {
         sim.two_companies();

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use waybill_consensus::node::{Node, NodeError, NodeParts, REWINDS_FILE, Seeding, Superseded, Survey};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
-use waybill_node::backup::describe;
+use waybill_node::backup::{KEEPER_NAME, describe};
 use waybill_storage::files;
 use waybill_storage::journal::OpenError;
 use waybill_types::takeover::GAP;
@@ -87,9 +87,17 @@ impl Examination {
         let mut keepers = copy.ask_peers(plan).await;
         let statement = backup.and_then(|backup| backup.index.statement.as_ref());
         let backup_is_newer = statement.is_some_and(|statement| copy.node.history().is_of_another_instance(statement));
-        keepers.extend(backup_is_newer.then(|| "its backup".to_owned()));
+        keepers.extend(backup_is_newer.then(|| KEEPER_NAME.to_owned()));
         if let Some(Superseded::Reset(keeper)) = Superseded::noted_in(data) {
+            if keeper == KEEPER_NAME && !backup_is_newer && !case.asked.ignores_backup {
+                copy.close().await;
+                return Err("this node was reset, and the backup that has refused it has what it lacks: name that with --backup, or give it up with --no-backup".into());
+            }
             keepers.push(keeper);
+        }
+        keepers.extend(case.asked.was_reset.then(|| "its operator".to_owned()));
+        if keepers.is_empty() {
+            keepers.extend(copy.keeper_of_forgotten_blocks().await);
         }
         if let Some(keeper) = keepers.first() {
             plan.found.insert(
@@ -133,6 +141,23 @@ impl NodeCopy {
         }
         plan.found.extend((!silent.is_empty()).then(|| format!("No answer from {}.", silent.join(", "))));
         keepers
+    }
+
+    /// A peer with blocks that this node alone has certified, and does not know. It need not keep statements.
+    async fn keeper_of_forgotten_blocks(&self) -> Option<String> {
+        for replica in self.node.replicas().iter().filter(|replica| replica.lost_blocks().is_none()) {
+            if !matches!(&replica.reader.membership().members[..], [only] if only.node == self.node.id()) {
+                continue;
+            }
+            let peers = self.keepers_of(replica);
+            let copies = join_all(peers.iter().map(|peer| self.survey.copy_at(*peer, replica))).await;
+            for (peer, copy) in peers.iter().zip(copies) {
+                if copy.is_some_and(|copy| copy.is_longer || copy.parts_after.is_some()) {
+                    return Some(format!("node {peer} of {}", self.node.roster().owner(*peer)?));
+                }
+            }
+        }
+        None
     }
 
     /// True if a ledger can go on only by a takeover.

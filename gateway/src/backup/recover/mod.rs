@@ -44,6 +44,8 @@ pub struct Recover {
     pub backup: Option<String>,
     /// Whether that one is not to be used.
     pub ignores_backup: bool,
+    /// Whether the operator says that the node was reset.
+    pub was_reset: bool,
     /// Whether to carry out the plan.
     pub is_confirmed: bool,
 }
