@@ -90,7 +90,7 @@ fn a_member_keeps_what_it_signed_for_until_it_follows_a_founder_that_was_restore
     produce_texts(&acme.kafka(), "orders", &["three maps"]);
 
     globex.start();
-    globex.shows("waybill recover");
+    globex.shows("with offsets 1 to 1");
     globex.says("recover --yes");
     wait_for_receipt(&acme, "orders", 1001);
     globex.wait_until_ready();
