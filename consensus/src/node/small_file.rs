@@ -32,8 +32,8 @@ impl SmallFile {
     pub fn try_load<T: Codec>(&self) -> io::Result<Option<T>> {
         let decode = |bytes: Vec<u8>| T::from_bytes(&bytes.into()).map_err(io::Error::other);
         files::load(&self.path).and_then(|bytes| bytes.map(decode).transpose()).inspect_err(|error| {
-tracing::error!(file = %self.path.display(), %error, "a file cannot be read, and the node goes on without it");
-})
+            tracing::error!(file = %self.path.display(), %error, "a file cannot be read, and the node goes on without it");
+        })
     }
 
     /// Resolves when the value is durable.

@@ -54,8 +54,12 @@ pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Cli
                 CliError::Config(mistakes)
             }
             NodeError::Config(mistakes) => CliError::Misconfigured(mistakes.to_string()),
-            NodeError::Broker(BrokerError::Node(error @ (consensus::NodeError::Outdated(_) | consensus::NodeError::Superseded(_)))) => { CliError::Misconfigured(error.to_string()) }
-NodeError::Broker(BrokerError::Node(error)) if error.is_damage() => CliError::NotStarted(format!("{error}. Run `waybill recover`").into()),
+            NodeError::Broker(BrokerError::Node(
+                error @ (consensus::NodeError::Outdated(_) | consensus::NodeError::Superseded(_)),
+            )) => CliError::Misconfigured(error.to_string()),
+            NodeError::Broker(BrokerError::Node(error)) if error.is_damage() => {
+                CliError::NotStarted(format!("{error}. Run `waybill recover`").into())
+            }
             other => CliError::NotStarted(other.into()),
         })?;
         tell_systemd(&[sd_notify::NotifyState::Status("waiting for the other organisations")]);

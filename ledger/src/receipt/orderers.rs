@@ -70,7 +70,14 @@ impl Story {
         let latest_ms = self.events.iter().map(|event| event.time_ms).max()?;
         let witness = self.countersignatures.iter().min_by_key(|signed| signed.time_s)?;
         let seen_ms = witness.time_s.saturating_mul(1000);
-        (latest_ms > seen_ms.saturating_add(CLOCK_TOLERANCE_MS)).then(|| format!(
-"TIMES CONTRADICT: the ledger says {}, but {} had countersigned that by {}. One of the clocks was wrong.", utc(latest_ms), witness.org, utc(seen_ms)))
+        (latest_ms > seen_ms.saturating_add(CLOCK_TOLERANCE_MS)).then(|| {
+            format!(
+                "TIMES CONTRADICT: the ledger says {}, but {} had countersigned that by {}. \
+                 One of the clocks was wrong.",
+                utc(latest_ms),
+                witness.org,
+                utc(seen_ms)
+            )
+        })
     }
 }

@@ -164,8 +164,8 @@ impl Takeover {
         let signed = self.signed();
         self.cluster == cluster
             && is_entitled
-// Receipts do not call this step a takeover, so it must not replace any replica.
-&& self.set_back_to_ms.is_none_or(|time_ms| time_ms < self.last.time_ms && lost.members == [self.successor.clone()])
+            // Receipts do not call this step a takeover, so it must not replace any replica.
+            && self.set_back_to_ms.is_none_or(|time_ms| time_ms < self.last.time_ms && lost.members == [self.successor.clone()])
             && lost.epoch.checked_add(1) == Some(self.epoch)
             && (1..=self.last.height).contains(&self.certified)
             && self.root.verifies(&signed.0, &self.signature)

@@ -61,10 +61,10 @@ pub(super) fn ours_in(node: &Node, Shown { start, restricting }: &Shown) -> Opti
     let first = &start.blocks.first()?.header;
     let shared = replica.reader.header(first.height.checked_sub(1)?).ok()??;
     let is_branch = first.previous == shared.hash()
-&& takeovers_since(&replica.reader, 0).ok()?.iter().any(|takeover| takeover.epoch > epoch)
-// A partner that has ordered the blocks could have put any old envelope of ours into them.
-&& lost.members.iter().any(|member| member.org == *node.org())
-&& [start, restricting].into_iter().all(|range| is_left_out(&replica, &lost, range));
+        && takeovers_since(&replica.reader, 0).ok()?.iter().any(|takeover| takeover.epoch > epoch)
+        // A partner that has ordered the blocks could have put any old envelope of ours into them.
+        && lost.members.iter().any(|member| member.org == *node.org())
+        && [start, restricting].into_iter().all(|range| is_left_out(&replica, &lost, range));
     if !is_branch {
         return None;
     }

@@ -179,7 +179,11 @@ impl NodeCopy {
                     "{name}: no copy is in reach. Name a backup with --backup, or delete the topic and create it again."
                 ));
             } else if self.node.known_end(replica.ledger)? > replica.reader.log_end_offset() + i64::from(gap) {
-                return Err(format!("{name} has lost blocks with more than {gap} offsets, so a takeover would use some twice: name a backup with --backup, leave out --gap, or delete the topic").into());
+                return Err(format!(
+                    "{name} has lost blocks with more than {gap} offsets, so a takeover would use some twice: \
+                     name a backup with --backup, leave out --gap, or delete the topic"
+                )
+                .into());
             } else {
                 plan.lost.push(format!(
                     "{name}: the records from offset {} on that no partner has.",
