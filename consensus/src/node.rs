@@ -69,10 +69,10 @@ pub use crate::events::{Changed, TopicEvents};
 pub use activity::Activity;
 pub use contacts::Contact;
 pub use copies::{Seeded, Seeding, Stretch};
-pub use ending::{Stop, Superseded};
+pub use ending::{ShownBy, Stop, Superseded};
 pub use following::Following;
 pub use history::{History, Statement};
-pub use oversight::{Obstacle, Plan, Stranded};
+pub use oversight::{Diverged, Obstacle, Plan};
 pub use presence::Siblings;
 pub use rules::{LeaveOutError, MEMBERS_AWAITED_DAYS, NodeStatus, RulesStatus};
 pub use selection::Selection;
@@ -139,8 +139,8 @@ struct Parts {
     directory: Arc<Directory>,
     findings: Findings,
     history: Arc<History>,
-    teller: Arc<history::Teller>,
-    keeper: Arc<history::Keeper>,
+    announcer: Arc<history::Announcer>,
+    peer_statements: Arc<history::PeerStatements>,
     time: Arc<Time>,
     ending: ending::Ending,
     /// How long the start has waited for peers.

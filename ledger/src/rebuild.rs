@@ -1,7 +1,7 @@
 //! Rebuilds ledgers in the archive of a node that has not started yet.
 //!
 //! Blocks, certificates and cuts are the facts, and all other rows of a ledger follow from them. [`reset`] deletes those other rows.
-//! When the ledger's replica starts, [`replay`] executes the blocks again, and the global ledger gets them from the replica or from Raft.
+//! When the ledger's replica starts, [`open_replayed`] executes the blocks again, and the global ledger gets them from the replica or from Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -82,13 +82,22 @@ pub fn adopt_global_blocks(archive: &Archive) -> Result<(), TableError> {
     Ok(())
 }
 
+/// Opens a partition with `open`, and executes the blocks that a [`reset`] has left of it.
+pub fn open_replayed<E>(
+    archive: &Archive,
+    open: impl Fn() -> Result<(Partition, Reader), E>,
+) -> Result<(Partition, Reader), E> {
+    let (mut partition, reader) = open()?;
+    if let Err(error) = replay(archive, &mut partition, &reader) {
+        tracing::error!(ledger = %reader.ledger(), %error, "the stored blocks cannot all be executed again");
+        return open();
+    }
+    Ok((partition, reader))
+}
+
 /// Executes what a [`reset`] has left, up to the first block that is missing. The rest waits for a later start, by which a backup may
 /// have supplied that block. After an error, the partition must be opened again.
-pub fn replay(
-    archive: &Archive,
-    partition: &mut Partition,
-    reader: &Reader,
-) -> Result<(), Box<dyn Error + Send + Sync>> {
+fn replay(archive: &Archive, partition: &mut Partition, reader: &Reader) -> Result<(), Box<dyn Error + Send + Sync>> {
     let ledger = reader.ledger();
     let up_to =
         |height: Height| Key::Replay(ledger, 0).encode()..Key::Replay(ledger, height.saturating_add(1)).encode();
@@ -119,7 +128,7 @@ pub fn replay(
 
 /// The offset after the last block that the archive has of a ledger, also behind missing ones.
 pub fn known_end(archive: &Archive, ledger: LedgerId) -> Result<Offset, TableError> {
-    let last = archive.range(rows_of(keys::BLOCK, ledger)).last().transpose()?;
+    let last = archive.range(rows_of(keys::BLOCK, ledger)).next_back().transpose()?;
     Ok(last.and_then(|(_, row)| decode::<BlockRow>(&row)).map_or(0, |row| row.block.header.next_offset))
 }
 

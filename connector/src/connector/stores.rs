@@ -49,7 +49,7 @@ impl Stores {
     }
 
     /// Hands the stores in `dir` to whichever node runs there next. In a bucket or database they stay under the number that they have.
-    pub fn bequeath(dir: &Path, node: NodeId) -> io::Result<()> {
+    pub fn leave_to_successor(dir: &Path, node: NodeId) -> io::Result<()> {
         files::store(&dir.join(FIRST_OWNER_FILE), &first_owner(dir)?.unwrap_or(node).0.to_be_bytes())?;
         Self::forget_progress(dir)
     }

@@ -69,11 +69,7 @@ impl Seeding {
     pub fn ledger(&self, ledger: LedgerId, cluster: ClusterId, first: Membership) -> Result<Seeded, Failure> {
         let open =
             || Partition::open(self.archive.clone(), self.network, ledger, cluster, first.clone(), CHECKPOINT_INTERVAL);
-        let (mut partition, mut reader) = open()?;
-        if let Err(error) = rebuild::replay(&self.archive, &mut partition, &reader) {
-            tracing::warn!(%ledger, %error, "the stored blocks cannot all be executed again");
-            (partition, reader) = open()?;
-        }
+        let (partition, reader) = rebuild::open_replayed(&self.archive, open)?;
         Ok(Seeded { partition, reader })
     }
 

@@ -1,5 +1,6 @@
 //! Why a running node must stop: for good, or to start again.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 
 use tokio::sync::watch;
@@ -23,12 +24,12 @@ pub enum Stop {
 /// Why a node must never run again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Superseded {
-    /// This keeper has a statement of it that is outside its chain.
+    /// A statement by its key is outside its chain.
     #[error(
         "this node was reset to an older copy of its disk, or runs twice: {0} knows of a history that it lacks. It has stopped, so \
              that it undoes nothing. Run `waybill recover`"
     )]
-    Reset(String),
+    Reset(ShownBy),
     /// Its root has dismissed it in its absence.
     #[error(
         "this node was dismissed by its organisation's root, so nothing that it acknowledged would reach anybody. Point its clients \
@@ -37,6 +38,26 @@ pub enum Superseded {
     Dismissed,
 }
 codec_enum!(Superseded { 1 => Reset(it), 2 => Dismissed });
+
+/// Who has shown a node the statement of another instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ShownBy {
+    /// The node of this name.
+    Peer(String),
+    /// Its backup.
+    Backup,
+}
+
+codec_enum!(ShownBy { 1 => Peer(it), 2 => Backup });
+
+impl fmt::Display for ShownBy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            ShownBy::Peer(name) => name,
+            ShownBy::Backup => "its backup",
+        })
+    }
+}
 
 impl Superseded {
     /// What the node in this directory has found out earlier.

@@ -11,7 +11,7 @@ use waybill_tasks::BoxFuture;
 use waybill_types::{LedgerId, Offset};
 
 use super::start::{self, Mode};
-use super::{History, Node, NodeError, NodeParts, Parts, Plan, Stop, Stranded, Superseded, Time, Waits};
+use super::{Diverged, History, Node, NodeError, NodeParts, Parts, Plan, Stop, Superseded, Time, Waits};
 
 /// How long a shutdown waits for peers to take the last statement.
 const LAST_STATEMENT_WITHIN: Duration = Duration::from_millis(300);
@@ -108,8 +108,8 @@ impl Node {
     }
 
     /// The ledgers whose takeover this node cannot follow without leaving blocks behind.
-    pub fn stranded(&self) -> Vec<Stranded> {
-        self.0.oversight.stranded()
+    pub fn diverged(&self) -> Vec<Diverged> {
+        self.0.oversight.diverged()
     }
 
     /// The ledgers that our organisation orders alone, and whose time is ahead of the clock.
@@ -124,10 +124,10 @@ impl Node {
 
     /// Runs during a shutdown, when the replicas have written their last.
     pub(super) async fn leave_last_notes(&self) {
-        let Parts { teller, keeper, time, peers, .. } = &*self.0;
+        let Parts { announcer, peer_statements, time, peers, .. } = &*self.0;
         if self.superseded().is_none() {
-            let _ = timeout(LAST_STATEMENT_WITHIN, teller.tell(peers)).await;
+            let _ = timeout(LAST_STATEMENT_WITHIN, announcer.announce(peers)).await;
         }
-        tokio::join!(keeper.store(), time.store());
+        tokio::join!(peer_statements.store(), time.store());
     }
 }

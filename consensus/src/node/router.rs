@@ -1,6 +1,6 @@
 //! Passes on what the links receive.
 
-use super::history::Teller;
+use super::history::Announcer;
 use super::pings::Liveness;
 use super::replicas::Replicas;
 use super::rules::Upgrades;
@@ -16,7 +16,7 @@ pub(super) struct Router {
     pub(super) services: Arc<Services>,
     pub(super) liveness: Arc<Liveness>,
     pub(super) upgrades: Arc<Upgrades>,
-    pub(super) teller: Arc<Teller>,
+    pub(super) announcer: Arc<Announcer>,
 }
 
 impl Handler for Router {
@@ -32,7 +32,7 @@ impl Handler for Router {
     fn on_connected(&self, peer: NodeId) {
         self.liveness.on_connected(peer);
         self.upgrades.count_again(peer);
-        self.teller.on_connected(peer);
+        self.announcer.on_connected(peer);
         self.replicas.for_each(|replica| {
             if replica.concerns(peer) {
                 replica.inbox.connected(peer);

@@ -9,7 +9,7 @@ use waybill_storage::files;
 use waybill_tasks::spawn_blocking;
 use waybill_types::Codec;
 
-/// One such file.
+/// A file with one encoded value.
 #[derive(Clone, Debug)]
 pub struct SmallFile {
     path: PathBuf,
@@ -28,7 +28,7 @@ impl SmallFile {
         self.try_load().ok()?
     }
 
-    /// Tells the two apart.
+    /// Like [`load`](Self::load), with an error if the file exists and cannot be read.
     pub fn try_load<T: Codec>(&self) -> io::Result<Option<T>> {
         let decode = |bytes: Vec<u8>| T::from_bytes(&bytes.into()).map_err(io::Error::other);
         files::load(&self.path).and_then(|bytes| bytes.map(decode).transpose()).inspect_err(|error| {

@@ -4,7 +4,7 @@ use super::anchor::Anchoring;
 use super::ending::{Ending, Superseded};
 use super::feed::Feed;
 use super::groups::Groups;
-use super::history::{History, Keeper, Teller};
+use super::history::{Announcer, History, PeerStatements};
 use super::network::{self, Network};
 use super::oversight::{self, Oversight};
 use super::pings::Liveness;
@@ -215,10 +215,10 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     let ending = Ending::new(&dir, work.clone());
     let history =
         Arc::new(History::open(&dir, network.id(), identity.clone(), storage.journal.clone(), ending.clone()));
-    let teller = Teller::new(history.clone(), network.clone());
-    let keeper = Keeper::open(&dir, &services);
+    let announcer = Announcer::new(history.clone(), network.clone());
+    let peer_statements = PeerStatements::open(&dir, &services);
     let router = Router {
-        teller: teller.clone(),
+        announcer: announcer.clone(),
         replicas: replicas.clone(),
         services: services.clone(),
         liveness: liveness.clone(),
@@ -234,7 +234,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     let time = Arc::new(Time::open(&dir, liveness.clock(), is_new));
     let asked_at = Instant::now();
     if !is_new && !history_wait.is_zero() {
-        teller.ask_at_start(&peers, history_wait).await;
+        announcer.ask_at_start(&peers, history_wait).await;
     }
     if let Some(reason) = ending.superseded() {
         storage.close().await;
@@ -283,7 +283,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         peers: peers.clone(),
         liveness: liveness.clone(),
         findings: findings.clone(),
-        stranded: Arc::default(),
+        diverged: Arc::default(),
     };
     let oversight = Oversight::start(context, identity, &dir, &services, &work);
     work.restarting("roster", network.clone(), Network::follow);
@@ -291,8 +291,8 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     let succession = Succession::new(network.clone(), replicas.clone(), upgrades.clone(), peers.clone());
     if mode == Mode::Linked {
         work.restarting("succession", succession, Succession::drive);
-        work.restarting("history", (teller.clone(), peers.clone()), |(teller, peers)| teller.drive(peers));
-        work.restarting("history-of-peers", keeper.clone(), Keeper::drive);
+        work.restarting("history", (announcer.clone(), peers.clone()), |(announcer, peers)| announcer.drive(peers));
+        work.restarting("history-of-peers", peer_statements.clone(), PeerStatements::drive);
         let watch = time::Watch {
             time: time.clone(),
             network: network.clone(),
@@ -350,8 +350,8 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         directory,
         findings,
         history,
-        teller,
-        keeper,
+        announcer,
+        peer_statements,
         time,
         ending,
         waited,

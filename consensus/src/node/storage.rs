@@ -150,11 +150,8 @@ fn void_records(journal: &Journal, recovery: &mut Recovery, rewinds: &Rewinds) -
 
 /// Deletes the derived state of releases before 0.2, which used a different database.
 fn remove_old_state(dir: &Path) {
-    match std::fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(%error, dir = %dir.display(), "this derived state of an earlier release can be deleted");
-        }
-        _ => {}
+    if let Err(error) = files::remove_dir(dir) {
+        tracing::warn!(%error, dir = %dir.display(), "this derived state of an earlier release can be deleted");
     }
 }
 

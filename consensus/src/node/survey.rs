@@ -26,7 +26,7 @@ pub struct TheirCopy {
     /// Its last block, by its own word.
     pub last: Header,
     /// The last block that we share, if it has proved that our next one was also signed in another form.
-    pub parts_after: Option<Height>,
+    pub diverges_after: Option<Height>,
     /// Whether it has proved that the replicas have certified more than we have.
     pub is_longer: bool,
 }
@@ -64,7 +64,7 @@ impl Survey {
             let is_longer = height > both_have && comparing::proves_later_block(peers, peer, reader).await;
             let parts =
                 shared < both_have && is_ours && comparing::proves_other_block(peers, peer, reader, shared + 1).await;
-            Some(TheirCopy { last, parts_after: parts.then_some(shared), is_longer })
+            Some(TheirCopy { last, diverges_after: parts.then_some(shared), is_longer })
         })
     }
 }

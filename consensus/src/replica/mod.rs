@@ -251,7 +251,7 @@ impl ReplicaHandle {
 
     /// Whether a peer may be the successor of a halted replica's orderers. Such a replica hears of no new nodes.
     pub(crate) fn may_be_taken_over_by(&self, org: &OrgId) -> bool {
-        self.progress.borrow().halted && self.reader.membership().members.iter().all(|member| member.org == *org)
+        self.progress.borrow().halted && self.reader.membership().is_only_of(org)
     }
 
     /// A number for our oldest envelope that is not executed yet.

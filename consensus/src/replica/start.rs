@@ -197,11 +197,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
 
 /// Opens the ledger, and executes what the journal holds after the last flush.
 fn open_and_replay(parts: &ReplicaParts) -> Result<(Partition, Reader), StartError> {
-    let (mut partition, mut reader) = open(parts)?;
-    if let Err(error) = rebuild::replay(&parts.archive, &mut partition, &reader) {
-        tracing::error!(ledger = %parts.config.ledger, %error, "the stored blocks cannot all be executed again");
-        (partition, reader) = open(parts)?;
-    }
+    let (mut partition, reader) = rebuild::open_replayed(&parts.archive, || open(parts))?;
     let replayed = replay(&mut partition, &parts.recovered, &JournalBodies(parts.journal.clone()));
     replayed.map_err(|reason| StartError::Ledger { ledger: parts.config.ledger, reason })?;
     Ok((partition, reader))

@@ -23,7 +23,7 @@ use waybill_types::entry::{Config, Retention};
 use waybill_types::merkle::Frontier;
 use waybill_types::{
     Block, Certificate, ClusterId, Codec, Digest, Epoch, Header, Height, Leaf, LedgerEntry, LedgerId, Membership,
-    NetworkId, Offset, OrgId, Rules,
+    NetworkId, Offset, OrgId, Rules, Takeover,
 };
 
 /// Reads everything that has been executed. Cheap to clone. Each call sees a consistent state, but the ledger may
@@ -512,18 +512,20 @@ impl Reader {
         Ok(offset)
     }
 
+    /// The ledger's takeovers, oldest first, each with the time of its block.
+    pub fn takeovers(&self) -> Result<Vec<(u64, Takeover)>, ReadError> {
+        let mut takeovers = Vec::new();
+        for term in self.terms().later().iter().filter(|term| term.membership.size() == 1) {
+            let leaf = self.leaf_of_epoch(term.membership.epoch)?.map(|index| self.leaf(index)).transpose()?.flatten();
+            takeovers.extend(leaf.and_then(|leaf| Some((leaf.time_ms, crate::epochs::taken_over(&leaf)?.clone()))));
+        }
+        Ok(takeovers)
+    }
+
     /// How many offsets from this one on takeovers have skipped.
     pub fn skipped_from(&self, offset: Offset) -> Result<u64, ReadError> {
-        let mut skipped = 0;
-        for term in self.terms().later().iter().rev().filter(|term| term.membership.size() == 1) {
-            let leaf = self.leaf_of_epoch(term.membership.epoch)?.map(|index| self.leaf(index)).transpose()?.flatten();
-            match leaf.as_ref().and_then(crate::epochs::taken_over).map(|takeover| takeover.gap().into_inner()) {
-                Some((_, last)) if last < offset => break,
-                Some((first, last)) => skipped += (last + 1).abs_diff(first.max(offset)),
-                None => {}
-            }
-        }
-        Ok(skipped)
+        let gaps = self.takeovers()?.into_iter().map(|(_, takeover)| takeover.gap().into_inner());
+        Ok(gaps.filter(|(_, last)| *last >= offset).map(|(first, last)| (last + 1).abs_diff(first.max(offset))).sum())
     }
 
     /// The first certificate whose tree has this leaf.

@@ -1,13 +1,11 @@
 //! Who ordered a story's events and who countersigned them, in plain words.
 
 use super::Story;
+use crate::witness::CLOCK_TOLERANCE_MS;
 use std::collections::BTreeSet;
 use std::fmt;
 use waybill_types::calendar::utc;
 use waybill_types::{Membership, OrgId};
-
-/// How far honest clocks may differ.
-const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
 /// The organisations that order a ledger in one epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]

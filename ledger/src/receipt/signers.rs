@@ -44,7 +44,7 @@ impl Signers {
         }
         let (mut counting, mut others) = (Vec::new(), Vec::new());
         for node in nodes {
-            let may_vouch = orderers.organisations() > 1 || orderers.members.iter().all(|own| own.org == node.org);
+            let may_vouch = orderers.organisations() > 1 || orderers.is_only_of(&node.org);
             if self.keyring.certifies(&node) {
                 counting.push(node);
             } else if may_vouch && !self.rules.keys_need_roots() {

@@ -14,6 +14,9 @@ use waybill_types::digest::Hasher;
 use waybill_types::merkle::{node_hash, verify_inclusion};
 use waybill_types::{Certificate, Checkpoint, Digest, Member, Membership, NodeId, OrgId, Signature, codec_struct};
 
+/// How far the clocks of an honest orderer and an honest witness may differ.
+pub const CLOCK_TOLERANCE_MS: u64 = 60_000;
+
 /// How many countersignatures a checkpoint can have.
 pub const COUNTERSIGNATURES_MAX: usize = 8;
 

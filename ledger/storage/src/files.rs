@@ -61,12 +61,13 @@ pub fn load(path: &Path) -> io::Result<Option<Vec<u8>>> {
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it is damaged"))
 }
 
-pub(crate) fn with_checksum(content: &[u8]) -> Vec<u8> {
+/// The content, followed by its CRC-32C.
+pub fn with_checksum(content: &[u8]) -> Vec<u8> {
     [content, &crc32c::crc32c(content).to_be_bytes()].concat()
 }
 
 /// The content, if its checksum is right.
-pub(crate) fn checked(bytes: &[u8]) -> Option<&[u8]> {
+pub fn checked(bytes: &[u8]) -> Option<&[u8]> {
     let (content, sum) = bytes.split_last_chunk()?;
     (crc32c::crc32c(content).to_be_bytes() == *sum).then_some(content)
 }

@@ -83,6 +83,11 @@ impl Membership {
         agreeing.len() >= self.quorum() && organisations.len() >= quorum(self.organisations())
     }
 
+    /// Whether all replicas are nodes of this organisation.
+    pub fn is_only_of(&self, org: &OrgId) -> bool {
+        self.members.iter().all(|member| member.org == *org)
+    }
+
     /// The index of `node`, if it is a replica.
     pub fn index_of(&self, node: NodeId) -> Option<usize> {
         self.members.iter().position(|member| member.node == node)

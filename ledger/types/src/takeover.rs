@@ -159,7 +159,7 @@ impl Takeover {
     pub fn follows(&self, cluster: ClusterId, lost: &Membership) -> bool {
         let is_entitled = match self.last.ledger {
             LedgerId::SYSTEM => self.lacking_consent(lost).is_empty() && self.consents.len() <= lost.size(),
-            _ => lost.members.iter().all(|member| member.org == self.successor.org),
+            _ => lost.is_only_of(&self.successor.org),
         };
         let signed = self.signed();
         self.cluster == cluster

@@ -26,24 +26,24 @@ pub struct Exchange {
 }
 codec_struct!(Exchange { newest, replaces });
 
-pub struct Keeper {
+pub struct PeerStatements {
     file: SmallFile,
     statements: Mutex<BTreeMap<NodeId, Statement>>,
     has_changed: AtomicBool,
 }
 
-impl Keeper {
+impl PeerStatements {
     pub fn open(dir: &Path, services: &Services) -> Arc<Self> {
         let file = SmallFile::new(dir.join("history-of-peers"));
         let statements = Mutex::new(file.load().unwrap_or_default());
-        let keeper = Arc::new(Keeper { file, statements, has_changed: AtomicBool::new(false) });
-        let answering = keeper.clone();
+        let peer_statements = Arc::new(PeerStatements { file, statements, has_changed: AtomicBool::new(false) });
+        let answering = peer_statements.clone();
         services.register(Service::History, move |from, request| {
             ready(
                 Exchange::from_bytes(&request).ok().map(|exchange| answering.exchange(from.node, exchange).to_bytes()),
             )
         });
-        keeper
+        peer_statements
     }
 
     fn exchange(&self, peer: NodeId, Exchange { newest, replaces }: Exchange) -> Option<Statement> {

@@ -9,12 +9,12 @@
 //! | module | job |
 //! |---|---|
 //! | `chain` | the chain and its statements |
-//! | `telling` | gives our statements to peers, and checks what they have kept |
+//! | `announcing` | gives our statements to peers, and checks what they have kept |
 //! | `keeping` | keeps theirs |
 
+mod announcing;
 mod chain;
 mod keeping;
-mod telling;
 
 use std::io;
 use std::path::Path;
@@ -29,12 +29,12 @@ use waybill_identity::Identity;
 use waybill_storage::journal::Journal;
 use waybill_types::NetworkId;
 
-use super::ending::{Ending, Superseded};
+use super::ending::{Ending, ShownBy, Superseded};
 use super::small_file::SmallFile;
+pub(super) use announcing::Announcer;
 use chain::Chain;
 pub use chain::Statement;
-pub(super) use keeping::{Exchange, Keeper};
-pub(super) use telling::Teller;
+pub(super) use keeping::{Exchange, PeerStatements};
 
 /// A node's own chain.
 pub struct History {
@@ -108,10 +108,10 @@ impl History {
                 .verifies(&chain::preimage((self.network, self.identity.node), head), &statement.signature)
     }
 
-    /// Stops the node for good if so. `keeper` says who has shown the statement.
-    pub fn check(&self, statement: &Statement, keeper: impl ToString) -> Result<(), Superseded> {
+    /// Stops the node for good if another instance has made this statement.
+    pub fn check(&self, statement: &Statement, shown_by: ShownBy) -> Result<(), Superseded> {
         if self.is_of_another_instance(statement) {
-            Err(self.ending.supersede(Superseded::Reset(keeper.to_string())))
+            Err(self.ending.supersede(Superseded::Reset(shown_by)))
         } else {
             Ok(())
         }

@@ -20,7 +20,7 @@ mod unordered;
 pub(crate) mod wire;
 mod witness;
 
-pub use orphans::Stranded;
+pub use orphans::Diverged;
 pub use takeover::{Obstacle, Plan};
 
 use super::network::Network;
@@ -57,7 +57,7 @@ pub(super) struct Context {
     pub peers: Peers,
     pub liveness: Arc<Liveness>,
     pub findings: Findings,
-    pub stranded: Arc<Mutex<BTreeMap<LedgerId, Stranded>>>,
+    pub diverged: Arc<Mutex<BTreeMap<LedgerId, Diverged>>>,
 }
 
 /// The running jobs.
@@ -106,9 +106,9 @@ impl Oversight {
         self.forks.proof(ledger)
     }
 
-    /// See [`Node::stranded`](super::Node::stranded).
-    pub fn stranded(&self) -> Vec<Stranded> {
-        self.context.stranded.lock().values().cloned().collect()
+    /// See [`Node::diverged`](super::Node::diverged).
+    pub fn diverged(&self) -> Vec<Diverged> {
+        self.context.diverged.lock().values().cloned().collect()
     }
 }
 

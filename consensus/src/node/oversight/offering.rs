@@ -87,7 +87,7 @@ impl Offering {
             if progress.primary
                 && !progress.halted
                 && state.is_none_or(|state| state.settled_at != Some(progress.stable))
-                && replica.membership().members.iter().all(|member| member.org == *network.org())
+                && replica.membership().is_only_of(network.org())
                 && let Some(topic) = registered(&system, replica.ledger)
             {
                 due.push((state.map_or(0, |state| state.served_in), replica.clone(), topic));

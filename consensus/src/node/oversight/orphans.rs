@@ -27,7 +27,7 @@ const EPOCHS_ASKED_MAX: usize = 4;
 /// A ledger whose takeover this node cannot follow as it is. Our blocks after the last shared one are its *branch*. That is empty if
 /// the replica has only stopped for a fork.
 #[derive(Clone, Debug)]
-pub struct Stranded {
+pub struct Diverged {
     /// The verified step.
     pub takeover: Takeover,
     /// The last block that the successor has too.
@@ -90,7 +90,7 @@ async fn look_for_founder(context: &Context) {
 
 fn may_follow(context: &Context, replica: &ReplicaHandle) -> bool {
     let progress = *replica.progress.borrow();
-    (!progress.halted || progress.forked) && !context.stranded.lock().contains_key(&replica.ledger)
+    (!progress.halted || progress.forked) && !context.diverged.lock().contains_key(&replica.ledger)
 }
 
 async fn look_for_successor(context: &Context, replica: ReplicaHandle, lost: Arc<Membership>) {
@@ -154,7 +154,7 @@ async fn follow(context: &Context, node: NodeId, replica: &ReplicaHandle, takeov
     if replica.ledger != LedgerId::SYSTEM {
         replica.stop_on_branch();
     }
-    context.stranded.lock().insert(replica.ledger, Stranded { takeover, shared });
+    context.diverged.lock().insert(replica.ledger, Diverged { takeover, shared });
 }
 
 /// Asks a node how far it has a ledger, and tells it the same.

@@ -90,7 +90,7 @@ impl Oversight {
     pub async fn plan_takeovers(&self, without: &BTreeSet<OrgId>) -> Vec<Plan> {
         let (deadline, mut plans) = (Instant::now() + LIMIT, Vec::new());
         for (replica, lost) in orphans::all(&self.context) {
-            if lost.members.iter().all(|member| member.org == *self.context.network.org()) {
+            if lost.is_only_of(self.context.network.org()) {
                 plans.push(async move { (replica.ledger, self.plan(&replica, &lost, without, deadline).await) });
             }
         }

@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
+use waybill_ledger::witness::CLOCK_TOLERANCE_MS;
 use waybill_types::{Member, Membership, Signature, Takeover};
 
 use super::takeover::certified;
 use super::{Context, Obstacle, Oversight, Plan, orphans};
 use crate::replica::ReplicaHandle;
-
-/// How far honest clocks may differ.
-pub(super) const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
 impl Oversight {
     /// See [`Node::ledgers_ahead`](crate::node::Node::ledgers_ahead).
@@ -19,7 +17,7 @@ impl Oversight {
         let mut ahead = Vec::new();
         replicas.for_each(|replica| {
             if replica.reader.latest_certificate().is_some_and(|newest| newest.checkpoint.time_ms > latest_ms)
-                && replica.reader.membership().members.iter().all(|member| member.org == *network.org())
+                && replica.reader.membership().is_only_of(network.org())
             {
                 ahead.push(replica.clone());
             }

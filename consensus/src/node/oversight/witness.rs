@@ -4,7 +4,7 @@
 
 use super::forks::Forks;
 use super::orphans;
-use super::time_step::CLOCK_TOLERANCE_MS;
+
 use super::wire::{LEDGERS_PER_CALL_MAX, Offer, Verdict};
 use super::{Context, registered};
 use crate::node::Services;
@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use waybill_identity::{Identity, Peer};
 use waybill_ledger::fork::{Fork, History};
-use waybill_ledger::witness::{COUNTERSIGNATURES_MAX, Countersignature, Countersigned, Memory};
+use waybill_ledger::witness::{CLOCK_TOLERANCE_MS, COUNTERSIGNATURES_MAX, Countersignature, Countersigned, Memory};
 use waybill_types::{Certificate, Checkpoint, Codec, Digest, Height, LedgerId, Member, Membership};
 
 pub(super) struct Witness {
@@ -179,7 +179,6 @@ impl Witness {
     }
 
     fn orders_alone(&self, caller: &Peer, ledger: LedgerId, orderers: &Membership) -> bool {
-        registered(&self.context.network.system(), ledger).is_some()
-            && orderers.members.iter().all(|member| member.org == caller.org)
+        registered(&self.context.network.system(), ledger).is_some() && orderers.is_only_of(&caller.org)
     }
 }

@@ -19,7 +19,6 @@ use tokio::time::sleep;
 use waybill_consensus::node::Node;
 use waybill_consensus::node::SmallFile;
 use waybill_consensus::replica::ReplicaHandle;
-use waybill_ledger::epochs::taken_over;
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_ledger::state_machine::may_write;
 use waybill_storage::files::{self, Readers};
@@ -78,16 +77,14 @@ impl RestoreState {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read?,
         };
-        let intact = bytes.split_last_chunk().filter(|(content, sum)| crc32c::crc32c(content).to_be_bytes() == **sum);
-        let state = intact.and_then(|(content, _)| Self::from_bytes(&content.to_vec().into()).ok());
+        let state = files::checked(&bytes).and_then(|content| Self::from_bytes(&content.to_vec().into()).ok());
         let damaged = format!("the file `{FILE}` is damaged: remove it to serve partners without waiting to catch up");
         state.map(Some).ok_or_else(|| io::Error::other(damaged))
     }
 
     /// Stores it durably.
     pub fn save(&self, dir: &Path) -> io::Result<()> {
-        let content = self.to_bytes();
-        files::replace(&dir.join(FILE), &[&content[..], &crc32c::crc32c(&content).to_be_bytes()].concat(), Readers::All)
+        files::replace(&dir.join(FILE), &files::with_checksum(&self.to_bytes()), Readers::All)
     }
 }
 
@@ -124,7 +121,7 @@ impl RestoreCatchUp {
     }
 
     /// Whether this node has inherited all that a predecessor's backup of this time can have.
-    pub(super) fn has_inherited(&self, backup_ms: u64) -> bool {
+    pub fn has_inherited(&self, backup_ms: u64) -> bool {
         self.0.as_ref().is_some_and(|it| {
             backup_ms <= SmallFile::new(it.dir.join(INHERITED_BACKUP_FILE)).load().unwrap_or(it.state.read().backup_ms)
         })
@@ -208,12 +205,7 @@ impl RestoreCatchUp {
 
 /// A ledger's takeovers after this time.
 pub fn takeovers_since(reader: &Reader, time_ms: u64) -> Result<Vec<Takeover>, ReadError> {
-    let mut takeovers = Vec::new();
-    for term in reader.terms().later().iter().filter(|term| term.membership.size() == 1) {
-        let leaf = reader.leaf_of_epoch(term.membership.epoch)?.map(|index| reader.leaf(index)).transpose()?.flatten();
-        takeovers.extend(leaf.iter().filter(|leaf| leaf.time_ms >= time_ms).filter_map(taken_over).cloned());
-    }
-    Ok(takeovers)
+    Ok(reader.takeovers()?.into_iter().filter(|(at_ms, _)| *at_ms >= time_ms).map(|(_, takeover)| takeover).collect())
 }
 
 fn is_followed(replica: &ReplicaHandle) -> bool {

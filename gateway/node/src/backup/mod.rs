@@ -23,7 +23,7 @@ pub use format::{
     State,
 };
 pub use last::{Completed, LastBackup};
-pub use run::{Backups, BeginError, KEEPER_NAME, OwnFile, Run, S3_KEY_FILE};
+pub use run::{Backups, BeginError, OwnFile, Run, S3_KEY_FILE};
 
 use waybill_ledger::state_machine::SystemState;
 use waybill_types::LedgerId;

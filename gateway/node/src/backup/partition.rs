@@ -46,7 +46,7 @@ pub(super) struct Point {
 impl Point {
     pub async fn now(node: &Node, replica: &ReplicaHandle) -> Self {
         let (reader, is_system) = (&replica.reader, replica.ledger == LedgerId::SYSTEM);
-        let has_chain = is_system || reader.membership().members.iter().all(|member| member.org == *node.org());
+        let has_chain = is_system || reader.membership().is_only_of(node.org());
         let (height, tree_size) = (reader.executed_height(), reader.tree_size());
         let offsets = reader.log_start_offset()..reader.log_end_offset();
         let log_end = offsets.end;

@@ -16,15 +16,13 @@ use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::Connector;
 use waybill_connector::backup::RootLock;
-use waybill_consensus::node::Node;
 use waybill_consensus::node::Superseded;
+use waybill_consensus::node::{Node, ShownBy};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Codec, Digest, LedgerId, NodeId, OrgId};
 
-/// What a node calls a backup that has shown it that it was reset.
-pub const KEEPER_NAME: &str = "its backup";
 /// How long a run waits for the one before it, whose command may be about to hang up.
 const TURN_WITHIN: Duration = Duration::from_secs(5);
 /// How long the command may take for one frame, or to clean up after the last.
@@ -206,7 +204,7 @@ impl Backups {
         if index.node != node.id() && index.state.is_some() && !self.restore_catch_up.has_inherited(index.time_ms) {
             return Err(BeginError::NotInherited(index.node));
         }
-        index.statement.iter().try_for_each(|statement| node.history().check(statement, KEEPER_NAME))?;
+        index.statement.iter().try_for_each(|statement| node.history().check(statement, ShownBy::Backup))?;
         Ok(index)
     }
 }

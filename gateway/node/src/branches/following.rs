@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
-use waybill_consensus::node::{Node, REWINDS_FILE, Rewinds, SmallFile, Stranded};
+use waybill_consensus::node::{Diverged, Node, REWINDS_FILE, Rewinds, SmallFile};
 use waybill_consensus::peers::Service;
 use waybill_tasks::{Tasks, blocking};
 use waybill_types::{Codec, LedgerId};
@@ -33,19 +33,19 @@ pub struct Follower {
 }
 
 struct Pending {
-    stranded: Stranded,
+    diverged: Diverged,
     /// The branch of the ledger that was taken over, and then those that go with it.
     branches: Vec<Branch>,
 }
 
 impl Pending {
-    async fn read(node: &Node, stranded: Stranded) -> Result<Self, Failure> {
+    async fn read(node: &Node, diverged: Diverged) -> Result<Self, Failure> {
         let node = node.clone();
         blocking(move || {
-            let Stranded { takeover, shared } = &stranded;
+            let Diverged { takeover, shared } = &diverged;
             let replica = node.replica(takeover.last.ledger).ok_or("the topic was deleted")?;
             let branch = Branch::of_takeover(&node, &replica.reader, *shared, takeover.certified)?;
-            Ok(Pending { branches: with_dependants(&node, branch)?, stranded })
+            Ok(Pending { branches: with_dependants(&node, branch)?, diverged })
         })
         .await
     }
@@ -148,10 +148,10 @@ impl Follower {
         let Some(pending) = guard.as_mut() else { return Ok(()) };
         pending.retain(|ledger, _| node.replica(*ledger).is_some());
         let known = pending.len();
-        for stranded in node.stranded() {
-            let (ledger, successor) = (stranded.takeover.last.ledger, stranded.takeover.successor.node);
+        for diverged in node.diverged() {
+            let (ledger, successor) = (diverged.takeover.last.ledger, diverged.takeover.successor.node);
             if !pending.contains_key(&ledger) && node.replica(ledger).is_some() {
-                let found = Pending::read(node, stranded).await?;
+                let found = Pending::read(node, diverged).await?;
                 self.branches.note_restrictions(successor, found.branches[0].clone()).await?;
                 pending.insert(ledger, found);
             }
@@ -179,7 +179,7 @@ impl Follower {
         let (mut branches, mut rewinds) = (Vec::new(), Rewinds::new());
         for pending in guard.iter_mut().flat_map(BTreeMap::values_mut).filter(|pending| is_chosen(pending)) {
             pending.halt(self.node()).await?;
-            *pending = Pending::read(self.node(), pending.stranded.clone()).await?;
+            *pending = Pending::read(self.node(), pending.diverged.clone()).await?;
             if !is_chosen(pending) {
                 continue;
             }
@@ -188,7 +188,7 @@ impl Follower {
                 pending
                     .branches
                     .iter()
-                    .map(|it| (it.reader.ledger(), it.shared.min(pending.stranded.takeover.certified))),
+                    .map(|it| (it.reader.ledger(), it.shared.min(pending.diverged.takeover.certified))),
             );
         }
         if branches.is_empty() {

@@ -166,7 +166,7 @@ impl Branches {
     async fn submit_repeated(&self) -> Result<(), Failure> {
         let repeated = self.state.lock().await.repeated.clone();
         let mut waiting: BTreeSet<_> =
-            self.ledgers.consensus.stranded().iter().map(|it| it.takeover.last.ledger).collect();
+            self.ledgers.consensus.diverged().iter().map(|it| it.takeover.last.ledger).collect();
         let mut kept = 0;
         for (ledger, entry) in repeated {
             if !waiting.contains(&ledger) && restrictions::submit(&self.ledgers, ledger, entry).await {

@@ -205,7 +205,7 @@ impl Monitor {
         tokio::select! {
             () = catch_up::follow(&self.ledgers, &self.stage) => {}
             () = in_sync::follow(&self.quorums, &self.lagging) => {}
-            () = progress::follow(&self.ledgers.consensus, &self.notices) => {}
+            () = progress::follow(&self.ledgers.consensus, &self.quorums, &self.notices) => {}
             () = self.log_problems() => {}
         }
     }

@@ -1,6 +1,5 @@
 //! Notes the ledgers and consumers that wait, and finds the ledgers that need `waybill recover`.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use waybill_consensus::node::{Node, Waiter};
@@ -8,6 +7,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::BatchEntry;
 use waybill_types::{LedgerId, NodeId};
 
+use super::Quorums;
 use super::{Kind, Notices, Problem};
 use crate::backup::describe;
 use crate::ledgers::Ledgers;
@@ -57,16 +57,16 @@ impl Drop for ConsumerWait<'_> {
     }
 }
 
-pub(super) async fn follow(node: &Node, notices: &Notices) {
+pub(super) async fn follow(node: &Node, quorums: &Quorums, notices: &Notices) {
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;
         let (system, roster) = (node.global().system(), node.roster());
-        let online: BTreeSet<_> = node.contacts().iter().map(|contact| contact.node).chain([node.id()]).collect();
+        let online = quorums.online();
         let (mut damaged, mut orphans) = (Vec::new(), Vec::new());
         for replica in node.replicas() {
             node.waits().set(replica.ledger, Waiter::Ledger, ledger_wait(&replica, &online));
             let replicas = replica.reader.membership();
-            if replicas.members.iter().all(|member| member.org == *node.org()) {
+            if replicas.is_only_of(node.org()) {
                 if replica.lost_blocks().is_some() {
                     damaged.extend((replicas.size() == 1).then_some(replica.ledger));
                 } else if roster.has_lost(&replica.membership()) && roster.member(node.id()).is_some() {
@@ -86,7 +86,7 @@ pub(super) async fn follow(node: &Node, notices: &Notices) {
 }
 
 /// A ledger that has stopped or lacks a quorum is reported as that.
-fn ledger_wait(replica: &ReplicaHandle, online: &BTreeSet<NodeId>) -> Option<(u64, String)> {
+fn ledger_wait(replica: &ReplicaHandle, online: &[NodeId]) -> Option<(u64, String)> {
     let progress = *replica.progress().borrow();
     let (position, what) = match replica.oldest_unanswered() {
         _ if progress.halted

@@ -252,8 +252,7 @@ async fn await_vote(node: &Node) {
     let has_vacancy = |replica: &ReplicaHandle| {
         let replicas = replica.membership();
         let left = node.roster().count_among(&replicas);
-        replicas.members.iter().all(|member| member.org == *node.org())
-            && (replicas.quorum()..replicas.size()).contains(&left)
+        replicas.is_only_of(node.org()) && (replicas.quorum()..replicas.size()).contains(&left)
     };
     let votes = || {
         let status = node.organisation_status().current();

@@ -37,7 +37,7 @@ pub(super) async fn compare(
 ) -> Result<Comparison, Failure> {
     let (node, system) = (&copy.node, copy.node.global().system());
     let mut replicas = node.replicas();
-    replicas.retain(|replica| replica.reader.membership().members.iter().all(|member| member.org == *node.org()));
+    replicas.retain(|replica| replica.reader.membership().is_only_of(node.org()));
     replicas.sort_by_key(|replica| describe(&system, replica.ledger));
     let asked = stream::iter(&replicas).map(|replica| {
         stream::iter(copy.keepers_of(replica)).filter_map(|peer| copy.survey.copy_at(peer, replica)).collect::<Vec<_>>()
@@ -51,7 +51,7 @@ pub(super) async fn compare(
     for (replica, theirs) in replicas.iter().zip(copies) {
         let (ledger, name) = (replica.ledger, describe(&system, replica.ledger));
         let from_backup = parting_from_backup(replica, backup).await?;
-        let shared = theirs.iter().filter_map(|theirs| theirs.parts_after).chain(from_backup).min();
+        let shared = theirs.iter().filter_map(|theirs| theirs.diverges_after).chain(from_backup).min();
         let backed_up =
             backup.and_then(|backup| Some(backup.index.ledgers.get(&ledger)?.chain.as_ref()?.height())).unwrap_or(0);
         if let Some(shared) = shared {

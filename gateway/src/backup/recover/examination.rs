@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
-use waybill_consensus::node::{Node, NodeError, NodeParts, REWINDS_FILE, Seeding, Superseded, Survey};
+use waybill_consensus::node::{Node, NodeError, NodeParts, REWINDS_FILE, Seeding, ShownBy, Superseded, Survey};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
-use waybill_node::backup::{KEEPER_NAME, describe};
+use waybill_node::backup::describe;
 use waybill_storage::files;
 use waybill_storage::journal::OpenError;
 use waybill_types::takeover::GAP;
@@ -87,13 +87,13 @@ impl Examination {
         let mut keepers = copy.ask_peers(plan).await;
         let statement = backup.and_then(|backup| backup.index.statement.as_ref());
         let backup_is_newer = statement.is_some_and(|statement| copy.node.history().is_of_another_instance(statement));
-        keepers.extend(backup_is_newer.then(|| KEEPER_NAME.to_owned()));
-        if let Some(Superseded::Reset(keeper)) = Superseded::noted_in(data) {
-            if keeper == KEEPER_NAME && !backup_is_newer && !case.asked.ignores_backup {
+        keepers.extend(backup_is_newer.then(|| ShownBy::Backup.to_string()));
+        if let Some(Superseded::Reset(shown_by)) = Superseded::noted_in(data) {
+            if shown_by == ShownBy::Backup && !backup_is_newer && !case.asked.ignores_backup {
                 copy.close().await;
                 return Err("this node was reset, and the backup that has refused it has what it lacks: name that with --backup, or give it up with --no-backup".into());
             }
-            keepers.push(keeper);
+            keepers.push(shown_by.to_string());
         }
         keepers.extend(case.asked.was_reset.then(|| "its operator".to_owned()));
         if keepers.is_empty() {
@@ -152,7 +152,7 @@ impl NodeCopy {
             let peers = self.keepers_of(replica);
             let copies = join_all(peers.iter().map(|peer| self.survey.copy_at(*peer, replica))).await;
             for (peer, copy) in peers.iter().zip(copies) {
-                if copy.is_some_and(|copy| copy.is_longer || copy.parts_after.is_some()) {
+                if copy.is_some_and(|copy| copy.is_longer || copy.diverges_after.is_some()) {
                     return Some(format!("node {peer} of {}", self.node.roster().owner(*peer)?));
                 }
             }

@@ -100,7 +100,7 @@ fn plan_takeovers(case: Case<'_>, copy: &NodeCopy, plan: &mut Plan) -> Result<Op
     }
     plan.steps.extend(dismissed.iter().map(|node| format!("Dismisses node {node}, which must never start again.")));
     let is_orphan = |replicas: &Membership| {
-        replicas.members.iter().all(|member| member.org == *node.org())
+        replicas.is_only_of(node.org())
             && !replicas.has_quorum(|member| roster.member(member.node).is_some() && !dismissed.contains(&member.node))
     };
     let orphans = node.replicas().iter().filter(|replica| is_orphan(&replica.reader.membership())).count();

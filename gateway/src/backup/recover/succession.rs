@@ -258,7 +258,7 @@ impl Handover {
             // From here on neither node starts until the successor is complete.
             RestoreState::begun(self.predecessor, self.time_ms).save(data)?;
             files::store(&data.join(INHERITED_BACKUP_FILE), &known_ms.unwrap_or(0).to_bytes())?;
-            Stores::bequeath(data, self.predecessor)?;
+            Stores::leave_to_successor(data, self.predecessor)?;
             move_all(OF_THE_KEY.into_iter().chain(["superseded"]), data, &data.join(&aside))?;
             let other_keys =
                 fs::read_dir(&config.keys)?.flatten().filter(|entry| entry.path().join(KEY_FILES[0]).exists());

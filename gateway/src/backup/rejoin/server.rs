@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use waybill_consensus::node::Superseded;
+use waybill_consensus::node::{ShownBy, Superseded};
 use waybill_identity::Identity;
 use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_node::ledgers::Ledgers;
@@ -176,7 +176,9 @@ impl Side for RejoinServer {
         Box::pin(async move {
             let (node, (mut changes, roster)) = (&self.ledgers.consensus, self.beyond_ledger(view.changes));
             if let Some(statement) = &view.statement {
-                node.history().check(statement, "the node at its address").map_err(|reason| reason.to_string())?;
+                node.history()
+                    .check(statement, ShownBy::Peer("the node at its address".into()))
+                    .map_err(|reason| reason.to_string())?;
             }
             // The roster has verified the signatures. The core can remove an organisation without its root, which stops no node.
             let dismisses_us = |change: &NetworkChange| {

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use waybill_types::{Codec, NodeId};
 
 use super::{Exchange, History, Statement};
+use crate::node::ShownBy;
 use crate::node::network::Network;
 use crate::peers::{CallError, Peers, Service};
 
@@ -23,7 +24,7 @@ const TOLD_PER_ROUND: usize = 8;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const LOOK_FOR_LINK_EVERY: Duration = Duration::from_millis(20);
 
-pub struct Teller {
+pub struct Announcer {
     history: Arc<History>,
     network: Arc<Network>,
     /// The peers that have answered since their link came up.
@@ -39,9 +40,9 @@ enum Known {
     Unable,
 }
 
-impl Teller {
+impl Announcer {
     pub fn new(history: Arc<History>, network: Arc<Network>) -> Arc<Self> {
-        Arc::new(Teller { history, network, known: Mutex::default(), new_contact: Notify::new() })
+        Arc::new(Announcer { history, network, known: Mutex::default(), new_contact: Notify::new() })
     }
 
     pub fn on_connected(&self, peer: NodeId) {
@@ -80,17 +81,17 @@ impl Teller {
                 let _ = tokio::time::timeout_at(waybill_tasks::next_tick(ROUND), self.new_contact.notified()).await;
             }
         };
-        let telling = async {
+        let announcing = async {
             loop {
-                self.tell(&peers).await;
+                self.announce(&peers).await;
                 waybill_tasks::tick(ROUND).await;
             }
         };
-        tokio::join!(asking, telling);
+        tokio::join!(asking, announcing);
     }
 
     /// Gives the newest statement to those peers that lack it and have waited longest.
-    pub async fn tell(&self, peers: &Peers) {
+    pub async fn announce(&self, peers: &Peers) {
         if !self.known.lock().keys().any(|peer| peers.is_connected(*peer)) {
             return;
         }
@@ -126,7 +127,7 @@ impl Teller {
             }
         };
         if let Known::Keeps(Some(kept), _) = &known
-            && self.history.check(kept, self.network.name_of(peer)).is_err()
+            && self.history.check(kept, ShownBy::Peer(self.network.name_of(peer))).is_err()
         {
             return true;
         }
