@@ -7,6 +7,7 @@ compile_error!("the feature `misbehave` is for tests, without `--release`");
 use crate::raft::Group;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use ring::signature::Ed25519KeyPair;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
@@ -14,11 +15,12 @@ use std::sync::LazyLock;
 use std::time::Duration;
 use waybill_identity::Identity;
 use waybill_ledger::global::Command;
+use waybill_ledger::state_machine::system::SystemState;
 use waybill_pbft::message::{Message, PrePrepare};
 use waybill_pbft::vote::{Kind, preimage};
 use waybill_pbft::{self as pbft, To, View};
 use waybill_tasks::misbehave::{Misdeed, instructions_file};
-use waybill_types::{Body, Codec, Digest, NodeId, Rules};
+use waybill_types::{Body, Codec, Digest, LedgerId, NodeId, OrgId, Rules, Signature, Takeover};
 
 /// As primary, proposes two different bodies for one sequence, and sends each backup one of them.
 pub const EQUIVOCATE: Misdeed = Misdeed("equivocate");
@@ -28,6 +30,10 @@ pub const CENSOR: Misdeed = Misdeed("censor");
 pub const FORGE: Misdeed = Misdeed("forge");
 /// Votes for rules that no release supports.
 pub const FORESEE: Misdeed = Misdeed("foresee");
+/// Tells followers that its takeover of a partition keeps only the first block's certificate.
+pub const UNDERSTATE_TAKEOVER: Misdeed = Misdeed("understate-takeover");
+/// Names one of the follower's own partitions in that takeover.
+pub const MISDIRECT_TAKEOVER: Misdeed = Misdeed("misdirect-takeover");
 
 const CENSORED: NodeId = NodeId(1);
 
@@ -121,4 +127,23 @@ pub(crate) async fn offer_forged(global: &Group, next: impl FnOnce() -> Option<C
     if answer.is_ok() {
         FORGE.count();
     }
+}
+
+/// The takeover to show to a follower in place of the real one. Its root is in `NAME.root`, beside the instructions.
+pub(crate) fn false_takeover(real: &Takeover, system: &SystemState, follower: &OrgId) -> Option<Takeover> {
+    let mut takeover = Some(real.clone()).filter(|_| real.last.ledger != LedgerId::SYSTEM)?;
+    let misdeed = if UNDERSTATE_TAKEOVER.is_on() {
+        takeover.certified = 1;
+        UNDERSTATE_TAKEOVER
+    } else if MISDIRECT_TAKEOVER.is_on() {
+        takeover.last.ledger = LedgerId::new(system.topics().find(|topic| topic.owner == *follower)?.id, 0);
+        MISDIRECT_TAKEOVER
+    } else {
+        return None;
+    };
+    let key = std::fs::read(instructions_file()?.with_extension("root").join("root.pk8")).ok()?;
+    let signature = Ed25519KeyPair::from_pkcs8(&key).ok()?.sign(&takeover.signed().0);
+    takeover.signature = Signature(signature.as_ref().try_into().ok()?);
+    misdeed.count();
+    Some(takeover)
 }

@@ -158,6 +158,26 @@ impl<'round> Cluster<'round> {
         self.spawn(site, 0);
     }
 
+    /// Copies the data directory of a running node. A bucket or a database is no part of that.
+    pub fn snapshot(&self, site: usize, slot: usize) -> PathBuf {
+        let (node, snapshot) = (self.process(site, slot), self.organisations.path().join("snapshot"));
+        node.hang();
+        disk::copy(&self.organisations.data(self.nodes[site][slot]), &snapshot);
+        node.wake();
+        snapshot
+    }
+
+    /// A node is killed and reset to that copy, and `waybill recover` makes its successor. An only node needs a backup.
+    pub fn reset_and_recover(&mut self, site: usize, slot: usize, snapshot: &Path) {
+        let (node, root) = (self.nodes[site][slot], self.plan.sites[site].name);
+        self.take(site, slot).kill();
+        let data = self.organisations.data(node);
+        fs::remove_dir_all(&data).and_then(|()| fs::rename(snapshot, &data)).expect("its disk");
+        let backup = if self.nodes[site].len() == 1 { format!("--backup {node}.backup") } else { String::new() };
+        self.waybill(site, &format!("recover --yes --root {root}/root --dir {node} {backup}"));
+        self.spawn(site, slot);
+    }
+
     /// A node loses its disk, and is replaced as the manual says. Returns when its successor is ready.
     pub fn replace(&mut self, site: usize, slot: usize, backup: Option<PathBuf>) {
         let (organisations, lost) = (self.organisations, self.nodes[site][slot]);

@@ -66,6 +66,19 @@ pub fn inflict(fault: &Fault, cluster: &mut Cluster<'_>, workload: &Workload<'_>
                 cluster.take_over(site);
             }
         }
+        Fault::Snapshot { site, slot } => {
+            let snapshot = cluster.snapshot(site, slot);
+            workload.on_fault();
+            sleep(BACKUP_AGE);
+            // What an only node has taken since the snapshot is safe once it is in a backup.
+            let is_alone = cluster.nodes[site].len() == 1;
+            let _quiet = is_alone.then(|| workload.pause_writers(site));
+            if is_alone {
+                cluster.back_up_by_command(site);
+            }
+            cluster.reset_and_recover(site, slot, &snapshot);
+            cluster.wait_until_ready();
+        }
         Fault::StoreFails { site, lasts, kills } => {
             match &servers[site] {
                 Server::Bucket(bucket) => bucket.set_fault(Some(s3::Fault::Refuses(&["GET", "HEAD", "PUT", "DELETE"]))),

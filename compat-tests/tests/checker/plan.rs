@@ -53,6 +53,9 @@ pub enum Fault {
     Decline(&'static [&'static str], Duration),
     /// One of acme's topics gets the other ordering, and then its own again. A node is killed during the first change.
     Reordering(&'static str),
+    /// A node is reset to a snapshot of its disk, and gets `waybill recover`. The harness does not know its successor's number, so this
+    /// fault comes after those that need it.
+    Snapshot { site: usize, slot: usize },
 }
 
 impl Fault {
@@ -68,6 +71,7 @@ impl Fault {
             Fault::Revocation(..) => "revocations",
             Fault::Decline(..) => "declines",
             Fault::Reordering(..) => "changes of ordering",
+            Fault::Snapshot { .. } => "resets to a snapshot",
         }
     }
 }
@@ -146,6 +150,9 @@ impl Plan {
             let declined: &[&str] = if seed % 4 < 2 { &[] } else { &["stock", "secrets", "payments", "sealed-scans"] };
             let decline = Fault::Decline(declined, random.millis(4_000, 8_000));
             faults.insert(random.below(faults.len()), (random.millis(1_500, 3_500), decline));
+            for (site, Site { nodes, .. }) in sites.iter().enumerate() {
+                faults.push((random.millis(1_500, 3_500), Fault::Snapshot { site, slot: random.below(nodes.len()) }));
+            }
         }
         // Rounds that the network orders must also run on release 0.2, which has no members and no backup commands.
         let may_use_newest_rules = orderings != Orderings::Network;

@@ -268,8 +268,8 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     };
     let placer = Arc::new(Placer::new(genesis, network.clone(), replicas.clone(), starter, work.clone()));
     if let Err(error) = placer.clone().start_placed().await {
-        // A read may have found damage that parity can repair.
-        if !storage.archive.is_damaged() {
+        // A read may have found damage that parity can repair. If a new archive has some too, the disk goes on failing.
+        if !storage.archive.is_damaged() || storage.was_salvaged {
             return Err(error);
         }
         tracing::error!(%error, "a partition cannot be started");

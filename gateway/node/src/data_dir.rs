@@ -3,12 +3,13 @@
 //! The ledgers know their network, too, but only the process that has them open can ask. The file `network` lets
 //! `waybill config check` find out while the node runs, and without changing anything.
 
-use std::fs;
+use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use waybill_ledger::genesis::Genesis;
 use waybill_storage::files::{self, Readers};
 use waybill_storage::journal::Journal;
+use waybill_storage::lock::FileLock;
 
 const NETWORK_FILE: &str = "network";
 
@@ -23,6 +24,11 @@ pub struct InUse {
     process: String,
 }
 
+/// `waybill recover` works on the directory.
+#[derive(Debug, thiserror::Error)]
+#[error("`waybill recover` is running for {}: wait until it has ended", .0.display())]
+pub struct BeingRecovered(PathBuf);
+
 /// Where the node's journal is.
 pub fn journal(dir: &Path) -> PathBuf {
     dir.join("journal")
@@ -31,6 +37,15 @@ pub fn journal(dir: &Path) -> PathBuf {
 /// Fails if a node runs in the directory.
 pub fn check_unused(dir: &Path) -> Result<(), InUse> {
     Journal::holder_of(&journal(dir)).map_or(Ok(()), |process| Err(InUse { dir: dir.to_owned(), process }))
+}
+
+/// Keeps nodes from starting in the directory, and other runs of `waybill recover` out of it, until the lock is dropped. There is none
+/// if the directory does not exist, or its file system cannot lock directories.
+pub fn reserve(dir: &Path) -> Result<Option<FileLock>, BeingRecovered> {
+    match File::open(dir).map_err(TryLockError::Error).and_then(|dir| FileLock::acquire(&dir)) {
+        Err(TryLockError::WouldBlock) => Err(BeingRecovered(dir.to_owned())),
+        acquired => Ok(acquired.ok()),
+    }
 }
 
 /// Says why this user can neither write to the directory nor create it. A full disk is not reported: a node starts on one.

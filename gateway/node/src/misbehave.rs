@@ -26,6 +26,8 @@ const MISDEEDS: &[Misdeed] = &[
     consensus::CENSOR,
     consensus::FORGE,
     consensus::FORESEE,
+    consensus::UNDERSTATE_TAKEOVER,
+    consensus::MISDIRECT_TAKEOVER,
     connector::SERVE_WRONG_BYTES,
     connector::REFUSE_PULLS,
     connector::WITHHOLD_KEYS,

@@ -87,6 +87,12 @@ impl BackupFiles {
         Ok(Destination::new(address, &|name| std::env::var(name).ok()).map(BackupFiles)?)
     }
 
+    /// Its address, in a form that does not depend on the working directory.
+    pub fn absolute_address(&self) -> String {
+        let address = self.to_string();
+        std::fs::canonicalize(&address).map_or(address, |path| path.display().to_string())
+    }
+
     /// The index of the last whole backup.
     pub(super) async fn index(&self) -> Result<Signed, BackupError> {
         let Some(file) = self.0.read(INDEX).await? else {

@@ -34,7 +34,7 @@ use waybill_ledger::genesis::Agreement;
 use waybill_ledger::organisation::Command;
 use waybill_ledger::organisation::{Answer, Inheritance};
 use waybill_ledger::roster::Roster;
-use waybill_node::backup::{RestoreCatchUp, RestoreState, may_have_sent};
+use waybill_node::backup::{LastBackup, RestoreCatchUp, RestoreState, may_have_sent};
 use waybill_node::data_dir;
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
@@ -194,7 +194,11 @@ impl Restore {
         };
         let finished = finish(running, source, &port, &identity, state, &seed.shortened).await;
         node.shutdown().await;
-        finished?.finish().await?;
+        let catch_up = finished?;
+        if let Some(backup) = source.whole_backup() {
+            LastBackup::open(data).set(backup).await?;
+        }
+        catch_up.finish().await?;
         self.dir.remember();
         if directory.process().root.is_none() {
             say("The node runs without its root: joins and changes wait for `waybill approve --root`, unless you set root.dir.".into());

@@ -11,7 +11,7 @@ use waybill_connector::backup::RootOpener;
 use waybill_consensus::node::Seeding;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::keyring::Keyring;
-use waybill_node::backup::{Index, Piece, Signed, State};
+use waybill_node::backup::{Completed, Index, Piece, Signed, State};
 use waybill_storage::text_file;
 use waybill_types::calendar::utc;
 use waybill_types::{Codec, NodeEntry};
@@ -37,6 +37,8 @@ pub(super) struct Source {
 pub(super) struct Pieces {
     backup_files: BackupFiles,
     opener: RootOpener,
+    /// The moment that they show, in milliseconds since 1970.
+    time_ms: u64,
     skips_damaged: bool,
 }
 
@@ -81,15 +83,8 @@ impl Source {
         let lost = agreement.roster().node(index.node).filter(|_| is_ours).cloned();
         let lost =
             lost.ok_or_else(|| format!("{backup_files} was not written by a node of {}: do not trust it", ours.id))?;
-        Ok(Source {
-            index,
-            state,
-            agreement,
-            lost,
-            kept: BTreeSet::new(),
-            has_own_disk: false,
-            pieces: Some(Pieces { backup_files, opener, skips_damaged }),
-        })
+        let pieces = Some(Pieces { backup_files, opener, time_ms: index.time_ms, skips_damaged });
+        Ok(Source { index, state, agreement, lost, kept: BTreeSet::new(), has_own_disk: false, pieces })
     }
 
     /// Reads and decrypts a piece. `None` if it is damaged, and the operator has chosen to skip damaged pieces.
@@ -139,6 +134,12 @@ impl Source {
             Seed { system: system.reader().membership().as_ref().clone(), rules: system.reader().rules(), shortened };
         seeding.finish()?;
         Ok(seed)
+    }
+
+    /// The backup, unless there is none or it may be damaged.
+    pub fn whole_backup(&self) -> Option<Completed> {
+        let pieces = self.pieces.as_ref().filter(|pieces| !pieces.skips_damaged)?;
+        Some(Completed { time_ms: pieces.time_ms, destination: pieces.backup_files.absolute_address() })
     }
 
     /// A sentence on what the backup shows.

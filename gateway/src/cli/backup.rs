@@ -126,8 +126,7 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
             "{backup_files} shows the node at {}: {size_bytes} bytes; {written_bytes} written, {removed_bytes} removed",
             utc(time_ms)
         );
-        let destination = std::fs::canonicalize(&arguments.destination)
-            .map_or(arguments.destination.clone(), |path| path.display().to_string());
+        let destination = backup_files.absolute_address();
         if let Err(error) = post_json(&address, BackedUp::PATH, &BackedUp { time_ms, destination }).await {
             complain(&format!("warning: `waybill status` will not know of this backup: {error}"));
         }

@@ -1,6 +1,7 @@
 //! `waybill recover`. A running node is asked over HTTP, and does what it can while it runs. [`Recover`] looks at one that does not run.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use waybill_admin::http::{Confirming, Recovering};
 use waybill_admin::status::Status;
@@ -21,6 +22,9 @@ const NEED_A_STOP: [(Kind, &str); 5] = [
     (Kind::PayloadsLost, "takes those batches that the backup has"),
     (Kind::CertificateExpires, "renews the certificate for links"),
 ];
+
+/// A node halts a ledger before it reads and reports its branch.
+const BRANCH_READ_WITHIN: Duration = Duration::from_secs(4);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -85,8 +89,12 @@ async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
         println!("{}", post_json(&address, Recovering::PATH, &Recovering::TrustClock).await?);
         return Ok(());
     }
-    let status: Status = get_json(&address, Status::PATH).await?;
-    let has = |kind: Kind| status.problems.iter().any(|problem| problem.kind == <&str>::from(kind));
+    let mut status: Status = get_json(&address, Status::PATH).await?;
+    if has_halted_without_branch(&status) {
+        tokio::time::sleep(BRANCH_READ_WITHIN).await;
+        status = get_json(&address, Status::PATH).await?;
+    }
+    let has = |kind| has_problem(&status, kind);
     let found =
         status.problems.iter().map(|problem| problem.text.trim_end_matches(": run `waybill recover`").to_owned());
     let mut plan = Plan { found: found.collect(), ..Plan::default() };
@@ -103,7 +111,7 @@ async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
         );
     }
     let mut later: Vec<_> = NEED_A_STOP.into_iter().filter(|(kind, _)| has(*kind)).map(|(_, step)| step).collect();
-    let has_halted = (has(Kind::PartitionsHalted) || has(Kind::SystemHalted)) && !has(Kind::LeftOut);
+    let has_halted = has_halted_without_branch(&status);
     later.extend(has_halted.then_some("compares its ledgers with partners', and makes a successor if it was reset"));
     plan.steps.extend(later.iter().map(|step| format!("Once the node is stopped: {step}.")));
     let mut siblings = status.links.iter().filter(|link| link.organisation == status.organisation).peekable();
@@ -131,4 +139,13 @@ async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
         ));
     }
     Ok(())
+}
+
+fn has_problem(status: &Status, kind: Kind) -> bool {
+    status.problems.iter().any(|problem| problem.kind == <&str>::from(kind))
+}
+
+fn has_halted_without_branch(status: &Status) -> bool {
+    let has = |kind| has_problem(status, kind);
+    (has(Kind::PartitionsHalted) || has(Kind::SystemHalted)) && !has(Kind::LeftOut)
 }

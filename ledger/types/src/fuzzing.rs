@@ -446,6 +446,8 @@ pub fn sample_entries() -> Vec<LedgerEntry> {
             room_bytes: 2,
         })),
         LedgerEntry::TakeOver(Box::new(sample_takeover())),
+        LedgerEntry::TakeOver(Box::new(crate::Takeover { skipped: 1, set_back_to_ms: Some(1), ..sample_takeover() })),
+        LedgerEntry::ApplyRetention(crate::entry::ApplyRetention { log_start: 1, as_of_ms: 1 }),
         LedgerEntry::Equivocation(Box::new(sample_equivocation())),
         LedgerEntry::Reconfigure(Reconfiguration {
             membership: Membership { epoch: 2, ..sample_membership() },

@@ -8,7 +8,7 @@ use waybill_compat_tests::disk::Disk;
 use waybill_compat_tests::librdkafka::read_all;
 use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{internet, turn, wire};
+use waybill_compat_tests::{http, internet, turn, wire};
 
 use super::{DELETE, MIB, Story, TWO, content};
 
@@ -151,4 +151,38 @@ fn a_full_sink_and_an_unmounted_source_pause_and_go_on() {
         story.has("archive/owed", "owed");
         assert_eq!(["files_sent_total", "files_dropped_total"].map(|it| story.metric("acme", it)), [3, 0]);
     });
+}
+
+#[test]
+#[ignore = "slow: a sink counts as stalled after half a minute"]
+fn a_sink_that_waits_for_an_absent_senders_file_is_reported_until_that_arrives() {
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&[TWO[0], TWO[1], ("initech", "initech")]));
+    let mut story = Story::new(&organisations);
+    story.sink("globex", "prices", "in");
+    story.start(&["acme", "globex", "initech"]);
+    story.create("prices", &[]);
+    wire::set_write_acl(&organisations.kafka("acme"), "Org:initech", "prices", true);
+    story.source("initech", "acme.prices", "out", "");
+    story.restart("initech");
+    story.put("out/first", "there");
+    story.has("in/first", "there");
+
+    story.kill("globex");
+    story.put("out/late", "late");
+    story.reaches("acme", "files_checked_total", 2);
+    story.kill("initech");
+    story.start(&["globex"]);
+    let warns = || {
+        Some(
+            http::get(&organisations.http("globex"), "/readyz")
+                .filter(|it| it.0 == 200)?
+                .1
+                .contains("waits for the file of initech"),
+        )
+    };
+    eventually("the sink is reported", 2 * LIMIT, || warns()?.then_some(()));
+
+    story.start(&["initech"]);
+    story.has("in/late", "late");
+    eventually("the warning ends", LIMIT, || (!warns()?).then_some(()));
 }

@@ -177,6 +177,9 @@ fn answer(context: &Context, from: &Peer, Enquiry { ledger, epoch, reached }: &E
     if let (Some(takeover), Some(theirs)) = (&takeover, reached) {
         report_if_longer(context, takeover, theirs, from.node);
     }
+    #[cfg(feature = "misbehave")]
+    let takeover = takeover
+        .map(|real| crate::misbehave::false_takeover(&real, &context.network.system(), &from.org).unwrap_or(real));
     Some(Standing {
         height: replica.reader.latest_certificate().map_or(0, |newest| newest.checkpoint.height),
         takeover,

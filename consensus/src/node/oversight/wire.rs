@@ -68,6 +68,7 @@ codec_struct!(Standing { height, takeover });
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing {
     use super::*;
+    use crate::node::history::Exchange;
     use waybill_ledger::fork::Fork;
     use waybill_ledger::witness::Countersigned;
     use waybill_types::fuzzing::{
@@ -94,6 +95,7 @@ pub(crate) mod fuzzing {
                 .is_some(),
             Some((5, bytes)) => canonical::<Enquiry>(bytes).is_some(),
             Some((6, bytes)) => canonical::<Standing>(bytes).is_some(),
+            Some((7, bytes)) => canonical::<Exchange>(bytes).is_some(),
             _ => false,
         }
     }
@@ -113,6 +115,7 @@ pub(crate) mod fuzzing {
             tree_root: zero,
         }];
         let extends = Some((1, Extension { leaf: zero, path: vec![zero] }));
+        let statement = Some((7u64, (zero, Signature([7; 64]))));
         let values = [
             vec![Offer { certificate: certificate.clone(), extends }].to_bytes(),
             vec![Verdict::Signed(signed.clone()), Verdict::HasSigned(certificate.clone().into()), Verdict::Refused]
@@ -122,6 +125,8 @@ pub(crate) mod fuzzing {
             Fork { earlier: certificate.clone(), headers, later: certificate.clone() }.to_bytes(),
             Enquiry { ledger, epoch: 1, reached: Some((sample_takeover().last, certificate)) }.to_bytes(),
             Standing { height: 3, takeover: Some(sample_takeover()) }.to_bytes(),
+            // An `Exchange` of two statements.
+            (statement, statement).to_bytes(),
         ];
         (0u8..).zip(values).map(|(kind, value)| [&[kind], &value[..]].concat()).collect()
     }

@@ -88,6 +88,9 @@ pub enum BrokerError {
     /// Another process runs in its directory.
     #[error(transparent)]
     InUse(#[from] data_dir::InUse),
+    /// `waybill recover` works on the data directory.
+    #[error(transparent)]
+    BeingRecovered(#[from] data_dir::BeingRecovered),
     /// Consensus failed to start.
     #[error(transparent)]
     Node(#[from] NodeError),
@@ -186,6 +189,7 @@ impl Broker {
 
     async fn assemble(parts: BrokerParts) -> Result<Arc<Self>, BrokerError> {
         let BrokerParts { identity, genesis, roster, directory, dir, port, connector_listener, settings } = parts;
+        drop(data_dir::reserve(&dir)?);
         data_dir::check_unused(&dir)?;
         let restore_catch_up = RestoreCatchUp::load(&dir)
             .map_err(|source| BrokerError::File { path: dir.display().to_string(), source })?;

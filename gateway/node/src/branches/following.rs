@@ -195,10 +195,10 @@ impl Follower {
             return Ok(false);
         }
         self.branches.keep(&branches).await?;
-        let (now_ms, exported) = (self.node().clock().now_ms(), self.branches.payloads_of(&branches)?);
+        self.branches.release_payloads(&branches).await?;
+        let now_ms = self.node().clock().now_ms();
         self.branches
             .change(|state| {
-                state.exported.extend(exported);
                 state.left_ms.retain(|at_ms| now_ms < at_ms + DAY_MS);
                 state.left_ms.push(now_ms);
             })

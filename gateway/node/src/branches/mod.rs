@@ -37,6 +37,11 @@ use export::Content;
 pub use following::{Follower, will_rewind, with_dependants};
 use restrictions::Shown;
 
+/// The directory of the branches' files in a data directory.
+pub const DIR: &str = "branches";
+/// The file beside it that says what is still to be done for them.
+pub const STATE_FILE: &str = "branches.state";
+
 /// A message for the operator: the disk or a store has failed.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -68,11 +73,11 @@ codec_struct!(State { repeated, heard, untold, exported, content, left_ms });
 impl Branches {
     /// Those in this data directory. `connector` is the one in this process.
     pub fn open(ledgers: Ledgers, connector: Option<Arc<Connector>>, data_dir: &Path) -> Self {
-        let file = SmallFile::new(data_dir.join("branches.state"));
+        let file = SmallFile::new(data_dir.join(STATE_FILE));
         Branches {
             ledgers,
             connector,
-            dir: data_dir.join("branches"),
+            dir: data_dir.join(DIR),
             state: Mutex::new(file.load().unwrap_or_default()),
             file,
         }
@@ -95,6 +100,12 @@ impl Branches {
             .await?;
         }
         Ok(())
+    }
+
+    /// Notes that the payloads of branches are to be destroyed in the stores. The branches must be [kept](Self::keep) first.
+    pub async fn release_payloads(&self, branches: &[Branch]) -> Result<(), Failure> {
+        let keys = self.payloads_of(branches)?;
+        self.change(|state| state.exported.extend(keys)).await
     }
 
     fn payloads_of(&self, branches: &[Branch]) -> Result<Vec<Commitment>, Failure> {

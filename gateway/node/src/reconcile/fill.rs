@@ -220,7 +220,9 @@ impl Work<'_> {
         }
         // Once could be a batch that its holder has just rewritten, or a node that has just joined.
         let is_news = |offset| lane.runs().any(|run| run.offsets.contains(&offset) && run.attempts == 2);
-        if let Some(offset) = first_lost.filter(|offset| is_news(*offset)) {
+        // The payloads of a branch are destroyed while its replica is halted.
+        let runs = || self.node.replica(self.ledger).is_some_and(|replica| !replica.progress().borrow().halted);
+        if let Some(offset) = first_lost.filter(|offset| is_news(*offset) && runs()) {
             let batches = Shortfall::of(lane).lost;
             let finding = Finding::failed(Check::LostPayload, Subject::Topic).on(self.ledger).with("offset", offset);
             self.node.findings().raise(finding.with("batches", batches).with("node", self.node.id()));

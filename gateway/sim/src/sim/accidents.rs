@@ -48,6 +48,15 @@ impl Sim {
         said
     }
 
+    /// Begins `waybill recover --yes`, and returns while it runs, in the step in which `is_due` first holds.
+    #[track_caller]
+    pub fn begin_recovery(&mut self, name: &str, options: &str, is_due: impl Fn(&Sim) -> bool) {
+        self.switch_on(name);
+        let line = format!("recover --yes --root {}.root {options} --dir {name}", organisation_of(name));
+        let machine = self.machine(name);
+        self.run_until(machine, &line, is_due);
+    }
+
     /// Flips one bit of a file below a node's directory. `choice` picks the file and the place.
     pub fn flip_bit(&mut self, name: &str, dir: &str, choice: u64) {
         let mut files = self.files(name, dir);

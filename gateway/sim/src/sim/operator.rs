@@ -208,14 +208,19 @@ impl Sim {
     pub fn interrupt(&mut self, name: &str, line: &str, is_due: impl Fn(&Sim) -> bool) {
         let own_name = format!("user-{}", self.now().as_millis()).leak();
         let machine = add_machine(&mut self.world, own_name);
-        let command = spawn_command(machine, &format!("{line} --bootstrap-server {name}:{}", kafka::PORT));
-        let deadline = self.now() + LIMIT;
+        self.run_until(machine, &format!("{line} --bootstrap-server {name}:{}", kafka::PORT), is_due);
+        self.note("the command is killed");
+        machine.crash(|| self.world.bounce(machine.name));
+    }
+
+    /// Starts a command, which must still be running when `is_due` first holds.
+    #[track_caller]
+    pub(super) fn run_until(&mut self, machine: &Machine, line: &str, is_due: impl Fn(&Sim) -> bool) {
+        let (command, deadline) = (spawn_command(machine, line), self.now() + LIMIT);
         while !is_due(self) {
             assert!(!command.is_finished() && self.now() < deadline, "`waybill {line}` could not be interrupted");
             self.step();
         }
-        self.note("the command is killed");
-        machine.crash(|| self.world.bounce(machine.name));
     }
 
     /// Exports the receipt of an offset of partition 0 to `r.receipt`, until `waybill receipt verify` says this of it.

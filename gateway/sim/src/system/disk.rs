@@ -106,7 +106,7 @@ impl Disk {
     }
 
     pub(super) fn note_lock(&mut self, fd: BorrowedFd<'_>) {
-        self.locks.extend(regular_file(fd).map(|(inode, _)| (fd.as_raw_fd(), inode)));
+        self.locks.extend(fstat(fd).map(|status| (fd.as_raw_fd(), status.st_ino)));
     }
 
     /// The coroutines of a crashed process keep their files open.

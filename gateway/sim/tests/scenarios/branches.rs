@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::{GAP, SEALED, assert_has, assert_lacks, forgets, holds, is_healthy, kept_records, trade};
+use crate::common::{GAP, LAZY, SEALED, assert_has, assert_lacks, forgets, holds, is_healthy, kept_records, trade};
 use waybill_sim::{Joining, Sim, scenario};
 
 #[test]
@@ -93,6 +93,7 @@ fn a_successor_that_is_off_while_its_follower_leaves_a_branch_hears_of_its_erasu
         sim.send("acme", "orders", "c=3");
         ["acme", "globex"].iter().for_each(|name| sim.reads(name, "orders", &format!("{}:c=3", GAP + 1)));
         assert_has(&kept_records(sim, "globex"), &["from-globex"]);
+        assert_lacks(&sim.log("globex"), &["lost-payload"]);
     });
 }
 
@@ -161,6 +162,52 @@ fn a_drill_changes_nothing_and_a_group_that_has_read_everything_has_no_lag_for_t
         });
         assert_eq!(sim.committed("globex", "behind", "orders"), Some(0));
     });
+}
+
+#[test]
+fn a_takeover_that_understates_what_was_certified_does_not_roll_a_member_back() {
+    scenario(|sim| {
+        hear_false_takeover(sim, "understate-takeover");
+        assert_has(&sim.waybill("globex", "recover"), &["orders, partition 0", "Nothing was changed"]);
+        sim.has_signed("globex", "orders", 0, "received globex");
+    });
+}
+
+#[test]
+fn a_takeover_that_names_another_partition_is_ignored() {
+    scenario(|sim| {
+        hear_false_takeover(sim, "misdirect-takeover");
+        assert_lacks(&sim.waybill("globex", "recover --yes"), &["replies"]);
+        sim.send("globex", "replies", "b=2");
+        sim.reads("globex", "replies", "0:a=first 1:b=2");
+
+        // The true takeover drops nothing that globex has signed.
+        sim.misbehave("acme", "");
+        sim.send("acme", "orders", "c=3");
+        sim.reads("globex", "orders", &format!("0:a=first {}:c=3", GAP + 1));
+    });
+}
+
+/// Globex has signed for a record that is in acme's backup, and not for a later one. It must not leave its branch for acme's lie.
+fn hear_false_takeover(sim: &mut Sim, misdeed: &str) {
+    sim.make_corruptible(&["acme"]);
+    sim.two_companies();
+    trade(sim, "globex", "acme", "replies");
+    sim.share("acme", "orders", &[LAZY], &["globex"]);
+    sim.send("acme", "orders", "a=first");
+    sim.reads("globex", "orders", "0:a=first");
+    sim.has_signed("acme", "orders", 0, "received globex");
+    sim.sleep(Duration::from_secs(5));
+    sim.back_up("acme");
+    sim.send("acme", "orders", "b=never-pulled");
+    sim.receipt_says("globex", "orders", 1, "by acme");
+    restore_without(sim, "globex");
+
+    sim.misbehave("acme", misdeed);
+    sim.start(&["globex"]);
+    sim.counts("acme", "waybill_misdeeds_total");
+    sim.sleep(Duration::from_secs(20));
+    assert_lacks(&sim.log("globex"), &["a branch is kept in files"]);
 }
 
 fn restore_without(sim: &mut Sim, member: &str) {

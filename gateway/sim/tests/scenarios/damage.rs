@@ -111,6 +111,26 @@ fn a_node_with_a_damaged_journal_gets_a_successor_that_keeps_what_is_still_good(
     });
 }
 
+#[test]
+fn a_successor_with_a_damaged_journal_does_not_go_back_to_the_backup_that_it_was_made_from() {
+    scenario(|sim| {
+        sim.found("acme");
+        sim.back_up("acme");
+        sim.restore("acme");
+        assert_has(&sim.waybill("acme", "status"), &["is 0 minute(s) old"]);
+        sim.create("acme", "notes", &[]);
+        sim.send("acme", "notes", "a=1");
+        sim.create("acme", "drafts", &[]);
+        sim.send("acme", "notes", "b=2");
+        sim.sleep(Duration::from_secs(3));
+        sim.stop("acme");
+        sim.corrupt("acme", "data/journal", "drafts");
+
+        assert_has(&sim.recover("acme", ""), &["acme.backup"]);
+        sim.reads("acme", "notes", "0:a=1 1:b=2");
+    });
+}
+
 /// Leaves acme stopped. Like that of an old node, the journal of a restored one lacks the first blocks.
 fn with_blocks_only_in_the_archive(sim: &mut Sim) {
     sim.two_companies();

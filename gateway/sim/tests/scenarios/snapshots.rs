@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::Read;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::common::{GAP, SEALED, assert_has, assert_lacks, forgets, is_healthy, kept_records, trade};
@@ -229,6 +229,69 @@ fn a_recovery_that_cannot_finish_changes_nothing() {
         sim.recover("globex", "");
         sim.reads("globex", "orders", "0:a=first 1:b=2");
         sim.settle();
+    });
+}
+
+#[test]
+fn a_recovery_keeps_others_out_and_continues_after_power_cuts() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.create("acme", "notes", &[]);
+        sim.send("acme", "notes", "a=1");
+        sim.snapshot("acme");
+        sim.send("acme", "orders", "b=2");
+        sim.has_signed("globex", "orders", 1, "received globex");
+        sim.sleep(TOLD_WITHIN);
+        sim.roll_back("acme");
+
+        let exists = |path: &str| Path::new("acme").join(path).exists();
+        sim.begin_recovery("acme", "", |_| exists("data/recovering"));
+        sim.try_offline("recover --dir acme").expect_refusal("`waybill recover` is running");
+        sim.power_cut("acme");
+        for path in ["data/replaced", "keys/signing.pk8", "data/journal"] {
+            sim.begin_recovery("acme", "", |_| exists(path));
+            sim.power_cut("acme");
+        }
+        let logged = sim.log("acme").len();
+        sim.begin_recovery("acme", "", |sim| sim.log("acme")[logged..].contains("takes the ledger over"));
+        sim.power_cut("acme");
+        sim.fails_to_start("acme", "its restore is not finished");
+
+        sim.recover("acme", "");
+        ["orders", "notes"].iter().for_each(|topic| sim.send("acme", topic, "c=3"));
+        ["acme", "globex"]
+            .iter()
+            .for_each(|name| sim.reads(name, "orders", &format!("0:a=first 1:b=2 {}:c=3", GAP + 2)));
+        sim.reads("acme", "notes", &format!("0:a=1 {}:c=3", GAP + 1));
+    });
+}
+
+#[test]
+fn a_topic_from_after_a_reset_moves_from_the_store_to_files_once_the_recovery_can_finish() {
+    scenario(|sim| {
+        sim.found("acme");
+        sim.snapshot("acme");
+        sim.create("acme", "notes", &[]);
+        sim.send("acme", "notes", "a=1");
+        sim.back_up("acme");
+        sim.roll_back("acme");
+        sim.start(&["acme"]);
+        sim.create("acme", "drafts", &[]);
+        sim.send("acme", "drafts", "x=after-the-reset");
+        sim.stop("acme");
+
+        sim.copy("acme.backup", "damaged");
+        let smallest =
+            sim.files("damaged", "pieces").into_iter().min_by_key(|file| file.metadata().map(|it| it.len()).ok());
+        fs::remove_file(smallest.expect("a piece")).expect("a file of ours");
+        sim.refuses("acme", "recover --yes --backup damaged", "--skip-damaged");
+        assert!(!Path::new("acme/data/branches").exists() && !Path::new("acme/data/branches.state").exists());
+
+        assert_has(&sim.recover("acme", "--backup acme.backup"), &["the backup does not know its topic"]);
+        assert_has(&kept_records(sim, "acme"), &["after-the-reset"]);
+        forgets(sim, "acme/data/outbox", "after-the-reset");
+        sim.reads("acme", "notes", "0:a=1");
     });
 }
 

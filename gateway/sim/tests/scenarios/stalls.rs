@@ -64,3 +64,23 @@ fn an_erasure_that_does_not_advance_is_reported() {
         ["acme", "globex"].iter().for_each(|name| is_healthy(sim, name));
     });
 }
+
+#[test]
+fn a_ledger_whose_orderer_answers_and_does_not_order_is_reported() {
+    scenario(|sim| {
+        sim.make_corruptible(&["globex"]);
+        sim.two_companies();
+        trade(sim, "globex", "acme", "orders");
+        sim.misbehave("globex", "censor");
+        sim.send("globex", "orders", "b=2");
+
+        let health = sim.shows("acme", "/readyz", "work does not advance");
+        assert_has(
+            &health,
+            &["ok\n", "orders, partition 0: it stands at block", "of globex to order an entry of ours"],
+        );
+        sim.misbehave("globex", "");
+        sim.has_signed("globex", "orders", 1, "received acme");
+        is_healthy(sim, "acme");
+    });
+}

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use waybill_consensus::node::{Node, NodeError, NodeParts, REWINDS_FILE, Seeding, ShownBy, Superseded, Survey};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
-use waybill_node::backup::describe;
+use waybill_node::backup::{Index, RestoreCatchUp, RestoreState, describe};
 use waybill_storage::files;
 use waybill_storage::journal::OpenError;
 use waybill_types::takeover::GAP;
@@ -107,17 +107,25 @@ impl Examination {
         }
         let has_lost_blocks = copy.report_lost_blocks(case.asked.restore.gap.unwrap_or(GAP), plan).await?;
         let needs_successor = has_lost_votes || has_lost_blocks || !keepers.is_empty();
-        let is_beyond_backup = backup.is_some_and(|Source { index, .. }| {
-            index.node == copy.node.id()
-                && index.statement.is_some()
-                && copy.node.organisation_entries() > index.organisation_entries + ENTRIES_OF_A_START
-        });
+        let is_beyond_backup = backup.map_or(Ok(false), |backup| copy.is_beyond(&backup.index, data))?;
         let backup_is_newer = backup_is_newer || has_lost_votes && !is_beyond_backup;
         Ok(Examination { copy: Some(copy), needs_successor, backup_is_newer })
     }
 }
 
 impl NodeCopy {
+    /// Whether what is left of the journal has a later state of the organisation than a backup.
+    fn is_beyond(&self, backup: &Index, data: &Path) -> io::Result<bool> {
+        let entries = self.node.organisation_entries().saturating_sub(ENTRIES_OF_A_START);
+        if backup.node == self.node.id() {
+            return Ok(backup.statement.is_some() && entries > backup.organisation_entries);
+        }
+        // A successor moves the producer ids on when it has inherited all else.
+        let has_inheritance = RestoreState::load(data)?
+            .is_some_and(|state| self.node.organisation().next_producer_id() >= state.first_producer_id);
+        Ok(entries > 0 && has_inheritance && RestoreCatchUp::load(data)?.has_inherited(backup.time_ms))
+    }
+
     /// Returns those that have a statement of another instance.
     async fn ask_peers(&mut self, plan: &mut Plan) -> Vec<String> {
         let mut peers = self.node.linked();

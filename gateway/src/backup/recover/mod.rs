@@ -103,6 +103,7 @@ impl Recover {
             return self.restore_backup(say).await;
         };
         let (case, config) = (Case { asked: self, directory: &directory, say }, directory.process());
+        let _reserved = data_dir::reserve(&config.data_dir)?;
         data_dir::check_unused(&config.data_dir)?;
         if let Some(handover) = Handover::unfinished(case)? {
             let plan = Plan {

@@ -3,7 +3,9 @@
 //! Everything is tried on the copy first. Saving the [`RestoreState`] is the first step that cannot be undone, and all later ones can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +15,7 @@ use waybill_consensus::node::{Node, Seeding};
 use waybill_consensus::wall_ms;
 use waybill_ledger::genesis::Agreement;
 use waybill_node::backup::{INHERITED_BACKUP_FILE, Index, LastBackup, RestoreState, State};
-use waybill_node::branches::{Branch, Branches};
+use waybill_node::branches::{self, Branch, Branches};
 use waybill_node::data_dir;
 use waybill_node::delivery::evidence::EvidenceLedgers;
 use waybill_node::ledgers::Ledgers;
@@ -88,7 +90,7 @@ pub(super) async fn replace(
     if let Some(branch) = branches.iter().find(is_beyond_gap).filter(|_| gap < GAP) {
         return Err(format!("--gap {gap} is too small for what the node took after its reset ({branch})").into());
     }
-    let place = directory.process().data_dir.join("branches");
+    let place = directory.process().data_dir.join(branches::DIR);
     plan.lost.extend(branches.iter().map(|branch| {
         format!("{branch}. They are not in the history that goes on, and are kept in {}.", place.display())
     }));
@@ -116,8 +118,12 @@ pub(super) async fn replace(
     handover.carry_out(case).await
 }
 
+/// Writes branches to files beside the copy, from where the successor gets them.
 async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> Result<(), Failure> {
     let (node, data, prepared) = (&copy.node, &case.directory.process().data_dir, case.directory.load()?);
+    if data.join(branches::STATE_FILE).exists() {
+        fs::copy(data.join(branches::STATE_FILE), case.scratch().join(branches::STATE_FILE))?;
+    }
     let mut connector = None;
     if prepared.has_connector {
         let context = NetworkContext {
@@ -131,7 +137,14 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
     }
     let ledgers =
         Ledgers { org: node.org().clone(), node: node.id(), trades: prepared.has_connector, consensus: node.clone() };
-    let kept = Branches::open(ledgers, connector.clone(), data).keep(branches).await;
+    let store = Branches::open(ledgers, connector.clone(), &case.scratch());
+    let kept = async {
+        store.keep(branches).await?;
+        // A ledger that goes on may have the same batch at another offset, so its payloads are left to the scrub.
+        let vanishing: Vec<_> = branches.iter().filter(|branch| branch.shared == 0).cloned().collect();
+        store.release_payloads(&vanishing).await
+    };
+    let kept = kept.await;
     if let Some(connector) = connector {
         connector.shutdown().await;
     }
@@ -260,14 +273,14 @@ impl Handover {
             files::store(&data.join(INHERITED_BACKUP_FILE), &known_ms.unwrap_or(0).to_bytes())?;
             Stores::leave_to_successor(data, self.predecessor)?;
             move_all(OF_THE_KEY.into_iter().chain(["superseded"]), data, &data.join(&aside))?;
-            let other_keys =
-                fs::read_dir(&config.keys)?.flatten().filter(|entry| entry.path().join(KEY_FILES[0]).exists());
-            let other_keys: Vec<_> = other_keys.map(|entry| entry.file_name()).collect();
+            let mut other_keys = names_in(&config.keys)?;
+            other_keys.retain(|name| config.keys.join(name).join(KEY_FILES[0]).exists());
             move_all(other_keys.into_iter().chain(KEY_FILES.map(Into::into)), &config.keys, &config.keys.join(&aside))?;
             self.has_moved = true;
             self.store(case)?;
         }
-        move_all(["archive"], &case.scratch(), data)?;
+        move_branches(&case.scratch().join(branches::DIR), &data.join(branches::DIR))?;
+        move_all(["archive", branches::STATE_FILE], &case.scratch(), data)?;
         let state = RestoreState::load(data)?.unwrap_or_else(|| RestoreState::begun(self.predecessor, self.time_ms));
         (case.say)(format!(
             "The old journal and archive are in {}. Delete them once nothing is missing.",
@@ -285,6 +298,21 @@ fn last_block_ms(node: &Node) -> u64 {
         Some(replica.reader.leaf(size.checked_sub(1)?).ok()??.time_ms)
     };
     node.replicas().into_iter().filter_map(last_leaf).max().unwrap_or(0)
+}
+
+/// Moves file by file, since the node may have begun to write the same branch.
+fn move_branches(from: &Path, to: &Path) -> Result<(), Failure> {
+    if !from.exists() {
+        return Ok(());
+    }
+    for branch in names_in(from)? {
+        move_all(names_in(&from.join(&branch))?, &from.join(&branch), &to.join(&branch))?;
+    }
+    Ok(File::open(to)?.sync_all()?)
+}
+
+fn names_in(dir: &Path) -> io::Result<Vec<OsString>> {
+    fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name())).collect()
 }
 
 /// Moves those of the files or directories that exist.
