@@ -81,7 +81,7 @@ checks! {
     LongerHistory, "longer-history", "A partition was taken over without some blocks that its lost replicas had certified.";
     Unordered, "unordered", "A partition's owner is reachable, but does not order our ledger entries.";
     TxnContradicted, "txn-contradicted", "A transaction was committed after a partition had aborted it.";
-    ReplicaHalted, "replica-halted", "A replica has stopped permanently.";
+    ReplicaHalted, "replica-halted", "A replica has stopped, and does not go on by itself.";
 }
 
 /// One observation.

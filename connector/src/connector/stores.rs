@@ -4,6 +4,7 @@ use crate::backup::Importer;
 use crate::options::Options;
 use crate::store::choice::Choice;
 use crate::store::disk::{DiskOptions, OpenError};
+use crate::store::object::inherited;
 use crate::store::{Progress, Store};
 use std::io;
 use std::path::Path;
@@ -48,8 +49,23 @@ impl Stores {
         Self::open(dir, node, &Options { store: options.store.of_network(network), ..options.clone() }, tasks).await
     }
 
+    /// Fails unless their bucket or database, if they have one, can be used now. Nothing in `dir` is changed.
+    pub async fn check(
+        dir: &Path,
+        node: NodeId,
+        network: &NetworkId,
+        options: &Options,
+        tasks: &Tasks,
+    ) -> Result<(), OpenError> {
+        let node = first_owner(dir).map_err(sled::Error::Io)?.unwrap_or(node);
+        options.store.of_network(network).check("outbox", node, tasks).await
+    }
+
     /// Hands the stores in `dir` to whichever node runs there next. In a bucket or database they stay under the number that they have.
-    pub fn leave_to_successor(dir: &Path, node: NodeId) -> io::Result<()> {
+    pub fn leave_to_successor(dir: &Path, node: NodeId, options: &Options) -> io::Result<()> {
+        if let Choice::Bucket(_) = options.store {
+            ["outbox", "inbox"].iter().try_for_each(|name| inherited::set_aside(&dir.join(name)))?;
+        }
         files::store(&dir.join(FIRST_OWNER_FILE), &first_owner(dir)?.unwrap_or(node).0.to_be_bytes())?;
         Self::forget_progress(dir)
     }

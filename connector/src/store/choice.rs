@@ -4,6 +4,7 @@ use super::disk::{DiskOptions, DiskStore, OpenError};
 use super::object::{BucketAddress, ObjectOptions, ObjectStore};
 use super::postgres::{DatabaseAddress, PostgresStore};
 use super::{Store, closed};
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 use waybill_storage::table::Resources;
@@ -62,6 +63,24 @@ impl Choice {
         }
     }
 
+    /// Fails unless the bucket or database of a node's store `name` can be used now.
+    pub(crate) async fn check(&self, name: &str, node: NodeId, tasks: &Tasks) -> Result<(), OpenError> {
+        match self {
+            Choice::Disk => Ok(()),
+            Choice::Bucket(options) => {
+                options.check(name, node).await.map_err(|error| refused(&options.address, error))
+            }
+            Choice::Database(address) => {
+                PostgresStore::open(name, node, address, tasks)
+                    .await
+                    .map_err(|error| refused(address, error))?
+                    .close()
+                    .await;
+                Ok(())
+            }
+        }
+    }
+
     /// Opens a node's store `name`, with its local files in `dir`.
     pub(crate) async fn open(
         &self,
@@ -84,11 +103,14 @@ impl Choice {
             }
             Choice::Database(address) => {
                 let opened = PostgresStore::open(name, node, address, tasks).await;
-                let refused = |error| OpenError::Refused(format!("payloads cannot be stored in {address}: {error}"));
-                Ok(Arc::new(opened.map_err(refused)?))
+                Ok(Arc::new(opened.map_err(|error| refused(address, error))?))
             }
         }
     }
+}
+
+fn refused(address: impl Display, error: impl Display) -> OpenError {
+    OpenError::Refused(format!("payloads cannot be stored in {address}: {error}"))
 }
 
 #[cfg(test)]

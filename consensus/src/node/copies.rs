@@ -61,7 +61,8 @@ pub struct Seeded {
 
 impl Seeding {
     /// `dir` is [`NodeParts::dir`](super::NodeParts::dir).
-    pub fn open(dir: &Path, network: NetworkId) -> Result<Self, Failure> {
+    pub async fn open(dir: &Path, network: NetworkId) -> Result<Self, Failure> {
+        super::storage::wait_until_closed(dir).await;
         Ok(Seeding { archive: Archive::open(&dir.join("archive"))?, network })
     }
 

@@ -181,6 +181,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     if let Some(reason) = Superseded::noted_in(&dir) {
         return Err(reason.into());
     }
+    super::storage::wait_until_closed(&dir).await;
     let (storage, global, recovery) = Storage::open(&dir, &genesis, &identity, segment_bytes, preallocate)?;
     let organisation = Arc::new(open_organisation(&genesis, &roster, &identity.org)?);
     let (findings, events, load) = (Findings::default(), EventSender::default(), Arc::<Load>::default());

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 use waybill_identity::Identity;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::global::{GlobalLedger, StoreError};
@@ -16,12 +18,14 @@ use waybill_ledger::rebuild;
 use waybill_storage::archive::Archive;
 use waybill_storage::files;
 use waybill_storage::journal::Journal;
-use waybill_storage::table::TableError;
+use waybill_storage::table::{Table, TableError};
 use waybill_tasks::spawn_blocking;
 use waybill_types::{Codec, Height, LedgerId};
 
 /// Holds the [`Rewinds`] that the next start carries out.
 pub const REWINDS_FILE: &str = "rewinds";
+const CLOSED_WITHIN: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// For each ledger that is to go back, the last block that stays.
 pub type Rewinds = BTreeMap<LedgerId, Height>;
@@ -71,6 +75,14 @@ impl Storage {
             // Not fatal: the state can be rebuilt from the journal.
             tracing::warn!(%error, "the derived state could not be flushed");
         }
+    }
+}
+
+/// Waits a while for the archive in a node's directory to be closed. Raft's own tasks may hold it for a moment after a shutdown.
+pub(super) async fn wait_until_closed(dir: &Path) {
+    let deadline = Instant::now() + CLOSED_WITHIN;
+    while Table::is_open(&dir.join("archive")) && Instant::now() < deadline {
+        sleep(LOOK_EVERY).await;
     }
 }
 

@@ -3,6 +3,7 @@
 //! ```text
 //! waybill-backup               the index. Replacing it is what completes a run
 //! waybill-backup.unfinished    how far an interrupted run has come
+//! waybill-backup.successors    the root's changes of its nodes, if a successor was made from the backup since its last run
 //! pieces/HASH                  written before an index names them, and removed after none does
 //! ```
 
@@ -10,10 +11,11 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use waybill_connector::backup::{Destination, DestinationError};
 use waybill_node::backup::{BackupRequest, Index, IndexError, Piece, Signed};
-use waybill_types::hex;
+use waybill_types::{Codec, NetworkChange, hex};
 
 const INDEX: &str = "waybill-backup";
 const UNFINISHED: &str = "waybill-backup.unfinished";
+const SUCCESSORS: &str = "waybill-backup.successors";
 const PIECES: &str = "pieces";
 /// How much of the earlier pieces each run reads back, from a random one on.
 const SAMPLED_BYTES: u64 = 64 << 20;
@@ -104,6 +106,16 @@ impl BackupFiles {
         Signed::open(&file).map_err(|error| BackupError::IndexUnreadable(self.path(INDEX), error))
     }
 
+    /// What [`note_successor`](Self::note_successor) has stored, unverified. A damaged file counts as none.
+    pub(super) async fn successors(&self) -> Result<Vec<NetworkChange>, BackupError> {
+        Ok(self.0.read(SUCCESSORS).await?.and_then(|file| Codec::from_bytes(&file).ok()).unwrap_or_default())
+    }
+
+    /// Stores the organisation's changes up to a successor's admission, for another restore from the same backup.
+    pub(super) async fn note_successor(&self, changes: Vec<NetworkChange>) -> Result<(), BackupError> {
+        Ok(self.0.write(SUCCESSORS, changes.to_bytes()).await?)
+    }
+
     /// Reads a piece. The inner error says that it is missing or damaged.
     pub(super) async fn piece(&self, piece: Piece) -> Result<Result<Bytes, BackupError>, BackupError> {
         Ok(match self.0.read(&name(piece)).await? {
@@ -178,6 +190,7 @@ impl BackupFiles {
         }
         self.0.write(INDEX, file).await?;
         self.0.remove(UNFINISHED).await?;
+        self.0.remove(SUCCESSORS).await?;
         let named: BTreeSet<_> = index.pieces().map(|piece| piece.digest.to_string()).collect();
         // A write that was interrupted leaves `HASH.new`. Files with other names are not ours.
         let is_piece = |name: &str| hex::decode_array::<32>(name.strip_suffix(".new").unwrap_or(name)).is_some();

@@ -55,7 +55,10 @@ impl Report<'_> {
             let name = describe(&system, replica.ledger);
             let mut takeovers = takeovers_since(&replica.reader, source.index.time_ms)?;
             takeovers.retain(|step| step.successor.node == node.id() || replica.ledger == LedgerId::SYSTEM);
-            for Takeover { last, .. } in takeovers {
+            for Takeover { last, without, .. } in takeovers {
+                lines.extend(without.iter().map(|org| {
+                    format!("{org} was not waited for. If it has later blocks, it keeps those as a branch.")
+                }));
                 let (newest, next) = (utc(last.time_ms), last.next_offset);
                 lines.insert(match replica.ledger {
                     LedgerId::SYSTEM => {

@@ -17,8 +17,8 @@ use super::report::Report;
 use super::running::{NEEDS_OTHER_ROOTS, Running};
 use super::source::Source;
 use crate::config::Ports;
-use crate::credentials::Root;
 use crate::credentials::SigningKey;
+use crate::credentials::{NodeKeys, Root};
 use crate::setup::free_number;
 use crate::setup::{Listening, NodeDir};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +39,7 @@ use waybill_node::data_dir;
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
 use waybill_types::calendar::utc;
-use waybill_types::{Codec, LedgerId, NodeEntry, NodeId, OrgId};
+use waybill_types::{Codec, LedgerId, NetworkChange, NodeEntry, NodeId, OrgId};
 use waybill_types::{Membership, Rules};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,6 +48,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 pub type Say<'a> = &'a dyn Fn(String);
 
 /// What the operator has asked for.
+#[derive(Clone)]
 pub struct Restore {
     /// The root's directory.
     pub root: PathBuf,
@@ -85,6 +86,7 @@ impl Restore {
     pub async fn check(&self, backup_files: BackupFiles, say: Say<'_>) -> Result<(), Failure> {
         let source = Source::open(backup_files, &Root::load(&self.root)?, self.skips_damaged).await?;
         say(source.describe());
+        self.minding_later_nodes(&source, None, say)?;
         let batches = source.check_batches().await?;
         Inheritance::of(&source.state.organisation)?;
         let scratch = tempfile::tempdir()?;
@@ -141,7 +143,9 @@ impl Restore {
         say: Say<'_>,
     ) -> Result<(), Failure> {
         let tasks = Tasks::default();
-        let restored = Box::pin(self.restore(source, directory, state, &tasks, say)).await;
+        let begun = NodeKeys::owner(&directory.process().keys).ok().map(|(_, node)| node);
+        let restore = self.minding_later_nodes(source, begun, say)?;
+        let restored = Box::pin(restore.restore(source, directory, state, &tasks, say)).await;
         tasks.shutdown().await;
         restored
     }
@@ -166,16 +170,19 @@ impl Restore {
         self.check_gap(seed.rules, say)?;
 
         let rejoin = self.client(source, seed.system.clone())?;
-        let before = earlier.iter().take_while(|change| change.part.nodes.iter().all(|node| node.id != successor.id));
-        rejoin.learn(&before.cloned().collect::<Vec<_>>());
+        rejoin.learn(&Vec::from_iter(earlier.into_iter().take_while(|change| !admits(change, &successor))));
         self.ask_around(&rejoin, &successor, &port, tasks).await?;
         self.check_dismissal(&rejoin.agreement(), source, Some(successor.id))?;
+        if !self.without.is_empty() && rejoin.must_found_anew(&successor) {
+            // Those that are left out may know an earlier successor, and would refuse a change that does not follow its admission.
+            rejoin.append(source.noted_changes().iter().take_while(|change| !admits(change, &successor)));
+        }
         if !has_run
             && !rejoin.must_found_anew(&successor)
             && rejoin.agreement().roster().count_among(&seed.system) < seed.system.quorum()
         {
             // The system ledger may have been founded anew without the end of our copy, so all of it is fetched.
-            let seeding = Seeding::open(data, source.index.network)?;
+            let seeding = Seeding::open(data, source.index.network).await?;
             seeding.rewind(LedgerId::SYSTEM, 0)?;
             seeding.finish()?;
         }
@@ -203,8 +210,27 @@ impl Restore {
         if directory.process().root.is_none() {
             say("The node runs without its root: joins and changes wait for `waybill approve --root`, unless you set root.dir.".into());
         }
+        if source.kept.is_empty() {
+            say("Back the node up before it takes records: no backup knows of its gaps yet.".into());
+        }
         say(format!("Node {} is ready. Start it with:\n  {}", successor.id, directory.command()));
         Ok(())
+    }
+
+    /// The same request, which waits for members too if the source lacks a later node. Without their copies, the successor would skip to
+    /// the offsets that this node has used.
+    pub(super) fn minding_later_nodes(
+        &self,
+        source: &Source,
+        successor: Option<NodeId>,
+        say: Say<'_>,
+    ) -> Result<Self, Failure> {
+        let Some(node) = source.later_node(&Root::load(&self.root)?, successor) else { return Ok(self.clone()) };
+        say(format!(
+            "Node {node} came after this copy, so all members are waited for. If it took partitions over, its offsets are used again \
+             in private topics, and where only an organisation in --without has its blocks."
+        ));
+        Ok(Restore { leaves_out_members: false, ..self.clone() })
     }
 
     pub(super) fn client(&self, source: &Source, system: Membership) -> Result<Arc<RejoinClient>, Failure> {
@@ -283,6 +309,9 @@ async fn finish(
     let Running { node, directory, successor, say, .. } = running;
     let data = &directory.process().data_dir;
     running.get_admitted(port).await?;
+    if let Err(error) = source.note_successor(&running.rejoin.agreement()).await {
+        say(format!("Another restore from this backup will not know of this one: {error}"));
+    }
     let state = if source.kept.is_empty() { inherit(node, source, state).await? } else { state };
     running.catch_up().await;
     let obstacles = running.take_over().await;
@@ -329,6 +358,10 @@ async fn inherit(node: &Node, source: &Source, state: RestoreState) -> Result<Re
         }
     }
     Ok(RestoreState { first_producer_id: node.organisation().next_producer_id(), committed, ..state })
+}
+
+fn admits(change: &NetworkChange, node: &NodeEntry) -> bool {
+    change.part.nodes.iter().any(|other| other.id == node.id)
 }
 
 /// When a gap of this size is safe.

@@ -14,7 +14,7 @@ use waybill_ledger::keyring::Keyring;
 use waybill_node::backup::{Completed, Index, Piece, Signed, State};
 use waybill_storage::text_file;
 use waybill_types::calendar::utc;
-use waybill_types::{Codec, NodeEntry};
+use waybill_types::{Codec, NetworkChange, NodeEntry};
 use waybill_types::{LedgerId, Membership, NodeId, Rules};
 
 /// The state of a node of this root's organisation.
@@ -37,6 +37,8 @@ pub(super) struct Source {
 pub(super) struct Pieces {
     backup_files: BackupFiles,
     opener: RootOpener,
+    /// See [`BackupFiles::successors`].
+    successors: Vec<NetworkChange>,
     /// The moment that they show, in milliseconds since 1970.
     time_ms: u64,
     skips_damaged: bool,
@@ -83,7 +85,8 @@ impl Source {
         let lost = agreement.roster().node(index.node).filter(|_| is_ours).cloned();
         let lost =
             lost.ok_or_else(|| format!("{backup_files} was not written by a node of {}: do not trust it", ours.id))?;
-        let pieces = Some(Pieces { backup_files, opener, time_ms: index.time_ms, skips_damaged });
+        let successors = backup_files.successors().await?;
+        let pieces = Some(Pieces { backup_files, successors, opener, time_ms: index.time_ms, skips_damaged });
         Ok(Source { index, state, agreement, lost, kept: BTreeSet::new(), has_own_disk: false, pieces })
     }
 
@@ -111,7 +114,7 @@ impl Source {
 
     /// Executes the backup's ledgers into the archive in a data directory, those that are `wanted`.
     pub async fn seed(&self, dir: &Path, wanted: impl Fn(LedgerId) -> bool) -> Result<Seed, Failure> {
-        let seeding = Seeding::open(dir, self.index.network)?;
+        let seeding = Seeding::open(dir, self.index.network).await?;
         let mut shortened = Vec::new();
         for (ledger, chain) in self.index.ledgers.iter().filter_map(|(id, kept)| Some((*id, kept.chain.as_ref()?))) {
             let mut seeded = seeding.ledger(ledger, chain.cluster, chain.first.clone())?;
@@ -134,6 +137,27 @@ impl Source {
             Seed { system: system.reader().membership().as_ref().clone(), rules: system.reader().rules(), shortened };
         seeding.finish()?;
         Ok(seed)
+    }
+
+    /// The changes that have admitted earlier successors from the same backup. The root must not sign others in their place.
+    pub fn noted_changes(&self) -> &[NetworkChange] {
+        self.pieces.as_ref().map_or(&[], |pieces| &pieces.successors)
+    }
+
+    /// Leaves word in the backup that a successor was made from it.
+    pub async fn note_successor(&self, agreement: &Agreement) -> Result<(), Failure> {
+        let Some(pieces) = &self.pieces else { return Ok(()) };
+        let own = agreement.changes().iter().filter(|change| change.part.org.id == self.lost.org);
+        Ok(pieces.backup_files.note_successor(own.cloned().collect()).await?)
+    }
+
+    /// A node that the root has admitted after this state, other than `successor`. Only partners may know its blocks.
+    pub fn later_node(&self, root: &Root, successor: Option<NodeId>) -> Option<NodeId> {
+        let parts = self.noted_changes().iter().map(|change| &change.part).chain([root.part()]);
+        let mut nodes = parts.flat_map(|part| &part.nodes).map(|node| node.id);
+        nodes.rfind(|node| {
+            self.kept.is_empty() && Some(*node) != successor && self.agreement.roster().owner(*node).is_none()
+        })
     }
 
     /// The backup, unless there is none or it may be damaged.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
 use waybill_admin::http::{Confirming, Recovering};
 use waybill_admin::status::Status;
 use waybill_node::data_dir;
@@ -23,8 +24,9 @@ const NEED_A_STOP: [(Kind, &str); 5] = [
     (Kind::CertificateExpires, "renews the certificate for links"),
 ];
 
-/// A node halts a ledger before it reads and reports its branch.
-const BRANCH_READ_WITHIN: Duration = Duration::from_secs(4);
+/// How long a node that has just started may take to reach a successor, and to read its own branches.
+const BRANCH_FOUND_WITHIN: Duration = Duration::from_secs(12);
+const ASK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -90,8 +92,9 @@ async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
         return Ok(());
     }
     let mut status: Status = get_json(&address, Status::PATH).await?;
-    if has_halted_without_branch(&status) {
-        tokio::time::sleep(BRANCH_READ_WITHIN).await;
+    let deadline = Instant::now() + BRANCH_FOUND_WITHIN;
+    while may_find_branch(&status) && Instant::now() < deadline {
+        sleep(ASK_EVERY).await;
         status = get_json(&address, Status::PATH).await?;
     }
     let has = |kind| has_problem(&status, kind);
@@ -111,7 +114,7 @@ async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
         );
     }
     let mut later: Vec<_> = NEED_A_STOP.into_iter().filter(|(kind, _)| has(*kind)).map(|(_, step)| step).collect();
-    let has_halted = has_halted_without_branch(&status);
+    let has_halted = (has(Kind::PartitionsHalted) || has(Kind::SystemHalted)) && !has(Kind::LeftOut);
     later.extend(has_halted.then_some("compares its ledgers with partners', and makes a successor if it was reset"));
     plan.steps.extend(later.iter().map(|step| format!("Once the node is stopped: {step}.")));
     let mut siblings = status.links.iter().filter(|link| link.organisation == status.organisation).peekable();
@@ -130,6 +133,9 @@ async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
             println!("{}", post_json(&address, Recovering::PATH, &Recovering::LeaveBranches).await?);
         }
     }
+    if has(Kind::NoQuorum) && !has(Kind::LeftOut) {
+        println!("Run this again once the other nodes are connected: they may show more.");
+    }
     if plan.found.is_empty() && status.last_backup.is_some() {
         println!("Its backup was not looked at, since the node runs. `waybill backup` compares the two.");
     }
@@ -145,7 +151,8 @@ fn has_problem(status: &Status, kind: Kind) -> bool {
     status.problems.iter().any(|problem| problem.kind == <&str>::from(kind))
 }
 
-fn has_halted_without_branch(status: &Status) -> bool {
-    let has = |kind| has_problem(status, kind);
-    (has(Kind::PartitionsHalted) || has(Kind::SystemHalted)) && !has(Kind::LeftOut)
+/// Whether the node has the problems that come before it reports a branch.
+fn may_find_branch(status: &Status) -> bool {
+    let signs = [Kind::Starting, Kind::NoQuorum, Kind::Unwritable, Kind::PartitionsHalted, Kind::SystemHalted];
+    !has_problem(status, Kind::LeftOut) && signs.into_iter().any(|kind| has_problem(status, kind))
 }

@@ -15,6 +15,7 @@ use waybill_identity::{Directory, Identity, IdentityError};
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
 use waybill_ledger::roster::Roster;
 use waybill_node::backup::OwnFile;
+use waybill_node::backup::RestoreCatchUp;
 use waybill_node::listener::Address;
 
 /// The remedy for a genesis that does not know a node's key.
@@ -234,7 +235,10 @@ impl ProcessConfig {
     }
 
     fn identity(&self) -> Result<Identity, Mistakes> {
-        let (org, id) = NodeKeys::owner(&self.keys).map_err(|error| self.wrong("keys", error))?;
+        let (org, id) = NodeKeys::owner(&self.keys).map_err(|error| match RestoreCatchUp::load(&self.data_dir) {
+            Err(unfinished) if unfinished.kind() == std::io::ErrorKind::Other => self.wrong("data.dir", unfinished),
+            _ => self.wrong("keys", error),
+        })?;
         Identity::load(&self.keys, org, id).map_err(|error| {
             let keys = self.keys.display();
             let what = match &error {

@@ -29,6 +29,7 @@ const MERGES_MAX: usize = 8;
 
 /// A marker file: the table was found to be damaged, so the next opening fails too.
 pub(crate) const DAMAGED_MARKER: &str = "condemned";
+const LOCK_FILE: &str = "lock";
 
 /// Why a table operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -92,6 +93,12 @@ pub type Row = Result<(Slice, Slice), TableError>;
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
 
 impl Table {
+    /// Whether anybody has the table in `dir` open. Asking takes its lock for a moment.
+    pub fn is_open(dir: &Path) -> bool {
+        File::open(dir.join(LOCK_FILE))
+            .is_ok_and(|file| matches!(FileLock::acquire(&file), Err(TryLockError::WouldBlock)))
+    }
+
     /// Opens the table in `dir`, which is created if it is missing.
     pub fn open(dir: &Path, resources: &Resources) -> Result<Self, TableError> {
         Self::open_after(dir, resources, || Ok(!dir.join(DAMAGED_MARKER).exists()))
@@ -106,7 +113,7 @@ impl Table {
         let failed = |source| TableError::Io { dir: dir.to_owned(), source };
         let damaged = |what: &str| TableError::Damaged { dir: dir.to_owned(), what: what.into() };
         fs::create_dir_all(dir).map_err(failed)?;
-        let file = File::create(dir.join("lock")).map_err(failed)?;
+        let file = File::create(dir.join(LOCK_FILE)).map_err(failed)?;
         let lock = FileLock::acquire(&file).map_err(|error| match error {
             TryLockError::WouldBlock => TableError::Locked { dir: dir.to_owned() },
             TryLockError::Error(source) => failed(source),

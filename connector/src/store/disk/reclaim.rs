@@ -8,14 +8,14 @@
 
 use super::elsewhere::Elsewhere;
 use super::index::{Index, Indexed, Key, Mark, Place};
-use crate::store::{Labelled, Removed, StoreError, closed, unavailable};
+use crate::store::{Kept, Labelled, Record, Removed, StoreError, closed, unavailable};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use waybill_storage::journal::{AppendError, Journal, Listed, Plug, Position, ReadError, StreamId};
-use waybill_types::Commitment;
+use waybill_types::{Commitment, Digest};
 
 /// The stream id of removal records. Finding a commitment with this prefix is infeasible.
 pub(super) const REMOVALS: StreamId = StreamId(*b"waybill:removals");
@@ -103,6 +103,26 @@ impl Medium {
         }
     }
 
+    /// The payloads of a full segment that are neither removed nor damaged.
+    pub fn live_payloads(&self, segment: u64) -> Result<Vec<Record>, StoreError> {
+        if !self.has_segment(segment) {
+            return Ok(Vec::new());
+        }
+        let mut live = Vec::new();
+        for record in self.records(segment)? {
+            let found = self.index.find(Key::from(record.stream)).map_err(unavailable)?;
+            let Some(found) = found.filter(|found| found.place.position == record.position) else { continue };
+            let bytes = match self.read(&record) {
+                Err(StoreError::Corrupt(_)) => continue,
+                read => read?,
+            };
+            let Some(commitment) = bytes.last_chunk().map(|digest| Commitment(Digest(*digest))) else { continue };
+            let Kept { batch, salt } = super::split(bytes, &commitment)?;
+            live.push(Record { commitment, parts: vec![batch], salt, label: found.labelled.map(|it| it.label) });
+        }
+        Ok(live)
+    }
+
     /// Deletes the local file of a segment that is now durable in an object.
     pub fn moved(&self, segment: u64, object_bytes: u64) -> Result<(), StoreError> {
         let _alone = self.changing.lock();
@@ -174,7 +194,7 @@ impl Medium {
 
     /// Ends the newest segment. The journal does not end an empty one, and the index takes one for full only after a record in the
     /// next. So there is a record on either side, which removes nothing.
-    fn seal(self: &Arc<Self>) -> Result<(), StoreError> {
+    pub fn seal(self: &Arc<Self>) -> Result<(), StoreError> {
         self.note_removed(Vec::new())?;
         self.journal.seal(|| {}).map_err(unavailable)?;
         self.note_removed(Vec::new())

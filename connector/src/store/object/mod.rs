@@ -28,6 +28,7 @@
 //! | `bucket` | object names and all requests |
 //! | `format` | the layout of an object |
 //! | `blocks` | the read cache |
+//! | `inherited` | the payloads of a disk that was reset |
 //! | `moving` | the task that moves segments |
 //! | `recent` | copies of payloads whose segments are not full yet |
 
@@ -35,6 +36,7 @@ mod address;
 mod blocks;
 mod bucket;
 mod format;
+pub(crate) mod inherited;
 mod moving;
 mod recent;
 
@@ -97,6 +99,11 @@ impl ObjectOptions {
         }
     }
 
+    /// Fails unless the bucket answers now, and lets this node in.
+    pub(crate) async fn check(&self, name: &str, node: NodeId) -> Result<(), String> {
+        Bucket::new(name, node.0, self)?.check_access().await?.map_err(|error| error.to_string())
+    }
+
     /// The same settings under a per-network prefix, since nodes of two networks may have the same number.
     pub(crate) fn of_network(&self, network: &NetworkId) -> Self {
         let name: String = network.0.to_string().chars().take(16).collect();
@@ -140,8 +147,8 @@ impl ObjectStore {
         let objects = contents.as_ref().map(|contents| contents.segments.clone()).map_err(StoreError::clone);
         let found = Found { elsewhere: bucket.clone(), objects };
         let disk_options = DiskOptions { segment_bytes: disk.segment_bytes.min(SEGMENT_BYTES), ..disk.clone() };
-        let (name_here, dir_here, resources) = (name.to_owned(), dir.to_owned(), resources.clone());
-        let opening = move || DiskStore::open_with(&name_here, &dir_here, &resources, &disk_options, Some(found));
+        let (name_here, dir_here, shared) = (name.to_owned(), dir.to_owned(), resources.clone());
+        let opening = move || DiskStore::open_with(&name_here, &dir_here, &shared, &disk_options, Some(found));
         let opened = spawn_blocking("payload-store", opening).await;
         let store = opened.map_err(|_| unusable(closed()))??;
         let journal = &store.medium().journal;
@@ -161,6 +168,7 @@ impl ObjectStore {
         if let Ok(contents) = contents {
             store.moving.compare(Some(contents)).await.map_err(unusable)?;
         }
+        inherited::import(&store.moving, dir, resources, disk).await?;
         store.tasks.restarting("segment-mover", store.moving.clone(), Moving::drive);
         Ok(store)
     }

@@ -149,6 +149,13 @@ impl Moving {
     /// Imports a recent copy that belongs to a lost journal. Returns how many of its payloads were new.
     async fn import(&self, name: &str) -> Result<u64, StoreError> {
         let records = recent::payloads(self.bucket.read_recent(name).await?.unwrap_or_default());
+        let taken = self.keep_missing(records).await?;
+        self.bucket.delete_recent(name).await?;
+        Ok(taken)
+    }
+
+    /// Stores those of the payloads that are not here. Returns how many.
+    pub async fn keep_missing(&self, records: Vec<Record>) -> Result<u64, StoreError> {
         let found = self.disk.find(records.iter().map(|record| record.commitment).collect()).await?;
         let mut keeping = Vec::new();
         for (record, found) in records.into_iter().zip(found) {
@@ -156,9 +163,7 @@ impl Moving {
             let lacks_label = found == Presence::Unlabelled && record.label.is_some();
             keeping.extend((found == Presence::Absent || lacks_label).then(|| self.keep(record)));
         }
-        let taken = try_join_all(keeping).await?.len() as u64;
-        self.bucket.delete_recent(name).await?;
-        Ok(taken)
+        Ok(try_join_all(keeping).await?.len() as u64)
     }
 
     /// Waits until all segments up to this one are moved, then deletes their recent copies.

@@ -349,6 +349,26 @@ async fn object_a_restored_backup_of_the_disk_is_refused_and_nothing_is_overwrit
 }
 
 #[tokio::test]
+async fn object_an_old_disk_that_is_set_aside_is_merged_with_the_bucket() {
+    // With later segments in the bucket, with only recent copies there, and with nothing.
+    for (wait_for_bucket, later) in [(true, 100..300), (true, 100..102), (false, 0..0)] {
+        let (s3, dir, parent) = (S3::start(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let options = ObjectOptions { wait_for_bucket, ..options(&s3) };
+        let store = open(dir.path(), &options).await;
+        let mut records = keep_all(&store, 0..100).await;
+        let (snapshot, reset) = (copy_of(dir.path()), parent.path().join("store"));
+        records.extend(keep_all(&store, later).await);
+        until_moved(dir.path()).await;
+        store.close().await;
+
+        std::fs::rename(snapshot.path().join("store"), &reset).unwrap();
+        crate::store::object::inherited::set_aside(&reset).unwrap();
+        all_are_kept(&open(parent.path(), &options).await, &records).await;
+        assert!(!reset.with_extension("inherited").exists());
+    }
+}
+
+#[tokio::test]
 async fn object_another_node_takes_over_what_a_lost_one_had_in_the_bucket() {
     let (s3, dir) = (S3::start(), tempfile::tempdir().unwrap());
     let store = open(dir.path(), &options(&s3)).await;

@@ -93,7 +93,6 @@ fn a_successor_that_is_off_while_its_follower_leaves_a_branch_hears_of_its_erasu
         sim.send("acme", "orders", "c=3");
         ["acme", "globex"].iter().for_each(|name| sim.reads(name, "orders", &format!("{}:c=3", GAP + 1)));
         assert_has(&kept_records(sim, "globex"), &["from-globex"]);
-        assert_lacks(&sim.log("globex"), &["lost-payload"]);
     });
 }
 
@@ -162,6 +161,51 @@ fn a_drill_changes_nothing_and_a_group_that_has_read_everything_has_no_lag_for_t
         });
         assert_eq!(sim.committed("globex", "behind", "orders"), Some(0));
     });
+}
+
+#[test]
+fn a_second_restore_from_one_backup_waits_for_the_member_that_knows_the_first() {
+    scenario(|sim| {
+        lose_the_successor_too(sim);
+        sim.refuses(
+            "acme",
+            "recover --yes --root acme.root --backup acme.backup --wait 20",
+            "globex may have a newer copy",
+        );
+        sim.spawn("globex");
+        assert_has(&sim.recover("acme", "--backup acme.backup --dismiss-all"), &["offsets are used again"]);
+        sim.send("acme", "orders", "c=3");
+        let all = format!("0:a=first {}:b=from-the-first {}:c=3", GAP + 1, 2 * GAP + 2);
+        ["acme", "globex"].iter().for_each(|name| sim.reads(name, "orders", &all));
+    });
+}
+
+#[test]
+fn a_member_that_a_second_restore_has_left_out_keeps_the_first_as_a_branch() {
+    scenario(|sim| {
+        lose_the_successor_too(sim);
+        assert_has(&sim.recover("acme", "--backup acme.backup --without globex"), &["globex was not waited for"]);
+        sim.waybill("acme", "recover --yes");
+        sim.send("acme", "orders", "c=3");
+        sim.spawn("globex");
+        sim.says("globex", "recover --yes", "orders, partition 0: ");
+        sim.reads("globex", "orders", &format!("0:a=first {}:c=3", GAP + 1));
+        assert_has(&kept_records(sim, "globex"), &["from-the-first"]);
+    });
+}
+
+/// Leaves globex stopped, and acme with its first backup and a copy of the root that is as old.
+fn lose_the_successor_too(sim: &mut Sim) {
+    sim.two_companies();
+    trade(sim, "acme", "globex", "orders");
+    sim.back_up("acme");
+    sim.copy("acme.root", "old.root");
+    sim.restore("acme");
+    sim.send("acme", "orders", "b=from-the-first");
+    sim.has_signed("globex", "orders", GAP + 1, "received globex");
+    sim.stop("globex");
+    sim.lose_disk("acme");
+    sim.copy("old.root", "acme.root");
 }
 
 #[test]

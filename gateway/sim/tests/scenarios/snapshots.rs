@@ -249,7 +249,10 @@ fn a_recovery_keeps_others_out_and_continues_after_power_cuts() {
         sim.begin_recovery("acme", "", |_| exists("data/recovering"));
         sim.try_offline("recover --dir acme").expect_refusal("`waybill recover` is running");
         sim.power_cut("acme");
-        for path in ["data/replaced", "keys/signing.pk8", "data/journal"] {
+        sim.begin_recovery("acme", "--gap 10", |_| exists("keys/replaced"));
+        sim.power_cut("acme");
+        sim.fails_to_start("acme", "its restore is not finished");
+        for path in ["keys/signing.pk8", "data/journal"] {
             sim.begin_recovery("acme", "", |_| exists(path));
             sim.power_cut("acme");
         }
@@ -260,10 +263,8 @@ fn a_recovery_keeps_others_out_and_continues_after_power_cuts() {
 
         sim.recover("acme", "");
         ["orders", "notes"].iter().for_each(|topic| sim.send("acme", topic, "c=3"));
-        ["acme", "globex"]
-            .iter()
-            .for_each(|name| sim.reads(name, "orders", &format!("0:a=first 1:b=2 {}:c=3", GAP + 2)));
-        sim.reads("acme", "notes", &format!("0:a=1 {}:c=3", GAP + 1));
+        ["acme", "globex"].iter().for_each(|name| sim.reads(name, "orders", "0:a=first 1:b=2 12:c=3"));
+        sim.reads("acme", "notes", "0:a=1 11:c=3");
     });
 }
 

@@ -63,7 +63,7 @@ impl Examination {
                 let reason = error.to_string().replace(&*case.scratch().to_string_lossy(), &data.to_string_lossy());
                 plan.found.push(format!("This node has lost a part of its journal: {reason}."));
                 has_lost_votes = true;
-                drop_damaged_journal(case, &error)?;
+                drop_damaged_journal(case, &error).await?;
                 match start(case).await? {
                     Ok(node) => node,
                     Err(_) => return Ok(Examination { copy: None, needs_successor: true, backup_is_newer: true }),
@@ -242,7 +242,7 @@ async fn start(case: Case<'_>) -> Result<Result<Node, NodeError>, Failure> {
 }
 
 /// Cuts the copy's journal off where it is damaged. It then looks like that of a node that was reset.
-fn drop_damaged_journal(case: Case<'_>, error: &NodeError) -> Result<(), Failure> {
+async fn drop_damaged_journal(case: Case<'_>, error: &NodeError) -> Result<(), Failure> {
     if let NodeError::Journal(OpenError::Corrupt { file, offset, .. }) = error {
         File::options().write(true).open(file)?.set_len(*offset)?;
         for entry in fs::read_dir(case.scratch().join("journal"))? {
@@ -252,7 +252,7 @@ fn drop_damaged_journal(case: Case<'_>, error: &NodeError) -> Result<(), Failure
             }
         }
     }
-    let seeding = Seeding::open(&case.scratch(), case.directory.load()?.genesis.network_id())?;
+    let seeding = Seeding::open(&case.scratch(), case.directory.load()?.genesis.network_id()).await?;
     seeding.do_without_journal()?;
     seeding.finish()
 }

@@ -109,7 +109,7 @@ impl Recover {
             let plan = Plan {
                 found: vec!["An earlier `waybill recover --yes` has not finished.".into()],
                 steps: vec!["Continues it.".into()],
-                lost: vec!["What that one has named.".into()],
+                lost: handover.lost.clone(),
             };
             return if plan.present(self.is_confirmed, say) { handover.carry_out(case).await } else { Ok(()) };
         }

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use waybill_connector::store::disk::OpenError;
 use waybill_connector::{Connector, NetworkContext, Stores};
 use waybill_consensus::node::{Node, Seeding};
 use waybill_consensus::wall_ms;
@@ -30,7 +31,7 @@ use super::examination::{Examination, NodeCopy, OF_THE_KEY};
 use super::{Case, Plan};
 use crate::backup::Failure;
 use crate::backup::report::SINCE_THE_COPY;
-use crate::backup::restore::placeholder;
+use crate::backup::restore::{Restore, placeholder};
 use crate::backup::source::Source;
 use crate::credentials::{NodeKeys, Root};
 
@@ -51,10 +52,14 @@ pub(super) struct Handover {
     backup: Option<String>,
     /// The ledgers that are not taken from the backup.
     unusable: BTreeSet<LedgerId>,
+    /// The gap that the operator has asked for.
+    gap: Option<u32>,
+    /// What the plan has named as lost.
+    pub lost: Vec<String>,
     /// Whether the predecessor's files are out of the way.
     has_moved: bool,
 }
-codec_struct!(Handover { predecessor, kept, state, time_ms, backup, unusable, has_moved });
+codec_struct!(Handover { predecessor, kept, state, time_ms, backup, unusable, gap, lost, has_moved });
 
 pub(super) async fn replace(
     case: Case<'_>,
@@ -103,7 +108,7 @@ pub(super) async fn replace(
     drop(branches);
 
     let source = handover.source(case, backup)?;
-    let seeding = Seeding::open(&case.scratch(), source.index.network)?;
+    let seeding = Seeding::open(&case.scratch(), source.index.network).await?;
     rewinds.into_iter().try_for_each(|(ledger, last)| seeding.rewind(ledger, last))?;
     seeding.inherit()?;
     seeding.finish()?;
@@ -114,6 +119,7 @@ pub(super) async fn replace(
     if !plan.present(asked.is_confirmed, say) {
         return Ok(());
     }
+    handover.lost = plan.lost;
     handover.store(case)?;
     handover.carry_out(case).await
 }
@@ -133,7 +139,11 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
             tasks: node.tasks().clone(),
         };
         let evidence = Arc::new(EvidenceLedgers(node.clone(), CopyRule::new(node.clone(), &case.scratch())));
-        connector = Some(Connector::open(data, context, evidence, case.directory.settings().payloads).await?);
+        connector = match Connector::open(data, context, evidence, case.directory.settings().payloads).await {
+            // Nor could the node open its stores since its reset, so it has taken no batches.
+            Err(OpenError::Outdated { .. }) => None,
+            opened => Some(opened?),
+        };
     }
     let ledgers =
         Ledgers { org: node.org().clone(), node: node.id(), trades: prepared.has_connector, consensus: node.clone() };
@@ -151,9 +161,9 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
     kept
 }
 
-/// Fails unless the backup can be read, its ledgers continue those of the disk, and the others will let the successor in.
+/// Fails unless the backup can be read, its ledgers continue those of the disk, the others will let the successor in, and its store answers.
 async fn rehearse(case: Case<'_>, source: &Source) -> Result<(), Failure> {
-    let restore = &case.asked.restore;
+    let restore = case.asked.restore.minding_later_nodes(source, None, case.say)?;
     let root = Root::load(&restore.root)?;
     if source.agreement.roster().part(&source.lost.org).is_none_or(|part| part.org != root.part().org) {
         return Err(format!("{} is not the root of {}: check --root", restore.root.display(), source.lost.org).into());
@@ -167,9 +177,15 @@ async fn rehearse(case: Case<'_>, source: &Source) -> Result<(), Failure> {
     tokio::time::sleep(RECONNECTED_WITHIN).await;
     let (rejoin, tasks) = (restore.client(source, seed.system)?, Tasks::default());
     let port = case.directory.port(case.directory.load()?.ports).await?;
-    let asked = restore.ask_around(&rejoin, &placeholder(&source.lost), &port, &tasks).await;
+    let checked = async {
+        restore.ask_around(&rejoin, &placeholder(&source.lost), &port, &tasks).await?;
+        restore.check_dismissal(&rejoin.agreement(), source, None)?;
+        let (data, payloads) = (&case.directory.process().data_dir, case.directory.settings().payloads);
+        Ok(Stores::check(data, source.lost.id, &source.index.network, &payloads, &tasks).await?)
+    };
+    let checked = checked.await;
     tasks.shutdown().await;
-    asked.and_then(|()| restore.check_dismissal(&rejoin.agreement(), source, None))
+    checked
 }
 
 impl Handover {
@@ -216,6 +232,8 @@ impl Handover {
             time_ms: time_ms.min(wall_ms()),
             backup,
             unusable: BTreeSet::new(),
+            gap: case.asked.restore.gap,
+            lost: Vec::new(),
             has_moved: false,
         })
     }
@@ -271,7 +289,7 @@ impl Handover {
             // From here on neither node starts until the successor is complete.
             RestoreState::begun(self.predecessor, self.time_ms).save(data)?;
             files::store(&data.join(INHERITED_BACKUP_FILE), &known_ms.unwrap_or(0).to_bytes())?;
-            Stores::leave_to_successor(data, self.predecessor)?;
+            Stores::leave_to_successor(data, self.predecessor, &case.directory.settings().payloads)?;
             move_all(OF_THE_KEY.into_iter().chain(["superseded"]), data, &data.join(&aside))?;
             let mut other_keys = names_in(&config.keys)?;
             other_keys.retain(|name| config.keys.join(name).join(KEY_FILES[0]).exists());
@@ -286,7 +304,8 @@ impl Handover {
             "The old journal and archive are in {}. Delete them once nothing is missing.",
             data.join(aside).display()
         ));
-        case.asked.restore.succeed(&source, case.directory, state, case.say).await?;
+        let restore = Restore { gap: case.asked.restore.gap.or(self.gap), ..case.asked.restore.clone() };
+        restore.succeed(&source, case.directory, state, case.say).await?;
         Ok(files::remove_dir(&case.scratch())?)
     }
 }

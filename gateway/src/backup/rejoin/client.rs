@@ -97,6 +97,16 @@ impl RejoinClient {
         }
     }
 
+    /// Takes in those of the changes that follow ours. Unlike [`learn`](Self::learn), it replaces none.
+    pub fn append<'a>(&self, changes: impl Iterator<Item = &'a NetworkChange>) {
+        let agreement = &mut self.known().agreement;
+        for change in changes {
+            if agreement.roster().check(change).is_ok() && agreement.propose(change.clone()).is_err() {
+                break;
+            }
+        }
+    }
+
     /// Whether the system ledger has no quorum without our organisation's nodes, apart from the successor.
     pub fn must_found_anew(&self, successor: &NodeEntry) -> bool {
         let system = &self.known().system;

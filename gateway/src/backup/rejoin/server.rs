@@ -62,7 +62,10 @@ impl RejoinServer {
             let (replicas, roster) = (system.reader.membership(), node.roster());
             let away =
                 replicas.members.iter().filter(|member| member.org != *node.org() && !node.responds(member.node));
-            let away = away.filter_map(|member| roster.node(member.node)).filter(|entry| entry.is_reachable());
+            // After leaving a branch, we may know of a later node that has taken a replica's place.
+            let away = away
+                .flat_map(|member| roster.node(member.node).map_or(roster.nodes_of(&member.org), std::slice::from_ref));
+            let away = away.filter(|entry| entry.is_reachable() && !node.responds(entry.id));
             let calls: Vec<_> =
                 away.map(|entry| protocol::call(&*self, &entry.peer_address, port.route(false))).collect();
             join_all(calls).await;
