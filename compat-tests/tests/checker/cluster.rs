@@ -124,15 +124,23 @@ impl<'round> Cluster<'round> {
 
     /// Runs `waybill` at a site.
     fn waybill(&self, site: usize, line: &str) {
-        let mut command = binary::command(&line.split_whitespace().collect::<Vec<_>>());
-        at_home(command.envs(self.variables(site)), self.organisations.path());
-        print!("{}", command::run(&mut command, b"", 3 * LIMIT).expect_success(line).text());
+        print!("{}", self.try_waybill(site, line).expect_success(line).text());
     }
 
-    /// Runs `waybill backup` at a site's only node.
+    fn try_waybill(&self, site: usize, line: &str) -> command::Finished {
+        let mut command = binary::command(&line.split_whitespace().collect::<Vec<_>>());
+        at_home(command.envs(self.variables(site)), self.organisations.path());
+        command::run(&mut command, b"", 3 * LIMIT)
+    }
+
+    /// Runs `waybill backup` at a site's only node. Erasures go on, so it is repeated if it says that a rewrite has got in its way.
     pub fn back_up_by_command(&self, site: usize) {
         let node = self.nodes[site][0];
-        self.waybill(site, &format!("backup {node}.backup --node {}", self.organisations.http(node)));
+        let line = format!("backup {node}.backup --node {}", self.organisations.http(node));
+        let ended = eventually("a backup that no rewrite disturbs", 3 * LIMIT, || {
+            Some(self.try_waybill(site, &line)).filter(|ended| !ended.stderr.contains("rewritten"))
+        });
+        print!("{}", ended.expect_success(&line).text());
     }
 
     /// That node loses its disk and its payloads, and `waybill restore` makes its successor.

@@ -86,7 +86,7 @@ impl Restore {
     pub async fn check(&self, backup_files: BackupFiles, say: Say<'_>) -> Result<(), Failure> {
         let source = Source::open(backup_files, &Root::load(&self.root)?, self.skips_damaged).await?;
         say(source.describe());
-        self.minding_later_nodes(&source, None, say)?;
+        self.allowing_for_later_nodes(&source, None, say)?;
         let batches = source.check_batches().await?;
         Inheritance::of(&source.state.organisation)?;
         let scratch = tempfile::tempdir()?;
@@ -144,7 +144,7 @@ impl Restore {
     ) -> Result<(), Failure> {
         let tasks = Tasks::default();
         let begun = NodeKeys::owner(&directory.process().keys).ok().map(|(_, node)| node);
-        let restore = self.minding_later_nodes(source, begun, say)?;
+        let restore = self.allowing_for_later_nodes(source, begun, say)?;
         let restored = Box::pin(restore.restore(source, directory, state, &tasks, say)).await;
         tasks.shutdown().await;
         restored
@@ -219,7 +219,7 @@ impl Restore {
 
     /// The same request, which waits for members too if the source lacks a later node. Without their copies, the successor would skip to
     /// the offsets that this node has used.
-    pub(super) fn minding_later_nodes(
+    pub(super) fn allowing_for_later_nodes(
         &self,
         source: &Source,
         successor: Option<NodeId>,

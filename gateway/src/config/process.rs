@@ -14,8 +14,7 @@ use waybill_connector::store::choice::Choice;
 use waybill_identity::{Directory, Identity, IdentityError};
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
 use waybill_ledger::roster::Roster;
-use waybill_node::backup::OwnFile;
-use waybill_node::backup::RestoreCatchUp;
+use waybill_node::backup::{OwnFile, RestoreCatchUp};
 use waybill_node::listener::Address;
 
 /// The remedy for a genesis that does not know a node's key.

@@ -108,7 +108,8 @@ pub enum OpenError {
     #[error("{0}")]
     Refused(String),
     /// There are newer segments elsewhere than on the disk.
-    #[error("{} is older than its segments in the bucket. If the machine was reset to a snapshot, run `waybill recover --was-reset`. If only this directory is old, move it away, and everything is read from the bucket", dir.display())]
+    #[error("{} is older than its segments in the bucket. If the machine was reset to a snapshot, run \
+         `waybill recover --was-reset`. If only this directory is old, move it away, and everything is read from the bucket", dir.display())]
     Outdated {
         /// Where the store is on the disk.
         dir: PathBuf,

@@ -20,7 +20,7 @@ pub(crate) fn set_aside(dir: &Path) -> io::Result<()> {
     if dir.exists() && !aside.exists() {
         std::fs::rename(dir, &aside)?;
     }
-    // It would report the segments in the bucket as lost.
+    // The old index would report the segments in the bucket as lost.
     files::remove_dir(&aside.join("index"))
 }
 
