@@ -121,8 +121,15 @@ impl Importer {
         Ok(intact)
     }
 
-    /// Whether the outbox has each of these payloads.
-    pub async fn has(&self, payloads: Vec<Commitment>) -> Result<Vec<bool>, StoreError> {
-        Ok(self.outbox.find(payloads).await?.into_iter().map(|found| found != Presence::Absent).collect())
+    /// Whether the stores have each of these payloads of a batch, with its key if the batch is sealed. A bucket or a database may have
+    /// payloads whose keys were lost with the disk.
+    pub async fn has(&self, payloads: &[(&BatchEntry, Commitment)]) -> Result<Vec<bool>, StoreError> {
+        let stored = self.outbox.find(payloads.iter().map(|(_, payload)| *payload).collect()).await?;
+        let keys =
+            self.keys.find(payloads.iter().map(|(_, payload)| Slot::new(&self.org, *payload).key()).collect()).await?;
+        let found = payloads.iter().zip(stored).zip(keys).map(|(((batch, _), payload), key)| {
+            payload != Presence::Absent && (batch.send.sealing().is_none() || key != Presence::Absent)
+        });
+        Ok(found.collect())
     }
 }

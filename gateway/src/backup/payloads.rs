@@ -56,8 +56,11 @@ pub(super) async fn import(
                     // A disk that was not lost may have a later version, without records that were erased since.
                     let entry =
                         replica.as_ref().map(|replica| replica.reader.entry_at(batch.first)).transpose()?.flatten();
-                    let later = entry.map(|entry| entry.send.commitment).filter(|current| *current != batch.commitment);
-                    if is_here || later.is_some() && importer.has(Vec::from_iter(later)).await?.contains(&true) {
+                    let later = entry
+                        .as_deref()
+                        .map(|entry| (entry, entry.send.commitment))
+                        .filter(|(_, current)| *current != batch.commitment);
+                    if is_here || later.is_some() && importer.has(later.as_slice()).await?.contains(&true) {
                         continue;
                     }
                     imported.added += 1;
@@ -89,7 +92,8 @@ pub(super) async fn missing(node: &Node, reader: &Reader, importer: &Importer) -
         let Some(last) = entries.last() else { return Ok(missing) };
         next = last.last_offset() + 1;
         entries.retain(|entry| entry.sender == *node.org() && reader.is_live(entry) && !entry.is_in_place());
-        let mut here = importer.has(entries.iter().flat_map(|entry| payloads(entry)).collect()).await?.into_iter();
+        let versions = entries.iter().flat_map(|entry| payloads(entry).map(|payload| (&**entry, payload)));
+        let mut here = importer.has(&Vec::from_iter(versions)).await?.into_iter();
         for entry in entries {
             if here.by_ref().take(payloads(&entry).count()).filter(|is_here| *is_here).count() > 0 {
                 continue;

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::common::{GAP, SEALED, assert_has, assert_lacks, forgets, is_healthy, kept_records, trade};
+use crate::common::{GAP, LAZY, SEALED, assert_has, assert_lacks, forgets, is_healthy, kept_records, trade};
 use waybill_sim::{Joining, Sim, scenario};
 
 /// Peers have a node's newest statement after this time.
@@ -293,6 +293,26 @@ fn a_topic_from_after_a_reset_moves_from_the_store_to_files_once_the_recovery_ca
         assert_has(&kept_records(sim, "acme"), &["after-the-reset"]);
         forgets(sim, "acme/data/outbox", "after-the-reset");
         sim.reads("acme", "notes", "0:a=1");
+    });
+}
+
+#[test]
+fn a_sealed_batch_comes_from_the_backup_if_the_key_of_its_rewrite_is_lost() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.share("acme", "patients", &[SEALED, LAZY], &["globex"]);
+        sim.snapshot("acme");
+        sim.send("acme", "patients", "a=1 b=2");
+        sim.back_up("acme");
+        sim.erase("acme", "patients", 0);
+        sim.reads("acme", "patients", "1:b=2");
+        sim.sleep(5 * TOLD_WITHIN);
+        // Payloads in a database outlive a reset, and their keys do not.
+        sim.copy("acme/data/outbox", "acme.snapshot/data/outbox");
+        sim.roll_back("acme");
+
+        assert_has(&sim.recover("acme", "--backup acme.backup"), &["and 1 from the backup"]);
+        ["acme", "globex"].iter().for_each(|name| sim.reads(name, "patients", "1:b=2"));
     });
 }
 
