@@ -84,8 +84,10 @@ impl RejoinServer {
             return;
         }
         let is_alone = node.connected().is_empty() && roster.members().len() > 1;
+        // Our links may know a successor that our copy of the system ledger does not.
+        let of_links = node.roster();
         let mut calls = Vec::new();
-        for entry in node.linked().iter().filter_map(|member| roster.node(member.node)) {
+        for entry in node.linked().iter().filter_map(|member| of_links.node(member.node)) {
             let is_asked = if entry.id == node.id() { is_alone } else { node.links().refuses_us(entry.id) };
             let address = protocol::address_for(node.org(), entry).filter(|_| is_asked);
             calls.extend(address.map(|address| protocol::call(self, address, port.route(entry.org == *node.org()))));
