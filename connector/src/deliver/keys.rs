@@ -300,6 +300,10 @@ impl Fetcher {
                         job.resolve(Ok(key));
                     }
                     KeyReply::NoKey(NoKey::NotYet) => _ = may_come.insert(job.id()),
+                    // Our replica is behind that node's. A partner's word must not hide a loss.
+                    KeyReply::NoKey(NoKey::Replaced) if self.delivery.is_sibling(node) && self.is_current(job) => {
+                        job.resolve(Err(PullError::Rewritten { node }.into()));
+                    }
                     KeyReply::NoKey(_) => {}
                 }
             }

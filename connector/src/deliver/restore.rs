@@ -58,6 +58,10 @@ impl Delivery {
         siblings
     }
 
+    pub(super) fn is_sibling(&self, node: NodeId) -> bool {
+        self.puller.context.directory.node(node).is_some_and(|node| node.org == self.org)
+    }
+
     /// The connectors of the partners that have signed for a batch.
     pub(super) fn receivers(&self, batch: &BatchRef) -> Vec<NodeId> {
         let receivers = self.ledgers.received_by(batch.ledger, batch.first);
@@ -73,9 +77,7 @@ impl Delivery {
     /// Whether an error leaves open that one of our other nodes has the payload.
     pub(crate) fn awaits_sibling(&self, error: &DeliverError) -> bool {
         match error {
-            DeliverError::Pull(PullError::PeerUnavailable { node, .. }) => {
-                self.puller.context.directory.node(*node).is_some_and(|node| node.org == self.org)
-            }
+            DeliverError::Pull(PullError::PeerUnavailable { node, .. }) => self.is_sibling(*node),
             other => other.is_retriable(),
         }
     }

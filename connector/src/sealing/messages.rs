@@ -40,7 +40,8 @@ pub(crate) enum NoKey {
     NotYet,
     /// The caller may not have the batch from this node, or it is deleted.
     Refused,
-    /// The batch was rewritten, and the key was removed with the earlier payload.
+    /// The batch was rewritten, and the key was removed with the earlier payload. A node of the same organisation is also told this
+    /// of a deleted batch.
     Replaced,
     Lost,
 }

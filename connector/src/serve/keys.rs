@@ -79,7 +79,15 @@ pub(super) async fn release(
     for (one, key) in allowed.into_iter().zip(stored) {
         match key.map_err(|_| ErrorCode::Unavailable)? {
             Some(key) => replies[one.place] = KeyReply::Key(key),
-            None if server.is_restoring(peer, &one.batch) => replies[one.place] = KeyReply::NoKey(NoKey::Lost),
+            None if server.is_restoring(peer, &one.batch) => {
+                // Asked again, since the key may have gone with its payload while it was read.
+                let reason = match permitted(server, peer, ledger, one.batch.first, one.commitment) {
+                    Ok(batch) if batch.commitment == one.commitment => NoKey::Lost,
+                    Ok(_) => NoKey::Replaced,
+                    Err(reason) => reason,
+                };
+                replies[one.place] = KeyReply::NoKey(reason);
+            }
             None => missing.push(one),
         }
     }
@@ -104,6 +112,7 @@ fn permitted(
     let delivery = &server.delivery;
     let permit = server.permissions.authorise(&peer.org, ledger, offset).map_err(|refusal| match refusal {
         Refusal::UnknownLedger | Refusal::NotReached => NoKey::NotYet,
+        Refusal::Gone if peer.org == delivery.org => NoKey::Replaced,
         _ => NoKey::Refused,
     })?;
     let batch = delivery.batch_ref(&permit);

@@ -231,3 +231,27 @@ async fn a_batch_without_a_key_is_a_named_error_on_both_sides_and_on_the_ledger(
         |one: &LedgerEntry| matches!(one, LedgerEntry::Refuse(refuse) if refuse.reason == RefuseReason::KeyLost as u16);
     sender.reports.wait(|all| all.iter().any(says_so)).await;
 }
+
+#[tokio::test]
+async fn a_node_that_is_behind_has_not_lost_a_key_that_its_sibling_has_removed() {
+    let [behind, ahead] = &network(["acme", "acme"]).map(|member| Site::serve(&member, &["acme"], quick()));
+    let keyless = async |offset, version| {
+        let stored = behind.connector.keep(vec![format!("{BATCH} {version}").into()], PLAIN).await.unwrap();
+        entry(&behind.org, offset, SendEntry { attributes: KeyOnPull.attributes(), ..metadata(&stored, 1) })
+    };
+    let [deleted, rewritten, lost] = [0, 1, 2];
+    for offset in [deleted, rewritten, lost] {
+        let sent = Arc::new(keyless(offset, 0).await);
+        [behind, ahead].iter().for_each(|site| site.view.append(sent.clone()));
+    }
+    let mut rewrite = keyless(rewritten, 1).await;
+    rewrite.versions = Some([behind.permit(rewritten).entry().version(), rewrite.version()].into());
+    ahead.view.append(Arc::new(rewrite));
+    ahead.view.delete_before(rewritten);
+
+    let (of_lost, (), ()) = tokio::join!(read(behind, lost, soon()), publish(behind, behind), publish(behind, ahead));
+    assert_eq!(of_lost, Err(DeliverError::KeyLost));
+    for offset in [deleted, rewritten] {
+        assert_eq!(read(behind, offset, soon()).await, Err(PullError::Rewritten { node: ahead.node }.into()));
+    }
+}

@@ -158,6 +158,7 @@ pub struct View {
     asked: Mutex<Asked>,
     /// What gateways had ordered.
     ordered: Mutex<Vec<SendEntry>>,
+    log_start: AtomicI64,
     /// Its receivers are the open pulls that wait.
     appended: watch::Sender<()>,
 }
@@ -178,6 +179,7 @@ impl View {
             readers,
             asked: Mutex::default(),
             ordered: Mutex::default(),
+            log_start: AtomicI64::new(0),
             appended: watch::Sender::new(()),
         })
     }
@@ -194,6 +196,10 @@ impl View {
 
     pub fn forget(&self, offset: Offset) {
         self.entries.write().remove(&offset);
+    }
+
+    pub fn delete_before(&self, offset: Offset) {
+        self.log_start.store(offset, Ordering::Relaxed);
     }
 
     pub fn revoke(&self, name: &str) {
@@ -222,6 +228,9 @@ impl View {
     fn decide(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<ReadPermit, Refusal> {
         if ledger != LEDGER {
             return Err(Refusal::UnknownLedger);
+        }
+        if offset < self.log_start.load(Ordering::Relaxed) {
+            return Err(Refusal::Gone);
         }
         let entry = self.entries.read().get(&offset).cloned().ok_or(Refusal::NotReached)?;
         let config = Config {
