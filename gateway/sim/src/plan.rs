@@ -303,18 +303,12 @@ impl Plan {
 /// What only the lost node knows is lost with it. So writers wait from the backup on, and so do erasures in private topics. Other
 /// erasures go on for a while, and then get the time to reach a partner.
 fn after_a_backup(sim: &mut Sim, name: &str, lose_node: impl FnOnce(&mut Sim)) {
-    after_a_backup_sparing(sim, name, |_| false, lose_node);
-}
-
-/// The same, with no erasures after the backup in the topics that are `spared`.
-fn after_a_backup_sparing(sim: &mut Sim, name: &str, spared: fn(&Topic) -> bool, lose_node: impl FnOnce(&mut Sim)) {
-    let pauses_early = |topic: &Topic| topic.is_private() || spared(topic);
     wait_until_all_are_ready(sim);
     let _writes = sim.pause_writes(|flow| flow.owner() == name);
-    let _early = sim.pause_erasures(|flow| flow.owner() == name && pauses_early(&flow.topic));
+    let _early = sim.pause_erasures(|flow| flow.owner() == name && flow.topic.is_private());
     sim.eventually("a complete backup", |sim| sim.try_waybill(name, &format!("backup {name}.backup")).result());
     sim.sleep(Duration::from_secs(6));
-    let _late = sim.pause_erasures(|flow| flow.owner() == name && !pauses_early(&flow.topic));
+    let _late = sim.pause_erasures(|flow| flow.owner() == name && !flow.topic.is_private());
     sim.sleep(Duration::from_secs(5));
     lose_node(sim);
 }

@@ -9,7 +9,7 @@ use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::{Height, Offset, OrgId, Rejection, codec_struct};
 
 /// How many batch erasures a partition can have at a time, and how many record erasures per sender. Erasures before the
-/// log start are dropped.
+/// log start are dropped whenever it moves.
 pub const ERASURES_MAX: usize = 10_000;
 
 /// Offsets that were erased together.

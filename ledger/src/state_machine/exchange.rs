@@ -602,7 +602,7 @@ impl Exchange {
         if reason.len() > ERASE_REASON_BYTES_MAX {
             return Err(Rejection::Invalid);
         }
-        if *last < self.log_start {
+        if *last < self.log_start && !self.rules.deleted_records_can_be_erased() {
             return Err(Rejection::AlreadyRecorded);
         }
         let sender = records_only.then(|| rights.org.clone());

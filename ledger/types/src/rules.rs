@@ -248,6 +248,11 @@ impl Rules {
         self >= Rules::FOURTH
     }
 
+    /// Records before the log start can be erased, so that an erasure which a takeover has left out is confirmed even then.
+    pub fn deleted_records_can_be_erased(self) -> bool {
+        self >= Rules::FOURTH
+    }
+
     /// A takeover can skip fewer offsets, and can set the ledger's time back.
     pub fn takeovers_have_options(self) -> bool {
         self >= Rules::FOURTH

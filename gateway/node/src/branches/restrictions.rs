@@ -13,6 +13,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::global::Anchor;
 use waybill_ledger::partition::decode_body;
 use waybill_protocol::error::Refusal;
+use waybill_types::entry::Erase;
 use waybill_types::{Body, Digest, Header, Height, LedgerEntry, LedgerId, Membership, NodeId, codec_struct};
 
 use super::branch::restriction;
@@ -107,6 +108,9 @@ pub(super) async fn submit(ledgers: &Ledgers, ledger: LedgerId, entry: LedgerEnt
     if node.roster().has_lost(&replica.reader.membership()) {
         return false;
     }
+    if matches!(&entry, LedgerEntry::Erase(erase) if is_recorded(node, ledger, erase)) {
+        return true;
+    }
     let LedgerEntry::System(change) = entry else {
         return is_executed(&replica, "an erasure from a branch", entry).await;
     };
@@ -115,4 +119,11 @@ pub(super) async fn submit(ledgers: &Ledgers, ledger: LedgerId, entry: LedgerEnt
     }
     let ordered = registry::order(ledgers, change, Instant::now() + TIMEOUT).await;
     !ordered.is_err_and(|failure| matches!(failure.refusal, Refusal::QuorumUnavailable | Refusal::RequestTimedOut))
+}
+
+/// The state machine forgets an erasure when the log start passes it, and would then take it again.
+fn is_recorded(node: &Node, ledger: LedgerId, erase: &Erase) -> bool {
+    let ours = (erase.records_only.then(|| node.org()), erase.first, erase.last);
+    let known = node.global().erasures(ledger, erase.first..=erase.last).unwrap_or_default();
+    known.iter().any(|it| (it.sender.as_ref(), it.first, it.last) == ours)
 }

@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use waybill_checker::topics::Deletion;
 
-use super::{
-    Fault, Network, Plan, Random, TRADERS, after_a_backup, after_a_backup_sparing, nodes_of, wait_until_all_are_ready,
-};
+use super::{Fault, Network, Plan, Random, TRADERS, after_a_backup, nodes_of, wait_until_all_are_ready};
 use crate::sim::{DAY_MS, Sim, organisation_of};
 
 /// Long enough for writes, erasures and retention to go on.
@@ -66,10 +63,7 @@ impl Accident {
                 let old = sim.boot_snapshot_elsewhere(name, "was dismissed");
                 sim.retire(old);
             }),
-            // The ledger rejects a branch's erasure if retention has removed its records meanwhile, so no list would show it.
-            Accident::MembersOff => {
-                after_a_backup_sparing(sim, "acme", |topic| topic.deletion == Deletion::ByAge, restore_without_members)
-            }
+            Accident::MembersOff => after_a_backup(sim, "acme", restore_without_members),
             Accident::YearsPass => {
                 // Partitions forget idle producers and open transactions, as Kafka's do.
                 let _writes = sim.pause_writes(|_| true);

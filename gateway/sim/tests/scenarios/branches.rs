@@ -97,6 +97,26 @@ fn a_successor_that_is_off_while_its_follower_leaves_a_branch_hears_of_its_erasu
 }
 
 #[test]
+fn a_lost_erasure_is_confirmed_although_its_record_was_deleted_meanwhile() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.has_signed("acme", "orders", 0, "received globex");
+        sim.back_up("acme");
+        sim.erase("acme", "orders", 0);
+        sim.has_signed("globex", "orders", 0, "destroyed globex");
+        restore_without(sim, "globex");
+        sim.delete_records("acme", "orders", 1);
+
+        sim.spawn("globex");
+        sim.says("globex", "recover", "orders, partition 0");
+        sim.waybill("globex", "recover --yes");
+        sim.has_signed("acme", "orders", 0, "destroyed acme");
+        sim.has_signed("acme", "orders", 0, "destroyed globex");
+    });
+}
+
+#[test]
 fn a_member_that_joined_after_the_backup_gets_back_in_with_its_topics() {
     scenario(|sim| {
         sim.found("acme");

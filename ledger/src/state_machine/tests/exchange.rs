@@ -429,5 +429,17 @@ fn the_owner_erases_what_there_is_once() {
     assert_eq!((restored.root(), erased(&restored)), (exchange.root(), erased(&exchange)));
     assert_eq!(exchange.execute(&at, &LedgerEntry::Advance(Advance { log_start: 5 })), Outcome::Recorded);
     assert_eq!(erased(&exchange), [(5, 5, 7)], "what is deleted is gone anyway");
-    assert_eq!(exchange.execute(&at, &erase(1, 2, "")), Outcome::Rejected(AlreadyRecorded));
+}
+
+#[test]
+fn from_the_fourth_rules_on_deleted_records_can_be_erased() {
+    use waybill_types::Rules;
+    let erase = LedgerEntry::Erase(Erase { first: 1, last: 2, reason: "".into(), records_only: false });
+    let refused = Outcome::Rejected(AlreadyRecorded);
+    for (rules, expected) in [(Rules::THIRD, refused), (Rules::NEWEST, Outcome::Recorded)] {
+        let mut exchange = Exchange::new(Config { rules, ..config() }.into());
+        let mut execute = |entry: &LedgerEntry| exchange.execute(&call(OWNER, 10), entry);
+        assert_eq!(execute(&LedgerEntry::Advance(Advance { log_start: 5 })), Outcome::Recorded);
+        assert_eq!([execute(&erase), execute(&erase)], [expected, refused], "{rules}");
+    }
 }
