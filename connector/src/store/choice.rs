@@ -109,7 +109,7 @@ impl Choice {
     }
 }
 
-fn refused(address: impl Display, error: impl Display) -> OpenError {
+pub(super) fn refused(address: impl Display, error: impl Display) -> OpenError {
     OpenError::Refused(format!("payloads cannot be stored in {address}: {error}"))
 }
 

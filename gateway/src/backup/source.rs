@@ -144,7 +144,7 @@ impl Source {
         self.pieces.as_ref().map_or(&[], |pieces| &pieces.successors)
     }
 
-    /// Leaves word in the backup that a successor was made from it.
+    /// Records in the backup that a successor was made from it.
     pub async fn note_successor(&self, agreement: &Agreement) -> Result<(), Failure> {
         let Some(pieces) = &self.pieces else { return Ok(()) };
         let own = agreement.changes().iter().filter(|change| change.part.org.id == self.lost.org);

@@ -14,7 +14,7 @@ use waybill_connector::store::choice::Choice;
 use waybill_identity::{Directory, Identity, IdentityError};
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
 use waybill_ledger::roster::Roster;
-use waybill_node::backup::{OwnFile, RestoreCatchUp};
+use waybill_node::backup::{OwnFile, RestoreState};
 use waybill_node::listener::Address;
 
 /// The remedy for a genesis that does not know a node's key.
@@ -234,8 +234,8 @@ impl ProcessConfig {
     }
 
     fn identity(&self) -> Result<Identity, Mistakes> {
-        let (org, id) = NodeKeys::owner(&self.keys).map_err(|error| match RestoreCatchUp::load(&self.data_dir) {
-            Err(unfinished) if unfinished.kind() == std::io::ErrorKind::Other => self.wrong("data.dir", unfinished),
+        let (org, id) = NodeKeys::owner(&self.keys).map_err(|error| match RestoreState::load(&self.data_dir) {
+            Ok(Some(state)) if !state.is_finished => self.wrong("data.dir", RestoreState::UNFINISHED),
             _ => self.wrong("keys", error),
         })?;
         Identity::load(&self.keys, org, id).map_err(|error| {

@@ -513,19 +513,28 @@ impl Reader {
     }
 
     /// The ledger's takeovers, oldest first, each with the time of its block.
-    pub fn takeovers(&self) -> Result<Vec<(u64, Takeover)>, ReadError> {
-        let mut takeovers = Vec::new();
-        for term in self.terms().later().iter().filter(|term| term.membership.size() == 1) {
-            let leaf = self.leaf_of_epoch(term.membership.epoch)?.map(|index| self.leaf(index)).transpose()?.flatten();
-            takeovers.extend(leaf.and_then(|leaf| Some((leaf.time_ms, crate::epochs::taken_over(&leaf)?.clone()))));
-        }
-        Ok(takeovers)
+    pub fn takeovers(&self) -> impl DoubleEndedIterator<Item = Result<(u64, Takeover), ReadError>> {
+        let terms = self.terms();
+        let alone = terms.later().iter().filter(|term| term.membership.size() == 1);
+        let epochs: Vec<_> = alone.map(|term| term.membership.epoch).collect();
+        let takeover = |epoch| {
+            let leaf = self.leaf_of_epoch(epoch)?.map(|index| self.leaf(index)).transpose()?.flatten();
+            Ok(leaf.and_then(|leaf| Some((leaf.time_ms, crate::epochs::taken_over(&leaf)?.clone()))))
+        };
+        epochs.into_iter().map(takeover).filter_map(Result::transpose)
     }
 
     /// How many offsets from this one on takeovers have skipped.
     pub fn skipped_from(&self, offset: Offset) -> Result<u64, ReadError> {
-        let gaps = self.takeovers()?.into_iter().map(|(_, takeover)| takeover.gap().into_inner());
-        Ok(gaps.filter(|(_, last)| *last >= offset).map(|(first, last)| (last + 1).abs_diff(first.max(offset))).sum())
+        let mut skipped = 0;
+        for takeover in self.takeovers().rev() {
+            let (first, last) = takeover?.1.gap().into_inner();
+            if last < offset {
+                break;
+            }
+            skipped += (last + 1).abs_diff(first.max(offset));
+        }
+        Ok(skipped)
     }
 
     /// The first certificate whose tree has this leaf.

@@ -406,6 +406,13 @@ pub(super) fn trailer(salt: &Salt, commitment: &Commitment) -> Bytes {
     trailer.freeze()
 }
 
+/// The payload that a record's trailer names, without a label. Its content is not checked.
+pub(super) fn payload_in(record: Bytes) -> Option<Record> {
+    let commitment = Commitment(Digest(*record.last_chunk()?));
+    let Kept { batch, salt } = split(record, &commitment).ok()?;
+    Some(Record { commitment, parts: vec![batch], salt, label: None })
+}
+
 /// Splits a record into batch and salt.
 pub(super) fn split(mut record: Bytes, expected: &Commitment) -> Result<Kept, StoreError> {
     let Some(batch_bytes) = record.len().checked_sub(TRAILER_BYTES) else {

@@ -8,14 +8,14 @@
 
 use super::elsewhere::Elsewhere;
 use super::index::{Index, Indexed, Key, Mark, Place};
-use crate::store::{Kept, Labelled, Record, Removed, StoreError, closed, unavailable};
+use crate::store::{Labelled, Record, Removed, StoreError, closed, unavailable};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use waybill_storage::journal::{AppendError, Journal, Listed, Plug, Position, ReadError, StreamId};
-use waybill_types::{Commitment, Digest};
+use waybill_types::Commitment;
 
 /// The stream id of removal records. Finding a commitment with this prefix is infeasible.
 pub(super) const REMOVALS: StreamId = StreamId(*b"waybill:removals");
@@ -116,9 +116,8 @@ impl Medium {
                 Err(StoreError::Corrupt(_)) => continue,
                 read => read?,
             };
-            let Some(commitment) = bytes.last_chunk().map(|digest| Commitment(Digest(*digest))) else { continue };
-            let Kept { batch, salt } = super::split(bytes, &commitment)?;
-            live.push(Record { commitment, parts: vec![batch], salt, label: found.labelled.map(|it| it.label) });
+            let label = found.labelled.map(|it| it.label);
+            live.extend(super::payload_in(bytes).map(|payload| Record { label, ..payload }));
         }
         Ok(live)
     }

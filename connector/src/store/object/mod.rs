@@ -135,7 +135,7 @@ impl ObjectStore {
         tasks: &Tasks,
     ) -> Result<Self, OpenError> {
         let unusable = |source| OpenError::Elsewhere { dir: dir.to_owned(), source };
-        let refused = |what| OpenError::Refused(format!("payloads cannot be stored in {}: {what}", options.address));
+        let refused = |what| super::choice::refused(&options.address, what);
         let bucket = Arc::new(Bucket::new(name, node.0, options).map_err(refused)?);
         let contents = match bucket.check_access().await.map_err(refused)? {
             Ok(()) => bucket.list().await,

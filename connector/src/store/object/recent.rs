@@ -13,7 +13,7 @@
 
 use super::bucket::Bucket;
 use crate::model::gather;
-use crate::store::disk::{LABELS, TRAILER_BYTES, split, trailer};
+use crate::store::disk::{LABELS, TRAILER_BYTES, payload_in, trailer};
 use crate::store::{Labelled, Record, StoreError, closed};
 use bytes::{Buf, Bytes};
 use futures_util::future::try_join_all;
@@ -27,7 +27,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use waybill_storage::journal::JournalId;
 use waybill_tasks::Tasks;
-use waybill_types::{Commitment, Digest};
+use waybill_types::Commitment;
 
 /// Payload bytes per object. A single payload may exceed it.
 const COPY_BYTES: usize = 8 << 20;
@@ -225,15 +225,12 @@ pub(super) fn payloads(mut copy: Bytes) -> Vec<Record> {
             labelled = Labelled::from_bytes(label);
             continue;
         }
-        let mut commitment = [0; 32];
-        commitment.copy_from_slice(&record[length - 32..]);
-        let commitment = Commitment(Digest(commitment));
-        match split(record, &commitment) {
-            Ok(kept) if Commitment::new(&[&kept.batch], &kept.salt) == commitment => {
-                let label = labelled.filter(|labelled| labelled.key == commitment).map(|labelled| labelled.label);
-                records.push(Record { commitment, parts: vec![kept.batch], salt: kept.salt, label });
-            }
-            _ => tracing::error!(%commitment, "skipped a damaged copy of a payload"),
+        let Some(payload @ Record { commitment, .. }) = payload_in(record) else { break };
+        if Commitment::new(&[&payload.parts[0]], &payload.salt) == commitment {
+            let label = labelled.filter(|labelled| labelled.key == commitment).map(|labelled| labelled.label);
+            records.push(Record { label, ..payload });
+        } else {
+            tracing::error!(%commitment, "skipped a damaged copy of a payload");
         }
     }
     records

@@ -57,6 +57,10 @@ pub struct RestoreState {
 codec_struct!(RestoreState { predecessor, backup_ms, is_finished, is_confirmed, behind, first_producer_id, committed });
 
 impl RestoreState {
+    /// Why a node does not start while it is being restored.
+    pub const UNFINISHED: &str =
+        "its restore is not finished: run the same `waybill restore` or `waybill recover` again";
+
     /// That of a restore that has done nothing yet.
     pub fn begun(predecessor: NodeId, backup_ms: u64) -> Self {
         let (behind, committed) = (BTreeSet::new(), BTreeSet::new());
@@ -103,9 +107,7 @@ impl RestoreCatchUp {
     /// That of the node with this data directory. Fails if it is being restored.
     pub fn load(dir: &Path) -> io::Result<Self> {
         match RestoreState::load(dir)? {
-            Some(state) if !state.is_finished => Err(io::Error::other(
-                "its restore is not finished: run the same `waybill restore` or `waybill recover` again",
-            )),
+            Some(state) if !state.is_finished => Err(io::Error::other(RestoreState::UNFINISHED)),
             state => Ok(state.map(|state| Self::new(dir, state)).unwrap_or_default()),
         }
     }
@@ -205,7 +207,8 @@ impl RestoreCatchUp {
 
 /// A ledger's takeovers after this time.
 pub fn takeovers_since(reader: &Reader, time_ms: u64) -> Result<Vec<Takeover>, ReadError> {
-    Ok(reader.takeovers()?.into_iter().filter(|(at_ms, _)| *at_ms >= time_ms).map(|(_, takeover)| takeover).collect())
+    let takeovers: Vec<_> = reader.takeovers().collect::<Result<_, _>>()?;
+    Ok(takeovers.into_iter().filter(|(at_ms, _)| *at_ms >= time_ms).map(|(_, takeover)| takeover).collect())
 }
 
 fn is_followed(replica: &ReplicaHandle) -> bool {

@@ -23,6 +23,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_ledger::state_machine::authorise_sender;
+use waybill_types::LedgerId;
 use waybill_types::{Offset, OrgId};
 
 /// How often a busy ledger is looked at.
@@ -221,8 +222,10 @@ impl Work<'_> {
         // Once could be a batch that its holder has just rewritten, or a node that has just joined.
         let is_news = |offset| lane.runs().any(|run| run.offsets.contains(&offset) && run.attempts == 2);
         // The payloads of a branch are destroyed while its replica is halted.
-        let runs = || self.node.replica(self.ledger).is_some_and(|replica| !replica.progress().borrow().halted);
-        if let Some(offset) = first_lost.filter(|offset| is_news(*offset) && runs()) {
+        let is_halted = || self.node.replica(self.ledger).is_none_or(|replica| replica.progress().borrow().halted);
+        let is_taken_over = |ledger| ledger == self.ledger || ledger == LedgerId::SYSTEM;
+        let is_branch = || is_halted() && self.node.diverged().iter().any(|it| is_taken_over(it.takeover.last.ledger));
+        if let Some(offset) = first_lost.filter(|offset| is_news(*offset) && !is_branch()) {
             let batches = Shortfall::of(lane).lost;
             let finding = Finding::failed(Check::LostPayload, Subject::Topic).on(self.ledger).with("offset", offset);
             self.node.findings().raise(finding.with("batches", batches).with("node", self.node.id()));

@@ -84,29 +84,29 @@ impl Examination {
         let identity = Arc::new(prepared.identity);
         let survey = Survey::start(&node, identity.clone(), port)?;
         let mut copy = NodeCopy { node, identity, survey, answered: BTreeSet::new(), completed };
-        let mut keepers = copy.ask_peers(plan).await;
+        let mut shown_reset_by = copy.ask_peers(plan).await;
         let statement = backup.and_then(|backup| backup.index.statement.as_ref());
         let backup_is_newer = statement.is_some_and(|statement| copy.node.history().is_of_another_instance(statement));
-        keepers.extend(backup_is_newer.then(|| ShownBy::Backup.to_string()));
+        shown_reset_by.extend(backup_is_newer.then(|| ShownBy::Backup.to_string()));
         if let Some(Superseded::Reset(shown_by)) = Superseded::noted_in(data) {
             if shown_by == ShownBy::Backup && !backup_is_newer && !case.asked.ignores_backup {
                 copy.close().await;
                 return Err("this node was reset, and the backup that has refused it has what it lacks: name that with --backup, or give it up with --no-backup".into());
             }
-            keepers.push(shown_by.to_string());
+            shown_reset_by.push(shown_by.to_string());
         }
-        keepers.extend(case.asked.was_reset.then(|| "its operator".to_owned()));
-        if keepers.is_empty() {
-            keepers.extend(copy.keeper_of_forgotten_blocks().await);
+        shown_reset_by.extend(case.asked.was_reset.then(|| "its operator".to_owned()));
+        if shown_reset_by.is_empty() {
+            shown_reset_by.extend(copy.keeper_of_forgotten_blocks().await);
         }
-        if let Some(keeper) = keepers.first() {
+        if let Some(source) = shown_reset_by.first() {
             plan.found.insert(
                 0,
-                format!("This node was reset to an older copy of its disk: {keeper} knows of a history that it lacks."),
+                format!("This node was reset to an older copy of its disk: {source} knows of a history that it lacks."),
             );
         }
         let has_lost_blocks = copy.report_lost_blocks(case.asked.restore.gap.unwrap_or(GAP), plan).await?;
-        let needs_successor = has_lost_votes || has_lost_blocks || !keepers.is_empty();
+        let needs_successor = has_lost_votes || has_lost_blocks || !shown_reset_by.is_empty();
         let is_beyond_backup = backup.map_or(Ok(false), |backup| copy.is_beyond(&backup.index, data))?;
         let backup_is_newer = backup_is_newer || has_lost_votes && !is_beyond_backup;
         Ok(Examination { copy: Some(copy), needs_successor, backup_is_newer })
@@ -137,18 +137,20 @@ impl NodeCopy {
             }
         };
         let answers = join_all(peers.iter().map(|peer| timeout(PEERS_AWAITED, ask(peer.node)))).await;
-        let (mut keepers, mut silent) = (Vec::new(), Vec::new());
+        let (mut shown_reset_by, mut silent) = (Vec::new(), Vec::new());
         for (peer, answer) in peers.iter().zip(answers) {
             let name = format!("node {} of {}", peer.node, peer.org);
             self.answered.extend(answer.is_ok().then_some(peer.node));
             match answer {
-                Ok(Some(statement)) if self.node.history().is_of_another_instance(&statement) => keepers.push(name),
+                Ok(Some(statement)) if self.node.history().is_of_another_instance(&statement) => {
+                    shown_reset_by.push(name)
+                }
                 Ok(_) => {}
                 Err(_) => silent.push(name),
             }
         }
         plan.found.extend((!silent.is_empty()).then(|| format!("No answer from {}.", silent.join(", "))));
-        keepers
+        shown_reset_by
     }
 
     /// A peer with blocks that this node alone has certified, and does not know. It need not keep statements.
