@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-
 use super::{Fault, Network, Plan, Random, TRADERS, after_a_backup, nodes_of, wait_until_all_are_ready};
 use crate::sim::{DAY_MS, Sim, organisation_of};
 
