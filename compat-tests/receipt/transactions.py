@@ -223,9 +223,9 @@ def read_take_over(data: Reader) -> TakeOver:
 
 def read_take_over_options(data: Reader) -> int | None:
     """Returns the time to which the ledger is set back."""
-    default_gap = 2_000_000_000
+    default_gap, gap_max = 2_000_000_000, 2_140_000_000
     skipped, set_back_to_ms = data.u32(), data.u64() if data.boolean() else None
-    is_valid = 1 <= skipped <= default_gap and (skipped, set_back_to_ms) != (default_gap, None)
+    is_valid = 1 <= skipped <= gap_max and (skipped, set_back_to_ms) != (default_gap, None)
     require(is_valid, "malformed", "a takeover's gap is out of range, or its defaults are not left out")
     return set_back_to_ms
 

@@ -33,12 +33,14 @@ use waybill_identity::Identity;
 use waybill_ledger::genesis::Agreement;
 use waybill_ledger::organisation::Command;
 use waybill_ledger::organisation::{Answer, Inheritance};
+use waybill_ledger::partition::Reader;
 use waybill_ledger::roster::Roster;
 use waybill_node::backup::{LastBackup, RestoreCatchUp, RestoreState, may_have_sent};
 use waybill_node::data_dir;
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
 use waybill_types::calendar::utc;
+use waybill_types::takeover::{GAP, GAP_MAX};
 use waybill_types::{Codec, LedgerId, NetworkChange, NodeEntry, NodeId, OrgId};
 use waybill_types::{Membership, Rules};
 
@@ -66,6 +68,8 @@ pub struct Restore {
     pub leaves_out_members: bool,
     /// How many offsets takeovers skip, if not the default.
     pub gap: Option<u32>,
+    /// The nodes that came after the backup, oldest first. They are filled in once it is open.
+    pub later_nodes: Vec<NodeId>,
     /// Whether what damaged pieces held is given up.
     pub skips_damaged: bool,
     /// How long each step waits for other nodes.
@@ -86,12 +90,12 @@ impl Restore {
     pub async fn check(&self, backup_files: BackupFiles, say: Say<'_>) -> Result<(), Failure> {
         let source = Source::open(backup_files, &Root::load(&self.root)?, self.skips_damaged).await?;
         say(source.describe());
-        self.allowing_for_later_nodes(&source, None, say)?;
+
         let batches = source.check_batches().await?;
         Inheritance::of(&source.state.organisation)?;
         let scratch = tempfile::tempdir()?;
         let seed = source.seed(scratch.path(), |_| true).await?;
-        self.check_gap(seed.rules, say)?;
+        self.allowing_for_later_nodes(&source, None)?.check_gap(seed.rules, say)?;
         let ledgers = source.index.ledgers.values().filter(|kept| kept.chain.is_some()).count();
         say(format!(
             "It can be read with this root: {batches} batch(es), and {ledgers} ledger(s) that execute to what was certified."
@@ -144,7 +148,7 @@ impl Restore {
     ) -> Result<(), Failure> {
         let tasks = Tasks::default();
         let begun = NodeKeys::owner(&directory.process().keys).ok().map(|(_, node)| node);
-        let restore = self.allowing_for_later_nodes(source, begun, say)?;
+        let restore = self.allowing_for_later_nodes(source, begun)?;
         let restored = Box::pin(restore.restore(source, directory, state, &tasks, say)).await;
         tasks.shutdown().await;
         restored
@@ -217,20 +221,30 @@ impl Restore {
         Ok(())
     }
 
-    /// The same request, which waits for members too if the source lacks a later node. Without their copies, the successor would skip to
-    /// the offsets that this node has used.
-    pub(super) fn allowing_for_later_nodes(
-        &self,
-        source: &Source,
-        successor: Option<NodeId>,
-        say: Say<'_>,
-    ) -> Result<Self, Failure> {
-        let Some(node) = source.later_node(&Root::load(&self.root)?, successor) else { return Ok(self.clone()) };
-        say(format!(
-            "Node {node} came after this copy, so all members are waited for. If it took partitions over, its offsets are used again \
-             in private topics, and where only an organisation in --without has its blocks."
-        ));
-        Ok(Restore { leaves_out_members: false, ..self.clone() })
+    /// This request, allowing for nodes that the source lacks. They may have taken partitions over, so members are waited for too.
+    pub(super) fn allowing_for_later_nodes(&self, source: &Source, successor: Option<NodeId>) -> Result<Self, Failure> {
+        let later_nodes = source.later_nodes(&Root::load(&self.root)?, successor);
+        let leaves_out_members = self.leaves_out_members && later_nodes.is_empty();
+        Ok(Restore { leaves_out_members, later_nodes, ..self.clone() })
+    }
+
+    /// How many offsets the takeover of a partition skips.
+    pub(super) fn gap_in(&self, reader: &Reader) -> u32 {
+        let may_lack_takeover =
+            self.later_nodes.last().is_some_and(|node| reader.membership().index_of(*node).is_none());
+        match self.gap {
+            Some(gap) => gap,
+            None if may_lack_takeover && reader.rules().is_some_and(Rules::takeovers_have_options) => {
+                GAP_MAX - self.room_for_later_node()
+            }
+            None => GAP,
+        }
+    }
+
+    /// How many offsets the newest later node may have used. Each successor from one copy skips half of what the one before has left
+    /// up to [`GAP_MAX`], so it begins beyond them all.
+    fn room_for_later_node(&self) -> u32 {
+        (GAP_MAX - GAP).unbounded_shr(self.later_nodes.len() as u32)
     }
 
     pub(super) fn client(&self, source: &Source, system: Membership) -> Result<Arc<RejoinClient>, Failure> {
@@ -270,6 +284,14 @@ impl Restore {
             }
             Some(gap) => say(gap_advice(gap)),
             None => {}
+        }
+        if let Some(node) = self.later_nodes.last() {
+            let offsets = match self.gap.is_none() && rules.is_some_and(Rules::takeovers_have_options) {
+                true => format!("the gap grows, to skip up to {} records that it took", self.room_for_later_node()),
+                false => "its offsets are used again: a larger gap needs rules 0.4, and no --gap".to_owned(),
+            };
+            say(format!("Node {node} came after this copy, so all members are waited for."));
+            say(format!("In partitions of which nobody supplies its blocks, {offsets}."));
         }
         Ok(())
     }

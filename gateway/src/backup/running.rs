@@ -111,7 +111,9 @@ impl Running<'_> {
     }
 
     fn sign(&self, mut step: Takeover) -> Takeover {
-        step.skipped = self.restore.gap.filter(|_| step.last.ledger != LedgerId::SYSTEM).unwrap_or(step.skipped);
+        if let Some(replica) = self.node.replica(step.last.ledger).filter(|it| it.ledger != LedgerId::SYSTEM) {
+            step.skipped = self.restore.gap_in(&replica.reader);
+        }
         Takeover { signature: self.rejoin.root.sign(&step.signed().0), ..step }
     }
 

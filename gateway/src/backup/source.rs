@@ -151,13 +151,17 @@ impl Source {
         Ok(pieces.backup_files.note_successor(own.cloned().collect()).await?)
     }
 
-    /// A node that the root has admitted after this state, other than `successor`. Only partners may know its blocks.
-    pub fn later_node(&self, root: &Root, successor: Option<NodeId>) -> Option<NodeId> {
+    /// The nodes that the root has admitted after this state, other than `successor`, oldest first. Only partners may know their blocks.
+    pub fn later_nodes(&self, root: &Root, successor: Option<NodeId>) -> Vec<NodeId> {
         let parts = self.noted_changes().iter().map(|change| &change.part).chain([root.part()]);
-        let mut nodes = parts.flat_map(|part| &part.nodes).map(|node| node.id);
-        nodes.rfind(|node| {
-            self.kept.is_empty() && Some(*node) != successor && self.agreement.roster().owner(*node).is_none()
-        })
+        let mut later = Vec::new();
+        for node in parts.flat_map(|part| &part.nodes).map(|node| node.id) {
+            let is_known = Some(node) == successor || self.agreement.roster().owner(node).is_some();
+            if self.kept.is_empty() && !is_known && !later.contains(&node) {
+                later.push(node);
+            }
+        }
+        later
     }
 
     /// The backup, unless there is none or it may be damaged.

@@ -26,9 +26,10 @@ use alloc::collections::BTreeSet;
 use alloc::{vec, vec::Vec};
 use core::ops::RangeInclusive;
 
-/// How many offsets a takeover skips by default and at most, so that none is used twice if the lost replicas had gone further. One empty batch of Kafka can
-/// span them.
+/// How many offsets a takeover skips by default, so that none is used twice if the lost replicas had gone further.
 pub const GAP: u32 = 2_000_000_000;
+/// The most that it can skip. One empty batch of Kafka must span them.
+pub const GAP_MAX: u32 = 2_140_000_000;
 /// Flag in the number of organisations that were not waited for: the fields of rules 0.4 follow them.
 const OPTIONS_FOLLOW: u32 = 0x8000_0000;
 
@@ -47,7 +48,7 @@ pub struct Takeover {
     pub last: Header,
     /// The organisations that were not waited for, in ascending order. They may know of later blocks.
     pub without: Vec<OrgId>,
-    /// How many offsets are skipped, from 1 to [`GAP`]. Fewer than that need rules 0.4.
+    /// How many offsets are skipped, from 1 to [`GAP_MAX`]. Any number but [`GAP`] needs rules 0.4.
     pub skipped: u32,
     /// The earlier time from which the ledger goes on, in milliseconds since 1970. It needs rules 0.4.
     pub set_back_to_ms: Option<u64>,
@@ -86,7 +87,7 @@ impl Codec for Takeover {
         let without = decode_items(input, count & !OPTIONS_FOLLOW, OrgId::decode)?;
         let options = (count & OPTIONS_FOLLOW != 0).then(|| Codec::decode(input)).transpose()?;
         let (skipped, set_back_to_ms) = options.unwrap_or((GAP, None));
-        if options == Some((GAP, None)) || !(1..=GAP).contains(&skipped) {
+        if options == Some((GAP, None)) || !(1..=GAP_MAX).contains(&skipped) {
             return Err(DecodeError::Invalid("a takeover's gap is out of range, or its defaults are not left out"));
         }
         let (root, signature) = Codec::decode(input)?;
@@ -126,7 +127,7 @@ impl Takeover {
         self.root.encode(out);
     }
 
-    /// Whether it has a smaller gap, or sets the time back.
+    /// Whether it has another gap than the default, or sets the time back.
     pub fn has_options(&self) -> bool {
         self.skipped != GAP || self.set_back_to_ms.is_some()
     }
@@ -182,7 +183,7 @@ mod tests {
     fn options_are_signed_and_a_gap_out_of_range_does_not_decode() {
         let plain = sample_takeover();
         for (skipped, set_back_to_ms, decodes) in
-            [(1, None, true), (GAP, Some(5), true), (0, None, false), (GAP + 1, None, false)]
+            [(1, None, true), (GAP, Some(5), true), (0, None, false), (GAP_MAX, None, true), (GAP_MAX + 1, None, false)]
         {
             let step = Takeover { skipped, set_back_to_ms, ..plain.clone() };
             assert_ne!(step.signed(), plain.signed());

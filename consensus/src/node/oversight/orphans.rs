@@ -174,7 +174,10 @@ fn answer(context: &Context, from: &Peer, Enquiry { ledger, epoch, reached }: &E
         .get(*ledger)
         .filter(|replica| replica.keeps_it(from.node) || replica.may_be_taken_over_by(&from.org))?;
     let takeover = takeover_of(context, *ledger, epoch.checked_add(1)?);
-    if let (Some(takeover), Some(theirs)) = (&takeover, reached) {
+    // A block of a later epoch that we can verify is of our own history.
+    if let (Some(takeover), Some(theirs @ (_, certificate))) = (&takeover, reached)
+        && certificate.checkpoint.epoch == *epoch
+    {
         report_if_longer(context, takeover, theirs, from.node);
     }
     #[cfg(feature = "misbehave")]
@@ -201,7 +204,7 @@ fn report_if_longer(
     holder: NodeId,
 ) {
     let (checkpoint, last) = (&certificate.checkpoint, &takeover.last);
-    let is_longer = (checkpoint.ledger, checkpoint.epoch.checked_add(1)) == (last.ledger, Some(takeover.epoch))
+    let is_longer = checkpoint.ledger == last.ledger
         && checkpoint.height > last.height
         && checkpoint.head == header.hash()
         && context.certifiers_of(certificate).is_some();

@@ -193,7 +193,7 @@ fn a_second_restore_from_one_backup_waits_for_the_member_that_knows_the_first() 
             "globex may have a newer copy",
         );
         sim.spawn("globex");
-        assert_has(&sim.recover("acme", "--backup acme.backup --dismiss-all"), &["offsets are used again"]);
+        assert_has(&sim.recover("acme", "--backup acme.backup --dismiss-all"), &["all members are waited for"]);
         sim.send("acme", "orders", "c=3");
         let all = format!("0:a=first {}:b=from-the-first {}:c=3", GAP + 1, 2 * GAP + 2);
         ["acme", "globex"].iter().for_each(|name| sim.reads(name, "orders", &all));
@@ -209,8 +209,25 @@ fn a_member_that_a_second_restore_has_left_out_keeps_the_first_as_a_branch() {
         sim.send("acme", "orders", "c=3");
         sim.spawn("globex");
         sim.says("globex", "recover --yes", "orders, partition 0: ");
-        sim.reads("globex", "orders", &format!("0:a=first {}:c=3", GAP + 1));
+        sim.reads("globex", "orders", &format!("0:a=first {}:c=3", GAP + 70_000_001));
         assert_has(&kept_records(sim, "globex"), &["from-the-first"]);
+        sim.alert("globex", "longer-history");
+    });
+}
+
+#[test]
+fn each_restore_from_one_backup_skips_the_offsets_of_those_before_it() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.create("acme", "notes", &[]);
+        sim.send("acme", "notes", "a=1");
+        sim.back_up("acme");
+        for gap in [GAP, GAP + 70_000_000, GAP + 105_000_000] {
+            sim.lose_disk("acme");
+            sim.recover("acme", "--backup acme.backup --dismiss-all");
+            sim.send("acme", "notes", "b=2");
+            sim.reads("acme", "notes", &format!("0:a=1 {}:b=2", gap + 1));
+        }
     });
 }
 

@@ -163,7 +163,7 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
 
 /// Fails unless the backup can be read, its ledgers continue those of the disk, the others will let the successor in, and its store answers.
 async fn rehearse(case: Case<'_>, source: &Source) -> Result<(), Failure> {
-    let restore = case.asked.restore.allowing_for_later_nodes(source, None, case.say)?;
+    let restore = case.asked.restore.allowing_for_later_nodes(source, None)?;
     let root = Root::load(&restore.root)?;
     if source.agreement.roster().part(&source.lost.org).is_none_or(|part| part.org != root.part().org) {
         return Err(format!("{} is not the root of {}: check --root", restore.root.display(), source.lost.org).into());
