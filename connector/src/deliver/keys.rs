@@ -300,7 +300,7 @@ impl Fetcher {
                         job.resolve(Ok(key));
                     }
                     KeyReply::NoKey(NoKey::NotYet) => _ = may_come.insert(job.id()),
-                    // Our replica is behind that node's. A partner's word must not hide a loss.
+                    // Our replica is behind the sibling's. A partner could send this reply to hide a loss.
                     KeyReply::NoKey(NoKey::Replaced) if self.delivery.is_sibling(node) && self.is_current(job) => {
                         job.resolve(Err(PullError::Rewritten { node }.into()));
                     }

@@ -80,7 +80,7 @@ pub(super) async fn release(
         match key.map_err(|_| ErrorCode::Unavailable)? {
             Some(key) => replies[one.place] = KeyReply::Key(key),
             None if server.is_restoring(peer, &one.batch) => {
-                // Asked again, since the key may have gone with its payload while it was read.
+                // The batch may have been rewritten or deleted since the first check.
                 let reason = match permitted(server, peer, ledger, one.batch.first, one.commitment) {
                     Ok(batch) if batch.commitment == one.commitment => NoKey::Lost,
                     Ok(_) => NoKey::Replaced,

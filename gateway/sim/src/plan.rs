@@ -305,10 +305,10 @@ impl Plan {
 fn after_a_backup(sim: &mut Sim, name: &str, lose_node: impl FnOnce(&mut Sim)) {
     wait_until_all_are_ready(sim);
     let _writes = sim.pause_writes(|flow| flow.owner() == name);
-    let _early = sim.pause_erasures(|flow| flow.owner() == name && flow.topic.is_private());
+    let _private = sim.pause_erasures(|flow| flow.owner() == name && flow.topic.is_private());
     sim.eventually("a complete backup", |sim| sim.try_waybill(name, &format!("backup {name}.backup")).result());
     sim.sleep(Duration::from_secs(6));
-    let _late = sim.pause_erasures(|flow| flow.owner() == name && !flow.topic.is_private());
+    let _shared = sim.pause_erasures(|flow| flow.owner() == name && !flow.topic.is_private());
     sim.sleep(Duration::from_secs(5));
     lose_node(sim);
 }

@@ -241,8 +241,8 @@ impl Restore {
         }
     }
 
-    /// How many offsets the newest later node may have used. Each successor from one copy skips half of what the one before has left
-    /// up to [`GAP_MAX`], so it begins beyond them all.
+    /// How far the gap exceeds the previous successor's, and so how many of that node's records it skips. This halves with each
+    /// successor from one copy, which keeps the gap within [`GAP_MAX`].
     fn room_for_later_node(&self) -> u32 {
         (GAP_MAX - GAP).unbounded_shr(self.later_nodes.len() as u32)
     }

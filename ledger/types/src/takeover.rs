@@ -28,7 +28,7 @@ use core::ops::RangeInclusive;
 
 /// How many offsets a takeover skips by default, so that none is used twice if the lost replicas had gone further.
 pub const GAP: u32 = 2_000_000_000;
-/// The most that it can skip. One empty batch of Kafka must span them.
+/// The largest gap. It is served as one empty Kafka batch, whose offset delta is an `i32`.
 pub const GAP_MAX: u32 = 2_140_000_000;
 /// Flag in the number of organisations that were not waited for: the fields of rules 0.4 follow them.
 const OPTIONS_FOLLOW: u32 = 0x8000_0000;
@@ -127,7 +127,7 @@ impl Takeover {
         self.root.encode(out);
     }
 
-    /// Whether it has another gap than the default, or sets the time back.
+    /// Whether it has a non-default gap, or sets the time back.
     pub fn has_options(&self) -> bool {
         self.skipped != GAP || self.set_back_to_ms.is_some()
     }

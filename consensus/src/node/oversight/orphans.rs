@@ -174,7 +174,7 @@ fn answer(context: &Context, from: &Peer, Enquiry { ledger, epoch, reached }: &E
         .get(*ledger)
         .filter(|replica| replica.keeps_it(from.node) || replica.may_be_taken_over_by(&from.org))?;
     let takeover = takeover_of(context, *ledger, epoch.checked_add(1)?);
-    // A block of a later epoch that we can verify is of our own history.
+    // Of later epochs we can verify only our own blocks, which are not a branch.
     if let (Some(takeover), Some(theirs @ (_, certificate))) = (&takeover, reached)
         && certificate.checkpoint.epoch == *epoch
     {

@@ -23,8 +23,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_ledger::state_machine::authorise_sender;
-use waybill_types::LedgerId;
-use waybill_types::{Offset, OrgId};
+use waybill_types::{LedgerId, Offset, OrgId};
 
 /// How often a busy ledger is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
