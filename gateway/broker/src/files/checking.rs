@@ -31,8 +31,6 @@ const RECEIVED_WITHIN: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct Checks {
     pub unchecked: Backlog,
-    /// Each sink has a clone.
-    pub sinks: Arc<()>,
     /// When a client last read a range, on a lazy topic.
     touched: Mutex<BTreeMap<Offset, Instant>>,
     unsigned: Mutex<BTreeSet<Offset>>,
@@ -91,7 +89,8 @@ async fn check(topic: &FileTopic, offsets: &[Offset]) -> Result<Vec<Offset>, Fil
     let mut due = offsets.to_vec();
     due.retain(|offset| !is_lazy || checks.touched.lock().contains_key(offset));
     // A sink reads them all, and upkeep brings them back if it ends.
-    due.retain(|offset| Arc::strong_count(&checks.sinks) == 1 && !is_signed(log, *offset));
+    let has_sinks = log.folders.lock().has_sinks();
+    due.retain(|offset| !has_sinks && !is_signed(log, *offset));
     if due.is_empty() || !is_lazy && !node.looks_after(log.ledger) {
         return Ok(log.entries(&due)?.iter().filter(|it| it.dropped.is_none()).map(|it| it.base_offset).collect());
     }

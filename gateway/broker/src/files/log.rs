@@ -2,6 +2,7 @@
 
 use super::catalogue::Catalogue;
 use super::checking::Checks;
+use super::folders::Folders;
 use super::layout::{Layout, Note};
 use super::{Backlog, FileError, TIMEOUT};
 use crate::exchange::{Exchange, deliver};
@@ -35,6 +36,7 @@ pub(super) struct Log {
     /// The manifests whose names the catalogue lacks.
     pub unread: Backlog,
     pub checks: Checks,
+    pub folders: Mutex<Folders>,
     /// Whether anybody at this node has asked for its files.
     pub is_wanted: watch::Sender<bool>,
     /// Files of which a new log start has left the end.
@@ -68,6 +70,7 @@ impl Log {
             truncated,
             layouts,
             elsewhere,
+            folders: Mutex::default(),
         }
     }
 

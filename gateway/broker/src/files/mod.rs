@@ -11,10 +11,11 @@
 //! | module | holds |
 //! |---|---|
 //! | `topic` | who may do what; finding and listing files |
-//! | `writer`, `upload` | cutting bytes into chunks; parts, resuming, and the manifest |
+//! | `writer`, `upload`, `commit` | cutting bytes into chunks; parts, resuming, and the manifest |
 //! | `file`, `delivery` | reading a file; for whom it is meant, and who has it |
 //! | `removal` | deleting, erasing and withdrawing |
 //! | `sources` | sending in place, and finding out what was sent |
+//! | `folders` | what the node's sources and sinks tell of their files |
 //! | `follower`, `catalogue` | which file each name stands for |
 //! | `checking` | reading partners' files whole, and signing for them |
 //! | `upkeep` | dropping what is replaced, expired or abandoned |
@@ -25,9 +26,11 @@
 mod backlog;
 mod catalogue;
 mod checking;
+mod commit;
 mod delivery;
 mod error;
 mod file;
+mod folders;
 mod follower;
 mod layout;
 mod log;
@@ -40,12 +43,14 @@ mod writer;
 
 pub use backlog::Backlog;
 pub use catalogue::{FILES_MAX, Listed, Listing, Page};
+pub use commit::{Prepared, Submitted};
 pub use delivery::Delivery;
 pub use error::FileError;
 pub use file::{Content, File};
+pub use folders::{Event, SinkView, SourceView, Stage};
 pub use layout::{Description, PARTS_MAX, Part};
 pub use removal::Erased;
-pub use topic::{Condition, FileTopic, SinkGuard};
+pub use topic::{Condition, FileTopic};
 pub use upload::{Commit, Upload};
 pub use writer::Writer;
 

@@ -42,12 +42,6 @@ pub enum Condition {
     Matches(String),
 }
 
-/// See [`FileTopic::attach_sink`].
-#[derive(Debug)]
-pub struct SinkGuard {
-    _counted: Arc<()>,
-}
-
 impl FileTopic {
     pub(super) fn new(files: Arc<Files>, log: Arc<Log>, session: Option<Session>, name: &str) -> Self {
         FileTopic { files, log, session: session.map(Arc::new), name: name.into(), original: None }
@@ -154,12 +148,6 @@ impl FileTopic {
             entries.iter().zip(manifests).map(|(it, manifest)| (it.base_offset, manifest.and_then(|m| open(it, m))));
         let mut files: BTreeMap<_, _> = files.collect();
         Ok(offsets.iter().map(|offset| files.remove(offset).unwrap_or(Err(FileError::NoFile))).collect())
-    }
-
-    /// While the result lives, this node leaves partners' files to the caller, which reads or [checks](File::check) each until
-    /// the organisation has [signed](File::deliveries) for it.
-    pub fn attach_sink(&self) -> SinkGuard {
-        SinkGuard { _counted: self.log.checks.sinks.clone() }
     }
 
     /// Whether two organisations claim the file's name. The owner drops the files of one.

@@ -26,7 +26,7 @@ pub(super) async fn follow(log: Arc<Log>, check_every: Duration) {
     let (node, mut after, mut expired_at, mut skips_checks) = (&log.ledgers().consensus, None, Instant::now(), true);
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;
-        let skips_now = holds::pulls_lazily(node, log.ledger) || Arc::strong_count(&log.checks.sinks) > 1;
+        let skips_now = holds::pulls_lazily(node, log.ledger) || log.folders.lock().has_sinks();
         if std::mem::replace(&mut skips_checks, skips_now) && !skips_now {
             for version in log.catalogue.read().versions().filter(|it| it.named.is_some() && it.sender != *log.org()) {
                 log.checks.unchecked.add(&version.sender, version.manifest);

@@ -3,17 +3,15 @@
 use super::file::{CHUNKS_AT_ONCE, chunks, hash};
 use super::layout::{Layout, Note, Run};
 use super::writer::rejected;
-use super::{Condition, Description, FILES_MAX, File, FileError, FileTopic, Part, TIMEOUT, Writer};
+use super::{Condition, Description, FILES_MAX, File, FileError, FileTopic, Part, Prepared, TIMEOUT, Writer};
 use ring::rand::SystemRandom;
 use std::collections::BTreeMap;
-use tokio::time::Instant;
 use waybill_ledger::manifest::{self, Manifest, Metadata};
 use waybill_ledger::state_machine::UploadStage;
-use waybill_protocol::batch::Canonical;
 use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;
 use waybill_types::digest::Hasher;
-use waybill_types::files::{CHUNK_BYTES, DropReason, Piece, PieceKind};
+use waybill_types::files::{CHUNK_BYTES, DropReason};
 use waybill_types::{Digest, Height, Offset, Outcome};
 
 /// What is known of a file after its bytes.
@@ -93,15 +91,15 @@ impl FileTopic {
         Box::pin(self.guard(name, &Condition::None)).await.map(drop)
     }
 
-    /// Publishes the manifest. Without a `hasher` the chunks are read back.
-    pub(super) async fn commit(
+    /// Makes the manifest. Without a `hasher` the chunks are read back.
+    pub(super) async fn prepare(
         &self,
         file: Option<Offset>,
         description: &Description,
         runs: Vec<Run>,
         hasher: Option<Hasher>,
         commit: Commit,
-    ) -> Result<File, FileError> {
+    ) -> Result<Prepared, FileError> {
         let (name, mut metadata) = (description.name.clone(), description.metadata.clone());
         metadata.extend(commit.metadata);
         manifest::check(&name, &metadata)?;
@@ -119,21 +117,8 @@ impl FileTopic {
         // An empty file has no chunk to say so.
         let in_place = in_place || self.original.is_some();
         let manifest = Manifest { name, size, sha256, metadata, chunks, root, layout, etag: commit.etag, in_place };
-        let batch = Canonical::single(self.now_ms(), Some(manifest.name.as_bytes()), &manifest.padded())
-            .map_err(Refusal::from)?;
-        let deadline = Instant::now() + TIMEOUT;
-        while Instant::now() < deadline {
-            let kind = PieceKind::Manifest { guard: self.guard(&manifest.name, &commit.condition).await?, in_place };
-            match self.publish(batch.clone(), Piece { file, kind }).await?.offset().await {
-                Err(FileError::ConditionFailed) => {}
-                offset => {
-                    let entry = self.log.entries(&[offset?])?.pop().ok_or(FileError::NoFile)?;
-                    metrics::counter!("waybill_files_sent_total").increment(1);
-                    return Ok(File::new(self.clone(), entry, manifest));
-                }
-            }
-        }
-        Err(FileError::Unavailable("too many concurrent changes to the topic's files".into()))
+        let guard = self.guard(&manifest.name, &commit.condition).await?;
+        Ok(Prepared { topic: self.clone(), file, manifest, condition: commit.condition, guard, writer: None })
     }
 
     async fn read_back(&self, layout: &Layout) -> Result<Hasher, FileError> {
@@ -199,7 +184,12 @@ impl Upload {
         }
         self.topic.guard(&self.description.name, &commit.condition).await?;
         let runs = parts.iter().map(|part| part.run).collect();
-        Box::pin(self.topic.commit(Some(self.id), &self.description, runs, None, commit)).await
+        Box::pin(self.topic.prepare(Some(self.id), &self.description, runs, None, commit))
+            .await?
+            .submit()
+            .await?
+            .file()
+            .await
     }
 
     /// Drops it, and has its bytes destroyed.

@@ -2,7 +2,7 @@
 
 use super::file::compute;
 use super::layout::{Note, Run};
-use super::{Commit, Description, File, FileError, FileTopic, PARTS_MAX, Part, TIMEOUT};
+use super::{Commit, Description, File, FileError, FileTopic, PARTS_MAX, Part, Prepared, TIMEOUT};
 use crate::exchange::publish::{Batch, acknowledge};
 use crate::topics::install::check_for_files;
 use bytes::{Bytes, BytesMut};
@@ -47,7 +47,7 @@ pub struct Writer {
     /// `None` before the file's first batch.
     pub(super) file: Option<Offset>,
     /// Whether the upload ends with this writer.
-    is_alone: bool,
+    pub(super) is_alone: bool,
     /// The chunks of earlier writers that it continues.
     pub(super) earlier: Vec<Run>,
     pub(super) run: Run,
@@ -101,12 +101,19 @@ impl Writer {
     }
 
     /// Makes the file appear, unless the topic's contract [quarantines](File::entry) it.
-    pub async fn commit(mut self, commit: Commit) -> Result<File, FileError> {
+    pub async fn commit(self, commit: Commit) -> Result<File, FileError> {
+        self.prepare(commit).await?.submit().await?.file().await
+    }
+
+    /// The first step of a [commit](Self::commit), for a caller that decides in which order files appear. All chunks are then ordered.
+    ///
+    /// A file of one chunk that was not [begun](FileTopic::begin) is abandoned unless it is submitted within two minutes.
+    pub async fn prepare(mut self, commit: Commit) -> Result<Prepared, FileError> {
         Box::pin(self.flush()).await?;
         let runs: Vec<_> = self.earlier.iter().copied().chain([self.run]).filter(|run| run.count > 0).collect();
-        let file = Box::pin(self.topic.commit(self.file, &self.description, runs, self.hasher.take(), commit)).await?;
-        self.is_alone = false;
-        Ok(file)
+        let prepared =
+            Box::pin(self.topic.prepare(self.file, &self.description, runs, self.hasher.take(), commit)).await?;
+        Ok(Prepared { writer: Some(self), ..prepared })
     }
 
     /// Makes the bytes a part of their upload, in place of an earlier one with this number.

@@ -100,7 +100,7 @@ async fn run(status: &Arc<Status>, settings: &SinkSettings) -> Result<Infallible
         let (offset, pending) = row?;
         sink.backlog.add(&pending.sender, offset);
     }
-    let _attached = sink.session.topic.attach_sink();
+
     status.resume();
     tokio::select! {
         failed = sink.drive_arrivals() => failed,
