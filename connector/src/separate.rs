@@ -200,6 +200,7 @@ impl SeparateConnector {
                 // Keys are not fetched ahead here, and need no receipt.
                 sealing: None,
                 in_place: false,
+                is_dropped: false,
                 ..BatchRef::from(permit)
             };
             let payloads = self.delivery.current_payloads(permits.iter().map(from_connector).collect(), deadline).await;

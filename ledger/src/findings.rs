@@ -62,6 +62,12 @@ checks! {
     BadFile, "bad-file", "A partner's file does not match its manifest, and is not delivered.";
     FileRefused, "file-refused", "A file of ours was dropped, because another organisation's file has its name.";
     FileWithdrawn, "file-withdrawn", "A file was withdrawn, because its original changed or was removed before every reader had it.";
+    FileOpen, "file-open", "A file in a source stays open or keeps changing, and is not sent until it is finished.";
+    FileGrew, "file-grew", "An original changed after it was delivered, and is sent again. Readers may have taken an unfinished file.";
+    FileStuck, "file-stuck", "A file has held up a source or a sink for too long, so later files go ahead of it.";
+    FileExpired, "file-expired", "A file of ours has expired before every reader had it.";
+    FileReplaced, "file-replaced", "A version of a file was replaced in a sink before anybody took it: set `on.existing`.";
+    FileMissed, "file-missed", "A file has gone before a sink could write it: ask its sender to send it again.";
     SourceSkipped, "source-skipped", "A source cannot send, move or delete one of its files, and continues with the others.";
     SourcePaused, "source-paused", "A source cannot read its folder or bucket, or cannot write to its topic.";
     SourceDeclined, "source-declined", "A reader has declined a source's topic. The originals that it lacks are kept.";

@@ -5,7 +5,7 @@ use super::Delivery;
 use crate::model::{BatchRef, PullError};
 use crate::pull::Pulled;
 use metrics::counter;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_types::NodeId;
@@ -22,6 +22,9 @@ impl Delivery {
         deadline: Instant,
         mut hand_over: impl FnMut(usize, Result<Pulled, PullError>),
     ) {
+        if wanted.iter().any(|batch| batch.is_dropped) {
+            return Box::pin(self.pull_dropped(wanted, deadline, hand_over)).await;
+        }
         if wanted.iter().any(|batch| batch.in_place) {
             return Box::pin(self.pull_in_place(wanted, deadline, hand_over)).await;
         }
@@ -61,17 +64,45 @@ impl Delivery {
             pulled => hand_over(index, pulled),
         };
         self.puller.pull(wanted, deadline, take).await;
+        let left = self.pull_from_siblings(wanted, gone.keys().copied().collect(), deadline, &mut hand_over).await;
+        gone.retain(|index, _| left.contains(index));
+        gone.into_iter().for_each(|(index, error)| hand_over(index, Err(error)));
+    }
+
+    /// The sender of a dropped file serves its manifest at most, so our other nodes are asked first.
+    async fn pull_dropped(
+        &self,
+        wanted: &[BatchRef],
+        deadline: Instant,
+        mut hand_over: impl FnMut(usize, Result<Pulled, PullError>),
+    ) {
+        let (dropped, mut left): (BTreeSet<_>, _) = (0..wanted.len()).partition(|index| wanted[*index].is_dropped);
+        left.extend(self.pull_from_siblings(wanted, dropped, deadline, &mut hand_over).await);
+        let (places, asked): (Vec<_>, Vec<_>) = left.into_iter().map(|index| (index, wanted[index].clone())).unzip();
+        if !asked.is_empty() {
+            self.pull_in_place(&asked, deadline, |index, pulled| hand_over(places[index], pulled)).await;
+        }
+    }
+
+    /// Asks our other nodes for the batches at these places of `wanted`. Returns the places of those that none has delivered.
+    async fn pull_from_siblings(
+        &self,
+        wanted: &[BatchRef],
+        mut left: BTreeSet<usize>,
+        deadline: Instant,
+        hand_over: &mut impl FnMut(usize, Result<Pulled, PullError>),
+    ) -> BTreeSet<usize> {
         for connector in self.siblings(&wanted[0]).into_iter().filter(|node| self.ledgers.is_reachable(*node)) {
             let (places, asked): (Vec<_>, Vec<_>) =
-                gone.keys().map(|index| (*index, BatchRef { connector, ..wanted[*index].clone() })).unzip();
+                left.iter().map(|index| (*index, BatchRef { connector, ..wanted[*index].clone() })).unzip();
             let take = |index: usize, pulled: Result<_, _>| {
-                if pulled.is_ok() && gone.remove(&places[index]).is_some() {
+                if pulled.is_ok() && left.remove(&places[index]) {
                     hand_over(places[index], pulled);
                 }
             };
             self.puller.pull(&asked, deadline, take).await;
         }
-        gone.into_iter().for_each(|(index, error)| hand_over(index, Err(error)));
+        left
     }
 
     /// Waits until there is one. A gateway asks only its own connector.

@@ -247,6 +247,15 @@ impl Fetcher {
             self.restore(recipient, jobs).await;
             return true;
         }
+        // Our other nodes may keep a dropped file for a sink.
+        let (mut dropped, mut jobs): (Vec<_>, Vec<_>) = jobs.into_iter().partition(|job| job.seal.batch.is_dropped);
+        let siblings = dropped.first().map(|job| self.delivery.siblings(&job.seal.batch)).unwrap_or_default();
+        self.ask_each(siblings.into_iter(), recipient, &mut dropped).await;
+        jobs.append(&mut dropped);
+        if jobs.is_empty() {
+            return true;
+        }
+
         let other = self.delivery.ledgers.better_source(self.ledger, jobs[0].seal.batch.first, self.node);
         let mut replies = self.ask(other.unwrap_or(self.node), recipient, &jobs).await;
         // Only the holder's refusal counts: in releases up to 0.2 no other node hands out keys.

@@ -32,6 +32,8 @@ pub(crate) struct BatchRef {
     pub sealing: Option<Sealing>,
     /// Whether its holder reads it from an original, so that the sender's other nodes have no copy.
     pub in_place: bool,
+    /// Whether its file is dropped, so that it may be left only at nodes that keep it for a sink.
+    pub is_dropped: bool,
     /// The payloads that its sender has replaced, oldest first. A connector that has not replaced its copy yet serves one of these.
     pub former: Vec<Version>,
 }
@@ -88,6 +90,7 @@ impl From<&BatchEntry> for BatchRef {
             size_bytes: entry.send.size_bytes,
             sealing: entry.send.sealing(),
             in_place: entry.is_in_place(),
+            is_dropped: entry.dropped.is_some(),
             former: entry.former().to_vec(),
         }
     }

@@ -123,6 +123,7 @@ fn wanted() -> Vec<BatchRef> {
         size_bytes: batch.len() as u32,
         sealing: None,
         in_place: false,
+        is_dropped: false,
         former: Vec::new(),
     };
     BATCHES.map(batch_ref).to_vec()

@@ -151,6 +151,7 @@ mod tests {
             size_bytes: batch.len() as u32,
             sealing: None,
             in_place: false,
+            is_dropped: false,
             former: Vec::new(),
         }
     }

@@ -130,10 +130,11 @@ fn signed_request(server: &Server, peer: &Peer, headers: &HeaderMap) -> Result<S
 }
 
 impl Server {
-    /// Whether the peer is a connector that asks for its own organisation's batch, or one of ours that asks for a batch in place.
+    /// Whether the peer is a connector that asks for its own organisation's batch, or one of ours that asks for a batch in place
+    /// or of a dropped file.
     /// It gets our copy, if we have one, and no evidence is recorded. We do not fetch one: two connectors could wait for each other.
     pub(super) fn is_restoring(&self, peer: &Peer, batch: &BatchRef) -> bool {
-        (batch.sender == peer.org || batch.in_place && peer.org == self.identity.org)
+        (batch.sender == peer.org || (batch.in_place || batch.is_dropped) && peer.org == self.identity.org)
             && self.directory.connector_address(peer.node).is_some()
     }
 

@@ -20,6 +20,10 @@ pub struct Progress {
     pub removed: Notes,
     /// The last block whose dropped files are removed.
     pub dropped: Notes,
+    /// The dropped or expired files whose removal waits for a sink.
+    pub kept: Notes,
+    /// The offset before which our files that expired undelivered are reported.
+    pub expired: Notes,
     /// The cleaner's progress.
     pub cleaned: Notes,
     /// The rewrite that is being submitted to the ledger.
@@ -90,6 +94,8 @@ impl Progress {
         Ok(Progress {
             removed: open("removed")?,
             dropped: open("dropped")?,
+            kept: open("kept")?,
+            expired: open("expired")?,
             cleaned: open("cleaned")?,
             rewriting: open("rewriting")?,
             checked: open("checked")?,

@@ -24,6 +24,7 @@
 //! | [`delivery`] | permission checks, evidence and claims |
 //! | [`contracts`] | topics' own contracts, and the batches that they quarantine |
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
+//! | [`kept_files`] | dropped files that stay until sinks have written them |
 //! | [`controller`] | which partitions the node has, and the workers that run for each |
 //! | [`reconcile`] | making the stores hold what the ledgers say, and nothing else |
 //! | [`backup`] | taking backups, and what a restored node must catch up on |
@@ -53,6 +54,7 @@ pub mod health;
 pub mod holds;
 pub mod introduction;
 pub mod joining;
+pub mod kept_files;
 pub mod ledgers;
 pub mod listener;
 pub mod log_limiter;

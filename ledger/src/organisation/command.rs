@@ -11,6 +11,7 @@ use super::names::NameChange;
 use super::partners::PartnerChange;
 use super::quotas::QuotaChange;
 use super::restoring::RestorePart;
+use super::sinks::{SinkId, Unwritten};
 use super::txns::{ProducerEpoch, TxnCommand, TxnError};
 use super::users::{UserChange, UserOutcome};
 use crate::state_machine::home::{HomeAnswer, HomeCommand};
@@ -73,6 +74,8 @@ pub enum Command {
     AccessKeys(KeyChange),
     /// A partner's budget changes, or what we keep of its topics. Needs rules 0.4.
     Partners(PartnerChange),
+    /// A sink reports what it has yet to write, or has been removed. Needs rules 0.4.
+    Sink((SinkId, Option<Unwritten>)),
 }
 codec_enum!(Command {
     1 => CommitOffsets(it),
@@ -101,6 +104,7 @@ codec_enum!(Command {
     40 => Partners(it),
     42 => NoteTopics(it),
     43 => SkipProducerIds(it),
+    44 => Sink(it),
 });
 
 /// A coordinator's command.
@@ -240,6 +244,8 @@ pub enum Answer {
     AccessKeys(KeyOutcome),
     /// The change about partners is in force.
     Partners,
+    /// The sink's report is in force.
+    Sink,
 }
 codec_enum!(Answer {
     1 => OffsetsCommitted(it),
@@ -265,6 +271,7 @@ codec_enum!(Answer {
     30 => Restored(it),
     31 => AccessKeys(it),
     40 => Partners,
+    44 => Sink,
 });
 
 /// A contiguous range of producer ids.

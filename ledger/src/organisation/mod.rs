@@ -18,6 +18,7 @@ mod names;
 pub mod partners;
 mod quotas;
 mod restoring;
+pub mod sinks;
 mod state;
 mod txns;
 mod users;

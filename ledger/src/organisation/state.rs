@@ -14,6 +14,7 @@ use super::leaders::Leaders;
 use super::names::Names;
 use super::partners::Partners;
 use super::quotas::Quotas;
+use super::sinks::Sinks;
 use super::txns::{AddToTxn, ProducerEpoch, TxnCommand, TxnError, TxnOffsets, TxnStep, Txns};
 use super::users::Users;
 use super::{
@@ -44,6 +45,7 @@ const WITH_ARRIVING: u8 = 11;
 const WITH_ACCESS_KEYS: u8 = 12;
 const WITH_PARTNERS: u8 = 13;
 const WITH_GROUP_TOPICS: u8 = 14;
+const WITH_SINKS: u8 = 15;
 
 /// Limits on an organisation's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +103,7 @@ pub(super) struct State {
     pub(super) users: Users,
     pub(super) access_keys: Arc<KeyList>,
     pub(super) partners: Arc<Partners>,
+    pub(super) sinks: Arc<Sinks>,
     pub(super) gateways: Gateways,
     pub(super) leaders: Leaders,
     pub(super) quotas: Quotas,
@@ -127,6 +130,7 @@ impl State {
             users: Users::default(),
             access_keys: Arc::default(),
             partners: Arc::default(),
+            sinks: Arc::default(),
             gateways: Gateways::default(),
             leaders: Leaders::default(),
             quotas: Quotas::default(),
@@ -142,7 +146,9 @@ impl State {
     }
 
     fn snapshot_version(&self) -> u8 {
-        if self.groups.values().any(|group| !group.topics.is_empty()) {
+        if !self.sinks.is_empty() {
+            WITH_SINKS
+        } else if self.groups.values().any(|group| !group.topics.is_empty()) {
             WITH_GROUP_TOPICS
         } else if *self.partners != Partners::default() {
             WITH_PARTNERS
@@ -228,6 +234,14 @@ impl State {
             Command::Partners(change) => {
                 Arc::make_mut(&mut self.partners).apply(change);
                 Ok(Answer::Partners)
+            }
+            Command::Sink((id, unwritten)) => {
+                let sinks = Arc::make_mut(&mut self.sinks);
+                match unwritten {
+                    Some(unwritten) => sinks.insert(id, unwritten),
+                    None => sinks.remove(&id),
+                };
+                Ok(Answer::Sink)
             }
             Command::AccessKeys(change) => {
                 Ok(Answer::AccessKeys(Arc::make_mut(&mut self.access_keys).apply(change, &self.users)))
@@ -457,12 +471,15 @@ impl Codec for State {
         if version >= WITH_GROUP_TOPICS {
             self.groups.values().for_each(|group| group.topics.encode(out));
         }
+        if version >= WITH_SINKS {
+            self.sinks.encode(out);
+        }
     }
 
     /// Snapshots do not include the limits. The node that installs one keeps its own.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_GROUP_TOPICS).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_SINKS).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or an unsupported version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -518,6 +535,9 @@ impl Codec for State {
             for group in state.groups.values_mut() {
                 group.topics = Codec::decode(input)?;
             }
+        }
+        if version >= WITH_SINKS {
+            state.sinks = Codec::decode(input)?;
         }
         Ok(state)
     }

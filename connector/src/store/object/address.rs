@@ -7,6 +7,7 @@ use super::bucket::WRITE_TIMEOUT;
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::list::PaginatedListStore;
 use object_store::path::Path;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, ObjectStoreScheme, RetryConfig};
 use std::str::FromStr;
@@ -60,6 +61,11 @@ const VARIABLES: &[(Kind, &[(&str, &str)])] = &[
         ],
     ),
 ];
+
+/// What the clients of all providers can do.
+pub trait BucketClient: ObjectStore + PaginatedListStore {}
+
+impl<T: ObjectStore + PaginatedListStore> BucketClient for T {}
 
 /// Which provider's API a bucket has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +121,11 @@ impl BucketAddress {
         Ok(address)
     }
 
+    /// Whether a variable has a meaning for any provider.
+    pub fn reads(variable: &str) -> bool {
+        VARIABLES.iter().flat_map(|(_, variables)| *variables).any(|(known, _)| *known == variable)
+    }
+
     /// The same address with `name` appended to the prefix.
     pub(super) fn part(&self, name: &str) -> Self {
         BucketAddress { prefix: self.prefix.clone().join(name), ..self.clone() }
@@ -122,6 +133,11 @@ impl BucketAddress {
 
     /// Builds the client, and returns it with the prefix. The error is a message for the operator.
     pub fn connect(&self) -> Result<(Arc<dyn ObjectStore>, Path), String> {
+        self.connect_paginated().map(|(client, prefix)| (client as _, prefix))
+    }
+
+    /// The same, for a caller that lists page by page.
+    pub fn connect_paginated(&self) -> Result<(Arc<dyn BucketClient>, Path), String> {
         waybill_identity::install_tls_provider();
         let url = self.url.as_str();
         // Keep retries short: callers have their own timeouts and retries.
@@ -131,7 +147,7 @@ impl BucketAddress {
         // Allow plain HTTP if the operator configured an `http://` endpoint.
         let is_plain = |(name, value): &(&str, String)| name.contains("endpoint") && value.starts_with("http://");
         let client = client.with_allow_http(self.settings.iter().any(is_plain));
-        let store: Result<Arc<dyn ObjectStore>, object_store::Error> = match self.kind {
+        let store: Result<Arc<dyn BucketClient>, object_store::Error> = match self.kind {
             Kind::S3 => {
                 // Objects are deleted one at a time anyway, and some servers lack the bulk API.
                 let builder = AmazonS3Builder::new().with_disable_bulk_delete(true);

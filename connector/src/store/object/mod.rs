@@ -40,7 +40,7 @@ pub(crate) mod inherited;
 mod moving;
 mod recent;
 
-pub use address::BucketAddress;
+pub use address::{BucketAddress, BucketClient};
 
 use super::disk::elsewhere::Found;
 use super::disk::{DiskOptions, DiskStore, Located, Medium, OpenError, Place, TRAILER_BYTES, split};

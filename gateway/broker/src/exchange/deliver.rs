@@ -19,6 +19,7 @@ use waybill_node::delivery::awaiting;
 use waybill_node::delivery::claims::skip;
 use waybill_node::health::ConsumerWait;
 use waybill_node::holds;
+use waybill_node::kept_files;
 use waybill_node::ledgers::Partition;
 use waybill_node::log_limiter::LogLimiter;
 use waybill_node::payloads::{Payloads, at_once, canonical, with_records};
@@ -264,9 +265,13 @@ pub async fn pieces(
 ) -> Result<Vec<Result<Canonical, Refusal>>, Refusal> {
     let (config, org) = (partition.config()?, &exchange.ledgers.org);
     let permit = |entry: &Arc<BatchEntry>| {
-        if !partition.replica.reader.is_live(entry) {
-            return Err(Refusal::OffsetOutOfRange);
-        }
+        let reader = &partition.replica.reader;
+        let entry = &match reader.is_live(entry) {
+            true => entry.clone(),
+            false => {
+                kept_files::readable(&exchange.ledgers.consensus, reader, entry).ok_or(Refusal::OffsetOutOfRange)?
+            }
+        };
         if entry.sender != *org {
             if !partition.topic.allows(org, PartnerOperation::Read, exchange.ledgers.access_ms()) {
                 return Err(Refusal::TopicDenied);
@@ -396,6 +401,12 @@ fn refusal(undelivered: &Undelivered, partition: &Partition, entry: &BatchEntry,
                 return Refusal::PayloadUnreachable;
             }
             Refusal::KeyLost
+        }
+        // It was to be kept for a sink, and none of the nodes that answer has it.
+        DeliverError::Outbox(OutboxError::Missing { .. }) | DeliverError::Pull(PullError::PeerLost { .. })
+            if entry.dropped.is_some() && !partition.replica.reader.is_live(entry) =>
+        {
+            return Refusal::OffsetOutOfRange;
         }
         DeliverError::Outbox(OutboxError::Missing { .. }) | DeliverError::Pull(PullError::PeerLost { .. })
             if entry.is_in_place() =>

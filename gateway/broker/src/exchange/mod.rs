@@ -117,7 +117,11 @@ impl Exchange {
 
     /// How much of each partner's this node stores. `None` without a connector in this process.
     pub fn tally(&self) -> Option<&Tally> {
-        self.connector.as_ref()?.tally()
+        Some(self.embedded_connector()?.tally())
+    }
+
+    pub(crate) fn embedded_connector(&self) -> Option<&waybill_connector::Connector> {
+        self.connector.as_ref()?.embedded()
     }
 
     /// Whether an offset beyond the high watermark is the client's mistake. It may not be: a node that has just started

@@ -68,7 +68,7 @@ impl File {
     /// Each chunk is verified against the ledger and the manifest's root. Of a partner's whole file, the last bytes come only if
     /// its SHA-256 is right too, and the organisation then signs for it.
     pub fn read(&self, range: Range<u64>) -> Content {
-        self.stream(range, true)
+        self.stream(range, !self.topic.is_for_sink)
     }
 
     fn stream(&self, range: Range<u64>, signs: bool) -> Content {
@@ -158,7 +158,7 @@ impl File {
     /// Refuses a file that does not match. One that has gone during the read is nobody's fault.
     pub(super) fn failed(&self, error: FileError) -> FileError {
         let log = &self.topic.log;
-        if log.entries(&[self.entry.base_offset]).is_ok_and(|now| now.iter().all(|it| it.dropped.is_some())) {
+        if log.entries(&[self.entry.base_offset]).is_ok_and(|now| now.iter().all(|it| self.topic.is_gone(it))) {
             return FileError::NoFile;
         }
         if error == FileError::Mismatch {
@@ -182,7 +182,7 @@ struct Reading {
 impl Reading {
     async fn next(&mut self) -> Result<Vec<Bytes>, FileError> {
         let partition = self.file.topic.allow(PartnerOperation::Read)?;
-        if self.file.entry.withheld.is_some() || self.file.entry.dropped.is_some() {
+        if self.file.entry.withheld.is_some() || self.file.topic.is_gone(&self.file.entry) {
             return Err(FileError::NoFile);
         }
         let (mut start, mut page) = match self.file.only_chunk() {

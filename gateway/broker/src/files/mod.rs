@@ -18,6 +18,8 @@
 //! | `folders` | what the node's sources and sinks tell of their files |
 //! | `follower`, `catalogue` | which file each name stands for |
 //! | `checking` | reading partners' files whole, and signing for them |
+//! | `sinks` | reading dropped files, and signing for what is written |
+//! | `expiry` | alerts for files that expire undelivered |
 //! | `upkeep` | dropping what is replaced, expired or abandoned |
 //! | `log` | one topic's state at this node, and reading its batches |
 //! | `layout` | notes, and the order of a file's chunks |
@@ -29,12 +31,14 @@ mod checking;
 mod commit;
 mod delivery;
 mod error;
+mod expiry;
 mod file;
 mod folders;
 mod follower;
 mod layout;
 mod log;
 mod removal;
+mod sinks;
 mod sources;
 mod topic;
 mod upkeep;

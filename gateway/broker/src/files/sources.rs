@@ -11,7 +11,12 @@ impl FileTopic {
     /// The topic for writing one file from its beginning, without parts. The connector stores none of its bytes, and asks its
     /// [`Originals`](waybill_connector::Originals) for them by `original`.
     pub fn in_place(&self, original: Bytes) -> FileTopic {
-        FileTopic { original: Some(original), ..self.clone() }
+        FileTopic { original: Some(original), ..self.copying() }
+    }
+
+    /// The topic for writing files whose bytes are stored, although they have originals.
+    pub fn copying(&self) -> FileTopic {
+        FileTopic { has_originals: true, ..self.clone() }
     }
 
     /// Resolves when all that this node has published, also before a restart, is on its ledger or never will be.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::{BatchEntry, Withheld};
+use waybill_node::kept_files::waits_for_sinks;
 use waybill_node::ledgers::Partition;
 use waybill_types::access::PartnerOperation;
 use waybill_types::files::{Guard, PieceKind};
@@ -26,6 +27,10 @@ pub struct FileTopic {
     pub(super) name: Arc<str>,
     /// See [`in_place`](Self::in_place).
     pub(super) original: Option<bytes::Bytes>,
+    /// Whether files are read from originals, in place or [copied](Self::copying).
+    pub(super) has_originals: bool,
+    /// See [`for_sink`](Self::for_sink).
+    pub(super) is_for_sink: bool,
 }
 
 /// What a name must be for a change to take effect. Among the organisation's nodes that is atomic.
@@ -44,7 +49,15 @@ pub enum Condition {
 
 impl FileTopic {
     pub(super) fn new(files: Arc<Files>, log: Arc<Log>, session: Option<Session>, name: &str) -> Self {
-        FileTopic { files, log, session: session.map(Arc::new), name: name.into(), original: None }
+        FileTopic {
+            files,
+            log,
+            session: session.map(Arc::new),
+            name: name.into(),
+            original: None,
+            has_originals: false,
+            is_for_sink: false,
+        }
     }
 
     /// The topic's one partition.
@@ -113,10 +126,10 @@ impl FileTopic {
             async { self.log.seen.subscribe().wait_for(|(_, end)| *end > from).await.map_or(from, |seen| seen.1) };
         let end = tokio::time::timeout(TIMEOUT / 6, passed).await.unwrap_or(from);
         let reader = self.allow(PartnerOperation::Read)?.replica.reader;
-        let mut entries = reader.entries(from.max(reader.log_start_offset()), 4 * AT_ONCE)?;
+        let mut entries = reader.entries(from, 4 * AT_ONCE)?;
         entries.retain(|entry| entry.base_offset < end);
         let next = entries.last().map_or(end, |last| last.last_offset() + 1);
-        entries.retain(|entry| entry.is_manifest() && entry.dropped.is_none());
+        entries.retain(|entry| entry.is_manifest() && !self.is_gone(entry));
         Ok((entries, next))
     }
 
@@ -126,7 +139,7 @@ impl FileTopic {
         self.allow(PartnerOperation::Read)?;
         self.log.unread.tried(offsets.last().map_or(0, |last| last + 1), self.log.org()).await;
         let mut entries = self.log.entries(offsets)?;
-        entries.retain(|it| it.is_manifest() && it.dropped.is_none() && it.withheld != Some(Withheld::Rejected));
+        entries.retain(|it| it.is_manifest() && !self.is_gone(it) && it.withheld != Some(Withheld::Rejected));
         let mut firsts: Vec<_> = entries.iter().filter_map(|entry| entry.file()).collect();
         firsts.sort_unstable();
         let mut small = self.log.entries(&firsts)?;
@@ -148,6 +161,11 @@ impl FileTopic {
             entries.iter().zip(manifests).map(|(it, manifest)| (it.base_offset, manifest.and_then(|m| open(it, m))));
         let mut files: BTreeMap<_, _> = files.collect();
         Ok(offsets.iter().map(|offset| files.remove(offset).unwrap_or(Err(FileError::NoFile))).collect())
+    }
+
+    /// Whether the file of a batch is dropped, as far as this user is concerned.
+    pub(super) fn is_gone(&self, entry: &BatchEntry) -> bool {
+        entry.dropped.is_some_and(|reason| !(self.is_for_sink && waits_for_sinks(reason)))
     }
 
     /// Whether two organisations claim the file's name. The owner drops the files of one.

@@ -2,7 +2,7 @@
 
 use super::catalogue::Version;
 use super::log::Log;
-use super::{Delivery, FileError, TIMEOUT, checking, delivery};
+use super::{Delivery, FileError, TIMEOUT, checking, delivery, expiry};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +31,11 @@ pub(super) async fn follow(log: Arc<Log>, check_every: Duration) {
             for version in log.catalogue.read().versions().filter(|it| it.named.is_some() && it.sender != *log.org()) {
                 log.checks.unchecked.add(&version.sender, version.manifest);
             }
+        }
+        if let Some(connector) = log.exchange.embedded_connector()
+            && let Err(error) = expiry::report(&log, connector).await
+        {
+            tracing::debug!(ledger = %log.ledger, %error, "expired files cannot be looked at now");
         }
         let truncated = std::mem::take(&mut *log.truncated.lock());
         let Some(partition) = log.partition().ok().filter(|_| node.looks_after(log.ledger)) else { continue };

@@ -114,8 +114,8 @@ impl FileTopic {
             _ => Some(self.note(file, &Note::Layout(runs)).await?),
         };
         let (size, chunks, Layout { root, in_place, .. }) = (found.size(), found.chunks.len() as u64, found);
-        // An empty file has no chunk to say so.
-        let in_place = in_place || self.original.is_some();
+        // An empty or a copied file has no chunk to say so.
+        let in_place = in_place || self.has_originals;
         let manifest = Manifest { name, size, sha256, metadata, chunks, root, layout, etag: commit.etag, in_place };
         let guard = self.guard(&manifest.name, &commit.condition).await?;
         Ok(Prepared { topic: self.clone(), file, manifest, condition: commit.condition, guard, writer: None })

@@ -2,6 +2,7 @@
 
 use super::Deleted;
 use crate::holds;
+use crate::kept_files;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -35,6 +36,11 @@ impl OwnLedgers {
         OwnLedgers { is_behind: Box::new(is_behind), ..self }
     }
 
+    /// Only our own nodes get a dropped file that is kept for a sink.
+    fn kept_for(&self, org: &OrgId, replica: &ReplicaHandle, entry: &BatchEntry) -> Option<Arc<BatchEntry>> {
+        kept_files::readable(&self.node, &replica.reader, entry).filter(|_| org == self.node.org())
+    }
+
     /// The replica of a ledger whose batch at this offset `org` may have.
     fn readable(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<(ReplicaHandle, Arc<Config>), Refusal> {
         let replica = self.node.replica(ledger).ok_or(Refusal::UnknownLedger)?;
@@ -65,6 +71,7 @@ impl OwnLedgers {
             _ if !is_reader && !is_sender => Err(Refusal::Denied),
             _ if is_held && !is_sender => Err(Refusal::PartnerHeld),
             None if offset < deleted.before => Err(Refusal::Gone),
+            Some(entry) if self.kept_for(org, &replica, &entry).is_some() => Ok((replica, config)),
             Some(entry) if deleted.has(entry.base_offset, entry.last_offset()) || entry.is_discarded() => {
                 Err(Refusal::Gone)
             }
@@ -89,9 +96,11 @@ impl Permissions for OwnLedgers {
         if entry.base_offset != offset {
             return Err(Refusal::NoBatch);
         }
-        if entry.is_discarded() {
-            return Err(Refusal::Gone);
-        }
+        let entry = match self.kept_for(org, &replica, &entry) {
+            Some(kept) => kept,
+            None if entry.is_discarded() => return Err(Refusal::Gone),
+            None => entry,
+        };
         let permit = authorise_sender(&config, org, &entry).map_err(|denied| match denied {
             Denied::NotAReader => Refusal::Denied,
             Denied::OtherLedger => Refusal::UnknownLedger,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_connector::{Awaited, Connector, DeliverError, KeepError, Keeping, Stored, Tally, Verified};
+use waybill_connector::{Awaited, Connector, DeliverError, KeepError, Keeping, Stored, Verified};
 use waybill_consensus::replica::{ReplicaHandle, SubmitError};
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_protocol::error::Refusal;
@@ -44,8 +44,8 @@ impl Payloads for Embedded {
         self.0.await_batches(ledger, connector, linger)
     }
 
-    fn tally(&self) -> Option<&Tally> {
-        Some(self.0.tally())
+    fn embedded(&self) -> Option<&Connector> {
+        Some(&self.0)
     }
 
     fn shutdown(&self) -> BoxFuture<'_, ()> {

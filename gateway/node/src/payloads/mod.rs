@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_connector::{Awaited, DeliverError, KeepError, Keeping, Stored, Tally, Verified};
+use waybill_connector::{Awaited, DeliverError, KeepError, Keeping, Stored, Verified};
 use waybill_consensus::replica::{Executed, ReplicaHandle};
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::ReadPermit;
@@ -47,8 +47,8 @@ pub trait Payloads: Send + Sync {
         None
     }
 
-    /// How much of each partner's the connector has, if it runs in this process.
-    fn tally(&self) -> Option<&Tally> {
+    /// The connector, if it runs in this process.
+    fn embedded(&self) -> Option<&waybill_connector::Connector> {
         None
     }
 

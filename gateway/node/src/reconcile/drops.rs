@@ -1,16 +1,25 @@
-//! Removes the payloads of dropped files. Nobody is served them any more, so there is no delay.
+//! Removes the payloads of dropped files. No client is served them any more, so only sinks delay that.
 
-use super::source::Source;
-use super::{StepError, Work};
+use super::source::{AT_ONCE, Source};
+use super::{Reconciler, StepError, Work};
+use crate::kept_files::{self, KeptFiles};
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use waybill_connector::Removal;
 use waybill_connector::store::Disposal;
-use waybill_ledger::partition::BatchEntry;
-use waybill_types::Height;
+use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_types::files::DropReason;
+use waybill_types::{Height, Offset};
+
+pub(super) async fn learn_of_sinks(all: Arc<Reconciler>) {
+    kept_files::await_reports(&all.node).await;
+    all.knows_sinks.store(true, Ordering::Release);
+}
 
 impl Work<'_> {
-    /// Resolves when all drops that our replica has executed are carried out.
+    /// Carries out the drops that our replica has executed. False if some wait for a sink.
     pub(super) async fn remove_dropped(self, source: &Source) -> Result<bool, StepError> {
         let Some(reader) = source.replica().map(|it| &it.reader).filter(|it| it.has_files()) else { return Ok(true) };
         let (notes, newest) = (&self.connector.progress().dropped, reader.uploads().newest_drop());
@@ -25,7 +34,8 @@ impl Work<'_> {
             for disposal in [Disposal::Remove, Disposal::Destroy] {
                 let due = drops.iter().filter(|it| disposal == Disposal::Remove || it.reason == DropReason::Abandoned);
                 for page in reader.pieces(due.map(|dropped| dropped.file), done) {
-                    let payloads: Vec<_> = page?.iter().flat_map(|entry| self.discarded(entry)).collect();
+                    let payloads: Vec<_> =
+                        self.without_kept(page?)?.iter().flat_map(|entry| self.discarded(entry)).collect();
                     if !payloads.is_empty() {
                         self.discard(&payloads, &[], disposal).await?;
                     }
@@ -34,7 +44,62 @@ impl Work<'_> {
             }
             notes.write(self.ledger, &done)?;
         }
-        Ok(true)
+        self.remove_written(reader).await
+    }
+
+    /// Removes what is before the log start at these offsets, except what sinks have yet to write.
+    pub(super) async fn remove_around_kept(self, reader: &Reader, mut offsets: Range<Offset>) -> Result<(), StepError> {
+        while !offsets.is_empty() {
+            let mut entries = reader.entries(offsets.start, AT_ONCE)?;
+            entries.retain(|entry| entry.base_offset < offsets.end);
+            offsets.start = entries.last().map_or(offsets.end, |last| last.last_offset() + 1);
+            let payloads: Vec<_> =
+                self.without_kept(entries)?.iter().flat_map(|entry| Removal::all_of(entry)).collect();
+            self.discard(&payloads, &[], Disposal::Remove).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn kept_files(self) -> KeptFiles {
+        match self.all.knows_sinks.load(Ordering::Acquire) {
+            true => KeptFiles::of(self.node, self.ledger.topic),
+            false => KeptFiles::all(self.ledger.topic),
+        }
+    }
+
+    /// Takes out the batches that stay for a sink, and notes their files for [`remove_written`](Self::remove_written).
+    pub(super) fn without_kept(self, mut entries: Vec<Arc<BatchEntry>>) -> Result<Vec<Arc<BatchEntry>>, StepError> {
+        let kept = self.kept_files();
+        let files: Vec<_> = entries.extract_if(.., |entry| kept.has(entry)).filter_map(|entry| entry.file()).collect();
+        if !files.is_empty() {
+            self.change_noted(|noted| noted.extend(files))?;
+            self.partition.wake.send_replace(());
+        }
+        Ok(entries)
+    }
+
+    /// Removes the noted files that no sink waits for any more. True if no others are left.
+    async fn remove_written(self, reader: &Reader) -> Result<bool, StepError> {
+        let noted: BTreeSet<Offset> = self.connector.progress().kept.read(self.ledger)?.unwrap_or_default();
+        let kept = self.kept_files();
+        let written: BTreeSet<_> = noted.iter().copied().filter(|file| !kept.has_file(*file)).collect();
+        if !written.is_empty() {
+            let _turn = self.all.disposing.acquire().await;
+            for page in reader.pieces(written.clone(), Height::MAX) {
+                let payloads: Vec<_> = page?.iter().flat_map(|entry| self.discarded(entry)).collect();
+                self.discard(&payloads, &[], Disposal::Remove).await?;
+            }
+            self.change_noted(|noted| noted.retain(|file| !written.contains(file)))?;
+        }
+        Ok(written.len() == noted.len())
+    }
+
+    fn change_noted(self, change: impl FnOnce(&mut BTreeSet<Offset>)) -> Result<(), StepError> {
+        let _alone = self.all.noting_kept.lock();
+        let notes = &self.connector.progress().kept;
+        let mut noted = notes.read(self.ledger)?.unwrap_or_default();
+        change(&mut noted);
+        Ok(notes.write(self.ledger, &noted)?)
     }
 
     /// A batch's payload, if it goes with its file.

@@ -271,6 +271,8 @@ impl Work<'_> {
                 Need::Wait(open) => Some(open),
                 Need::Get => match obtained.next().unwrap_or(Err(Lack::Unavailable)) {
                     Ok(()) => (!is_ours).then_some(Open::Unsigned),
+                    // Its original may be gone for good. The check of its file decides whether to ask again.
+                    Err(Lack::Refused) if entry.is_in_place() => None,
                     Err(lack) => Some(Open::Lacking(lack)),
                 },
             };

@@ -116,6 +116,10 @@ pub struct Reconciler {
     is_counted: watch::Sender<bool>,
     /// Until when pulling ahead waits for that.
     counted_by: Instant,
+    /// Whether the node has learned since its start what sinks have yet to write.
+    knows_sinks: AtomicBool,
+    /// Held while a note of kept files changes, which the scrub does too.
+    noting_kept: Mutex<()>,
     disposing: Semaphore,
     replacing: Semaphore,
     status: Mutex<status::Known>,
@@ -188,6 +192,8 @@ impl Reconciler {
             pulling: Mutex::default(),
             is_counted: watch::Sender::new(false),
             counted_by: Instant::now() + counting::FIRST_COUNT_AWAITED,
+            knows_sinks: AtomicBool::new(false),
+            noting_kept: Mutex::default(),
             disposing: Semaphore::new(DISPOSING_AT_ONCE),
             replacing: Semaphore::new(REPLACING_AT_ONCE),
         })
@@ -206,6 +212,7 @@ impl Reconciler {
         tasks.restarting("counting", this.clone(), counting::follow);
         tasks.restarting("room", this.clone(), counting::watch);
         tasks.restarting("stores", this.clone(), status::watch_stores);
+        tasks.restarting_job("kept-files", this.clone(), drops::learn_of_sinks);
         tasks.restarting_job("copying", this.clone(), status::await_payloads);
     }
 

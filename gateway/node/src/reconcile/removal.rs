@@ -24,6 +24,8 @@ pub(super) struct State {
     due: Option<(Offset, Instant)>,
     /// What the cursor says.
     removed_before: Option<Offset>,
+    /// The cursor stops at the first file that a sink has yet to write. Before this offset, only such files are left.
+    only_kept_before: Offset,
 }
 
 impl Work<'_> {
@@ -56,7 +58,17 @@ impl Work<'_> {
             self.connector.end_rewrite(self.ledger, pending.batches.iter().map(|batch| batch.after).collect()).await?;
         }
         self.connector.settle().await?;
-        let offsets = next..end.min(wanted);
+        let mut offsets = next..end.min(wanted);
+        if let Some(reader) = source.replica().map(|it| &it.reader).filter(|it| it.has_files()) {
+            let first_kept = self.kept_files().first().max(next);
+            self.remove_around_kept(reader, first_kept.max(state.only_kept_before)..offsets.end).await?;
+            state.only_kept_before = offsets.end;
+            offsets.end = offsets.end.min(first_kept);
+            if offsets.is_empty() {
+                state.due = None;
+                return Ok(false);
+            }
+        }
         let is_erased = source.is_deleted && has_erasures || self.may_be_erased(source, &offsets)?;
         // Destroying a page at a time would copy the later pages again and again, so all are removed first.
         for disposal in [Disposal::Remove].into_iter().chain(is_erased.then_some(Disposal::Destroy)) {
@@ -71,7 +83,7 @@ impl Work<'_> {
         self.destroy_listed(source, offsets.clone()).await?;
         let next = offsets.end.min(deleted_before).max(next);
         notes.write(self.ledger, &next)?;
-        *state = State { due: None, removed_before: Some(next) };
+        *state = State { due: None, removed_before: Some(next), ..*state };
         Ok(offsets.end == wanted)
     }
 

@@ -24,6 +24,7 @@ impl Work<'_> {
         let (reader, keeps_erased) = (&replica.reader, self.all.keeps_erased.is_some());
         let (erasures, mut stale, mut partners) = (reader.erasures(), Vec::new(), Vec::new());
         let removed_before = self.connector.progress().removed.read(self.ledger)?.unwrap_or(0);
+        let mut dropped = Vec::new();
         for (entry, holding) in held {
             if entry.last_offset() < removed_before.min(reader.log_start_offset()) {
                 stale.extend(Removal::all_of(entry));
@@ -31,7 +32,7 @@ impl Work<'_> {
                 let is_back = !keeps_erased && (holding.has_current || holding.former.is_some());
                 stale.extend(Removal::all_of(entry).filter(|_| is_back));
             } else if entry.is_discarded() {
-                stale.extend(self.discarded(entry).filter(|_| holding.has_current));
+                dropped.extend(holding.has_current.then(|| entry.clone()));
             } else if holding.former.is_some() && !(keeps_erased && erasures.newest_in(entry) > 0) {
                 if entry.sender != *self.node.org() {
                     partners.push(entry.clone());
@@ -40,6 +41,7 @@ impl Work<'_> {
                 }
             }
         }
+        stale.extend(self.without_kept(dropped)?.iter().flat_map(|entry| self.discarded(entry)));
         while !partners.is_empty() && Source::of(self.node, self.ledger).replica().is_some() {
             match self.log(replica).replaced(partners.clone())? {
                 Some(replaced) => {

@@ -1,0 +1,53 @@
+//! Raises an alert for each file that this node has sent, and that the log start passes before every reader has it.
+
+use super::log::{AT_ONCE, Log};
+use super::{Delivery, FileError, delivery};
+use waybill_connector::Connector;
+use waybill_connector::store::StoreError;
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::partition::BatchEntry;
+use waybill_node::ledgers::Partition;
+use waybill_types::files::DropReason;
+
+/// Goes on from a durable cursor, since the owner expires files also while their sender is down.
+pub(super) async fn report(log: &Log, connector: &Connector) -> Result<(), FileError> {
+    let unavailable = |error: StoreError| FileError::Unavailable(error.to_string());
+    let partition = log.partition()?;
+    let reader = &partition.replica.reader;
+    // The global ledger has the signatures that came before its own log start.
+    let end = log.ledgers().consensus.global().deleted_before(log.ledger).min(reader.log_start_offset());
+    let notes = &connector.progress().expired;
+    let Some(mut next) = notes.read(log.ledger).map_err(unavailable)? else {
+        return notes.write(log.ledger, &end).map_err(unavailable);
+    };
+    while next < end {
+        let mut entries = reader.entries(next, AT_ONCE)?;
+        entries.retain(|entry| entry.base_offset < end);
+        next = entries.last().map_or(end, |last| last.last_offset() + 1);
+        entries.retain(|it| it.is_manifest() && it.dropped == Some(DropReason::Expired) && connector.holds(it));
+        for manifest in entries {
+            if let Some(reason) = lack(log, &partition, &manifest)? {
+                let finding = Finding::failed(Check::FileExpired, Subject::Topic).on(log.ledger);
+                log.ledgers()
+                    .consensus
+                    .findings()
+                    .raise(finding.with("offset", manifest.base_offset).with("reason", reason));
+            }
+        }
+        notes.write(log.ledger, &next).map_err(unavailable)?;
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}
+
+/// Who lacks a file. On a lazy topic, readers take only what they want.
+fn lack(log: &Log, partition: &Partition, manifest: &BatchEntry) -> Result<Option<String>, FileError> {
+    let deliveries = delivery::deliveries(log, partition, manifest.base_offset, &manifest.sender)?;
+    if deliveries.is_empty() {
+        let is_from_source = manifest.send.piece.as_ref().is_some_and(|piece| piece.kind.is_in_place());
+        return Ok(is_from_source.then(|| "no partner may read the topic".into()));
+    }
+    let lacking = deliveries.iter().filter(|(_, it)| !matches!(it, Delivery::Checked(_) | Delivery::Unread));
+    let names = Vec::from_iter(lacking.map(|(org, _)| org.as_str())).join(", ");
+    Ok((!names.is_empty()).then(|| format!("not received by {names}")))
+}

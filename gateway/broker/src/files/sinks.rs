@@ -1,0 +1,31 @@
+//! What a sink needs of its topic.
+
+use super::{Delivery, File, FileTopic, checking, delivery};
+use waybill_ledger::partition::BatchEntry;
+use waybill_types::Offset;
+
+impl FileTopic {
+    /// The topic with the dropped files that are [kept](waybill_node::kept_files). Reading a file does not [sign](File::sign) for it.
+    pub fn for_sink(self) -> FileTopic {
+        FileTopic { is_for_sink: true, ..self }
+    }
+
+    /// Whether the organisation's signature for a file is certified.
+    pub fn is_signed(&self, manifest: Offset) -> bool {
+        checking::is_signed(&self.log, manifest)
+    }
+
+    /// Whether any reader has signed for a file. If its original is gone after that, it is not expected back.
+    pub fn has_reached_a_reader(&self, manifest: &BatchEntry) -> bool {
+        let Ok(partition) = self.log.partition() else { return false };
+        delivery::deliveries(&self.log, &partition, manifest.base_offset, &manifest.sender)
+            .is_ok_and(|all| all.values().any(|delivery| matches!(delivery, Delivery::Checked(_))))
+    }
+}
+
+impl File {
+    /// Signs for a file that a sink has read whole and written.
+    pub fn sign(&self) {
+        checking::pass(&self.topic.log, &self.entry);
+    }
+}

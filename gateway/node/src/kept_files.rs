@@ -1,0 +1,78 @@
+//! Files that are dropped or expired, and stay at the organisation's nodes until its sinks have written them.
+
+use std::sync::Arc;
+use std::time::Duration;
+use waybill_consensus::node::Node;
+use waybill_ledger::organisation::Command;
+use waybill_ledger::organisation::sinks::Unwritten;
+use waybill_ledger::partition::{BatchEntry, Reader};
+use waybill_types::files::DropReason;
+use waybill_types::{Codec, Offset, TopicId};
+
+const LEDGER_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// What the sinks of one topic have yet to write, at one moment.
+pub(crate) struct KeptFiles(Vec<Unwritten>);
+
+impl KeptFiles {
+    pub fn of(node: &Node, topic: TopicId) -> Self {
+        let roster = node.roster();
+        let is_ours = |id| roster.nodes_of(node.org()).iter().any(|ours| ours.id == id);
+        let sinks = node.organisation().sinks();
+        let of_topic = sinks.iter().filter(|((at, _), unwritten)| unwritten.topic == topic && is_ours(*at));
+        KeptFiles(of_topic.map(|(_, unwritten)| unwritten.clone()).collect())
+    }
+
+    /// For a node that does not know yet.
+    pub fn all(topic: TopicId) -> Self {
+        KeptFiles(vec![Unwritten::new(topic, [].into(), 0)])
+    }
+
+    pub fn has_file(&self, file: Offset) -> bool {
+        self.0.iter().any(|unwritten| unwritten.contains(file))
+    }
+
+    /// Whether a batch stays although its file is dropped.
+    pub fn has(&self, entry: &BatchEntry) -> bool {
+        entry.dropped.is_some_and(waits_for_sinks) && entry.file().is_some_and(|file| self.has_file(file))
+    }
+
+    /// No batch before this offset stays.
+    pub fn first(&self) -> Offset {
+        self.0.iter().map(Unwritten::first).min().unwrap_or(Offset::MAX)
+    }
+}
+
+/// Whether a file that is dropped for this reason is still written to sinks.
+pub fn waits_for_sinks(reason: DropReason) -> bool {
+    match reason {
+        DropReason::Deleted | DropReason::Replaced | DropReason::Expired | DropReason::Withdrawn => true,
+        DropReason::Abandoned | DropReason::Refused | DropReason::Erased => false,
+    }
+}
+
+/// A dropped file's batch as the ledger checks permit it, if it is kept.
+pub fn readable(node: &Node, reader: &Reader, entry: &BatchEntry) -> Option<Arc<BatchEntry>> {
+    let is_kept = entry.dropped.is_some()
+        && KeptFiles::of(node, entry.ledger.topic).has(entry)
+        && !reader.erasures().touch(entry.base_offset, entry.last_offset());
+    is_kept.then(|| Arc::new(BatchEntry { withheld: None, ..entry.clone() }))
+}
+
+/// Records what one of this node's sinks has yet to write, or that it is gone. False if that must be repeated.
+pub async fn report(node: &Node, sink: u64, unwritten: Option<Unwritten>) -> bool {
+    let id = (node.id(), sink);
+    if node.organisation().sinks().get(&id) == unwritten.as_ref() {
+        return true;
+    }
+    node.global().system().rules().keep_files_for_sinks()
+        && node.write_organisation(Command::Sink((id, unwritten)).to_bytes(), LEDGER_TIMEOUT).await.is_ok()
+}
+
+/// Resolves when this node has all that sinks have reported so far.
+pub async fn await_reports(node: &Node) {
+    while node.organisation_barrier(LEDGER_TIMEOUT).await.is_err() {
+        waybill_tasks::tick(RETRY_PAUSE).await;
+    }
+}
