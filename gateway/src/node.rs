@@ -9,7 +9,7 @@
 //! A new node waits for the others without a time limit, so nodes may start in any order. One that has its ledgers
 //! serves reads alone.
 
-use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig, reload_trust};
+use crate::config::{ConnectorConfig, Mistakes, NodeConfig, Prepared, ProcessConfig, reload_folders, reload_trust};
 use crate::credentials::Root;
 use crate::credentials::certificates::Certificates;
 use crate::credentials::renewal::Current;
@@ -24,6 +24,7 @@ use waybill_broker::security::certificates::Trust;
 use waybill_broker::security::tls::Keystore;
 use waybill_broker::server::{self, BoundListener, NoCertificate};
 use waybill_broker::settings::Settings;
+use waybill_folders::Folders;
 use waybill_ledger::genesis::Agreement;
 use waybill_node::listener::{Address, Listener};
 use waybill_s3::S3Listener;
@@ -102,10 +103,18 @@ pub struct Node {
     /// Bound, but not served until the node opens.
     clients: ClientListeners,
     /// `None` without a configuration file, as in `waybill dev`.
-    certificates: Option<Arc<Certificates>>,
-    /// Read again for clients' certificates. A connector has no clients.
-    config_file: Option<PathBuf>,
+    configured: Option<Configured>,
     serving: Tasks,
+}
+
+/// What a node reads again from the files of its configuration.
+#[derive(Clone)]
+struct Configured {
+    file: PathBuf,
+    /// A separate connector has no clients.
+    is_connector: bool,
+    certificates: Arc<Certificates>,
+    folders: Folders,
 }
 
 impl Node {
@@ -126,7 +135,7 @@ impl Node {
             if let Some(listener) = web {
                 web::serve(broker.clone(), listener, &serving);
             }
-            Ok(Node { broker, clients, certificates: None, config_file: None, serving })
+            Ok(Node { broker, clients, configured: None, serving })
         })
     }
 
@@ -142,7 +151,7 @@ impl Node {
         if let Some(address) = page {
             node.serving.span().in_scope(|| tracing::info!(%address, "the web page is served over HTTPS"));
         }
-        Ok(Node { config_file: Some(config.process.file.clone()), ..node })
+        Ok(node)
     }
 
     /// Starts a separate connector process.
@@ -186,6 +195,7 @@ impl Node {
             connector_listener,
             settings,
         };
+        let is_connector = trust.is_none();
         let node = Self::assemble(Parts { broker, listeners, trust, metrics }).await?;
         let Node { broker, serving, .. } = &node;
         let (file, consensus) = (config.genesis.clone(), broker.ledgers.consensus.clone());
@@ -204,10 +214,13 @@ impl Node {
             node.shutdown().await;
             return Err(BrokerError::Node(reason.into()).into());
         }
-        waybill_folders::start(broker, &config.folders, serving);
+        let folders = Folders::start(broker, &config.folders, serving);
         crate::joining::start(config, &agreement, (broker.clone(), identity), serving);
         serving.restarting("certificates", certificates.clone(), Certificates::watch);
-        Ok(Node { certificates: Some(certificates), ..node })
+        Ok(Node {
+            configured: Some(Configured { file: config.file.clone(), is_connector, certificates, folders }),
+            ..node
+        })
     }
 
     /// The node's broker.
@@ -217,11 +230,7 @@ impl Node {
 
     /// A handle for reloading keys and certificates while the node runs.
     pub fn renewal(&self) -> Renewal {
-        Renewal {
-            certificates: self.certificates.clone(),
-            config_file: self.config_file.clone(),
-            broker: self.broker.clone(),
-        }
+        Renewal { configured: self.configured.clone(), broker: self.broker.clone() }
     }
 
     /// Waits until the node can serve reads, and lets Kafka clients in, if it has listeners for them.
@@ -257,21 +266,21 @@ impl Node {
     }
 }
 
-/// Reloads the keys and certificates that an operator has renewed.
+/// Reloads the keys and certificates that an operator has renewed, and the sources and sinks.
 pub struct Renewal {
-    config_file: Option<PathBuf>,
-    certificates: Option<Arc<Certificates>>,
+    configured: Option<Configured>,
     broker: Arc<Broker>,
 }
 
 impl Renewal {
     /// Reloads the certificates and the provider's keys, and generates a new key for group names if the old key's file was deleted.
     pub fn start(&self) {
-        if let Some(certificates) = &self.certificates {
+        if let Some(Configured { file, is_connector, certificates, folders }) = &self.configured {
             certificates.reload();
-        }
-        if let Some(file) = &self.config_file {
-            reload_trust(file, &self.broker.logins);
+            if !is_connector {
+                reload_trust(file, &self.broker.logins);
+            }
+            reload_folders(file, *is_connector, &self.broker, folders);
         }
         self.broker.logins.refresh_keys();
         let broker = self.broker.clone();

@@ -10,48 +10,38 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `running` | starting, stopping and reloading |
 //! | `source` | noticing, sending, withdrawing, moving and deleting originals |
-//! | `sink` | writing each file once |
+//! | `sink` | writing each file once, and in order |
 //! | `originals` | reading chunks for the connector |
 //! | `session` | opening a topic, pausing, and alerts |
 //! | `state` | what outlives the process |
 //! | `settings` | what the configuration says |
 //! | `medium` | folders and buckets, read in one way |
 //! | `root` | other people's names below a folder |
+//! | `patterns` | patterns for names |
+//! | `mounts`, `system` | what the operating system knows of mounts, open files and users |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
 extern crate alloc;
 
 mod medium;
+mod mounts;
 mod originals;
+mod patterns;
 mod root;
+mod running;
 mod session;
 mod settings;
 mod sink;
 mod source;
 mod state;
+mod system;
 
 pub use medium::Medium;
+pub use patterns::{Patterns, TRIGGER_METADATA};
 pub use root::{Place, Root, TEMPORARY_PREFIX, check_name};
-pub use settings::{AfterDelivery, Settings, SinkSettings, SourceSettings};
-
-use originals::Sources;
-use std::sync::Arc;
-use waybill_broker::broker::Broker;
-use waybill_tasks::Tasks;
-
-/// Starts a node's sources and sinks. Sources need a connector in this process.
-pub fn start(broker: &Arc<Broker>, settings: &Settings, tasks: &Tasks) {
-    if let Some(connector) = &broker.connector {
-        let sources = Arc::new(Sources::new(&settings.sources));
-        connector.use_originals(sources.clone());
-        for origin in sources.origins() {
-            let state = (broker.clone(), origin.clone(), tasks.clone());
-            tasks.restarting("source", state, |(broker, origin, tasks)| source::drive(broker, origin, tasks));
-        }
-    }
-    for sink in &settings.sinks {
-        tasks.restarting("sink", (broker.clone(), sink.clone()), |(broker, sink)| sink::drive(broker, sink));
-    }
-}
+pub use running::Folders;
+pub use settings::{AfterDelivery, OnExisting, Permissions, Settings, SinkSettings, SourceSettings};
+pub use system::group_id;

@@ -1,15 +1,18 @@
 //! Reads chunks for the connector, from where their originals are or have been moved to.
 
-use crate::medium::Stamp;
+use crate::medium::aside::Aside;
+use crate::medium::{Medium, Stamp};
 use crate::settings::{AfterDelivery, SourceSettings};
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::FutureExt;
 use futures_util::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::future::ready;
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 use waybill_connector::{Extent, Originals};
 use waybill_types::{Codec, TopicId, codec_struct};
@@ -34,47 +37,64 @@ pub(crate) struct Origin {
     pub suspects: Mutex<HashMap<String, Stamp>>,
     /// Asks for a scan.
     pub changed: Notify,
+    /// Whether the last scan has succeeded. Otherwise a missing original may be on a disk that is not mounted.
+    pub is_readable: AtomicBool,
 }
 
 /// A node's sources.
-pub(crate) struct Sources(Vec<Arc<Origin>>);
+#[derive(Default)]
+pub(crate) struct Sources(Mutex<Vec<Arc<Origin>>>);
 
 impl Sources {
-    pub fn new(settings: &[SourceSettings]) -> Self {
+    /// Makes these the sources, and returns those that are new.
+    pub fn replace(&self, settings: &[SourceSettings]) -> Vec<Arc<Origin>> {
+        let mut origins = self.0.lock();
+        origins.retain(|origin| settings.contains(&origin.settings));
         let origin = |settings| {
-            Arc::new(Origin { settings, topic: Mutex::default(), suspects: Mutex::default(), changed: Notify::new() })
+            let (topic, suspects, changed, is_readable) = Default::default();
+            Arc::new(Origin { settings, topic, suspects, changed, is_readable })
         };
-        Sources(settings.iter().cloned().map(origin).collect())
+        let is_new = |settings: &&SourceSettings| origins.iter().all(|origin| origin.settings != **settings);
+        let new: Vec<_> = settings.iter().filter(is_new).cloned().map(origin).collect();
+        origins.extend(new.clone());
+        new
     }
 
-    pub fn origins(&self) -> &[Arc<Origin>] {
-        &self.0
-    }
-
-    fn find(&self, extent: &Extent) -> Option<(&Origin, Original)> {
+    fn find(&self, extent: &Extent) -> Option<(Arc<Origin>, Original)> {
         let original = Original::from_bytes(&extent.original).ok()?;
-        Some((self.0.iter().find(|origin| *origin.topic.lock() == Some(original.topic))?, original))
+        Some((self.0.lock().iter().find(|origin| *origin.topic.lock() == Some(original.topic))?.clone(), original))
     }
 }
 
 impl Originals for Sources {
     fn read(&self, extent: Extent) -> BoxStream<'static, Result<Bytes, String>> {
-        let is_starting = self.0.iter().any(|origin| origin.topic.lock().is_none());
+        let is_starting = self.0.lock().iter().any(|origin| origin.topic.lock().is_none());
         let Some((origin, Original { name, stamp, .. })) = self.find(&extent) else {
             return stream::iter(is_starting.then(|| Err("its source has not started".into()))).boxed();
         };
-        let mut places = vec![(origin.settings.medium.clone(), name.clone(), true)];
-        if let AfterDelivery::Move(to) = &origin.settings.after {
-            places.extend([stamp.second_name(&name), name].map(|name| (to.clone(), name, false)));
+        let range = extent.position..extent.position + u64::from(extent.size_bytes);
+        let read = |medium: &Medium, name: &str| medium.clone().read(name.into(), range.clone()).boxed();
+
+        // In the order in which an original passes them, so that one which moves meanwhile is found.
+        let mut places = vec![read(&origin.settings.medium, &name)];
+        if let Medium::Folder(folder) = origin.settings.medium.clone() {
+            let (name, range) = (name.clone(), range.clone());
+            places.push(
+                async move { folder.with_root(move |root| Aside::read(root, &name, stamp, range)).await }.boxed(),
+            );
         }
-        let reads = stream::iter(places).then(move |(medium, name, is_source)| async move {
-            match medium.read(name.into(), extent.position..extent.position + u64::from(extent.size_bytes)).await {
+        if let AfterDelivery::Move(to) = &origin.settings.after {
+            places.extend([read(to, &stamp.second_name(&name)), read(to, &name)]);
+        }
+        let reads = stream::iter(places).enumerate().then(|(place, reading)| async move {
+            match reading.await {
                 Ok((bytes, _)) => Some(Ok(bytes)),
                 // A reader waits for what is unavailable before it takes later files, so that is only said of a whole source.
-                Err(error) => (is_source && error.kind() == ErrorKind::Other).then(|| Err(error.to_string())),
+                Err(error) => (place == 0 && error.kind() == ErrorKind::Other).then(|| Err(error.to_string())),
             }
         });
-        reads.filter_map(ready).boxed()
+        let paused = (!origin.is_readable.load(Ordering::Relaxed)).then(|| Err("its source is paused".into()));
+        reads.filter_map(ready).chain(stream::iter(paused)).boxed()
     }
 
     fn differs(&self, extent: &Extent) {

@@ -2,7 +2,7 @@
 //!
 //! A path is walked one descriptor at a time, so a link that appears during the walk is not followed either.
 
-use rustix::fs::{AtFlags, Mode, OFlags, RenameFlags};
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
@@ -32,6 +32,8 @@ pub(crate) fn is_temporary(name: &str) -> bool {
     beginnings.any(|beginning| beginning.eq_ignore_ascii_case(TEMPORARY_PREFIX))
 }
 
+type SetUp<'a> = &'a dyn Fn(&Root) -> io::Result<()>;
+
 /// An open folder.
 #[derive(Clone, Debug)]
 pub struct Root(pub(crate) Arc<File>);
@@ -44,12 +46,17 @@ impl Root {
 
     /// Where a name belongs. Fails with [`ErrorKind::NotADirectory`] if a link or a file is on the way.
     pub fn find(&self, name: &str) -> io::Result<Place> {
-        self.walk(name, false)
+        self.walk(name, None)
     }
 
     /// The same, and creates the folders on the way.
     pub fn make_way(&self, name: &str) -> io::Result<Place> {
-        self.walk(name, true)
+        self.make_way_with(name, &|_| Ok(()))
+    }
+
+    /// The same, and calls `set_up` for each new folder. One for which that fails is removed again.
+    pub(crate) fn make_way_with(&self, name: &str, set_up: SetUp) -> io::Result<Place> {
+        self.walk(name, Some(set_up))
     }
 
     /// A place in this folder for an unfinished file. `tag` is the caller's own text.
@@ -67,19 +74,48 @@ impl Root {
         Ok(Root(Arc::new(rustix::fs::openat(&self.0, step, FOLDER | OFlags::NOFOLLOW, Mode::empty())?.into())))
     }
 
-    fn walk(&self, name: &str, creates: bool) -> io::Result<Place> {
+    /// Enters each step of a path that a listing has given.
+    pub(crate) fn descend(&self, path: &str) -> io::Result<Root> {
+        path.split_terminator('/').try_fold(self.clone(), |folder, step| folder.enter(step))
+    }
+
+    /// Enters a folder, which is created if need be.
+    pub(crate) fn make_folder(&self, step: &str, set_up: SetUp) -> io::Result<Root> {
+        match rustix::fs::mkdirat(&self.0, step, Mode::from(0o777)) {
+            Ok(()) => set_up(&self.enter(step)?).inspect_err(|_| _ = self.remove_folder(step))?,
+            // sshfs has no error of its own for a folder that exists.
+            Err(error) => {
+                return self.enter(step).map_err(|other| if error == Errno::EXIST { other } else { error.into() });
+            }
+        }
+        self.enter(step)
+    }
+
+    /// Fails unless it is empty.
+    pub(crate) fn remove_folder(&self, step: &str) -> io::Result<()> {
+        Ok(rustix::fs::unlinkat(&self.0, step, AtFlags::REMOVEDIR)?)
+    }
+
+    /// Those of its entries that are UTF-8.
+    pub(crate) fn entries(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in Dir::read_from(&self.0)? {
+            names
+                .extend(entry?.file_name().to_str().ok().filter(|name| ![".", ".."].contains(name)).map(str::to_owned));
+        }
+        Ok(names)
+    }
+
+    fn walk(&self, name: &str, set_up: Option<SetUp>) -> io::Result<Place> {
         check_name(name)?;
         let (mut folder, mut steps) = (self.clone(), name.split('/'));
         let leaf = steps.next_back().unwrap_or_default().to_owned();
         for step in steps {
-            folder = match folder.enter(step) {
-                Err(error) if creates && error.kind() == ErrorKind::NotFound => {
-                    match rustix::fs::mkdirat(&folder.0, step, Mode::from(0o777)) {
-                        Ok(()) | Err(Errno::EXIST) => folder.enter(step)?,
-                        Err(error) => return Err(error.into()),
-                    }
+            folder = match (folder.enter(step), set_up) {
+                (Err(error), Some(set_up)) if error.kind() == ErrorKind::NotFound => {
+                    folder.make_folder(step, set_up)?
                 }
-                entered => entered?,
+                (entered, _) => entered?,
             };
         }
         Ok(Place { folder, leaf })

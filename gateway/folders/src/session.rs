@@ -1,5 +1,7 @@
 //! What sources and sinks share: opening their topic and their state, and telling operators when they pause.
 
+use waybill_storage::table::Table;
+
 use crate::medium::Medium;
 use crate::state::State;
 use metrics::{Gauge, gauge};
@@ -9,15 +11,16 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use waybill_broker::broker::Broker;
-use waybill_broker::files::{FileError, FileTopic};
+use waybill_broker::files::{Event, FileError, FileTopic, Stage};
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_tasks::{blocking, tick};
 use waybill_types::LedgerId;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const CLOSED_POLL: Duration = Duration::from_millis(50);
 /// A topic is often unavailable for a moment, as when its leader changes.
 const ALERT_AFTER: Duration = Duration::from_secs(15);
 /// Each repeat of an alert costs the organisation's nodes a sync.
@@ -77,6 +80,11 @@ impl Status {
         let id = waybill_types::hex::encode(&topic.ledger().topic.0);
         let dir = self.broker.dir.join("folders").join(format!("{id}-{name}"));
         *self.opened.lock() = Some((topic.ledger(), dir.clone()));
+        // A thread of the last session may still be at work, as after a reload.
+        let began = Instant::now();
+        while Table::is_open(&dir) && began.elapsed() < ALERT_AFTER {
+            sleep(CLOSED_POLL).await;
+        }
         Ok(Session { status: self.clone(), topic, state: blocking(move || State::open(&dir)).await? })
     }
 
@@ -142,6 +150,13 @@ impl Status {
     }
 }
 
+impl Drop for Status {
+    /// One that a reload has removed is not paused.
+    fn drop(&mut self) {
+        self.gauge.set(0.0);
+    }
+}
+
 /// From opening a topic until the first failure that leaves the state in doubt.
 pub(crate) struct Session {
     pub status: Arc<Status>,
@@ -150,6 +165,11 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    /// Something that has happened to a file just now.
+    pub fn event(&self, stage: Stage, reason: impl Display) -> Event {
+        Event { time_ms: self.status.broker.ledgers.now_ms(), stage, reason: reason.to_string() }
+    }
+
     pub fn reader(&self) -> Result<Reader, FileError> {
         let replica = self.status.broker.ledgers.consensus.replica(self.topic.ledger());
         let replica = replica.filter(|_| !self.topic.is_closed());

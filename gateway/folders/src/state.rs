@@ -30,8 +30,35 @@ pub(crate) enum Row {
     Name(Key),
     /// A manifest that a sink has yet to write, or to sign for.
     Pending(Offset),
+    /// The owner, mode and link count that an original had when it was last read.
+    Attributes(Key),
+    /// When a sink began.
+    Began,
+    /// What a sink has done with a manifest, until the log start passes that.
+    Event(Offset),
+    /// A manifest that a user wants written again.
+    Again(Offset),
+    /// Where a sink's file system was last mounted.
+    MountPoint,
+    /// Where a sink has last had its temporary files.
+    TemporaryDir,
+    /// Where the log ended when a sink last skipped a withdrawn file.
+    Withdrawn,
 }
-codec_enum!(Row { 1 => Secret, 2 => Next, 3 => Mount, 4 => Name(key), 5 => Pending(offset) });
+codec_enum!(Row {
+    1 => Secret,
+    2 => Next,
+    3 => Mount,
+    4 => Name(key),
+    5 => Pending(offset),
+    6 => Attributes(key),
+    7 => Began,
+    8 => Event(offset),
+    9 => Again(offset),
+    10 => MountPoint,
+    11 => TemporaryDir,
+    12 => Withdrawn,
+});
 
 impl Row {
     pub fn set(self, value: &impl Codec) -> Change {

@@ -29,7 +29,7 @@ pub(super) enum Kind {
 /// Leaves a margin within the ten seconds that a node is given to stop.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(8);
 
-/// Runs a node or a connector until Ctrl-C or SIGTERM. SIGHUP reloads renewed keys and certificates.
+/// Runs a node or a connector until Ctrl-C or SIGTERM. SIGHUP reloads keys, certificates, sources and sinks.
 pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), CliError> {
     logging::log(arguments.log_format);
     let runtime = super::node_runtime()?;

@@ -1,12 +1,16 @@
 //! The tables `[[source]]` and `[[sink]]`.
 
+use super::bucket_credentials;
+
 use super::WEEK_MS;
 use super::process::ProcessConfig;
-use super::values::{Mistakes, Values, number};
+use super::values::{Environment, Mistakes, Values, flag, number};
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
-use waybill_folders::{AfterDelivery, Medium, Settings, SinkSettings, SourceSettings};
+use waybill_folders::{
+    AfterDelivery, Medium, OnExisting, Patterns, Permissions, Settings, SinkSettings, SourceSettings, group_id,
+};
 use waybill_types::NodeId;
 
 /// The node's own files and directories, each with what it is called. No partner may read or write there.
@@ -71,7 +75,6 @@ impl<'a> Table<'a> {
             false => topic(text),
         });
         let medium = self.read("path", "", &medium_of);
-        let ms = |text: &str, least| number(text, least..=WEEK_MS).map(|ms| Duration::from_millis(ms.unsigned_abs()));
         let settle = self.read("settle.ms", "5000", |text| ms(text, 0));
         let scan_every = self.read("scan.ms", "5000", |text| ms(text, 10));
         let to = self.read("move.to", "", |text| {
@@ -102,34 +105,120 @@ impl<'a> Table<'a> {
                 false => Ok(after),
             }
         });
+        let [include, exclude, trigger] =
+            ["include", "exclude", "trigger"].map(|key| self.read(key, "", Patterns::parse));
+        let excludes_well_known = self.read("exclude.defaults", "true", flag);
+        let [resends, copies] = ["resend", "copy"].map(|key| self.read(key, "false", flag));
+        let watch = self.read("watch.ms", "300000", |text| ms(text, 0));
+        let open_alert_after = self.read("open.alert.ms", "300000", |text| ms(text, 100));
+        let order_timeout = self.order_timeout();
+        let mount = self.mount(medium.as_ref());
         Some(SourceSettings {
             topic: topic?,
             medium: medium?,
             settle: settle?,
             scan_every: scan_every?,
             after: after??,
+            include: include?,
+            exclude: exclude?,
+            well_known: if excludes_well_known? { Patterns::well_known() } else { Patterns::default() },
+            trigger: trigger?,
+            resends: resends?,
+            copies: copies?,
+            watch: watch?,
+            open_alert_after: open_alert_after?,
+            order_timeout: order_timeout?,
+            mount: mount?,
         })
     }
 
     fn sink(mut self, earlier: &Settings) -> Option<SinkSettings> {
         let (medium_of, topic) = (self.parser(), self.read("topic", "", topic));
-        let (path, medium) = self.read("path", "", |text| {
+        let place = self.read("path", "", |text| {
             let (medium, sinks) = (medium_of(text)?, earlier.sinks.iter().map(|it| (&it.topic, &it.medium)));
             let mut others = earlier.sources.iter().map(|it| (&it.topic, &it.medium)).chain(sinks);
             match others.any(|other| Some(other.0) == topic.as_ref() && overlap(other.1, &medium)) {
                 true => Err("it overlaps a source or another sink of the same topic".into()),
                 false => Ok((text.to_owned(), medium)),
             }
-        })?;
-        Some(SinkSettings { topic: topic?, path, medium })
+        });
+        let (path, medium) = place.unzip();
+        let on_existing = self.read("on.existing", "", |text| match text {
+            "" => Ok(OnExisting::ReplaceAndAlert),
+            "replace" => Ok(OnExisting::Replace),
+            "wait" => Ok(OnExisting::Wait),
+            "number" => Ok(OnExisting::Number),
+            _ => Err("must be replace, wait or number".into()),
+        });
+        let [exclude, trigger] = ["exclude", "trigger"].map(|key| self.read(key, "", Patterns::parse));
+        let order_timeout = self.order_timeout();
+        let mount = self.mount(medium.as_ref());
+        let temporary_dir = self.read_for_folder("temp.dir", medium.as_ref(), |text| {
+            medium_of(text)?.path().map(Path::to_owned).ok_or("name a folder on the same file system as path".into())
+        });
+        let file_mode = self.read_for_folder("file.mode", medium.as_ref(), |text| mode(text, 0o400, 0o777));
+        let folder_mode = self.read_for_folder("folder.mode", medium.as_ref(), |text| mode(text, 0o700, 0o3777));
+        let group = self.read_for_folder("group", medium.as_ref(), |text| {
+            group_id(text).ok_or("this machine has no such group: create it, or give its number".into())
+        });
+        Some(SinkSettings {
+            topic: topic?,
+            path: path?,
+            medium: medium?,
+            on_existing: on_existing?,
+            exclude: exclude?,
+            trigger: trigger?,
+            order_timeout: order_timeout?,
+            mount: mount?,
+            temporary_dir: temporary_dir?,
+            permissions: Permissions { file_mode: file_mode?, folder_mode: folder_mode?, group: group? },
+        })
+    }
+
+    fn order_timeout(&mut self) -> Option<Duration> {
+        self.read("order.timeout.ms", "60000", |text| ms(text, 0))
+    }
+
+    fn mount(&mut self, medium: Option<&Medium>) -> Option<Option<PathBuf>> {
+        let dir = self.dir;
+        self.read_for_folder("mount", medium, |text| {
+            let point = dir.join(text);
+            match medium.is_none_or(|medium| Medium::folder(&point).contains(medium)) {
+                true => Ok(point),
+                false => Err("it must be path, or a folder above that".into()),
+            }
+        })
+    }
+
+    /// A setting that has no default, and no meaning for a bucket.
+    fn read_for_folder<T>(
+        &mut self,
+        key: &str,
+        medium: Option<&Medium>,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Option<Option<T>> {
+        self.read(key, "", |text| match medium {
+            _ if text.is_empty() => Ok(None),
+            Some(Medium::Bucket(_)) => Err("it applies only to a folder: remove it".into()),
+            _ => parse(text).map(Some),
+        })
+    }
+
+    /// Where a bucket's credentials come from.
+    fn environment(&mut self) -> Environment {
+        let dir = self.dir;
+        let own = self.read("credentials.file", "", |text| {
+            (!text.is_empty()).then(|| bucket_credentials::read(&dir.join(text))).transpose()
+        });
+        own.flatten().unwrap_or_else(|| self.values.environment())
     }
 
     fn read<T>(&mut self, key: &str, default: &str, parse: impl FnOnce(&str) -> Result<T, String>) -> Option<T> {
         self.values.read(&format!("{}.{key}", self.name), default, parse)
     }
 
-    fn parser(&self) -> impl Fn(&str) -> Result<Medium, String> + use<'a> {
-        let (dir, own, environment) = (self.dir, self.own, self.values.environment());
+    fn parser(&mut self) -> impl Fn(&str) -> Result<Medium, String> + use<'a> {
+        let (dir, own, environment) = (self.dir, self.own, self.environment());
         move |text| {
             let medium = Medium::new(text, dir, environment.as_ref())?;
             match own.iter().find(|(_, path)| path.is_some_and(|path| overlap(&medium, &Medium::folder(path)))) {
@@ -143,6 +232,20 @@ impl<'a> Table<'a> {
 fn topic(text: &str) -> Result<String, String> {
     let is_valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     if is_valid { Ok(text.to_owned()) } else { Err("name a topic, with letters, digits, `.`, `_` and `-`".into()) }
+}
+
+fn ms(text: &str, least: i64) -> Result<Duration, String> {
+    number(text, least..=WEEK_MS).map(|ms| Duration::from_millis(ms.unsigned_abs()))
+}
+
+/// TOML's `0o640` arrives here as `416`. Asking for four digits tells the two apart.
+fn mode(text: &str, needed: u32, allowed: u32) -> Result<u32, String> {
+    match u32::from_str_radix(text, 8).ok().filter(|_| text.len() == 4) {
+        None => Err("write four octal digits in quotes, as in \"0640\"".into()),
+        Some(mode) if mode & !allowed != 0 => Err(format!("it can have only the bits of {allowed:04o}")),
+        Some(mode) if mode & needed != needed => Err(format!("the node needs the bits of {needed:04o} itself")),
+        Some(mode) => Ok(mode),
+    }
 }
 
 fn overlap(one: &Medium, other: &Medium) -> bool {
@@ -175,6 +278,13 @@ mod tests {
             ("settle.ms = -1", ":4: source.1.settle.ms is \"-1\": not a number"),
             ("setle.ms = 1", "is it source.1.settle.ms?"),
             ("after.delivery = 'move'", "move.to must say where"),
+            ("include = '*.{csv,xml}'", "list each by itself"),
+            ("mount = '/mnt'", "a folder above that"),
+            ("credentials.file = 'missing'", "cannot be read"),
+            ("[[sink]]\ntopic = 'b'\npath = 'in'\non.existing = 'rename'", "replace, wait or number"),
+            ("[[sink]]\ntopic = 'b'\npath = 'in'\nfile.mode = 0o640", "four octal digits"),
+            ("[[sink]]\ntopic = 'b'\npath = 'in'\nfile.mode = '4755'", "only the bits of 0777"),
+            ("[[sink]]\ntopic = 'b'\npath = 'in'\ngroup = 'no such group'", "no such group: create it"),
             ("move.to = 'sent'", "it must be move"),
             ("after.delivery = 'move'\nmove.to = 'out/sent'", "it overlaps the source"),
             (SOURCE, "one source for each topic"),

@@ -8,6 +8,7 @@
 //! The whole file is checked, and all problems are reported together with their lines ([`Mistakes`]).
 
 mod audit;
+mod bucket_credentials;
 mod checks;
 mod connector;
 mod detector;
@@ -37,7 +38,7 @@ pub use keys::{KEY_COMMAND, KeyFiles, names_key_file};
 pub use moving::{setting_in, with_settings};
 pub use ports::Ports;
 pub use process::{Prepared, ProcessConfig};
-pub use reload::reload_trust;
+pub use reload::{reload_folders, reload_trust};
 pub use s3::S3Config;
 pub use schemas::SchemasConfig;
 pub use values::{Mistake, Mistakes};

@@ -1,9 +1,11 @@
-//! Reads again which clients' certificates a running node accepts.
+//! Reads again what a running node can change: which clients' certificates it accepts, and its sources and sinks.
 
-use super::NodeConfig;
+use super::{ConnectorConfig, NodeConfig, folders};
 use std::path::Path;
 use std::sync::Arc;
+use waybill_broker::broker::Broker;
 use waybill_broker::security::Logins;
+use waybill_folders::Folders;
 
 /// A mistake elsewhere in the configuration must not hold up a revocation, so the files are then read under the old settings.
 pub fn reload_trust(config_file: &Path, logins: &Logins) {
@@ -23,5 +25,24 @@ pub fn reload_trust(config_file: &Path, logins: &Logins) {
             tracing::info!("the trust store was reloaded");
         }
         Err(error) => tracing::error!(error, "the trust store was not loaded: keeping the old one"),
+    }
+}
+
+/// After a mistake in the configuration, the sources and sinks go on as they are.
+pub fn reload_folders(config_file: &Path, is_connector: bool, broker: &Broker, running: &Folders) {
+    let loaded = match is_connector {
+        true => ConnectorConfig::load(config_file).map(|config| config.process),
+        false => NodeConfig::load(config_file).and_then(|config| {
+            folders::check_connector(&config.process, broker.connector.is_some(), config.connector)?;
+            Ok(config.process)
+        }),
+    };
+    match loaded {
+        Ok(config) => {
+            let (sources, sinks) = (config.folders.sources.len(), config.folders.sinks.len());
+            running.reload(config.folders);
+            tracing::info!(sources, sinks, "the sources and sinks were reloaded");
+        }
+        Err(mistakes) => tracing::error!(%mistakes, "the sources and sinks were not reloaded: keeping the old ones"),
     }
 }

@@ -19,6 +19,7 @@ fn objects_go_from_bucket_to_bucket_also_after_either_has_failed() {
     };
     story.put(ours.join("out/März/50% #1"), "odd");
     story.put(ours.join("out/empty"), "");
+    story.put(ours.join("out/f\todd"), "no client can name it");
     story.put(ours.join("out/local"), "acme's");
     story.put(ours.join("outside"), "stays");
     story.put(theirs.join("in/local"), "globex's");
@@ -33,6 +34,7 @@ fn objects_go_from_bucket_to_bucket_also_after_either_has_failed() {
     story.has(ours.join("sent/März/50% #1"), "odd");
     story.loses(ours.join("out/März/50% #1"));
     story.alert("globex", "sink-refused");
+    assert!(story.alert("acme", "source-skipped").contains("control character"));
     story.has(theirs.join("in/local"), "globex's");
 
     story.kill("globex");
@@ -50,4 +52,29 @@ fn objects_go_from_bucket_to_bucket_also_after_either_has_failed() {
     story.has(theirs.join("in/März/50% #1"), &large[..=MIB]);
     assert_eq!(["files_sent_total", "files_dropped_total withdrawn"].map(|it| story.metric("acme", it)), [0, 0]);
     assert_eq!(servers[1].objects("in").len(), 3);
+}
+
+#[test]
+fn each_table_has_its_own_credentials_and_a_taken_name_gets_a_number() {
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let (mut story, servers) = (Story::new(&organisations), [S3::start(), S3::start()]);
+    story.start(&["acme", "globex"]);
+    for (server, name) in servers.iter().zip(["wait", "number"]) {
+        let lines = server.variables().map(|(variable, value)| format!("{variable}={value}\r\n"));
+        story.put(name, format!("\u{feff}{}", lines.concat()));
+        let more = format!("credentials.file = '../{name}'\non.existing = '{name}'");
+        organisations
+            .configure("globex", &format!("[[sink]]\ntopic = 'orders'\npath = 's3://{BUCKET}/{name}'\n{more}"));
+    }
+    story.reload();
+    story.deliver("orders", "a.csv", "first");
+    story.deliver("orders", "a.csv", "second");
+
+    let [waiting, numbering] = servers.each_ref().map(|server| server.root().join(BUCKET));
+    let version = &story.logs("globex", "orders", "a.csv", "waiting", "not been taken out")["version"];
+    story.has(numbering.join("number/a.csv"), "first");
+    story.has(numbering.join(format!("number/a.{version}.csv")), "second");
+    for content in ["first", "second"] {
+        story.import(waiting.join("wait/a.csv").to_str().unwrap(), content);
+    }
 }

@@ -1,10 +1,14 @@
 //! Sources and sinks. Paths are relative to the directory that has all organisations' own.
 
 mod buckets;
+mod importers;
+mod kept;
 mod nodes;
 mod sinks;
 mod sources;
+mod writers;
 
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -40,7 +44,40 @@ impl<'o> Story<'o> {
     }
 
     fn sink(&self, node: &str, topic: &str, folder: &str) {
-        self.organisations.configure(node, &format!("[[sink]]\ntopic = '{topic}'\npath = '../{folder}'"));
+        self.sink_with(node, topic, folder, "");
+    }
+
+    fn sink_with(&self, node: &str, topic: &str, folder: &str, more: &str) {
+        self.organisations.configure(node, &format!("[[sink]]\ntopic = '{topic}'\npath = '../{folder}'\n{more}"));
+    }
+
+    /// Has all nodes read their sources and sinks again.
+    fn reload(&self) {
+        self.nodes.iter().for_each(Process::reload);
+    }
+
+    /// Sends a file from acme, and waits for its readers' signatures.
+    fn deliver(&self, topic: &str, name: &str, content: impl AsRef<[u8]>) {
+        self.put("outgoing", content);
+        self.file("acme", &format!("send {topic} outgoing --name {name} --wait"));
+    }
+
+    /// Waits for a file, and takes it out as an importer does.
+    fn import(&self, path: &str, content: impl AsRef<[u8]>) {
+        self.has(path, content);
+        fs::remove_file(self.path(path)).expect("a file of ours");
+    }
+
+    /// Waits until `waybill file log` has a line for a name with this state and this in its reason.
+    fn logs(&self, node: &str, topic: &str, name: &str, state: &str, reason: &str) -> Value {
+        let words = ["file", "log", topic, name, "--json", "--bootstrap-server", &self.organisations.kafka(node)];
+        eventually(&format!("{name} is {state}: {reason}"), LIMIT, || {
+            let text = self.organisations.try_waybill(&words).text();
+            let mut lines = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+            lines.find(|line| {
+                line["name"] == name && line["state"] == state && line["reason"].to_string().contains(reason)
+            })
+        })
     }
 
     fn create(&self, topic: &str, settings: &[(&str, &str)]) {

@@ -79,7 +79,7 @@ fn originals_go_only_after_delivery_and_what_was_erased_is_not_sent_again() {
     story.put("moved/2027/report", "another");
     story.has("in/2027/report", "another");
     story.loses("moved/2027/report");
-    assert!(story.entries("archive/2027").starts_with("report report.1"));
+    eventually("it is archived", LIMIT, || story.entries("archive/2027").starts_with("report report.1").then_some(()));
     story.file("acme", "rm kept erased --erase --reason asked");
     story.file("acme", "rm kept removed");
     story.reaches("acme", "removed_payloads_total outbox", 3);
@@ -142,4 +142,9 @@ fn a_file_whose_original_went_after_delivery_fails_at_once_and_alone() {
         assert!(said.contains("gone: the file was sent in place, and its original has"), "{said}");
         assert_eq!(story.entries(&copy), "later");
     }
+
+    story.sink_with("initech", "acme._kept", "late", "order.timeout.ms = 3600000");
+    story.reload();
+    story.has("late/later", "later");
+    story.logs("initech", "acme._kept", "gone", "skipped", "its original went");
 }

@@ -1,22 +1,26 @@
 //! The objects below a prefix.
 
-use super::{Stamp, changed, unless_absent};
+use super::{Met, Stamp, changed, unless_absent};
 use crate::root::{check_name, is_temporary};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use object_store::list::PaginatedListOptions;
+use object_store::path::Error as PathError;
 use object_store::path::Path;
 use object_store::{Error, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use waybill_connector::store::object::BucketAddress;
+use waybill_connector::store::object::{BucketAddress, BucketClient};
 use waybill_types::digest::Hasher;
 
 /// Each takes a connection.
 pub(crate) const REQUESTS_MAX: usize = 32;
 /// S3's limit, which counts the prefix.
 const KEY_BYTES_MAX: usize = 1024;
+const PAGE_KEYS_MAX: usize = 1000;
+const ODD_NAME: &str = "a name has `//`, `..` or a control character: rename that object";
 
 /// A bucket's client, and a prefix.
 #[derive(derive_more::Debug, derive_more::Display)]
@@ -25,16 +29,18 @@ const KEY_BYTES_MAX: usize = 1024;
 pub struct Bucket {
     /// With its scheme.
     pub(super) name: String,
-    pub(crate) store: Arc<dyn ObjectStore>,
+    pub(super) address: BucketAddress,
+    pub(crate) store: Arc<dyn BucketClient>,
     prefix: Path,
     requests: Semaphore,
 }
 
 impl Bucket {
     pub(super) fn new(address: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, String> {
-        let (store, prefix) = BucketAddress::new(address, environment)?.connect()?;
         let name = Vec::from_iter(address.split('/').take(3)).join("/");
-        Ok(Bucket { name, store, prefix, requests: Semaphore::new(REQUESTS_MAX) })
+        let address = BucketAddress::new(address, environment)?;
+        let (store, prefix) = address.connect_paginated()?;
+        Ok(Bucket { name, address, store, prefix, requests: Semaphore::new(REQUESTS_MAX) })
     }
 
     pub(super) fn contains(&self, other: &Bucket) -> bool {
@@ -55,15 +61,41 @@ impl Bucket {
         request.await.map_err(without_key)
     }
 
-    pub(crate) async fn list(&self, mut meet: impl FnMut(&str, Stamp)) -> io::Result<()> {
-        let mut objects = self.store.list(Some(&self.prefix));
-        while let Some(object) = objects.try_next().await.map_err(without_key)? {
-            let name = object.location.as_ref().strip_prefix(self.prefix.as_ref()).unwrap_or_default();
-            if !name.is_empty() && !is_temporary(name) {
-                meet(name.trim_start_matches('/'), stamp_of(&object));
+    /// The client fails a whole page for one key that it cannot represent. So pages shrink until that key is alone, and the listing goes on
+    /// after it.
+    pub(crate) async fn list(&self, mut meet: impl FnMut(Met)) -> io::Result<()> {
+        let prefix = if self.prefix.as_ref().is_empty() { String::new() } else { format!("{}/", self.prefix) };
+        let mut position = PaginatedListOptions::default();
+        let mut page_keys = PAGE_KEYS_MAX;
+        let mut last_odd = None;
+        loop {
+            let options = PaginatedListOptions { max_keys: Some(page_keys), ..position.clone() };
+            match self.store.list_paginated(Some(&*prefix).filter(|it| !it.is_empty()), options).await {
+                Ok(page) => {
+                    for object in &page.result.objects {
+                        let name = object.location.as_ref().strip_prefix(&prefix).unwrap_or_default();
+                        if !name.is_empty() && !is_temporary(name) {
+                            meet(Met::File(name, stamp_of(object)));
+                        }
+                    }
+                    if page.page_token.is_none() {
+                        return Ok(());
+                    }
+                    position = PaginatedListOptions { page_token: page.page_token, ..Default::default() };
+                    page_keys = PAGE_KEYS_MAX.min(2 * page_keys);
+                }
+                Err(Error::InvalidPath { .. }) if page_keys > 1 => page_keys = page_keys.div_ceil(4),
+                Err(Error::InvalidPath {
+                    source: PathError::EmptySegment { path } | PathError::BadSegment { path, .. },
+                }) if last_odd.as_ref() < Some(&path) => {
+                    meet(Met::Odd(path.strip_prefix(&prefix).unwrap_or(&path), ODD_NAME));
+                    // Azure's listings include the key at which they begin. No valid key sorts between these two.
+                    position = PaginatedListOptions { offset: Some(format!("{path}\t")), ..Default::default() };
+                    last_odd = Some(path);
+                }
+                Err(error) => return Err(without_key(error)),
             }
         }
-        Ok(())
     }
 
     pub(crate) async fn stamp(&self, name: &str) -> io::Result<Stamp> {
@@ -89,14 +121,14 @@ impl Bucket {
         }
     }
 
-    pub(super) async fn delete(&self, name: &str, stamp: Stamp) -> io::Result<()> {
+    pub(crate) async fn delete(&self, name: &str, stamp: Stamp) -> io::Result<()> {
         // One turn for both requests keeps the time between them short.
         let (key, _turn) = (self.key(name)?, self.requests.acquire().await);
         stamp.check(stamp_of(&self.store.head(&key).await.map_err(without_key)?))?;
         self.store.delete(&key).await.map_err(without_key)
     }
 
-    pub(super) async fn move_to(&self, name: &str, stamp: Stamp, destination: &Bucket) -> io::Result<()> {
+    pub(crate) async fn move_to(&self, name: &str, stamp: Stamp, destination: &Bucket) -> io::Result<()> {
         let to = match unless_absent(destination.stamp(name).await)? {
             Some(_) => destination.key(&stamp.second_name(name))?,
             None => destination.key(name)?,
@@ -123,9 +155,7 @@ fn without_key(error: Error) -> io::Error {
             ErrorKind::PermissionDenied,
             "the bucket denies access: check the credentials and its policy",
         ),
-        Error::InvalidPath { .. } => {
-            io::Error::other("a name has `//`, `..` or a control character: rename that object")
-        }
+        Error::InvalidPath { .. } => io::Error::other(ODD_NAME),
         error => {
             match error.to_string().split_once("status code: ").and_then(|it| it.1.get(..3)?.parse::<u16>().ok()) {
                 Some(status) => io::Error::other(format!("the bucket answers with status {status}")),

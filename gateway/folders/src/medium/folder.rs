@@ -1,7 +1,9 @@
 //! The regular files below a folder. The root is opened anew each time, so it can be unmounted or replaced.
 
-use super::{SECOND_NS, Stamp, changed, unless_absent};
+use super::aside::Aside;
+use super::{Inspected, Met, SECOND_NS, Stamp, changed, unless_absent};
 use crate::root::{Place, Root, is_temporary};
+use crate::system;
 use bytes::Bytes;
 use rustix::fs::{AtFlags, Dir, FileType, Stat};
 use rustix::io::Errno;
@@ -12,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use waybill_ledger::manifest::NAME_BYTES_MAX;
+
 use waybill_tasks::blocking;
 use waybill_types::digest::Hasher;
 
@@ -27,17 +30,8 @@ pub struct Folder {
     threads: Arc<Semaphore>,
 }
 
-/// What a walk comes across.
-pub(crate) enum Met<'a> {
-    /// A folder that is listed next.
-    Folder(&'a str),
-    File(&'a str, Stamp),
-    /// Something that may be or hold files.
-    Unreadable(io::Error),
-}
-
 impl Folder {
-    pub(super) fn new(path: &Path) -> Self {
+    pub(crate) fn new(path: &Path) -> Self {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         Folder { path, threads: Arc::new(Semaphore::new(THREADS_MAX)) }
     }
@@ -84,21 +78,23 @@ impl Stamp {
         )
     }
 
-    fn of_file(it: &std::fs::Metadata) -> io::Result<Self> {
+    pub(crate) fn of_file(it: &std::fs::Metadata) -> io::Result<Self> {
         let stamp = Stamp::of_times(it.len(), (it.mtime(), it.mtime_nsec()), (it.ctime(), it.ctime_nsec()));
         if it.is_file() { Ok(stamp) } else { Err(ErrorKind::NotFound.into()) }
     }
 }
 
-/// Goes through all that is below the root, except links and temporary files. Fails only if the root cannot be listed.
-pub(crate) fn walk(root: &Root, meet: &mut dyn FnMut(Met)) -> io::Result<()> {
+/// Goes through all that is below the root, except links and temporary files. `enters` is asked before each folder is listed, with a
+/// path that is empty or ends in `/`. Fails only if the root cannot be listed.
+pub(crate) fn walk(root: &Root, enters: &dyn Fn(&str) -> bool, meet: &mut dyn FnMut(Met)) -> io::Result<()> {
     let mut left = vec![String::new()];
     while let Some(prefix) = left.pop() {
-        meet(Met::Folder(&prefix));
-        let folder = prefix.split_terminator('/').try_fold(root.clone(), |folder, step| folder.enter(step));
-        match folder.and_then(|folder| list(&folder, &prefix, &mut left, meet)).map_err(link_as_absent) {
+        if !enters(&prefix) {
+            continue;
+        }
+        match root.descend(&prefix).and_then(|folder| list(&folder, &prefix, &mut left, meet)).map_err(link_as_absent) {
             Err(error) if prefix.is_empty() => return Err(error),
-            Err(error) if error.kind() != ErrorKind::NotFound => meet(Met::Unreadable(error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => meet(Met::Unreadable(&prefix, error)),
             _ => {}
         }
     }
@@ -108,25 +104,39 @@ pub(crate) fn walk(root: &Root, meet: &mut dyn FnMut(Met)) -> io::Result<()> {
 fn list(folder: &Root, prefix: &str, folders: &mut Vec<String>, meet: &mut dyn FnMut(Met)) -> io::Result<()> {
     for entry in Dir::read_from(&folder.0)? {
         let entry = entry?;
-        let Some(leaf) = entry.file_name().to_str().ok().filter(|it| prefix.len() + it.len() <= NAME_BYTES_MAX) else {
-            let reason = format!("a name is not UTF-8, or has more than {NAME_BYTES_MAX} bytes");
-            meet(Met::Unreadable(io::Error::new(ErrorKind::InvalidFilename, reason)));
+        let name = [prefix, &entry.file_name().to_string_lossy()].concat();
+        let Some(leaf) = entry.file_name().to_str().ok().filter(|_| name.len() <= NAME_BYTES_MAX) else {
+            meet(Met::Odd(&name, &format!("a name is not UTF-8, or has more than {NAME_BYTES_MAX} bytes")));
             continue;
         };
+        if let Some(aside) = Aside::listed(prefix, leaf) {
+            let has_changed = aside.has_changed(folder);
+            meet(Met::Aside(aside, has_changed));
+        }
         if [".", "..", "lost+found"].contains(&leaf) || is_temporary(leaf) {
             continue;
         }
-        let stat = match rustix::fs::statat(&folder.0, leaf, AtFlags::SYMLINK_NOFOLLOW) {
-            Err(Errno::NOENT) => continue,
-            stat => stat?,
-        };
-        match FileType::from_raw_mode(stat.st_mode) {
-            FileType::Directory => folders.push(format!("{prefix}{leaf}/")),
-            FileType::RegularFile => meet(Met::File(&[prefix, leaf].concat(), Stamp::of_entry(&stat))),
-            _ => {}
+        match rustix::fs::statat(&folder.0, leaf, AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(stat) => match FileType::from_raw_mode(stat.st_mode) {
+                FileType::Directory => folders.push(name + "/"),
+                FileType::RegularFile => meet(Met::File(&name, Stamp::of_entry(&stat))),
+                _ => meet(Met::Special(&name)),
+            },
+            Err(Errno::NOENT) => {}
+            Err(error) => meet(Met::Unreadable(&name, error.into())),
         }
     }
     Ok(())
+}
+
+pub(super) fn inspect(root: &Root, name: &str, stamp: Stamp) -> io::Result<Inspected> {
+    let file = root.find(name).and_then(|place| place.open()).map_err(link_as_absent)?;
+    let found = file.metadata()?;
+    stamp.check(Stamp::of_file(&found)?)?;
+    Ok(Inspected {
+        writers: system::writers(file),
+        attributes: ((found.uid(), found.gid()), (found.mode(), found.nlink())),
+    })
 }
 
 pub(crate) fn stamp(root: &Root, name: &str) -> io::Result<Stamp> {
@@ -142,23 +152,24 @@ pub(super) fn read(root: &Root, name: &str, range: Range<u64>) -> io::Result<(By
     }
 }
 
-pub(super) fn delete(root: &Root, name: &str, stamp: Stamp) -> io::Result<()> {
-    unchanged(root, name, stamp)?.remove()
-}
-
-pub(super) fn move_to(root: &Root, name: &str, stamp: Stamp, destination: &Root) -> io::Result<()> {
+/// Moves a file to `name` below another root.
+pub(super) fn move_to(from: &Place, name: &str, stamp: Stamp, destination: &Root) -> io::Result<()> {
     let mut to = destination.make_way(name)?;
-    if unless_absent(to.metadata())?.is_some() {
-        to = destination.find(&stamp.second_name(name))?;
+    let second = stamp.second_name(name);
+    let mut repeats = 0;
+    // A file that is sent again may have the same time.
+    while unless_absent(to.metadata())?.is_some() {
+        to = destination.find(&if repeats == 0 { second.clone() } else { format!("{second}.{repeats}") })?;
+        repeats += 1;
     }
-    let from = unchanged(root, name, stamp)?;
     match from.rename_new(&to) {
         Err(error) if error.kind() == ErrorKind::CrossesDevices => {
-            let temporary = to.folder.temporary(&Hasher::digest(b"waybill-move-v1", name.as_bytes()).to_string());
-            let copied = copy(&from, stamp, &temporary).and_then(|()| temporary.rename_new(&to));
+            let temporary = to.folder.temporary(&Hasher::digest(b"waybill-move-v1", second.as_bytes()).to_string());
+            let copied = copy(from, stamp, &temporary).and_then(|()| temporary.rename_new(&to));
             copied.inspect_err(|_| _ = temporary.remove())?;
             to.folder.sync()?;
-            delete(root, name, stamp)
+            stamp.check(Stamp::of_file(&from.metadata()?)?)?;
+            from.remove()
         }
         renamed => renamed,
     }
@@ -172,7 +183,17 @@ fn copy(from: &Place, stamp: Stamp, to: &Place) -> io::Result<()> {
     let metadata = original.metadata()?;
     stamp.check(Stamp::of_file(&metadata)?)?;
     let _ = copy.set_modified(metadata.modified()?);
-    copy.sync_all()
+    copy.sync_all()?;
+    close_whole(copy, to, stamp.size)
+}
+
+/// Closes a file that has been written. Some network file systems lose a write without an error, so its size is checked too.
+pub(crate) fn close_whole(file: std::fs::File, place: &Place, size: u64) -> io::Result<()> {
+    system::close(file)?;
+    match place.metadata()?.len() {
+        found if found == size => Ok(()),
+        found => Err(io::Error::other(format!("the file system has kept {found} of {size} bytes: is it full?"))),
+    }
 }
 
 pub(crate) fn unchanged(root: &Root, name: &str, stamp: Stamp) -> io::Result<Place> {

@@ -3,9 +3,11 @@
 //! [`ErrorKind::NotFound`] says that a name has no file, and never that the root is missing. [`ErrorKind::Interrupted`] says that a
 //! file is not as it was seen.
 
+pub(crate) mod aside;
 pub(crate) mod bucket;
 pub(crate) mod folder;
 
+use crate::system::Writers;
 use bucket::Bucket;
 use bytes::Bytes;
 use folder::Folder;
@@ -33,6 +35,39 @@ pub enum Medium {
     /// In S3, Google Cloud Storage or Azure Blob Storage.
     Bucket(Arc<Bucket>),
 }
+
+impl PartialEq for Medium {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Medium::Folder(one), Medium::Folder(other)) => one.path == other.path,
+            (Medium::Bucket(one), Medium::Bucket(other)) => one.address == other.address,
+            _ => false,
+        }
+    }
+}
+
+/// What a listing comes across.
+pub(crate) enum Met<'a> {
+    File(&'a str, Stamp),
+    /// A link, a pipe or a device.
+    Special(&'a str),
+    /// An original that lies [aside], and whether it has changed there.
+    Aside(aside::Aside, bool),
+    /// A name that cannot be sent, as far as it can be shown, and why.
+    Odd(&'a str, &'a str),
+    /// Something that may be or hold files.
+    Unreadable(&'a str, io::Error),
+}
+
+/// What a closer look shows of a file.
+#[derive(Clone, Copy)]
+pub(crate) struct Inspected {
+    pub writers: Writers,
+    /// Its owner, group, mode and link count, whose changes also change its [`Stamp`].
+    pub attributes: Attributes,
+}
+
+pub(crate) type Attributes = ((u32, u32), (u32, u64));
 
 /// What shows that a file may have changed, without reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +112,14 @@ impl Medium {
         Medium::Folder(Folder::new(path).into())
     }
 
+    /// A folder's absolute path.
+    pub fn path(&self) -> Option<&Path> {
+        match self {
+            Medium::Folder(folder) => Some(&folder.path),
+            Medium::Bucket(_) => None,
+        }
+    }
+
     /// Whether the other is the same, or is within this one.
     pub fn contains(&self, other: &Medium) -> bool {
         match (self, other) {
@@ -103,6 +146,22 @@ impl Medium {
         }
     }
 
+    /// When a file was last written or renamed, in nanoseconds since 1970.
+    pub(crate) fn finished_ns(&self, stamp: Stamp) -> i64 {
+        let changed_ns =
+            stamp.mark.filter(|_| matches!(self, Medium::Folder(_))).map(|sum| sum.wrapping_sub(stamp.modified_ns));
+        changed_ns.filter(|ns| *ns != 0).unwrap_or(stamp.modified_ns)
+    }
+
+    /// In a folder, fails unless the file still has this stamp.
+    pub(crate) async fn inspect(&self, name: &Arc<str>, stamp: Stamp) -> io::Result<Inspected> {
+        let name = name.clone();
+        match self {
+            Medium::Folder(folder) => folder.with_root(move |root| folder::inspect(root, &name, stamp)).await,
+            Medium::Bucket(_) => Ok(Inspected { writers: Writers::None, attributes: Attributes::default() }),
+        }
+    }
+
     /// Exactly these bytes, and the file's stamp after they were read.
     pub(crate) async fn read(self, name: Arc<str>, range: Range<u64>) -> io::Result<(Bytes, Stamp)> {
         match self {
@@ -118,31 +177,23 @@ impl Medium {
         let chunks = stream::iter((from..stamp.size.max(from + 1)).step_by(CHUNK_BYTES as usize)).map(read);
         chunks.buffered(CHUNKS_AHEAD).map(move |read| read.and_then(|it| stamp.check(it.1).map(|()| it.0))).boxed()
     }
+}
 
-    pub(crate) async fn sha256(&self, name: &Arc<str>, stamp: Stamp) -> io::Result<Digest> {
-        let (mut hasher, mut content) = (Hasher::untagged(), self.content(name, stamp, 0));
-        while let Some(bytes) = content.try_next().await? {
-            let hashing = blocking(move || {
-                hasher.update(&bytes);
-                hasher
-            });
-            hasher = hashing.await;
-        }
-        Ok(hasher.finish())
+/// The SHA-256 of the first `size` bytes of some [content](Medium::content).
+pub(crate) async fn sha256(mut content: BoxStream<'_, io::Result<Bytes>>, mut size: u64) -> io::Result<Digest> {
+    let mut hasher = Hasher::untagged();
+    while size > 0
+        && let Some(mut bytes) = content.try_next().await?
+    {
+        bytes.truncate(size.try_into().unwrap_or(usize::MAX));
+        size -= bytes.len() as u64;
+        let hashing = blocking(move || {
+            hasher.update(&bytes);
+            hasher
+        });
+        hasher = hashing.await;
     }
-
-    /// Moves a file, or without a destination deletes it, if it still has this stamp.
-    pub(crate) async fn take_away(&self, name: Arc<str>, stamp: Stamp, to: Option<Medium>) -> io::Result<()> {
-        match (self, to) {
-            (Medium::Folder(from), None) => from.with_root(move |root| folder::delete(root, &name, stamp)).await,
-            (Medium::Folder(from), Some(Medium::Folder(to))) => {
-                from.with_root(move |root| folder::move_to(root, &name, stamp, &to.create()?)).await
-            }
-            (Medium::Bucket(from), None) => from.delete(&name, stamp).await,
-            (Medium::Bucket(from), Some(Medium::Bucket(to))) => from.move_to(&name, stamp, &to).await,
-            _ => Err(io::Error::other("originals cannot be moved between a folder and a bucket")),
-        }
-    }
+    Ok(hasher.finish())
 }
 
 pub(crate) fn changed() -> io::Error {

@@ -1,8 +1,9 @@
 //! Writes a group of files into a bucket. An object appears whole, and after a crash one with the right bytes counts as written.
 
+use super::Sink;
+use super::group::{GROUP_BYTES, Outcomes};
 use super::names::Admitted;
-use super::page::{GROUP_BYTES, Outcomes};
-use super::{Pending, Sink};
+use super::order::Setback;
 use crate::medium::bucket::Bucket;
 use crate::medium::{changed, unless_absent};
 use crate::session::Failure;
@@ -18,27 +19,37 @@ const PARTS_AT_ONCE: usize = 3;
 const PART_BYTES_MAX: u64 = 128 << 20;
 
 impl Sink {
-    pub(super) async fn write_to_bucket(&self, bucket: &Bucket, group: Vec<Admitted>) -> Result<Outcomes, Failure> {
+    /// Objects appear in order only if they are written one at a time.
+    pub(super) async fn write_to_bucket(&self, bucket: &Bucket, group: &[Admitted]) -> Result<Outcomes, Failure> {
         let state = &self.session.state;
-        state.write(group.iter().map(|it| it.row.clone()));
+        state.write(group.iter().flat_map(|it| it.row.clone()));
         state.sync().await?;
-        let write = |it: Admitted| async move {
-            let written = put(bucket, &it).await.map_err(|failure| match failure {
-                // It is the bucket that is missing.
-                Failure::Storage(error) if error.kind() == ErrorKind::NotFound => io::Error::other(error).into(),
-                failure => failure,
-            });
-            state.write(written.is_ok().then(|| Pending::row(&it.file.entry, true)));
-            (it.file, written)
-        };
-        let outcomes = join_all(group.into_iter().map(write)).await;
+        let at_once = if self.settings.order_timeout.is_zero() { group.len() } else { 1 };
+        let mut outcomes = Outcomes::new();
+        for some in group.chunks(at_once) {
+            outcomes.extend(join_all(some.iter().map(|it| self.write_object(bucket, it))).await);
+            if outcomes.last().is_some_and(Result::is_err) {
+                break;
+            }
+        }
         state.sync().await?;
         Ok(outcomes)
     }
+
+    async fn write_object(&self, bucket: &Bucket, it: &Admitted) -> Result<(), Setback> {
+        put(bucket, it).await.map_err(|failure| match failure {
+            // It is the bucket that is missing.
+            Failure::Storage(error) if error.kind() == ErrorKind::NotFound => Setback::Stalled(error),
+            Failure::Storage(error) => error.into(),
+            Failure::Topic(error) => error.into(),
+        })?;
+        self.session.state.write(self.rows_of_written(it));
+        Ok(())
+    }
 }
 
-async fn put(bucket: &Bucket, Admitted { file, replaces, .. }: &Admitted) -> Result<(), Failure> {
-    let (key, size) = (bucket.key(&file.manifest.name)?, file.manifest.size);
+async fn put(bucket: &Bucket, Admitted { file, name, replaces, .. }: &Admitted) -> Result<(), Failure> {
+    let (key, size) = (bucket.key(name)?, file.manifest.size);
     if size <= GROUP_BYTES {
         let content: Vec<_> = file.read(0..size).try_collect().await?;
         return Ok(bucket.ask(bucket.store.put(&key, PutPayload::from_iter(content))).await.map(drop)?);
@@ -50,7 +61,7 @@ async fn put(bucket: &Bucket, Admitted { file, replaces, .. }: &Admitted) -> Res
     let mut upload = bucket.ask(bucket.store.put_multipart(&key)).await?;
     let writing = async {
         put_parts(bucket, file, &mut *upload, part_bytes as usize).await?;
-        if unless_absent(bucket.stamp(&file.manifest.name).await)? != *replaces {
+        if unless_absent(bucket.stamp(name).await)? != *replaces {
             return Err(changed().into());
         }
         Ok(bucket.ask(upload.complete()).await.map(drop)?)

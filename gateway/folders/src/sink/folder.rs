@@ -1,24 +1,28 @@
 //! Writes a group of files into a folder, each exactly once.
 //!
-//! 1. The temporary files are written and synced.
+//! 1. The temporary files are written, synced and closed.
 //! 2. The state says, durably, that the files are written.
-//! 3. The temporary files are renamed.
+//! 3. The temporary files are renamed, in order and until one fails.
 //!
 //! After a crash, a file has appeared if the state says so and its temporary file is gone. Nothing depends on whether the file
 //! itself is still there.
 
+use super::disk::{Disk, Opened, read_path, write_path};
+use super::group::{GROUP_BYTES, Outcomes};
 use super::names::Admitted;
-use super::page::{GROUP_BYTES, Outcomes};
-use super::{Pending, Sink};
-use crate::medium::Stamp;
-use crate::medium::folder::{Folder, unchanged};
+use super::order::Setback;
+use super::{Pending, Sink, Target};
+use crate::medium::folder::{close_whole, unchanged};
+use crate::medium::unless_absent;
 use crate::root::{Place, Root, TEMPORARY_PREFIX};
 use crate::session::Failure;
+use crate::settings::Permissions;
 use crate::state::Row;
+use crate::system;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt};
-use rustix::fs::{Advice, Dir};
+use rustix::fs::Advice;
 use rustix::io::Errno;
 use std::io::{self, Write};
 use std::num::NonZeroU64;
@@ -28,7 +32,7 @@ use waybill_broker::files::{File, FileError};
 use waybill_tasks::blocking;
 use waybill_types::Offset;
 
-/// For more files, one sync of the whole file system is cheaper.
+/// For more files, one sync of a whole local file system is cheaper.
 const SYNCED_SINGLY_MAX: usize = 8;
 /// What waits between reading and writing a large file.
 const CHUNKS_QUEUED: usize = 8;
@@ -36,59 +40,60 @@ const WRITE_BACK_BYTES: u64 = 16 << 20;
 
 impl Sink {
     /// Makes the files pending again that a crash has left temporary.
-    pub(super) async fn recover(&self, folder: &Arc<Folder>) -> Result<(), Failure> {
-        let (state, reader, folder) = (&self.session.state, self.session.reader()?, folder.clone());
-        let prefix = format!("{TEMPORARY_PREFIX}{}-", state.id());
+    pub(super) async fn recover(&self) -> Result<(), Failure> {
+        let Target::Disk(disk) = &self.target else { return Ok(()) };
+        let state = &self.session.state;
+        let (root, last_dir) = (disk.open(state).await?.root, read_path(state, Row::TemporaryDir)?);
         let listing = blocking(move || {
-            let (root, mut offsets) = (folder.create()?, Vec::<Offset>::new());
-            for entry in Dir::read_from(&root.0)? {
-                let offset = |name: &str| name.strip_prefix(&prefix)?.parse::<Offset>().ok();
-                offsets.extend(entry?.file_name().to_str().ok().and_then(offset));
-            }
-            io::Result::Ok((root, offsets))
+            let last = last_dir.map_or(Ok(None), |dir| unless_absent(Root::open(&dir)))?.unwrap_or(root);
+            last.entries().map(|entries| (last, entries))
         });
-        let ((root, offsets), next) = (listing.await?, state.read(Row::Next)?.unwrap_or(0));
-        if reader.log_end_offset() < next {
-            return Err(FileError::Unavailable("this node is still catching up with the topic".into()).into());
-        }
+        let (last, entries) = listing.await?;
+        let prefix = format!("{TEMPORARY_PREFIX}{}-", state.id());
+        let offsets: Vec<Offset> = entries.iter().filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect();
+        let next = state.read(Row::Next)?.unwrap_or(0);
         for offset in offsets.iter().filter(|offset| **offset < next) {
-            state.write(reader.entry_at(*offset)?.map(|entry| Pending::row(&entry, false)));
+            self.manifest(*offset)?.inspect(|manifest| self.queue(manifest));
         }
-        self.discard(offsets.into_iter().map(|offset| self.temporary(&root, offset)).collect()).await
+        self.discard(offsets.into_iter().map(|offset| self.temporary(&last, offset)).collect()).await?;
+        write_path(state, Row::TemporaryDir, disk.temporary_dir());
+        Ok(state.sync().await?)
     }
 
-    pub(super) async fn write_to_folder(
-        &self,
-        folder: &Arc<Folder>,
-        group: Vec<Admitted>,
-    ) -> Result<Outcomes, Failure> {
-        let (state, root) = (self.session.state.clone(), folder.with_root(|root| Ok(root.clone())).await?);
-        let temporary = |file: &File| self.temporary(&root, file.entry.base_offset);
-        let files = Vec::from_iter(group.iter().map(|it| (it.file.clone(), temporary(&it.file))));
-        let written = match &files[..] {
-            [(file, place)] if file.manifest.size > GROUP_BYTES => vec![stream(file, place.clone()).await],
-            _ => write_small(root.clone(), files.clone()).await?,
+    pub(super) async fn write_to_folder(&self, disk: &Arc<Disk>, group: &[Admitted]) -> Result<Outcomes, Failure> {
+        let state = self.session.state.clone();
+        let Opened { root, temporary } = match disk.open(&state).await {
+            Ok(opened) => opened,
+            Err(error) => return Ok(vec![Err(Setback::Paused(error))]),
         };
-        for (it, _) in group.iter().zip(&written).filter(|(_, written)| written.is_ok()) {
-            state.write([it.row.clone(), Pending::row(&it.file.entry, true)]);
-        }
-        state.sync().await?;
-        // While this has the state, no later session can begin its recovery.
-        let renaming = blocking(move || {
-            let (mut outcomes, mut left) = (Outcomes::new(), Vec::new());
-            for (((file, place), it), written) in files.into_iter().zip(group).zip(written) {
-                let was_written = written.is_ok();
-                let renamed = written.and_then(|()| Ok(rename(&place, &file.manifest.name, it.replaces)?));
-                if renamed.is_err() {
-                    state.write(was_written.then(|| Pending::row(&file.entry, false)));
-                    left.push(place);
-                }
-                outcomes.push((file, renamed));
+        let mut places = Vec::from_iter(group.iter().map(|it| self.temporary(&temporary, it.offset())));
+        let mut outcomes = match group {
+            [it] if it.file.manifest.size > GROUP_BYTES => vec![stream(&it.file, places[0].clone()).await],
+            _ => write_small(temporary.clone(), group, places.clone()).await,
+        };
+
+        let written = &group[..count_written(&outcomes)];
+        if !written.is_empty() {
+            written.iter().for_each(|it| state.write(self.rows_of_written(it).into_iter().chain(it.row.clone())));
+            state.sync().await?;
+            let (files, permissions) = (Vec::from_iter(written.iter().cloned().zip(places.clone())), disk.permissions);
+            // While this has the state, no later session can begin its recovery.
+            let renaming = blocking(move || {
+                let failed = files
+                    .iter()
+                    .enumerate()
+                    .find_map(|(at, (it, place))| Some((at, rename(place, &root, it, permissions).err()?)));
+                let left = failed.iter().flat_map(|(at, _)| &files[*at..]);
+                state.write(left.map(|(it, _)| Pending::row(it.offset(), &it.file.entry.sender, false)));
+                // The nodes give up their copies next.
+                temporary.sync().map(|()| failed)
+            });
+            if let Some((at, error)) = renaming.await? {
+                outcomes.truncate(at);
+                outcomes.push(Err(error.into()));
             }
-            (outcomes, left)
-        });
-        let (outcomes, left) = renaming.await;
-        self.discard(left).await.map(|()| outcomes)
+        }
+        self.discard(places.split_off(count_written(&outcomes))).await.map(|()| outcomes)
     }
 
     /// Removes temporary files, once the state no longer says that they are written.
@@ -107,36 +112,53 @@ impl Sink {
     }
 }
 
-fn rename(temporary: &Place, name: &str, replaces: Option<Stamp>) -> io::Result<()> {
-    match replaces {
-        Some(stamp) => temporary.rename_over(&unchanged(&temporary.folder, name, stamp)?),
-        None => temporary.rename_new(&temporary.folder.make_way(name)?),
+fn count_written(outcomes: &Outcomes) -> usize {
+    outcomes.iter().take_while(|outcome| outcome.is_ok()).count()
+}
+
+fn rename(temporary: &Place, root: &Root, it: &Admitted, permissions: Permissions) -> io::Result<()> {
+    let place = root.make_way_with(&it.name, &|folder| permissions.set_up_folder(folder))?;
+    permissions.set_up_file(temporary, &place.folder)?;
+    match it.replaces {
+        Some(stamp) => temporary.rename_over(&unchanged(root, &it.name, stamp)?),
+        None => temporary.rename_new(&place),
     }
 }
 
-async fn write_small(root: Root, files: Vec<(File, Place)>) -> io::Result<Vec<Result<(), Failure>>> {
-    let contents = join_all(files.iter().map(|(file, _)| file.read(0..u64::MAX).try_collect::<Vec<_>>())).await;
+/// Stops at the first failure. A disk that has no room for a small file is full.
+async fn write_small(folder: Root, group: &[Admitted], places: Vec<Place>) -> Outcomes {
+    let contents = join_all(group.iter().map(|it| it.file.read(0..u64::MAX).try_collect::<Vec<_>>())).await;
     let writing = blocking(move || {
-        let syncs_singly = files.len() <= SYNCED_SINGLY_MAX;
+        let syncs_singly = places.len() <= SYNCED_SINGLY_MAX || !system::is_local(&folder.0);
         let write = |place: &Place, content: Vec<Bytes>| {
             let mut file = place.create()?;
             content.iter().try_for_each(|bytes| file.write_all(bytes))?;
-            if syncs_singly { file.sync_all() } else { Ok(()) }
+            if syncs_singly {
+                file.sync_all()?;
+            }
+            close_whole(file, place, content.iter().map(|bytes| bytes.len() as u64).sum())
         };
-        let written = files.iter().zip(contents).map(|((_, place), content)| Ok(write(place, content?)?));
-        let written: Vec<Result<(), Failure>> = written.collect();
-        match syncs_singly {
-            _ if written.iter().all(Result::is_err) => {}
-            true => root.sync()?,
-            false => rustix::fs::syncfs(&root.0)?,
+        let mut outcomes = Outcomes::new();
+        for (place, content) in places.iter().zip(contents) {
+            outcomes.push(
+                content.map_err(Setback::Unread).and_then(|content| write(place, content).map_err(Setback::Paused)),
+            );
+            if outcomes.last().is_some_and(Result::is_err) {
+                break;
+            }
         }
-        Ok(written)
+        let synced = match syncs_singly {
+            _ if count_written(&outcomes) == 0 => Ok(()),
+            true => folder.sync(),
+            false => rustix::fs::syncfs(&folder.0).map_err(io::Error::from),
+        };
+        synced.map_or_else(|error| vec![Err(Setback::Paused(error))], |()| outcomes)
     });
     writing.await
 }
 
 /// Reads on while a thread writes.
-async fn stream(file: &File, place: Place) -> Result<(), Failure> {
+async fn stream(file: &File, place: Place) -> Result<(), Setback> {
     let ((queue, mut queued), size) = (mpsc::channel::<Bytes>(CHUNKS_QUEUED), file.manifest.size);
     let mut content = file.read(0..size);
     let reading = async move {
@@ -163,9 +185,11 @@ async fn stream(file: &File, place: Place) -> Result<(), Failure> {
                 started = position;
             }
         }
-        file.sync_all().and_then(|()| place.folder.sync())
+        file.sync_all()?;
+        close_whole(file, &place, position)?;
+        place.folder.sync()
     });
     let (read, written) = tokio::join!(reading, writing);
     read?;
-    Ok(written?)
+    written.map_err(Setback::Stalled)
 }

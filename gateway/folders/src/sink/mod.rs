@@ -1,61 +1,80 @@
-//! Writes each file of a topic into a folder or a bucket.
+//! Writes each file of a topic into a folder or a bucket, and each sender's in the order of their manifests.
 //!
 //! A manifest has a [`Row::Pending`] from its arrival until its file is written and signed for.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `page` | a page of manifests, in groups that share their syncs |
-//! | `names` | who may write under a name |
+//! | `unwritten` | the files that are not written yet |
+//! | `order` | how long a file that fails holds up later ones |
+//! | `group` | consecutive files that share their syncs |
+//! | `gone` | files that their senders no longer have |
+//! | `names` | who may write under a name, and when |
 //! | `folder`, `bucket` | writing a group |
+//! | `disk`, `permissions` | whether a folder is mounted or somebody's home; modes and groups |
+//! | `upkeep` | signing for files that wait, and having the nodes keep them |
 
 mod bucket;
+mod disk;
 mod folder;
+mod gone;
+mod group;
 mod names;
-mod page;
+mod order;
+mod permissions;
+mod unwritten;
+mod upkeep;
 
 use crate::medium::Medium;
+use crate::medium::bucket::Bucket;
 use crate::session::{Failure, Session, Status};
 use crate::settings::SinkSettings;
 use crate::state::{Key, Row};
+use disk::Disk;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use unwritten::Unwritten;
 use waybill_broker::broker::Broker;
-use waybill_broker::files::{Backlog, FileError};
-use waybill_ledger::evidence::Level;
+use waybill_broker::files::{Backlog, Event, FileError, SinkView, Stage};
 use waybill_ledger::findings::Check;
 use waybill_ledger::partition::BatchEntry;
-use waybill_node::health::Waiter;
 use waybill_storage::table::Change;
-use waybill_tasks::{Backoff, tick};
-use waybill_types::digest::Hasher;
+use waybill_tasks::{BoxFuture, tick};
 use waybill_types::{Offset, OrgId, codec_struct, hex};
 
 const PAGE_MAX: usize = 512;
-const TIDY_EVERY: Duration = Duration::from_secs(1);
-/// A signature that takes longer is looked for at the next start.
-const SIGNED_WITHIN: Duration = Duration::from_secs(60);
+const RECOVER_EVERY: Duration = Duration::from_secs(1);
 
 struct Sink {
     session: Session,
     settings: SinkSettings,
+    target: Target,
     /// The topic's.
     owner: OrgId,
+    began: Began,
+    /// Until then, files that count as written may still be temporary.
+    is_recovered: AtomicBool,
+    unwritten: Mutex<Unwritten>,
+    /// What has failed there has stepped aside, and is tried again beside the rest.
     backlog: Backlog,
     /// The names that a group is writing.
     claimed: Mutex<HashSet<Key>>,
-    /// Tells it from the topic's other sinks.
-    id: u64,
-    /// The files that have failed, and when they are tried again.
-    retries: Mutex<HashMap<Offset, (Instant, Backoff)>>,
-    /// Those of them that the folder or bucket has not taken.
-    stalled: Mutex<BTreeSet<Offset>>,
+    /// The files that must be read only for the signature.
+    unchecked: Backlog,
     /// The files that were read whole, and when.
     unsigned: Mutex<BTreeMap<Offset, Instant>>,
+}
+
+#[derive(Clone)]
+enum Target {
+    Disk(Arc<Disk>),
+    Bucket(Arc<Bucket>),
 }
 
 struct Pending {
@@ -65,67 +84,128 @@ struct Pending {
 }
 codec_struct!(Pending { sender, is_written });
 
+/// In milliseconds since 1970. Nobody expects a sink to write what had gone before it began.
+#[derive(Clone, Copy)]
+struct Began {
+    configured_ms: u64,
+    /// When it first had access to its topic.
+    opened_ms: u64,
+}
+codec_struct!(Began { configured_ms, opened_ms });
+
 /// Never returns.
 pub(crate) async fn drive(broker: Arc<Broker>, settings: SinkSettings) {
     let status = Status::new(broker, Check::SinkPaused, &settings.topic, &settings.medium);
+    let configured_ms = status.broker.ledgers.now_ms();
+    let target = match &settings.medium {
+        Medium::Folder(folder) => Target::Disk(Arc::new(Disk::new(folder.clone(), &settings))),
+        Medium::Bucket(bucket) => Target::Bucket(bucket.clone()),
+    };
     // Before that, the node may not know that a file was erased.
     status.broker.health.serves_reads().await;
     loop {
-        let Err(failure) = run(&status, &settings).await;
+        let failure = match Sink::open(&status, &settings, target.clone(), configured_ms).await {
+            Ok(sink) => sink.run().await,
+            Err(failure) => failure,
+        };
         status.end(failure).await;
     }
 }
 
-async fn run(status: &Arc<Status>, settings: &SinkSettings) -> Result<Infallible, Failure> {
-    let topic = status.broker.files.open(None, &settings.topic).await?;
-    let owner = status.broker.ledgers.system().topic(topic.ledger().topic).map(|topic| topic.owner.clone());
-    let path = Hasher::digest(b"waybill-sink-v1", settings.path.trim_end_matches('/').as_bytes());
-    // Fails unless the organisation may read.
-    topic.files_at(&[]).await?;
-    let sink = Sink {
-        session: status.begin(topic, &format!("sink-{}", hex::encode(&path.0[..8]))).await?,
-        settings: settings.clone(),
-        id: u64::from_be_bytes(std::array::from_fn(|index| path.0[index])),
-        owner: owner.ok_or_else(|| FileError::NoTopic(settings.topic.clone()))?,
-        backlog: Backlog::default(),
-        claimed: Mutex::default(),
-        retries: Mutex::default(),
-        stalled: Mutex::default(),
-        unsigned: Mutex::default(),
-    };
-    if let Medium::Folder(folder) = &settings.medium {
-        sink.recover(folder).await?;
-    }
-    for row in sink.session.state.all::<Offset, Pending>(Row::Pending(0)) {
-        let (offset, pending) = row?;
-        sink.backlog.add(&pending.sender, offset);
-    }
-
-    status.resume();
-    tokio::select! {
-        failed = sink.drive_arrivals() => failed,
-        failed = sink.drive_pages() => failed,
-        failed = sink.drive_tidying() => failed,
-    }
-}
-
 impl Sink {
+    async fn open(
+        status: &Arc<Status>,
+        settings: &SinkSettings,
+        target: Target,
+        configured_ms: u64,
+    ) -> Result<Arc<Self>, Failure> {
+        let topic = status.broker.files.open(None, &settings.topic).await?.for_sink();
+        let owner = status.broker.ledgers.system().topic(topic.ledger().topic).map(|topic| topic.owner.clone());
+        // Fails unless the organisation may read.
+        topic.files_at(&[]).await?;
+        let session = status.begin(topic, &format!("sink-{}", hex::encode(&settings.path_hash()))).await?;
+        let (state, reader) = (&session.state, session.reader()?);
+        let next = state.read(Row::Next)?.unwrap_or(reader.log_start_offset());
+        if reader.log_end_offset() < next {
+            return Err(FileError::Unavailable("this node is still catching up with the topic".into()).into());
+        }
+        let began =
+            state.read(Row::Began)?.unwrap_or(Began { configured_ms, opened_ms: status.broker.ledgers.now_ms() });
+        state.write([Row::Began.set(&began), Row::Next.set(&next)]);
+
+        let sink = Sink {
+            session,
+            settings: settings.clone(),
+            target,
+            owner: owner.ok_or_else(|| FileError::NoTopic(settings.topic.clone()))?,
+            began,
+            is_recovered: AtomicBool::new(false),
+            unwritten: Mutex::default(),
+            backlog: Backlog::default(),
+            claimed: Mutex::default(),
+            unchecked: Backlog::default(),
+            unsigned: Mutex::default(),
+        };
+        sink.load()?;
+        Ok(Arc::new(sink))
+    }
+
+    fn load(&self) -> Result<(), Failure> {
+        for row in self.session.state.all::<Offset, Pending>(Row::Pending(0)) {
+            let (offset, Pending { sender, is_written }) = row?;
+            if is_written {
+                self.unchecked.add(&sender, offset);
+                continue;
+            }
+            let file = self.manifest(offset)?.and_then(|entry| entry.file()).unwrap_or(offset);
+            self.unwritten.lock().add(offset, &sender, file, self.session.status.broker.ledgers.now_ms());
+            self.backlog.add(&sender, offset);
+        }
+        Ok(())
+    }
+
+    async fn run(self: Arc<Self>) -> Failure {
+        self.session.topic.attach_sink(self.clone());
+        let Err(failure) = tokio::select! {
+            failed = self.drive_arrivals() => failed,
+            failed = self.drive_pages() => failed,
+            failed = self.drive_checks() => failed,
+            failed = self.drive_tidying() => failed,
+            failed = self.drive_reports() => failed,
+        };
+        if matches!(failure, Failure::Topic(FileError::NoTopic(_) | FileError::Denied(_)))
+            && let Some((offset, waiting)) = self.unwritten.lock().iter().next()
+        {
+            self.alert(Check::FileMissed, offset, &waiting.sender, "its topic is deleted, or no longer shared");
+        }
+        failure
+    }
+
     async fn drive_arrivals(&self) -> Result<Infallible, Failure> {
         let state = &self.session.state;
         let mut next = state.read(Row::Next)?.unwrap_or(0);
         loop {
-            let (manifests, end) = self.session.topic.arrivals(next).await?;
-            next = end.max(next);
-            if !manifests.is_empty() {
-                let rows = manifests.iter().map(|entry| Pending::row(entry, false));
-                state.write(rows.chain([Row::Next.set(&next)]));
-                manifests.iter().for_each(|entry| self.backlog.add(&entry.sender, entry.base_offset));
+            let (mut manifests, end) = self.session.topic.arrivals(next).await?;
+            manifests.retain(|entry| entry.dropped.is_none() || entry.time_ms >= self.began.configured_ms);
+            if end > next {
+                next = end;
+                manifests.iter().for_each(|entry| self.queue(entry));
+                state.write([Row::Next.set(&next)]);
             }
             tokio::task::yield_now().await;
         }
     }
 
     async fn drive_pages(&self) -> Result<Infallible, Failure> {
+        while let Err(failure) = self.recover().await {
+            let Failure::Storage(error) = failure else { return Err(failure) };
+            self.session.status.pause(&error);
+            self.check_waiting(None);
+            tick(RECOVER_EVERY).await;
+        }
+        self.is_recovered.store(true, Ordering::Relaxed);
+        self.session.status.resume();
+
         let (fail, mut failed) = mpsc::channel(1);
         let fail = &fail;
         let work = |page| async move {
@@ -145,53 +225,75 @@ impl Sink {
         }
     }
 
-    /// Forgets the files that are signed for.
-    async fn drive_tidying(&self) -> Result<Infallible, Failure> {
-        let state = &self.session.state;
-        loop {
-            tick(TIDY_EVERY).await;
-            self.note_oldest_unwritten()?;
-            self.unsigned.lock().retain(|offset, since| {
-                let is_signed = self.is_signed(*offset);
-                state.write(is_signed.then(|| Row::Pending(*offset).unset()));
-                !is_signed && since.elapsed() < SIGNED_WITHIN
-            });
-            if state.has_changed() {
-                state.sync().await?;
+    fn queue(&self, manifest: &BatchEntry) {
+        let offset = manifest.base_offset;
+        // Under the lock, or the row of an earlier writing could be forgotten together with this one.
+        let mut unwritten = self.unwritten.lock();
+        unwritten.add(offset, &manifest.sender, manifest.file().unwrap_or(offset), manifest.time_ms);
+        self.session.state.write([Pending::row(offset, &manifest.sender, false)]);
+        self.backlog.add(&manifest.sender, offset);
+    }
+
+    /// `None` if the ledger is cut there.
+    fn manifest(&self, offset: Offset) -> Result<Option<Arc<BatchEntry>>, Failure> {
+        Ok(self.session.reader()?.entry_at(offset)?.filter(|entry| entry.base_offset == offset))
+    }
+
+    /// What the state says of a file that needs no further attempt.
+    fn rows_of_end(&self, offset: Offset, sender: &OrgId, stage: Stage, reason: &str) -> [Change; 2] {
+        [Pending::row(offset, sender, true), Row::Event(offset).set(&self.session.event(stage, reason))]
+    }
+
+    fn is_asked_again(&self, offset: Offset) -> io::Result<bool> {
+        Ok(self.session.state.read::<bool>(Row::Again(offset))?.is_some())
+    }
+
+    fn is_us(&self, sender: &OrgId) -> bool {
+        *sender == self.session.status.broker.ledgers.org
+    }
+
+    fn alert(&self, check: Check, offset: Offset, sender: &OrgId, reason: &str) {
+        self.session.status.alert(check, &format!("a file from {sender}: {reason}"), Some(("offset", offset as u64)));
+    }
+
+    fn count(&self, result: &'static str) {
+        metrics::counter!("waybill_sink_files_total", "topic" => self.settings.topic.clone(), "result" => result)
+            .increment(1);
+    }
+}
+
+impl SinkView for Sink {
+    fn path(&self) -> String {
+        self.settings.medium.to_string()
+    }
+
+    fn event(&self, manifest: Offset) -> Option<Event> {
+        let mut unwritten = self.unwritten.lock();
+        let Some(waiting) = unwritten.get(manifest) else { return self.session.state.read(Row::Event(manifest)).ok()? };
+        let reason = match self.is_recovered.load(Ordering::Relaxed) {
+            true => "it is being written, after the files before it",
+            false => "the sink is paused: see `waybill alerts`",
+        };
+        let queued = || Event { time_ms: waiting.time_ms, stage: Stage::Waiting, reason: reason.into() };
+        Some(waiting.event.clone().unwrap_or_else(queued))
+    }
+
+    fn write_again<'a>(&'a self, manifest: &'a BatchEntry) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let (state, offset) = (&self.session.state, manifest.base_offset);
+            let has_arrived = state.read(Row::Next).map_err(|error| error.to_string())? > Some(offset);
+            if !has_arrived || self.unwritten.lock().get(offset).is_some() {
+                return Ok(());
             }
-        }
-    }
-
-    fn note_oldest_unwritten(&self) -> Result<(), Failure> {
-        let mut pending = self.session.state.all::<Offset, Pending>(Row::Pending(0));
-        let oldest = pending.find(|row| !row.as_ref().is_ok_and(|(_, pending)| pending.is_written)).transpose()?;
-        let wait = oldest.map(|(offset, Pending { sender, .. })| {
-            let cause = if self.stalled.lock().contains(&offset) {
-                "its folder or bucket refuses it"
-            } else {
-                "it has not arrived whole"
-            };
-            (
-                offset.unsigned_abs(),
-                format!("the sink {} waits for the file of {sender} at offset {offset}: {cause}", self.settings.medium),
-            )
-        });
-        self.session.status.broker.ledgers.consensus.waits().set(
-            self.session.topic.ledger(),
-            Waiter::Sink(self.id),
-            wait,
-        );
-        Ok(())
-    }
-
-    fn is_signed(&self, manifest: Offset) -> bool {
-        let (ledgers, ledger) = (&self.session.status.broker.ledgers, self.session.topic.ledger());
-        matches!(ledgers.consensus.global().stated(ledger, Level::Checked, &ledgers.org, manifest), Ok(Some(_)))
+            state.write([Row::Again(offset).set(&true)]);
+            self.queue(manifest);
+            state.sync().await.map_err(|error| error.to_string())
+        })
     }
 }
 
 impl Pending {
-    fn row(manifest: &BatchEntry, is_written: bool) -> Change {
-        Row::Pending(manifest.base_offset).set(&Pending { sender: manifest.sender.clone(), is_written })
+    fn row(manifest: Offset, sender: &OrgId, is_written: bool) -> Change {
+        Row::Pending(manifest).set(&Pending { sender: sender.clone(), is_written })
     }
 }

@@ -1,37 +1,52 @@
-//! Sends the files of a folder or a bucket in place.
+//! Sends the files of a folder or a bucket.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `scanning` | finding out what is there |
-//! | `tracker` | which file needs what |
+//! | `scanning`, `watcher` | finding out what is there |
+//! | `unsent`, `turns` | which files are finished, and their order |
+//! | `attempt` | whether a finished file is sent |
 //! | `sending` | the upload of one file |
-//! | `tending` | withdrawing files, and moving or deleting their originals |
+//! | `tracker` | what was sent, and needs what |
+//! | `tending` | withdrawing files, and noticing their delivery |
+//! | `clearing` | moving or deleting originals |
 //! | `recovery` | learning from the ledger what the state lacks |
 
+mod attempt;
+mod clearing;
 mod recovery;
 mod scanning;
 mod sending;
 mod tending;
 mod tracker;
+mod turns;
+mod unsent;
+mod watcher;
 
+use crate::medium::Medium;
 use crate::originals::Origin;
 use crate::session::{Failure, Session, Status};
 use crate::settings::AfterDelivery;
 use crate::state::{Key, Row};
+use attempt::Attempt;
+use clearing::Asides;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use scanning::LeftOut;
 use sending::Room;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 use tracker::{Outcome, Task, Tracker};
+use turns::Turns;
+use unsent::Unsent;
+use watcher::Watcher;
 use waybill_broker::broker::Broker;
-use waybill_broker::files::{FileError, FileTopic, Upload};
+use waybill_broker::files::{Event, FileError, FileTopic, SourceView, Upload};
 use waybill_ledger::findings::Check;
 use waybill_tasks::Tasks;
 use waybill_types::Offset;
@@ -43,7 +58,13 @@ const SYNC_EVERY: Duration = Duration::from_millis(250);
 struct Source {
     session: Session,
     origin: Arc<Origin>,
+    watcher: Option<Watcher>,
+    /// What the last scan has left out.
+    left_out: Mutex<LeftOut>,
+    unsent: Mutex<Unsent>,
+    turns: Turns,
     tracker: Mutex<Tracker>,
+    asides: Asides,
     room: Room,
     /// What an earlier session has left unfinished.
     uploads: Mutex<HashMap<Key, Upload>>,
@@ -71,6 +92,11 @@ async fn run(status: &Arc<Status>, origin: &Arc<Origin>, jobs: &Tasks) -> Result
         session: status.begin(topic, "source").await?,
         origin: origin.clone(),
         tracker: Tracker::new(!matches!(origin.settings.after, AfterDelivery::Keep)).into(),
+        watcher: matches!(origin.settings.medium, Medium::Folder(_)).then(Watcher::new).flatten(),
+        left_out: Mutex::default(),
+        unsent: Mutex::default(),
+        turns: Turns::default(),
+        asides: Asides::default(),
         room: Room::new(),
         uploads: Mutex::default(),
         committing: Mutex::default(),
@@ -79,9 +105,11 @@ async fn run(status: &Arc<Status>, origin: &Arc<Origin>, jobs: &Tasks) -> Result
     });
     status.broker.health.serves_reads().await;
     source.recover().await?;
-    status.resume();
+    source.session.topic.attach_source(source.clone());
     tokio::select! {
         failed = source.drive_scans() => failed,
+        failed = source.drive_watcher() => failed,
+        failed = source.drive_asides() => failed,
         failed = source.drive_tasks(jobs) => failed,
         failed = source.drive_deliveries() => failed,
         failed = source.drive_declines() => failed,
@@ -104,66 +132,52 @@ impl Source {
         let waiting = metrics::gauge!("waybill_source_waiting_files", "topic" => self.origin.settings.topic.clone());
         let mut running = FuturesUnordered::new();
         loop {
-            let now = Instant::now();
-            let due_at = {
-                let mut tracker = self.tracker.lock();
-                while running.len() < TASKS_MAX
-                    && let Some((key, task)) = tracker.poll_task(now)
-                {
-                    running.push(jobs.job("source-file", self.clone().carry_out(key, task)));
-                }
-                if tracker.poll_room() {
-                    self.origin.changed.notify_one();
-                }
-                waiting.set(tracker.task_count() as f64);
-                tracker.next_due().filter(|_| running.len() < TASKS_MAX)
-            };
+            while running.len() < TASKS_MAX
+                && let Some((key, task)) = self.tracker.lock().poll_task()
+            {
+                running.push(jobs.job("source-file", self.clone().carry_out(key, task)));
+            }
+            while running.len() < TASKS_MAX
+                && let Some((place, key, seen)) = self.unsent.lock().poll()
+            {
+                running.push(jobs.job("source-file", Attempt::new(self.clone(), place, key, seen).run()));
+            }
+            if self.unsent.lock().poll_room() {
+                self.origin.changed.notify_one();
+            }
+            waiting.set(self.unsent.lock().len() as f64);
             tokio::select! {
                 Some(done) = running.next() => done.map_err(io::Error::other)??,
                 () = self.queued.notified() => {}
-                () = sleep_until(due_at.unwrap_or(now)), if due_at.is_some() => {}
             }
         }
     }
 
     async fn carry_out(self: Arc<Self>, key: Key, task: Task) -> Result<(), Failure> {
-        let done = match &task {
-            Task::Send(seen) => Box::pin(self.send(key, seen)).await,
-            Task::Compare(sent, seen) => Box::pin(self.compare(*sent, seen)).await,
-            Task::Miss(sent, is_certain) => Box::pin(self.miss(*sent, *is_certain)).await,
-            Task::TakeAway(sent) => Box::pin(self.take_away(*sent)).await,
+        let done = match task {
+            Task::Miss(sent, is_certain) => Box::pin(self.miss(sent, is_certain)).await,
+            Task::TakeAway(sent) => Box::pin(self.take_away(sent)).await,
         };
-        let is_send = matches!(task, Task::Send(_));
-        let outcome = match done {
-            Ok(outcome) => outcome,
-            // A manifest may still reach the ledger, which only a recovery finds out.
-            Err(failure @ Failure::Topic(FileError::Unavailable(_) | FileError::NoTopic(_))) if is_send => {
-                return Err(failure);
-            }
-            Err(Failure::Topic(FileError::Unavailable(_) | FileError::NoTopic(_))) => Outcome::Postpone(task.stamp()),
+        match &done {
+            Ok(_) | Err(Failure::Topic(FileError::Unavailable(_) | FileError::NoTopic(_))) => {}
             Err(Failure::Storage(error)) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Interrupted) => {
                 self.origin.changed.notify_one();
-                Outcome::Postpone(task.stamp())
             }
             Err(failure) => {
-                let size = task.stamp().map(|stamp| ("size", stamp.size));
-                self.session.status.alert(Check::SourceSkipped, &failure, size);
-                Outcome::Postpone(task.stamp())
+                self.session.status.alert(Check::SourceSkipped, failure, task.stamp().map(|stamp| ("size", stamp.size)))
             }
-        };
-        self.note(key, outcome);
-        if let (Task::Compare(..), Outcome::Forget) = (task, outcome) {
-            self.origin.changed.notify_one();
         }
+        self.note(key, done.unwrap_or(Outcome::Postpone(task.stamp())));
+        self.tracker.lock().release(&key);
         Ok(())
     }
 
     fn note(&self, key: Key, outcome: Outcome) {
-        self.session.state.write(match outcome {
-            Outcome::Remember(sent) => Some(Row::Name(key).set(&sent)),
-            Outcome::Forget => Some(Row::Name(key).unset()),
-            Outcome::Leave | Outcome::Postpone(_) => None,
-        });
+        match outcome {
+            Outcome::Remember(sent) => self.session.state.write([Row::Name(key).set(&sent)]),
+            Outcome::Forget => self.session.state.write([Row::Name(key).unset(), Row::Attributes(key).unset()]),
+            Outcome::Leave | Outcome::Postpone(_) => {}
+        }
         self.committing.lock().remove(&key);
         self.tracker.lock().on_outcome(key, outcome, Instant::now());
         self.noted.notify_one();
@@ -181,5 +195,18 @@ impl Source {
                 self.noted.notified().await;
             }
         }
+    }
+}
+
+impl SourceView for Source {
+    fn path(&self) -> String {
+        self.origin.settings.medium.to_string()
+    }
+
+    fn unsent(&self, prefix: &str, after: &str, limit: usize) -> Vec<(String, Event)> {
+        let is_wanted = |name: &str| name.starts_with(prefix) && name > after;
+        let mut events: BTreeMap<_, _> = self.unsent.lock().events(is_wanted).collect();
+        events.extend(self.left_out.lock().events.iter().filter(|(name, _)| is_wanted(name)).cloned());
+        events.into_iter().take(limit).collect()
     }
 }

@@ -10,11 +10,10 @@ use futures_util::future::try_join_all;
 use std::io;
 use std::sync::Arc;
 use tokio::time::Instant;
-use waybill_broker::files::File;
 use waybill_connector::{Connector, Lack};
 use waybill_ledger::partition::BatchEntry;
 use waybill_tasks::blocking;
-use waybill_types::Height;
+use waybill_types::Offset;
 use waybill_types::files::DropReason;
 
 const ENTRIES_AT_ONCE: usize = 1024;
@@ -62,23 +61,25 @@ impl Source {
         if self.tracker.lock().sent(&key).is_some_and(|known| known.manifest >= manifest) {
             return Ok(None);
         }
-        let is_withdrawn = entry.dropped == Some(DropReason::Withdrawn)
-            || !self.can_serve(connector, &file).await?
-                && self.withdraw(manifest, "the node that sent it was lost, so it is sent again").await?;
+        let mut is_withdrawn = entry.dropped == Some(DropReason::Withdrawn);
+        if !is_withdrawn && !self.can_serve(connector, manifest).await? && self.stays_owed(manifest).await? {
+            self.withdraw(manifest, "the node that sent it was lost, so it is sent again").await?;
+            is_withdrawn = true;
+        }
         let sent =
             Sent { manifest, size: file.manifest.size, content: state.key(&file.manifest.sha256.0), stamp: None };
         Ok(Some((key, if is_withdrawn { Outcome::Forget } else { Outcome::Remember(sent) })))
     }
 
     /// No backup has the salts of chunks in place. They are all on one disk, so the first chunk stands for the others.
-    async fn can_serve(&self, connector: &Connector, file: &File) -> Result<bool, Failure> {
-        for page in self.session.reader()?.pieces([file.id()], Height::MAX) {
-            if let Some(chunk) = page?.into_iter().find(|entry| entry.is_in_place()) {
+    async fn can_serve(&self, connector: &Connector, manifest: Offset) -> Result<bool, Failure> {
+        match self.first_chunk(manifest)? {
+            Some(chunk) if chunk.is_in_place() => {
                 let holdings = connector.holdings(&[chunk]).await.map_err(io::Error::other)?;
-                return Ok(holdings.iter().all(|holding| holding.is_whole()));
+                Ok(holdings.iter().all(|holding| holding.is_whole()))
             }
+            copied => Ok(!copied.is_some_and(|chunk| self.is_lost(&chunk))),
         }
-        Ok(true)
     }
 
     fn is_lost(&self, entry: &BatchEntry) -> bool {

@@ -1,22 +1,29 @@
 //! Finds out what a source has. Only scans say that: the system's notifications, which miss other machines' writes, bring the
 //! next one forward.
 
+use super::attempt::OVERWRITTEN;
+use super::unsent::Seen;
+use crate::mounts;
+
 use super::Source;
-use crate::medium::folder::{self, Folder, Met};
-use crate::medium::{Medium, Stamp};
-use crate::root::Root;
+use crate::medium::folder::{self, Folder};
+use crate::medium::{Medium, Met, Stamp};
+use crate::root::{Root, check_name};
 use crate::session::{ALERT_EVERY, Failure};
 use crate::state::{Key, Row};
-use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+use parking_lot::Mutex;
 use std::convert::Infallible;
-use std::io::{self, ErrorKind};
+use std::fmt::Display;
+use std::io::{self};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::net::unix::pipe;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
+use waybill_broker::files::{Event, Stage};
 use waybill_ledger::findings::Check;
+use waybill_ledger::manifest;
 use waybill_tasks::tick;
 use waybill_types::codec_struct;
 
@@ -26,6 +33,19 @@ const IDLE_REST: u32 = 100;
 const REST_MIN: Duration = Duration::from_millis(10);
 const REST_MAX: Duration = Duration::from_secs(30);
 const IDLE_REST_MAX: Duration = Duration::from_secs(300);
+
+/// How many names that are left out can be looked up.
+const EVENTS_MAX: usize = 10_000;
+
+/// What a scan has not taken.
+#[derive(Default)]
+pub(super) struct LeftOut {
+    pub events: Vec<(String, Event)>,
+    /// The paths that may be or hold files.
+    pub unreadable: Vec<String>,
+    /// Why one of them cannot be sent, although the settings ask for it.
+    complaint: Option<String>,
+}
 
 /// Which folder a path leads to. Device numbers would not do, since they change with a reboot.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,78 +60,87 @@ codec_struct!(Mount { path, inode, depth });
 impl Source {
     pub(super) async fn drive_scans(self: &Arc<Self>) -> Result<Infallible, Failure> {
         let (settings, status) = (&self.origin.settings, &self.session.status);
-        let is_folder = matches!(settings.medium, Medium::Folder(_));
-        let (watcher, mut alert_at) = (is_folder.then(Watcher::new).flatten(), Instant::now());
+        let mut alert_at = Instant::now();
         loop {
             self.session.reader()?;
             let began = Instant::now();
-            let took = match self.scan(watcher.clone()).await {
-                Ok(skipped) => {
-                    status.resume();
-                    if let Some(error) = skipped.filter(|_| began >= alert_at) {
-                        status.alert(
-                            Check::SourceSkipped,
-                            &format!("a folder cannot be read completely: {error}"),
-                            None,
-                        );
-                        alert_at = began + ALERT_EVERY;
-                    }
+            let scanned = self.scan(began).await;
+            self.origin.is_readable.store(scanned.is_ok(), Ordering::Relaxed);
+            let (took, settled_at) = match scanned {
+                Ok(settled_at) => {
                     let took = began.elapsed();
+                    status.resume();
+                    self.raise_alerts(&mut alert_at);
                     self.abort_unclaimed().await;
-                    took
+                    (took, settled_at)
                 }
                 Err(error) => {
                     status.pause(&error);
-                    Duration::ZERO
+                    (Duration::ZERO, None)
                 }
             };
             sleep((took * REST).clamp(REST_MIN, REST_MAX)).await;
-            // A bucket's listing costs waiting, and little work.
-            let idle = if is_folder { IDLE_REST_MAX.min(took * IDLE_REST) } else { Duration::ZERO };
+            let idle = match settings.medium {
+                Medium::Folder(_) => IDLE_REST_MAX.min(took * IDLE_REST),
+                // Its listing costs waiting, and little work.
+                Medium::Bucket(_) => Duration::ZERO,
+            };
             tokio::select! {
-                Some(()) = async { watcher.as_ref()?.changed().await } => {}
+                () = sleep_until(settled_at.unwrap_or(began)), if settled_at.is_some() => {}
                 () = self.origin.changed.notified() => {}
                 () = tick(idle.max(settings.scan_every)) => {}
             }
         }
     }
 
-    /// Returns why something was skipped, if it was.
-    async fn scan(self: &Arc<Self>, watcher: Option<Arc<Watcher>>) -> io::Result<Option<io::Error>> {
+    pub(super) async fn drive_watcher(&self) -> Result<Infallible, Failure> {
+        if let Some(watcher) = &self.watcher {
+            watcher.drive(&self.origin.changed).await;
+        }
+        std::future::pending().await
+    }
+
+    /// Returns when the next file will have settled.
+    async fn scan(self: &Arc<Self>, began: Instant) -> io::Result<Option<Instant>> {
         for (name, stamp) in std::mem::take(&mut *self.origin.suspects.lock()) {
             self.tracker.lock().suspect(&self.session.state.key(name.as_bytes()), stamp);
         }
         self.tracker.lock().begin_scan();
-        let skipped = match &self.origin.settings.medium {
-            Medium::Bucket(bucket) => bucket.list(|name, stamp| self.see(name, stamp)).await.map(|()| None)?,
+        self.unsent.lock().begin_scan();
+        let scan = Scan { source: self.clone(), left_out: Mutex::default() };
+        let scan = match &self.origin.settings.medium {
+            Medium::Bucket(bucket) => {
+                bucket.list(|met| scan.meet(met)).await?;
+                scan
+            }
             Medium::Folder(folder) => {
-                let (source, walked) = (self.clone(), folder.clone());
-                folder.with_root(move |root| source.walk(&walked, root, watcher.as_deref())).await?
+                let walked = folder.clone();
+                folder.with_root(move |root| scan.walk(&walked, root).map(|()| scan)).await?
             }
         };
-        self.tracker.lock().end_scan(!skipped.as_ref().is_some_and(may_hide_files), Instant::now());
+
+        let (left_out, now) = (scan.left_out.into_inner(), Instant::now());
+        self.tracker.lock().end_scan(left_out.unreadable.is_empty(), now);
+        *self.left_out.lock() = left_out;
+        let settled_at = self.unsent.lock().end_scan(began, now + self.origin.settings.settle);
         self.queued.notify_one();
-        Ok(skipped)
+        Ok(settled_at)
     }
 
-    fn see(&self, name: &str, stamp: Stamp) {
-        let key = self.session.state.key(name.as_bytes());
-        self.tracker.lock().see(key, name, stamp, Instant::now(), self.origin.settings.settle);
-    }
-
-    fn walk(&self, folder: &Folder, root: &Root, watcher: Option<&Watcher>) -> io::Result<Option<io::Error>> {
-        self.check_mount(folder, root)?;
-        let mut skipped = None;
-        folder::walk(root, &mut |met| match met {
-            Met::Folder(below) => watcher.into_iter().for_each(|watcher| watcher.add(&folder.path.join(below))),
-            Met::File(name, stamp) => self.see(name, stamp),
-            Met::Unreadable(error) => skipped = skipped.take().filter(may_hide_files).or(Some(error)),
-        })?;
-        Ok(skipped)
+    fn raise_alerts(&self, skipped_at: &mut Instant) {
+        let (status, now) = (&self.session.status, Instant::now());
+        if let Some(complaint) = self.left_out.lock().complaint.as_ref().filter(|_| now >= *skipped_at) {
+            status.alert(Check::SourceSkipped, complaint, None);
+            *skipped_at = now + ALERT_EVERY;
+        }
+        for size in self.unsent.lock().poll_unfinished(now, self.origin.settings.open_alert_after) {
+            status.alert(Check::FileOpen, &"`waybill file log` shows which", Some(("size", size)));
+        }
     }
 
     /// Fails if the root looks like the mount point of a disk that is not there. Its files would otherwise count as removed.
     fn check_mount(&self, folder: &Folder, root: &Root) -> io::Result<()> {
+        self.origin.settings.mount.as_deref().map_or(Ok(()), mounts::require)?;
         let (state, metadata) = (&self.session.state, root.0.metadata()?);
         let is_alongside = |above: &&Path| above.metadata().is_ok_and(|above| above.dev() == metadata.dev());
         let depth = folder.resolved().ancestors().take_while(is_alongside).count() as u32;
@@ -123,7 +152,7 @@ impl Source {
         if let Some(before) = before.filter(|_| self.tracker.lock().has_sent()) {
             let is_unmounted = now.path == before.path && now.depth > before.depth;
             let mut is_in_use = false;
-            folder::walk(root, &mut |met| {
+            folder::walk(root, &|_| true, &mut |met| {
                 if let Met::File(name, _) = met {
                     is_in_use |= !is_unmounted || self.tracker.lock().sent(&state.key(name.as_bytes())).is_some();
                 }
@@ -139,29 +168,107 @@ impl Source {
     }
 }
 
-/// Nothing can have been sent under a name that is not valid.
-fn may_hide_files(error: &io::Error) -> bool {
-    error.kind() != ErrorKind::InvalidFilename
+/// One pass over a source.
+struct Scan {
+    source: Arc<Source>,
+    left_out: Mutex<LeftOut>,
 }
 
-/// The system limits watchers and watched folders. Beyond those limits, changes wait for the next scan.
-struct Watcher(pipe::Receiver);
-
-impl Watcher {
-    fn new() -> Option<Arc<Self>> {
-        let descriptor = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).ok()?;
-        // It is polled and read as a pipe is.
-        Some(Arc::new(Watcher(pipe::Receiver::from_owned_fd_unchecked(descriptor).ok()?)))
+impl Scan {
+    fn walk(&self, folder: &Folder, root: &Root) -> io::Result<()> {
+        self.source.check_mount(folder, root)?;
+        let enters = |below: &str| {
+            let is_excluded = !below.is_empty() && self.excludes(below);
+            if let Some(watcher) = self.source.watcher.as_ref().filter(|_| !is_excluded) {
+                watcher.add(&folder.path, below);
+            }
+            !is_excluded
+        };
+        folder::walk(root, &enters, &mut |met| self.meet(met))
     }
 
-    fn add(&self, folder: &Path) {
-        let entries = WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MOVE | WatchFlags::MOVE_SELF;
-        let _ = inotify::add_watch(&self.0, folder, entries | WatchFlags::CLOSE_WRITE | WatchFlags::ATTRIB);
+    fn meet(&self, met: Met) {
+        match met {
+            Met::File(name, stamp) => self.see(name, stamp),
+            Met::Aside(aside, has_changed) => {
+                self.source.asides.see(aside, has_changed, self.source.origin.settings.watch)
+            }
+            Met::Special(name) => self.leave_out(name, Stage::Skipped, &"it is a link or a special file"),
+            Met::Odd(name, _) | Met::Unreadable(name, _) if self.excludes(name) => {}
+            Met::Odd(name, reason) => self.leave_out(name, Stage::Refused, &reason),
+            Met::Unreadable(name, error) => {
+                self.leave_out(name, Stage::Refused, &format!("a folder cannot be read completely: {error}"));
+                self.left_out.lock().unreadable.push(name.to_owned());
+            }
+        }
     }
 
-    async fn changed(&self) -> Option<()> {
-        self.0.readable().await.ok()?;
-        let end = std::iter::repeat_with(|| self.0.try_read(&mut [0; 4096])).find_map(Result::err)?;
-        (end.kind() == ErrorKind::WouldBlock).then_some(())
+    fn see(&self, name: &str, stamp: Stamp) {
+        let Source { session, origin, tracker, unsent, .. } = &*self.source;
+        let key = session.state.key(name.as_bytes());
+        let is_trigger = origin.settings.trigger.matches(name);
+        let sent = tracker.lock().see(&key);
+        if is_trigger && sent.is_some() {
+            tracker.lock().note_trigger(key, name);
+        }
+        if sent.is_some_and(|sent| sent.stamp == Some(stamp)) {
+            return;
+        }
+        let is_known = unsent.lock().contains(&key);
+        if !is_known && !self.takes(name, is_trigger) {
+            return;
+        }
+
+        let finished_ns = match sent {
+            // It may have been withdrawn with its data, and must then follow that again.
+            Some(sent) if is_trigger && sent.stamp.is_none() => {
+                session.status.broker.ledgers.now_ms() as i64 * 1_000_000
+            }
+            _ => origin.settings.medium.finished_ns(stamp),
+        };
+        if unsent.lock().see(key, Seen { name: name.into(), stamp, finished_ns, is_trigger }, Instant::now()) {
+            session.status.alert(Check::SourceSkipped, &OVERWRITTEN, None);
+        }
+    }
+
+    /// Whether a file's name is one to send. If not, that is noted.
+    fn takes(&self, name: &str, is_trigger: bool) -> bool {
+        let include = &self.source.origin.settings.include;
+        if self.excludes(name) {
+            return false;
+        }
+        if !include.is_empty() && !include.matches(name) && !is_trigger {
+            self.leave_out(name, Stage::Skipped, &"it does not match `include`");
+            return false;
+        }
+        let checked = check_name(name).and(manifest::check(name, &Default::default()).map_err(io::Error::other));
+        checked.inspect_err(|error| self.leave_out(name, Stage::Refused, error)).is_ok()
+    }
+
+    /// Whether the settings leave out a file or a folder. If so, that is noted.
+    fn excludes(&self, name: &str) -> bool {
+        let settings = &self.source.origin.settings;
+        let reason = if settings.exclude.covers(name) {
+            "it matches `exclude`"
+        } else if settings.well_known.covers(name) {
+            "its name is that of a temporary or system file: see `exclude.defaults`"
+        } else {
+            return false;
+        };
+        self.leave_out(name, Stage::Skipped, &reason);
+        true
+    }
+
+    fn leave_out(&self, name: &str, stage: Stage, reason: &dyn Display) {
+        let mut left_out = self.left_out.lock();
+        let is_first_complaint = stage == Stage::Refused && left_out.complaint.is_none();
+        if is_first_complaint {
+            left_out.complaint = Some(reason.to_string());
+        }
+        if left_out.events.len() < EVENTS_MAX || is_first_complaint {
+            left_out
+                .events
+                .push((name.replace(char::is_control, "\u{fffd}"), self.source.session.event(stage, reason)));
+        }
     }
 }

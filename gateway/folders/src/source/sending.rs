@@ -1,9 +1,12 @@
 //! The upload of one original. Its stamp is checked after each read, so no file appears that is made of two states.
 
 use super::Source;
-use super::tracker::{Outcome, Seen, Sent};
-use crate::medium::CHUNKS_AHEAD;
+use super::attempt::Attempt;
+use super::tracker::Sent;
+use super::unsent::Seen;
+use crate::medium::{self, CHUNKS_AHEAD};
 use crate::originals::Original;
+use crate::patterns::TRIGGER_METADATA;
 use crate::session::Failure;
 use crate::state::Key;
 use futures_util::TryStreamExt;
@@ -13,14 +16,14 @@ use waybill_types::files::{CHUNK_BYTES, DropReason};
 use waybill_types::{Codec, Offset, hex};
 
 /// A larger file goes on where it stopped. That costs one more batch.
-const RESUMED_BYTES: u64 = 8 << 20;
+pub(super) const RESUMED_BYTES: u64 = 8 << 20;
 const LARGE_AT_ONCE: usize = 3;
 /// What all other files may have read ahead.
 const SMALL_BYTES_AT_ONCE: usize = 24 << 20;
 /// The attribute of an upload that says which source has begun it.
 pub(super) const SOURCE: &str = "source";
 
-/// Limits memory. Large files have their own turns, so that small ones pass them.
+/// Limits memory. Large files have their own share, so that they do not starve small ones.
 pub(super) struct Room {
     large: Semaphore,
     small_bytes: Semaphore,
@@ -39,16 +42,28 @@ impl Room {
     }
 }
 
-impl Source {
-    pub(super) async fn send(&self, key: Key, seen: &Seen) -> Result<Outcome, Failure> {
-        let (_room, medium) = (self.room.take(seen.stamp.size).await, &self.origin.settings.medium);
-        let (writer, upload) = self.writer(key, seen).await?;
+impl Attempt {
+    pub(super) async fn send(&self) -> Result<Sent, Failure> {
+        // A file of one chunk is abandoned if it waits long for its manifest.
+        if self.seen.stamp.size <= u64::from(CHUNK_BYTES) {
+            self.source.turns.wait_for_large(self.place).await;
+        }
+        match self.upload().await {
+            Err(Failure::Topic(FileError::NoUpload)) => Box::pin(self.upload()).await,
+            sent => sent,
+        }
+    }
+
+    async fn upload(&self) -> Result<Sent, Failure> {
+        let (source, Seen { stamp, .. }) = (&self.source, &self.seen);
+        let room = source.room.take(stamp.size).await;
+        let (writer, upload) = source.writer(self.key, &self.seen).await?;
         let mut id = writer.id();
-        let (manifest, sha256) = match (self.write(key, seen, writer, &mut id).await, id) {
+        let (manifest, sha256) = match (self.write(writer, room, &mut id).await, id) {
             (Ok(file), _) => (file.entry.base_offset, file.manifest.sha256),
             // It counts as sent, or the erasure would only make it begin again.
-            (Err(_), Some(id)) if self.dropped(id)? == Some(DropReason::Erased) => {
-                (id, medium.sha256(&seen.name, seen.stamp).await?)
+            (Err(_), Some(id)) if source.dropped(id)? == Some(DropReason::Erased) => {
+                (id, medium::sha256(self.content(0), stamp.size).await?)
             }
             (Err(failure @ Failure::Topic(FileError::Unavailable(_))), _) => return Err(failure),
             (Err(failure), _) => {
@@ -56,29 +71,63 @@ impl Source {
                 return Err(failure);
             }
         };
-        let content = self.session.state.key(&sha256.0);
-        Ok(Outcome::Remember(Sent { manifest, size: seen.stamp.size, content, stamp: Some(seen.stamp) }))
+        Ok(Sent { manifest, size: stamp.size, content: source.session.state.key(&sha256.0), stamp: Some(*stamp) })
     }
 
+    async fn write(
+        &self,
+        mut writer: Writer,
+        room: Option<SemaphorePermit<'_>>,
+        id: &mut Option<Offset>,
+    ) -> Result<File, Failure> {
+        let source = &self.source;
+        let mut content = self.content(writer.position());
+        while let Some(bytes) = content.try_next().await? {
+            writer.write(bytes).await?;
+            *id = writer.id();
+        }
+        let prepared = writer.prepare(Commit::default()).await?;
+        // An earlier file may need it.
+        drop(room);
+
+        source.turns.wait(self.place).await;
+        let end = source.session.reader()?.log_end_offset();
+        source.committing.lock().insert(self.key, end);
+        let submitted = prepared.submit().await?;
+        source.turns.pass(self.place);
+        Ok(submitted.file().await?)
+    }
+}
+
+impl Source {
     /// Aborts the earlier uploads whose originals a scan has not found.
     pub(super) async fn abort_unclaimed(&self) {
-        let unclaimed: Vec<_> = self.uploads.lock().extract_if(|key, _| !self.tracker.lock().is_busy(key)).collect();
+        let unclaimed: Vec<_> = self.uploads.lock().extract_if(|key, _| !self.unsent.lock().contains(key)).collect();
         for (_, upload) in unclaimed {
             abort(Some(upload)).await;
         }
     }
 
     /// With its upload, if that outlives the writer.
-    async fn writer(&self, key: Key, Seen { name, stamp }: &Seen) -> Result<(Writer, Option<Upload>), Failure> {
+    async fn writer(
+        &self,
+        key: Key,
+        Seen { name, stamp, is_trigger, .. }: &Seen,
+    ) -> Result<(Writer, Option<Upload>), Failure> {
         let (topic, state) = (&self.session.topic, &self.session.state);
         let original = Original { topic: topic.ledger().topic, name: name.to_string(), stamp: *stamp }.to_bytes();
         let mut description = Description { name: name.to_string(), ..Description::default() };
-        if stamp.size > u64::from(CHUNK_BYTES) {
-            stamp.check(self.origin.settings.medium.stamp(name).await?)?;
-            let token = hex::encode(&state.key(&original));
-            description.attributes = [(SOURCE.into(), state.id()), ("original".into(), token)].into();
+        if *is_trigger {
+            description.metadata.insert(TRIGGER_METADATA.0.into(), TRIGGER_METADATA.1.into());
         }
-        let (topic, earlier) = (topic.in_place(original), self.uploads.lock().remove(&key));
+        let copies = self.origin.settings.copies;
+        if stamp.size > u64::from(CHUNK_BYTES) {
+            let token = hex::encode(&state.key(&original));
+            description.attributes =
+                [(SOURCE.into(), state.id()), (if copies { "copy" } else { "original" }.into(), token)].into();
+        }
+        let topic = if copies { topic.copying() } else { topic.in_place(original) };
+        let earlier = self.uploads.lock().remove(&key);
         if let Some(earlier) = earlier.as_ref().filter(|earlier| earlier.description == description)
             && let Ok(upload) = topic.upload(earlier.id).await
             && let Ok(writer) = upload.resume().await
@@ -91,17 +140,6 @@ impl Source {
         }
         let upload = topic.begin(description).await?;
         Ok((upload.resume().await?, Some(upload)))
-    }
-
-    async fn write(&self, key: Key, seen: &Seen, mut writer: Writer, id: &mut Option<Offset>) -> Result<File, Failure> {
-        let mut content = self.origin.settings.medium.content(&seen.name, seen.stamp, writer.position());
-        while let Some(bytes) = content.try_next().await? {
-            writer.write(bytes).await?;
-            *id = writer.id();
-        }
-        let end = self.session.reader()?.log_end_offset();
-        self.committing.lock().insert(key, end);
-        Ok(writer.commit(Commit::default()).await?)
     }
 }
 

@@ -1,18 +1,19 @@
 //! What happens after a file is sent: it is withdrawn if its original changes too early, and that may go once it is delivered.
 
 use super::Source;
-use super::tracker::{Outcome, Seen, Sent};
+use super::tracker::{Outcome, Sent};
 use crate::medium::unless_absent;
 use crate::session::Failure;
-use crate::settings::AfterDelivery;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_broker::files::{Delivery, File, FileError};
 use waybill_ledger::findings::Check;
+use waybill_ledger::partition::BatchEntry;
 use waybill_tasks::tick;
 use waybill_types::files::DropReason;
-use waybill_types::{Offset, OrgId};
+use waybill_types::{Height, Offset, OrgId};
 
 /// A reader has a file a moment before its signature is certified here.
 const SIGNED_WITHIN: Duration = Duration::from_secs(2);
@@ -21,18 +22,6 @@ const DELIVERIES_EVERY: Duration = Duration::from_millis(500);
 const DELIVERIES_AT_ONCE: usize = 1024;
 
 impl Source {
-    /// Only other bytes count as a change. Times also change with `chmod`, `touch` and a copy to another disk.
-    pub(super) async fn compare(&self, sent: Sent, Seen { name, stamp }: &Seen) -> Result<Outcome, Failure> {
-        let medium = &self.origin.settings.medium;
-        if medium.stamp(name).await?.size == sent.size && self.dropped(sent.manifest)? != Some(DropReason::Withdrawn) {
-            let _room = self.room.take(sent.size).await;
-            if self.session.state.key(&medium.sha256(name, *stamp).await?.0) == sent.content {
-                return Ok(Outcome::Remember(Sent { stamp: Some(*stamp), ..sent }));
-            }
-        }
-        self.withdraw(sent.manifest, "its original has changed").await.map(|_| Outcome::Forget)
-    }
-
     pub(super) async fn miss(&self, sent: Sent, is_certain: bool) -> Result<Outcome, Failure> {
         let Some(file) = self.file(sent.manifest).await? else {
             return Ok(if is_certain { Outcome::Forget } else { Outcome::Postpone(None) });
@@ -40,22 +29,41 @@ impl Source {
         if unless_absent(self.origin.settings.medium.stamp(&file.manifest.name.as_str().into()).await)?.is_some() {
             return Ok(Outcome::Postpone(None));
         }
-        self.withdraw(sent.manifest, "its original was removed").await.map(|_| Outcome::Forget)
+        if self.needs_original(sent.manifest).await? {
+            self.withdraw(sent.manifest, "its original was removed").await?;
+        }
+        Ok(Outcome::Forget)
     }
 
-    /// Withdraws a file unless every reader has it, and says whether it did.
-    pub(super) async fn withdraw(&self, manifest: Offset, reason: &str) -> Result<bool, Failure> {
+    /// Whether a reader lacks a file of which the connector has no copy.
+    pub(super) async fn needs_original(&self, manifest: Offset) -> Result<bool, Failure> {
+        let is_in_place = self.first_chunk(manifest)?.map_or(!self.origin.settings.copies, |chunk| chunk.is_in_place());
+        Ok(is_in_place && self.stays_owed(manifest).await?)
+    }
+
+    /// Whether a reader lacks a file, and is not about to sign for it.
+    pub(super) async fn stays_owed(&self, manifest: Offset) -> Result<bool, Failure> {
         let until = Instant::now() + SIGNED_WITHIN;
         while self.is_owed(manifest)? {
             if Instant::now() >= until {
-                return self.withdraw_now(manifest, reason).await.map(|()| true);
+                return Ok(true);
             }
             sleep(SIGNED_POLL).await;
         }
         Ok(false)
     }
 
-    async fn withdraw_now(&self, manifest: Offset, reason: &str) -> Result<(), Failure> {
+    /// Withdraws the trigger of a file that will be sent again, and has it follow the new version.
+    pub(super) async fn withdraw_trigger(&self, name: &str, manifest: Offset) -> Result<(), Failure> {
+        let Some((key, trigger)) = self.tracker.lock().trigger_of(name, manifest) else { return Ok(()) };
+        self.note(key, Outcome::Remember(Sent { stamp: None, ..trigger }));
+        self.session.state.sync().await?;
+        self.withdraw(trigger.manifest, "it is the trigger of a file whose original has changed").await?;
+        self.origin.changed.notify_one();
+        Ok(())
+    }
+
+    pub(super) async fn withdraw(&self, manifest: Offset, reason: &str) -> Result<(), Failure> {
         if let Some(file) = self.file(manifest).await? {
             file.withdraw().await?;
             self.session.status.alert(Check::FileWithdrawn, &reason, Some(("offset", manifest as u64)));
@@ -68,6 +76,22 @@ impl Source {
         let deliveries = self.session.topic.deliveries_of_own(manifest)?;
         let lacks = |delivery: &Delivery| !matches!(delivery, Delivery::Checked(_) | Delivery::Refused);
         Ok((deliveries.is_empty() || deliveries.values().any(lacks)) && self.dropped(manifest)?.is_none())
+    }
+
+    /// False also if the ledger is cut there, and cannot say.
+    pub(super) fn has_reached_nobody(&self, manifest: Offset) -> Result<bool, Failure> {
+        let entry = self.session.reader()?.entry_at(manifest)?.filter(|entry| entry.base_offset == manifest);
+        Ok(entry.is_some_and(|entry| !self.session.topic.has_reached_a_reader(&entry)))
+    }
+
+    pub(super) fn first_chunk(&self, manifest: Offset) -> Result<Option<Arc<BatchEntry>>, Failure> {
+        let reader = self.session.reader()?;
+        for page in reader.pieces(reader.entry_at(manifest)?.and_then(|entry| entry.file()), Height::MAX) {
+            if let Some(chunk) = page?.into_iter().find(|entry| entry.chunk().is_some()) {
+                return Ok(Some(chunk));
+            }
+        }
+        Ok(None)
     }
 
     /// Raises an alert when a reader declines the topic, and at each start while that lasts.
@@ -90,14 +114,19 @@ impl Source {
     /// Goes round the files whose originals go after delivery.
     pub(super) async fn drive_deliveries(&self) -> Result<Infallible, Failure> {
         let mut from = 0;
+        // A trigger stays while an earlier file may have to be sent again.
+        let mut is_earlier_owed = false;
         loop {
+            is_earlier_owed &= from > 0;
             let page = self.tracker.lock().awaited.as_ref().map(|awaited| {
                 Vec::from_iter(awaited.range(from..).take(DELIVERIES_AT_ONCE).map(|(offset, key)| (*offset, *key)))
             });
             let Some(page) = page else { return std::future::pending().await };
             from = page.get(DELIVERIES_AT_ONCE - 1).map_or(0, |(last, _)| last + 1);
             for (manifest, key) in page {
-                if self.session.topic.is_delivered(manifest)? {
+                if !self.session.topic.is_delivered(manifest)? {
+                    is_earlier_owed = is_earlier_owed || self.is_owed(manifest)?;
+                } else if !(is_earlier_owed && self.tracker.lock().is_trigger(&key)) {
                     self.tracker.lock().on_delivered(key, manifest, Instant::now());
                     self.queued.notify_one();
                 }
@@ -108,7 +137,6 @@ impl Source {
     }
 
     pub(super) async fn take_away(&self, sent: Sent) -> Result<Outcome, Failure> {
-        let settings = &self.origin.settings;
         let (Some(file), Some(stamp)) = (self.file(sent.manifest).await?, sent.stamp) else {
             return Ok(Outcome::Leave);
         };
@@ -127,10 +155,7 @@ impl Source {
                 return Ok(Outcome::Postpone(sent.stamp));
             }
         }
-        let to = if let AfterDelivery::Move(to) = &settings.after { Some(to.clone()) } else { None };
-        settings.medium.take_away(file.manifest.name.as_str().into(), stamp, to).await?;
-        metrics::counter!("waybill_source_cleared_files_total", "topic" => settings.topic.clone()).increment(1);
-        Ok(Outcome::Forget)
+        Ok(self.clear(&file.manifest.name, stamp).await.map(|()| Outcome::Forget)?)
     }
 
     /// `None` once its manifest is erased or expired.

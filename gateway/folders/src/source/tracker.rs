@@ -1,6 +1,7 @@
-//! Which of a source's files need what. It does no I/O, and has no clock. Each name has at most one task at a time.
+//! What a source has sent, and which of those files need what. It does no I/O, and has no clock. Each name has at most one task at a time.
 
 use crate::medium::Stamp;
+use crate::patterns::{is_data_of, is_named_after};
 use crate::state::Key;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -25,18 +26,8 @@ pub(super) struct Sent {
 }
 codec_struct!(Sent { manifest, size, content, stamp });
 
-/// A file as a scan has seen it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
-    pub name: Arc<str>,
-    pub stamp: Stamp,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Task {
-    Send(Seen),
-    /// The original has another stamp.
-    Compare(Sent, Seen),
     /// A scan has not seen the original. The flag says whether it could read all folders.
     Miss(Sent, bool),
     /// Every reader has the file.
@@ -46,7 +37,6 @@ pub(super) enum Task {
 impl Task {
     pub fn stamp(&self) -> Option<Stamp> {
         match self {
-            Task::Send(seen) | Task::Compare(_, seen) => Some(seen.stamp),
             Task::TakeAway(sent) => sent.stamp,
             Task::Miss(..) => None,
         }
@@ -69,13 +59,13 @@ pub(super) struct Tracker {
     sent: HashMap<Key, (Sent, u32)>,
     /// The files whose originals go after delivery. `None` if they stay.
     pub awaited: Option<BTreeMap<Offset, Key>>,
-    queue: BTreeMap<(Instant, Key), Task>,
-    queued_for: HashMap<Key, Instant>,
+    /// The names of the triggers among them.
+    triggers: HashMap<Key, Arc<str>>,
+    queue: BTreeMap<Key, Task>,
     running: HashSet<Key>,
     /// The stamp that has failed, when its pause ends, and how long that is.
     postponed: HashMap<Key, (Option<Stamp>, Instant, Duration)>,
     scan: u32,
-    has_overflowed: bool,
 }
 
 impl Tracker {
@@ -91,34 +81,48 @@ impl Tracker {
         !self.sent.is_empty()
     }
 
-    pub fn is_busy(&self, key: &Key) -> bool {
-        self.running.contains(key) || self.queued_for.contains_key(key)
+    pub fn is_trigger(&self, key: &Key) -> bool {
+        self.triggers.contains_key(key)
     }
 
-    pub fn task_count(&self) -> usize {
-        self.queue.len() + self.running.len()
+    pub fn note_trigger(&mut self, key: Key, name: &str) {
+        self.triggers.entry(key).or_insert_with(|| name.into());
+    }
+
+    /// The trigger that was sent for a file: one that is named after it, or else the first that followed it.
+    pub fn trigger_of(&self, name: &str, manifest: Offset) -> Option<(Key, Sent)> {
+        let sent = self.triggers.iter().filter_map(|(key, trigger)| Some((*key, self.sent(key)?, trigger)));
+        let later = sent.filter(|(_, sent, trigger)| sent.manifest > manifest && is_data_of(name, trigger));
+        later
+            .min_by_key(|(_, sent, trigger)| (!is_named_after(trigger, name), sent.manifest))
+            .map(|(key, sent, _)| (key, sent))
+    }
+
+    /// Keeps tasks off a name until it is [released](Self::release). False if one is running.
+    pub fn claim(&mut self, key: Key) -> bool {
+        self.queue.remove(&key);
+        self.running.insert(key)
+    }
+
+    pub fn release(&mut self, key: &Key) {
+        self.running.remove(key);
     }
 
     pub fn begin_scan(&mut self) {
         self.scan = self.scan.wrapping_add(1);
     }
 
-    pub fn see(&mut self, key: Key, name: &str, stamp: Stamp, now: Instant, settle: Duration) {
-        let seen = || Seen { name: name.into(), stamp };
-        let Some((sent, scan)) = self.sent.get_mut(&key) else {
-            return self.add(key, Task::Send(seen()), now, now + settle);
-        };
+    /// Notes that a name is there, and returns what was sent under it.
+    pub fn see(&mut self, key: &Key) -> Option<Sent> {
+        let (sent, scan) = self.sent.get_mut(key)?;
         *scan = self.scan;
-        if sent.stamp != Some(stamp) {
-            let task = Task::Compare(*sent, seen());
-            self.add(key, task, now, now);
-        }
+        Some(*sent)
     }
 
     pub fn end_scan(&mut self, is_complete: bool, now: Instant) {
         let missing = self.sent.iter().filter(|(_, (_, scan))| *scan != self.scan);
         for (key, sent) in Vec::from_iter(missing.map(|(key, (sent, _))| (*key, *sent))) {
-            self.add(key, Task::Miss(sent, is_complete), now, now);
+            self.add(key, Task::Miss(sent, is_complete), now);
         }
         self.postponed.retain(|_, (_, until, pause)| now < *until + RETRY_MAX.min(*pause * 100));
     }
@@ -131,36 +135,27 @@ impl Tracker {
     }
 
     pub fn on_delivered(&mut self, key: Key, manifest: Offset, now: Instant) {
-        if let Some(sent) = self.sent(&key).filter(|sent| sent.manifest == manifest && !self.is_busy(&key)) {
-            self.add(key, Task::TakeAway(sent), now, now);
+        if let Some(sent) = self.sent(&key).filter(|sent| sent.manifest == manifest) {
+            self.add(key, Task::TakeAway(sent), now);
         }
     }
 
-    pub fn next_due(&self) -> Option<Instant> {
-        self.queue.first_key_value().map(|((due, _), _)| *due)
-    }
-
-    pub fn poll_task(&mut self, now: Instant) -> Option<(Key, Task)> {
-        let ((_, key), task) = self.queue.first_entry().filter(|first| first.key().0 <= now)?.remove_entry();
-        self.queued_for.remove(&key);
-        self.running.insert(key);
-        Some((key, task))
-    }
-
-    /// True once when there is room again for tasks that a scan has left out.
-    pub fn poll_room(&mut self) -> bool {
-        self.queue.len() < QUEUED_MAX / 2 && std::mem::take(&mut self.has_overflowed)
+    /// Its name is [claimed](Self::claim).
+    pub fn poll_task(&mut self) -> Option<(Key, Task)> {
+        self.queue.pop_first().inspect(|(key, _)| _ = self.running.insert(*key))
     }
 
     pub fn on_outcome(&mut self, key: Key, outcome: Outcome, now: Instant) {
-        self.running.remove(&key);
         let postponed = self.postponed.remove(&key);
         let earlier = match outcome {
             Outcome::Remember(sent) => self.sent.insert(key, (sent, self.scan)),
-            Outcome::Forget => self.sent.remove(&key),
+            Outcome::Forget => {
+                self.triggers.remove(&key);
+                self.sent.remove(&key)
+            }
             Outcome::Leave => self.sent.get(&key).copied(),
             Outcome::Postpone(stamp) => {
-                let pause = postponed.filter(|it| it.0 == stamp).map_or(RETRY_FIRST, |it| RETRY_MAX.min(it.2 * 4));
+                let pause = next_pause(postponed.filter(|it| it.0 == stamp).map(|it| it.2));
                 self.postponed.insert(key, (stamp, now + pause, pause));
                 None
             }
@@ -174,19 +169,17 @@ impl Tracker {
         }
     }
 
-    /// A task for another stamp replaces the queued one, so a file that keeps changing never comes due.
-    fn add(&mut self, key: Key, task: Task, now: Instant, due: Instant) {
+    fn add(&mut self, key: Key, task: Task, now: Instant) {
         let is_postponed = self.postponed.get(&key).is_some_and(|it| it.0 == task.stamp() && now < it.1);
-        match self.queued_for.get(&key).map(|due| (*due, key)) {
-            _ if is_postponed || self.running.contains(&key) => return,
-            Some(queued) if self.queue.get(&queued) == Some(&task) => return,
-            Some(queued) => _ = self.queue.remove(&queued),
-            None if self.queue.len() >= QUEUED_MAX => return self.has_overflowed = true,
-            None => {}
+        if !is_postponed && !self.running.contains(&key) && self.queue.len() < QUEUED_MAX {
+            self.queue.insert(key, task);
         }
-        self.queued_for.insert(key, due);
-        self.queue.insert((due, key), task);
     }
+}
+
+/// The pause after a failure, given that after the one before.
+pub(super) fn next_pause(last: Option<Duration>) -> Duration {
+    last.map_or(RETRY_FIRST, |last| RETRY_MAX.min(last * 4))
 }
 
 #[cfg(test)]
@@ -194,40 +187,31 @@ mod tests {
     use super::*;
 
     const KEY: Key = [1; 16];
-    const SETTLE: Duration = Duration::from_secs(10);
-
-    fn stamp(size: u64) -> Stamp {
-        Stamp { size, modified_ns: 0, mark: None }
-    }
+    const STAMP: Stamp = Stamp { size: 1, modified_ns: 0, mark: None };
 
     /// Scans a folder with at most one file, and returns the task that is due.
-    fn scan(tracker: &mut Tracker, size: Option<u64>, now: Instant) -> Option<Task> {
+    fn scan(tracker: &mut Tracker, is_there: bool, now: Instant) -> Option<Task> {
         tracker.begin_scan();
-        size.into_iter().for_each(|size| tracker.see(KEY, "a", stamp(size), now, SETTLE));
+        if is_there {
+            tracker.see(&KEY);
+        }
         tracker.end_scan(true, now);
-        tracker.poll_task(now).map(|(_, task)| task)
-    }
-
-    #[test]
-    fn a_file_is_sent_once_it_has_stayed_the_same_for_long_enough() {
-        let (mut tracker, start) = (Tracker::new(false), Instant::now());
-        let scans = [(0, 1), (9, 2), (18, 2), (19, 2), (40, 2)];
-        let due = scans.map(|(at, size)| scan(&mut tracker, Some(size), start + Duration::from_secs(at)).is_some());
-        assert_eq!(due, [false, false, false, true, false]);
+        tracker.poll_task().inspect(|(key, _)| tracker.release(key)).map(|(_, task)| task)
     }
 
     #[test]
     fn a_sent_file_needs_nothing_until_it_is_suspect_or_missing() {
         let (mut tracker, now) = (Tracker::new(true), Instant::now());
-        let sent = Sent { manifest: 5, size: 1, content: KEY, stamp: Some(stamp(1)) };
+        let sent = Sent { manifest: 5, size: 1, content: KEY, stamp: Some(STAMP) };
         tracker.on_outcome(KEY, Outcome::Remember(sent), now);
         tracker.on_delivered(KEY, 3, now);
-        assert_eq!(scan(&mut tracker, Some(1), now), None, "an earlier version's delivery does not count");
-        tracker.suspect(&KEY, stamp(1));
-        assert!(matches!(scan(&mut tracker, Some(1), now), Some(Task::Compare(..))));
+        assert_eq!(scan(&mut tracker, true, now), None, "an earlier version's delivery does not count");
+
+        tracker.suspect(&KEY, STAMP);
+        assert_eq!(tracker.see(&KEY).unwrap().stamp, None);
         tracker.on_outcome(KEY, Outcome::Remember(sent), now);
-        assert_eq!(scan(&mut tracker, None, now), Some(Task::Miss(sent, true)));
+        assert_eq!(scan(&mut tracker, false, now), Some(Task::Miss(sent, true)));
         tracker.on_outcome(KEY, Outcome::Postpone(None), now);
-        assert_eq!([now, now + RETRY_FIRST].map(|now| scan(&mut tracker, None, now).is_some()), [false, true]);
+        assert_eq!([now, now + RETRY_FIRST].map(|now| scan(&mut tracker, false, now).is_some()), [false, true]);
     }
 }

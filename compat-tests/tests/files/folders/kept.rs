@@ -1,0 +1,108 @@
+//! A file that is signed for stays until the organisation's sinks have written it, unless it is erased.
+
+use std::fs;
+
+use waybill_compat_tests::organisations::Organisations;
+use waybill_compat_tests::wait::{LIMIT, eventually};
+use waybill_compat_tests::{disk, turn};
+
+use super::{MIB, SEALED, Story, TWO, content};
+
+/// Changes a node's configuration, and has it reloaded.
+fn edit(story: &Story, node: &str, from: &str, to: &str) {
+    let config = story.organisations.config(node);
+    fs::write(&config, fs::read_to_string(&config).unwrap().replace(from, to)).unwrap();
+    story.reload();
+}
+
+#[test]
+fn deleted_and_replaced_files_wait_for_a_missing_mount_and_an_erased_one_does_not() {
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let mut story = Story::new(&organisations);
+    story.sink_with("globex", "bills", "share/in", "on.existing = 'wait'\nmount = '../share'");
+    story.start(&["acme", "globex"]);
+    story.create("bills", &[("file.delete.delay.ms", "0")]);
+    assert!(story.alert("globex", "sink-paused").contains("nothing is mounted"));
+    let large = content(1, 2 * MIB);
+    story.deliver("bills", "deleted", &large);
+    for (name, content) in [("erased", "a secret of acme's"), ("daily", "1"), ("daily", "2")] {
+        story.deliver("bills", name, content);
+    }
+    story.file("acme", "rm bills deleted erased");
+    story.reaches("acme", "files_dropped_total replaced", 1);
+    story.file("acme", "rm bills erased --erase --reason asked");
+    eventually("the erased file is destroyed", LIMIT, || {
+        disk::found(&organisations.data("globex"), &[b"a secret of acme's".into()]).is_empty().then_some(())
+    });
+
+    story.restart("globex");
+    assert!(!story.path("share").exists());
+    edit(&story, "globex", "mount = '../share'", "");
+    story.has("share/in/deleted", &large);
+    story.import("share/in/daily", "1");
+    story.import("share/in/daily", "2");
+    assert_eq!(story.entries("share/in"), "deleted");
+    // A note and two chunks, and the chunk of the replaced version.
+    story.reaches("globex", "removed_payloads_total inbox", 4);
+}
+
+#[test]
+fn an_expired_file_keeps_no_other_and_goes_when_its_sink_does() {
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let mut story = Story::new(&organisations);
+    organisations.configure("acme", "log.retention.check.interval.ms = 100");
+    story.sink("globex", "bills", "in");
+    story.put("in/first", "local");
+    story.put("in/never", "local");
+    story.start(&["acme", "globex"]);
+    story.create("bills", &[("file.delete.delay.ms", "0"), ("retention.bytes", "1")]);
+    for name in ["first", "never", "second", "third"] {
+        story.deliver("bills", name, name);
+    }
+
+    // Each file has a chunk and a manifest.
+    story.reaches("globex", "removed_payloads_total inbox", 2);
+    story.import("in/first", "local");
+    story.has("in/first", "first");
+    story.reaches("globex", "removed_payloads_total inbox", 4);
+    edit(&story, "globex", "[[sink]]\ntopic = 'bills'\npath = '../in'", "");
+    story.reaches("globex", "removed_payloads_total inbox", 6);
+}
+
+#[test]
+fn other_nodes_keep_a_sealed_file_for_a_sink_whose_node_is_down() {
+    let nodes = [TWO[0], TWO[1], ("globex-2", "globex"), ("globex-3", "globex")];
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&nodes));
+    let mut story = Story::new(&organisations);
+    story.sink("globex-3", "bills", "in");
+    story.start(&nodes.map(|(name, _)| name));
+    story.create("bills", &[SEALED]);
+    story.deliver("bills", "first", "there");
+    story.logs("globex", "bills", "first", "written", "");
+
+    story.kill("globex-3");
+    story.deliver("bills", "deleted", content(1, 2 * MIB));
+    story.file("acme", "rm bills deleted");
+    story.reaches("acme", "removed_payloads_total outbox", 3);
+    story.start(&["globex-3"]);
+    story.has("in/deleted", content(1, 2 * MIB));
+}
+
+#[test]
+fn a_separate_connector_keeps_a_file_for_its_gateways_sink() {
+    let (_turn, nodes) = (turn::take(), [TWO[0], TWO[1], ("globex-store", "globex")]);
+    let organisations = Organisations::with_connectors(&nodes, &["globex-store"]);
+    let mut story = Story::new(&organisations);
+    story.sink("globex", "bills", "in");
+    story.put("in/deleted", "local");
+    story.start(&nodes.map(|(name, _)| name));
+    story.create("bills", &[SEALED]);
+    story.deliver("bills", "deleted", "acme's");
+    story.alert("globex", "sink-refused");
+
+    story.file("acme", "rm bills deleted");
+    story.reaches("acme", "removed_payloads_total outbox", 1);
+    story.restart("globex");
+    story.import("in/deleted", "local");
+    story.has("in/deleted", "acme's");
+}

@@ -1,0 +1,144 @@
+//! A delivered original on its way out of a folder. All calls block.
+//!
+//! It is first renamed to `.waybill-aside-SIZE_TIME_HASH/NAME` beside its place, so that a new file of its name cannot be taken for it.
+//! That path says what was delivered, so the work goes on after a crash or a restore without any state.
+
+use super::folder::{move_to, read, unchanged};
+use super::{Stamp, changed, unless_absent};
+use crate::patterns::folder_of;
+use crate::root::Root;
+use crate::system::{self, Writers};
+use bytes::Bytes;
+use std::io;
+use std::ops::Range;
+use waybill_types::digest::Hasher;
+use waybill_types::hex;
+
+const PREFIX: &str = ".waybill-aside-";
+
+/// The folder that has one such original.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Aside {
+    /// The path of the original's own folder.
+    parent: String,
+    step: String,
+}
+
+/// What has become of an original that lay aside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cleared {
+    /// It is moved or deleted.
+    Gone,
+    /// It has changed, and has its name again.
+    PutBack,
+    /// It was no longer there.
+    Absent,
+}
+
+impl Aside {
+    pub fn of(name: &str, stamp: Stamp) -> Self {
+        let (parent, leaf) = name.split_at(folder_of(name).len());
+        Aside { parent: parent.to_owned(), step: step(leaf, stamp) }
+    }
+
+    pub(super) fn listed(parent: &str, entry: &str) -> Option<Self> {
+        entry.starts_with(PREFIX).then(|| Aside { parent: parent.to_owned(), step: entry.to_owned() })
+    }
+
+    /// Takes an original aside, unless it has changed or is open. Says what is known of its writers afterwards.
+    pub fn take(root: &Root, name: &str, stamp: Stamp) -> io::Result<Writers> {
+        let aside = Aside::of(name, stamp);
+        let from = unchanged(root, name, stamp)?;
+        if system::writers(from.open()?) == Writers::Some {
+            return Err(changed());
+        }
+        let to = from.folder.make_folder(&aside.step, &|_| Ok(()))?.find(&name[aside.parent.len()..])?;
+        from.rename_new(&to).inspect_err(|_| _ = from.folder.remove_folder(&aside.step))?;
+        Ok(to.open().map_or(Writers::Unknown, system::writers))
+    }
+
+    pub fn read(root: &Root, name: &str, stamp: Stamp, range: Range<u64>) -> io::Result<(Bytes, Stamp)> {
+        let Aside { parent, step } = Aside::of(name, stamp);
+        read(&root.descend(&parent)?.enter(&step)?, &name[parent.len()..], range)
+    }
+
+    pub(super) fn has_changed(&self, parent: &Root) -> bool {
+        let original = parent.enter(&self.step).and_then(|folder| self.original(&folder));
+        original.is_ok_and(|found| found.is_some_and(|(leaf, stamp)| step(&leaf, stamp) != self.step))
+    }
+
+    /// Moves the original, or without a destination deletes it. One that has changed is put back, which fails with
+    /// [`io::ErrorKind::AlreadyExists`] while another file has its name.
+    pub fn clear(&self, root: &Root, destination: Option<&Root>) -> io::Result<Cleared> {
+        let Some(parent) = unless_absent(root.descend(&self.parent))? else { return Ok(Cleared::Absent) };
+        let Some(folder) = unless_absent(parent.enter(&self.step))? else { return Ok(Cleared::Absent) };
+        let Some((leaf, _)) = self.original(&folder)? else {
+            return parent.remove_folder(&self.step).map(|()| Cleared::Absent);
+        };
+        let place = folder.find(&leaf)?;
+        // In this order, a writer that is gone has left its mark. Opening also has network file systems ask their servers.
+        let writers = system::writers(place.open()?);
+        let stamp = Stamp::of_file(&place.open()?.metadata()?)?;
+        let has_changed = step(&leaf, stamp) != self.step;
+        match destination {
+            _ if has_changed => place.rename_new(&parent.find(&leaf)?)?,
+            _ if writers == Writers::Some => return Err(changed()),
+            Some(destination) => move_to(&place, &format!("{}{leaf}", self.parent), stamp, destination)?,
+            None => place.remove()?,
+        }
+        // A later scan finds what this leaves.
+        let _ = parent.remove_folder(&self.step);
+        Ok(if has_changed { Cleared::PutBack } else { Cleared::Gone })
+    }
+
+    /// The hash tells it from what a file server may leave there, such as `.nfs0001`.
+    fn original(&self, folder: &Root) -> io::Result<Option<(String, Stamp)>> {
+        let Some(leaf) = folder.entries()?.into_iter().find(|leaf| self.step.ends_with(&hash(leaf))) else {
+            return Ok(None);
+        };
+        let stamp = Stamp::of_file(&folder.find(&leaf)?.metadata()?)?;
+        Ok(Some((leaf, stamp)))
+    }
+}
+
+/// Renaming changes a stamp's mark, so that is left out.
+fn step(leaf: &str, stamp: Stamp) -> String {
+    format!("{PREFIX}{}_{}_{}", stamp.size, stamp.modified_ns, hash(leaf))
+}
+
+fn hash(leaf: &str) -> String {
+    hex::encode(&Hasher::digest(b"waybill-aside-v1", leaf.as_bytes()).0[..8])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::medium::folder;
+    use std::fs;
+
+    #[test]
+    fn what_grows_aside_comes_back_and_a_new_file_of_its_name_stays() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = Root::open(dir.path()).unwrap();
+        let path = dir.path().join("a.csv");
+        let take = |content: &str| {
+            fs::write(&path, content).unwrap();
+            let stamp = folder::stamp(&root, "a.csv").unwrap();
+            Aside::take(&root, "a.csv", stamp).unwrap();
+            Aside::of("a.csv", stamp)
+        };
+        let (grown, unchanged) = (take("half"), take("whole"));
+        fs::write(dir.path().join(&grown.step).join("a.csv"), "half, and the rest").unwrap();
+        fs::write(&path, "new").unwrap();
+
+        assert_eq!([grown.has_changed(&root), unchanged.has_changed(&root)], [true, false]);
+        assert_eq!(unchanged.clear(&root, None).unwrap(), Cleared::Gone);
+        assert_eq!(grown.clear(&root, None).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(fs::read_to_string(&path).unwrap(), "new");
+
+        fs::remove_file(&path).unwrap();
+        assert_eq!(grown.clear(&root, None).unwrap(), Cleared::PutBack);
+        assert_eq!(fs::read_to_string(&path).unwrap(), "half, and the rest");
+        assert_eq!(root.entries().unwrap(), ["a.csv"]);
+    }
+}

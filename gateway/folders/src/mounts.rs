@@ -1,0 +1,58 @@
+//! Mount points. All calls block.
+
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// Fails unless something is mounted there.
+pub(crate) fn require(point: &Path) -> io::Result<()> {
+    if is_mount_point(point) {
+        return Ok(());
+    }
+    let point = point.display();
+    Err(io::Error::other(format!(
+        "nothing is mounted at {point}: mount it, or set `mount` to where the folder's disk is"
+    )))
+}
+
+/// Also true of a bind mount within one file system.
+pub(crate) fn is_mount_point(path: &Path) -> bool {
+    let found = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
+    found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)) || begins_file_system(path)
+}
+
+/// Whether a folder is on another file system than the one above it, or has none above it.
+pub(crate) fn begins_file_system(path: &Path) -> bool {
+    let both = path.metadata().ok().zip(path.join("..").metadata().ok());
+    both.is_some_and(|(here, above)| here.dev() != above.dev() || here.ino() == above.ino())
+}
+
+/// The mount points of `/etc/fstab`.
+pub(crate) fn listed() -> Vec<PathBuf> {
+    points_in(&String::from_utf8_lossy(&std::fs::read("/etc/fstab").unwrap_or_default()))
+}
+
+fn points_in(fstab: &str) -> Vec<PathBuf> {
+    let lines = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let points = lines.filter_map(|line| line.split_whitespace().nth(1)).filter(|point| point.starts_with('/'));
+    points.map(|point| point.replace(r"\040", " ").into()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_folder_with_a_mount_will_do() {
+        let plain = tempfile::tempdir().unwrap();
+        let paths = [Path::new("/"), Path::new("/proc"), plain.path(), &plain.path().join("missing")];
+        assert_eq!(paths.map(|path| require(path).is_ok()), [true, true, false, false]);
+    }
+
+    #[test]
+    fn comments_and_swap_have_no_mount_points() {
+        let fstab = " #/dev/a /old ext4\n/dev/b none swap\n\n//nas/x\t/mnt/two\\040words cifs nofail 0 0\n";
+        assert_eq!(points_in(fstab), [Path::new("/mnt/two words")]);
+    }
+}

@@ -1,0 +1,189 @@
+//! Opens a sink's folder, but not below the mount point of a disk that is away, and says what is under each name.
+
+use super::names::Occupant;
+use crate::medium::folder::Folder;
+use crate::medium::{Stamp, unless_absent};
+use crate::mounts;
+use crate::root::Root;
+use crate::settings::{Permissions, SinkSettings};
+use crate::state::{Row, State};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::ffi::OsStr;
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use waybill_tasks::blocking;
+
+/// Entries that show a folder to be a home directory, also of a user whom this machine does not know.
+const SIGNS_OF_HOME: [&str; 5] = [".ssh", ".profile", ".bashrc", ".bash_profile", ".zshrc"];
+
+pub(super) struct Disk {
+    folder: Arc<Folder>,
+    mount: Option<PathBuf>,
+    temporary_dir: Option<PathBuf>,
+    pub permissions: Permissions,
+    /// The folder's nearest mount point at the last look. Service managers change their bind mounts between starts, so the state has only
+    /// where a file system begins.
+    last_mount: Mutex<Option<PathBuf>>,
+}
+
+#[derive(Clone)]
+pub(super) struct Opened {
+    pub root: Root,
+    /// Where unfinished files are.
+    pub temporary: Root,
+}
+
+impl Disk {
+    pub fn new(folder: Arc<Folder>, settings: &SinkSettings) -> Self {
+        let SinkSettings { mount, temporary_dir, permissions, .. } = settings.clone();
+        Disk { folder, mount, temporary_dir, permissions, last_mount: Mutex::default() }
+    }
+
+    pub fn temporary_dir(&self) -> &Path {
+        self.temporary_dir.as_ref().unwrap_or(&self.folder.path)
+    }
+
+    /// Creates the folders if need be.
+    pub async fn open(self: &Arc<Self>, state: &Arc<State>) -> io::Result<Opened> {
+        let (disk, state) = (self.clone(), state.clone());
+        blocking(move || disk.open_now(&state)).await
+    }
+
+    pub async fn occupants(
+        self: &Arc<Self>,
+        state: &Arc<State>,
+        names: Vec<String>,
+        is_partner: bool,
+    ) -> io::Result<Vec<Occupant>> {
+        let (disk, state) = (self.clone(), state.clone());
+        let looking = blocking(move || {
+            let root = disk.open_now(&state)?.root;
+            let look = |name: &String| {
+                if is_partner && is_dot_file_at_home(&disk.folder, name) {
+                    return Err(io::Error::new(
+                        ErrorKind::InvalidFilename,
+                        "a partner may not write dot files in a home directory",
+                    ));
+                }
+                occupant(&root, name)
+            };
+            Ok(names.iter().map(look).collect())
+        });
+        looking.await
+    }
+
+    fn open_now(&self, state: &State) -> io::Result<Opened> {
+        self.check_mounts(state)?;
+        let root = self.create(&self.folder.path)?;
+        let temporary = self.temporary_dir.as_ref().map_or(Ok(root.clone()), |dir| self.create(dir))?;
+        // The disk may have gone just now.
+        self.check_mounts(state)?;
+        if temporary.0.metadata()?.dev() != root.0.metadata()?.dev() {
+            return Err(io::Error::other("temp.dir is on another file system than path: choose a folder beside it"));
+        }
+        Ok(Opened { root, temporary })
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Root> {
+        let opened = Root::open(path).or_else(|error| {
+            if error.kind() != ErrorKind::NotFound {
+                return Err(error);
+            }
+            std::fs::create_dir_all(path)?;
+            let root = Root::open(path)?;
+            self.permissions.set_up_folder(&root).inspect_err(|_| _ = std::fs::remove_dir(path))?;
+            Ok(root)
+        });
+        opened.map_err(|error| io::Error::other(format!("{} cannot be opened: {error}", path.display())))
+    }
+
+    fn check_mounts(&self, state: &State) -> io::Result<()> {
+        let mut last_mount = self.last_mount.lock();
+        let path = self.folder.resolved();
+        let remembered = read_path(state, Row::MountPoint)?;
+        match &self.mount {
+            Some(mount) => mounts::require(mount)?,
+            None => {
+                let known = mounts::listed().into_iter().chain(remembered.clone()).chain(last_mount.clone());
+                known.filter(|point| path.starts_with(point)).try_for_each(|point| mounts::require(&point))?;
+            }
+        }
+
+        // A mount point is given up only for a deeper one, since the disk may go at any moment.
+        let is_better = |point: &&Path, than: Option<&Path>| {
+            than.is_none_or(|old| {
+                old != *point && (self.mount.is_some() || !path.starts_with(old) || point.starts_with(old))
+            })
+        };
+        if let Some(point) =
+            path.ancestors().find(|it| mounts::is_mount_point(it)).filter(|it| is_better(it, last_mount.as_deref()))
+        {
+            *last_mount = Some(point.to_owned());
+        }
+        if let Some(point) =
+            path.ancestors().find(|it| mounts::begins_file_system(it)).filter(|it| is_better(it, remembered.as_deref()))
+        {
+            write_path(state, Row::MountPoint, point);
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn read_path(state: &State, row: Row) -> io::Result<Option<PathBuf>> {
+    Ok(state.read::<Bytes>(row)?.map(|bytes| OsStr::from_bytes(&bytes).into()))
+}
+
+pub(super) fn write_path(state: &State, row: Row, path: &Path) {
+    state.write([row.set(&Bytes::copy_from_slice(path.as_os_str().as_bytes()))]);
+}
+
+fn occupant(root: &Root, name: &str) -> Occupant {
+    let found = unless_absent(root.find(name).and_then(|place| place.metadata()))?;
+    found.map(|found| Stamp::of_file(&found).map_err(|_| ErrorKind::AlreadyExists.into())).transpose()
+}
+
+/// Whether a part of a name begins with a dot, and the root or a folder on the way to that is a home directory.
+fn is_dot_file_at_home(root: &Folder, name: &str) -> bool {
+    let steps = Vec::from_iter(name.split(['/', '\\']));
+    let Some(last_dot) =
+        steps.iter().rposition(|step| step.starts_with('.')).filter(|_| crate::root::check_name(name).is_ok())
+    else {
+        return false;
+    };
+    let users = String::from_utf8_lossy(&std::fs::read("/etc/passwd").unwrap_or_default()).into_owned();
+    let homes = users.lines().filter_map(|user| user.split(':').nth(5)).map(PathBuf::from).chain(std::env::home_dir());
+    let homes: Vec<_> = homes.map(|home| home.canonicalize().unwrap_or(home)).collect();
+    let is_home = |folder: &Path| {
+        homes.iter().any(|home| home == folder)
+            || folder.parent() == Some(Path::new("/home"))
+            || SIGNS_OF_HOME.iter().any(|sign| folder.join(sign).symlink_metadata().is_ok())
+    };
+    root.resolved().join(steps[..last_dot].join("/")).ancestors().take(last_dot + 1).any(is_home)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dot_files_are_refused_in_and_on_the_way_through_a_home() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join("clerk/.ssh")).unwrap();
+        for (root, name, is_refused) in [
+            ("clerk", ".ssh/authorized_keys", true),
+            ("clerk", "project/.git/config", true),
+            ("", "clerk/.forward", true),
+            ("/home", "nobody-yet/.profile", true),
+            ("/root", ".forward", true),
+            ("clerk", "a.csv", false),
+            ("clerk/incoming", ".done", false),
+            ("", "other/.done", false),
+        ] {
+            assert_eq!(is_dot_file_at_home(&Folder::new(&dir.path().join(root)), name), is_refused, "{root} {name}");
+        }
+    }
+}

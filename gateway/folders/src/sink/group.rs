@@ -1,0 +1,136 @@
+//! Writes consecutive files in groups that share their syncs, until one fails.
+
+use super::names::Admitted;
+use super::order::Setback;
+use super::{Sink, Target};
+use crate::session::Failure;
+use crate::settings::OnExisting;
+use crate::state::{Key, Row};
+use std::collections::VecDeque;
+use waybill_broker::files::File;
+use waybill_ledger::findings::Check;
+use waybill_types::Offset;
+
+/// The files of a group are in memory together. A larger file is a group of its own, and is streamed.
+pub(super) const GROUP_BYTES: u64 = 8 << 20;
+
+/// What has become of the first files of a group. The others have not been tried.
+pub(super) type Outcomes = Vec<Result<(), Setback>>;
+
+/// The first file that needs another attempt, if there is one.
+type Stopped = Option<(Offset, Setback)>;
+
+impl Sink {
+    pub(super) async fn write_files(&self, offsets: &[Offset]) -> Result<Stopped, Failure> {
+        let (mut wanted, mut stopped) = (Vec::new(), None);
+        for &offset in offsets {
+            match self.why_dropped(offset)? {
+                Some(setback) => stopped = self.unless_final(offset, setback)?,
+                None => wanted.push(offset),
+            }
+            if stopped.is_some() {
+                break;
+            }
+        }
+
+        let found = self.session.topic.files_at(&wanted).await.unwrap_or_else(|error| vec![Err(error)]);
+        let mut files = VecDeque::new();
+        for (offset, file) in wanted.into_iter().zip(found) {
+            match file {
+                Ok(file) => {
+                    self.unwritten.lock().name(offset, &file.manifest.name);
+                    files.push_back(file);
+                }
+                Err(error) => {
+                    if let Some(earlier) = self.unless_final(offset, error.into())? {
+                        stopped = Some(earlier);
+                        break;
+                    }
+                }
+            }
+        }
+
+        while let Some(first) = files.front().map(|file| file.entry.base_offset) {
+            let (keys, group): (Vec<_>, Vec<_>) = self.claim_group(&mut files).into_iter().unzip();
+            if group.is_empty() {
+                return Ok(Some((first, Setback::Waits("another file of its name is being written"))));
+            }
+            let stopped = self.write_group(group).await?;
+            keys.iter().for_each(|key| _ = self.claimed.lock().remove(key));
+            if stopped.is_some() {
+                return Ok(stopped);
+            }
+        }
+        Ok(stopped)
+    }
+
+    /// Takes the next files, whose names no other group may write meanwhile. A trigger must know the outcomes of all before it.
+    fn claim_group(&self, files: &mut VecDeque<File>) -> Vec<(Key, File)> {
+        let (mut group, mut bytes) = (Vec::new(), 0_u64);
+        while let Some(file) = files.front() {
+            let key = self.session.state.key(file.manifest.name.as_bytes());
+            bytes = bytes.saturating_add(file.manifest.size);
+            let fits = group.is_empty() || bytes <= GROUP_BYTES && !self.is_trigger(file);
+            if !fits || !self.claimed.lock().insert(key) {
+                break;
+            }
+            group.extend(files.pop_front().map(|file| (key, file)));
+        }
+        group
+    }
+
+    async fn write_group(&self, group: Vec<File>) -> Result<Stopped, Failure> {
+        let names = group.iter().map(|file| file.manifest.name.clone()).collect();
+        let occupants = match self.occupants(&group[0].entry.sender, names).await {
+            Ok(occupants) => occupants,
+            Err(setback) => return Ok(Some((group[0].entry.base_offset, setback))),
+        };
+        let (mut admitted, mut stopped) = (Vec::new(), None);
+        for (file, occupant) in group.iter().zip(occupants) {
+            match self.admit(file, occupant).await {
+                Ok(file) => admitted.push(file),
+                Err(setback) => stopped = self.unless_final(file.entry.base_offset, setback)?,
+            }
+            if stopped.is_some() {
+                break;
+            }
+        }
+
+        let mut left = &admitted[..];
+        while !left.is_empty() {
+            let outcomes = match &self.target {
+                Target::Bucket(bucket) => self.write_to_bucket(bucket, left).await?,
+                Target::Disk(disk) => self.write_to_folder(disk, left).await?,
+            };
+            let (tried, untried) = left.split_at(outcomes.len());
+            let mut failed = None;
+            for (it, outcome) in tried.iter().zip(outcomes) {
+                match outcome {
+                    Ok(()) => self.on_written(it),
+                    Err(setback) => failed = failed.or(self.unless_final(it.offset(), setback)?),
+                }
+            }
+            if failed.is_some() {
+                return Ok(failed);
+            }
+            left = untried;
+        }
+        Ok(stopped)
+    }
+
+    fn on_written(&self, written: &Admitted) {
+        let (offset, sender) = (written.offset(), &written.file.entry.sender);
+        let waiting = self.unwritten.lock().remove(offset);
+        if waiting.is_some_and(|it| it.is_aside && !it.has_alert) && !self.settings.order_timeout.is_zero() {
+            self.alert(Check::FileStuck, offset, sender, "it is written now, perhaps after later files");
+        }
+        if written.is_asked_again {
+            self.session.state.write([Row::Again(offset).unset()]);
+        } else if written.replaces.is_some() && self.settings.on_existing == OnExisting::ReplaceAndAlert {
+            self.alert(Check::FileReplaced, offset, sender, "it has replaced an earlier version");
+        }
+        self.count("written");
+        written.file.sign();
+        self.on_checked(offset, sender);
+    }
+}

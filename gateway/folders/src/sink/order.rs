@@ -1,0 +1,171 @@
+//! Takes a page of one sender's manifests through the sink, in order. A file that fails holds up later ones for a time, and then steps
+//! aside with an alert.
+
+use super::{Sink, Target};
+use crate::session::Failure;
+use crate::state::Row;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waybill_broker::files::{FileError, Stage};
+use waybill_ledger::findings::Check;
+use waybill_tasks::Backoff;
+use waybill_types::Offset;
+
+const RETRY_FIRST: Duration = Duration::from_millis(50);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+/// Looking whether a name is free costs little.
+const NAME_POLL_MAX: Duration = Duration::from_millis(500);
+/// After a failure, files are looked up one at a time, and then in numbers that grow by this factor.
+const GROWTH: usize = 4;
+
+/// Why an attempt has not written a file.
+#[derive(Debug, derive_more::Display)]
+pub(super) enum Setback {
+    /// For good, and as it should be.
+    Skipped(String),
+    /// For good, with this alert.
+    #[display("{_1}")]
+    Lost(Check, String),
+    /// Something that is not the sink's own is in the way. The file steps aside at once, with an alert.
+    Taken(&'static str),
+    /// It may not overtake a file that has stepped aside, and so steps aside too.
+    Behind(&'static str),
+    /// Nothing has failed, and it is too early.
+    Waits(&'static str),
+    /// The topic does not deliver it now.
+    Unread(FileError),
+    /// The folder or bucket has not taken this file.
+    Stalled(io::Error),
+    /// The folder takes no file, so stepping aside would not help.
+    Paused(io::Error),
+}
+
+impl From<FileError> for Setback {
+    fn from(error: FileError) -> Self {
+        Setback::Unread(error)
+    }
+}
+
+impl From<io::Error> for Setback {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            ErrorKind::AlreadyExists | ErrorKind::IsADirectory => {
+                Setback::Taken("its name is taken by a local file, a folder, a link or another sender's file")
+            }
+            ErrorKind::NotADirectory => Setback::Taken("its path leads through a link or a file"),
+            ErrorKind::CrossesDevices => Setback::Taken("its path leads to another file system"),
+            ErrorKind::InvalidFilename | ErrorKind::InvalidInput => {
+                Setback::Lost(Check::SinkRefused, error.to_string())
+            }
+            ErrorKind::NotFound | ErrorKind::Interrupted => {
+                Setback::Waits("an application has just taken or changed a file")
+            }
+            _ => Setback::Stalled(error),
+        }
+    }
+}
+
+impl Sink {
+    /// Returns the offsets that have stepped aside. Fails if the state does.
+    pub(super) async fn write_page(&self, mut page: Vec<Offset>) -> Result<Vec<Offset>, Failure> {
+        let is_unwritten = |offset: &Offset| self.unwritten.lock().get(*offset).is_some();
+        let is_repeated = page.iter().any(|offset| self.unwritten.lock().get(*offset).is_some_and(|it| it.is_aside));
+        let mut left = page.clone();
+        let mut at_once = if is_repeated { 1 } else { left.len() };
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
+        let mut last_failed = None;
+        let mut has_costly_failure = false;
+        left.retain(is_unwritten);
+        while !left.is_empty() {
+            let stopped = self.write_files(&left[..at_once.min(left.len())]).await?;
+            at_once = if stopped.is_some() { 1 } else { page.len().min(at_once * GROWTH) };
+            if let Some((offset, setback)) = stopped {
+                if last_failed.replace(offset) != Some(offset) {
+                    backoff.reset();
+                }
+                let is_cheap =
+                    matches!(self.target, Target::Disk(_)) && matches!(setback, Setback::Waits(_) | Setback::Behind(_));
+                has_costly_failure |= !is_cheap;
+                match self.steps_aside(offset, &setback) {
+                    true => left.retain(|other| *other != offset),
+                    false => sleep(backoff.whole_pause().min(if is_cheap { NAME_POLL_MAX } else { RETRY_MAX })).await,
+                }
+            }
+            if self.unwritten.lock().stalled.is_empty() {
+                self.session.status.resume();
+            }
+            left.retain(is_unwritten);
+        }
+        if is_repeated && has_costly_failure {
+            sleep(RETRY_MAX).await;
+        }
+        page.retain(is_unwritten);
+        Ok(page)
+    }
+
+    /// Ends the attempts at a file if its setback is for good, and otherwise returns that.
+    pub(super) fn unless_final(&self, offset: Offset, setback: Setback) -> Result<Option<(Offset, Setback)>, Failure> {
+        let setback = match setback {
+            Setback::Unread(error) => self.why_unread(offset, error)?,
+            other => other,
+        };
+        let (stage, result) = match setback {
+            Setback::Lost(Check::SinkRefused, _) => (Stage::Refused, "refused"),
+            Setback::Lost(..) | Setback::Skipped(_) => (Stage::Skipped, "skipped"),
+            _ => return Ok(Some((offset, setback))),
+        };
+        let Some(waiting) = self.unwritten.lock().remove(offset) else { return Ok(None) };
+        if let Setback::Lost(check, reason) = &setback {
+            self.alert(*check, offset, &waiting.sender, reason);
+        }
+        let rows = self.rows_of_end(offset, &waiting.sender, stage, &setback.to_string());
+        self.session.state.write(rows.into_iter().chain([Row::Again(offset).unset()]));
+        self.count(result);
+        self.unchecked.add(&waiting.sender, offset);
+        Ok(None)
+    }
+
+    /// Notes a failed attempt, and decides whether later files go ahead.
+    fn steps_aside(&self, offset: Offset, setback: &Setback) -> bool {
+        let timeout = self.settings.order_timeout;
+        let mut unwritten = self.unwritten.lock();
+        match setback {
+            Setback::Stalled(error) | Setback::Paused(error) => {
+                self.session.status.pause(error);
+                unwritten.stalled.insert(offset)
+            }
+            _ => unwritten.stalled.remove(&offset),
+        };
+        let is_overdue =
+            !matches!(setback, Setback::Paused(_)) && unwritten.is_overdue(offset, Instant::now(), timeout);
+        // A sender withdraws a file whose original has changed, so there is no use in waiting for it.
+        let steps_aside = is_overdue
+            || matches!(setback, Setback::Taken(_) | Setback::Behind(_) | Setback::Unread(FileError::OriginalGone));
+        if steps_aside {
+            unwritten.step_aside(offset);
+        }
+
+        let Some(waiting) = unwritten.get(offset) else { return true };
+        let (sender, is_taken) = (waiting.sender.clone(), matches!(setback, Setback::Taken(_)));
+        let event = self.session.event(if is_taken { Stage::Refused } else { Stage::Waiting }, setback);
+        let is_news = waiting.event.as_ref().is_none_or(|before| before.reason != event.reason);
+        if is_taken && is_news {
+            self.count("refused");
+            self.alert(Check::SinkRefused, offset, &sender, &event.reason);
+        } else if is_overdue && !waiting.has_alert && !timeout.is_zero() {
+            self.alert(Check::FileStuck, offset, &sender, &event.reason);
+        }
+        waiting.has_alert |= is_taken || is_overdue;
+        if is_news {
+            waiting.event = Some(event);
+        }
+        if waiting.is_aside && !matches!(setback, Setback::Paused(_)) {
+            self.check_ahead(offset, waiting);
+            return true;
+        }
+        drop(unwritten);
+        self.check_waiting(Some(&sender));
+        false
+    }
+}

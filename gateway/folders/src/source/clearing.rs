@@ -1,0 +1,143 @@
+//! Moves or deletes the originals that every reader has. In a folder they first lie [aside](crate::medium::aside).
+
+use super::Source;
+use crate::medium::aside::{Aside, Cleared};
+use crate::medium::folder::Folder;
+use crate::medium::{Medium, Stamp, changed};
+use crate::session::{ALERT_EVERY, Failure};
+use crate::settings::AfterDelivery;
+use crate::system::Writers;
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until};
+use waybill_ledger::findings::Check;
+
+const CLEARED_AT_ONCE: usize = 8;
+/// Each look goes over all originals that lie aside.
+const REST: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The originals that lie aside. After a restart, their time begins anew.
+#[derive(Default)]
+pub(super) struct Asides {
+    watched: Mutex<HashMap<Aside, Watched>>,
+    added: Notify,
+}
+
+struct Watched {
+    until: Instant,
+    /// Set once an attempt has failed: when the next alert is due.
+    alert_at: Option<Instant>,
+}
+
+impl Asides {
+    /// Watches an original for this long, unless that has begun already, or it `is_due` now.
+    pub fn see(&self, aside: Aside, is_due: bool, watch: Duration) {
+        let (mut all, now) = (self.watched.lock(), Instant::now());
+        let watched = all.entry(aside).or_insert(Watched { until: now + watch, alert_at: None });
+        if is_due && watched.alert_at.is_none() {
+            watched.until = now;
+        }
+        self.added.notify_one();
+    }
+
+    /// True if an alert is due.
+    fn postpone(&self, aside: &Aside) -> bool {
+        let (mut all, now) = (self.watched.lock(), Instant::now());
+        let Some(watched) = all.get_mut(aside) else { return false };
+        watched.until = now + RETRY_PAUSE;
+        let is_due = watched.alert_at.is_none_or(|at| at <= now);
+        if is_due {
+            watched.alert_at = Some(now + ALERT_EVERY);
+        }
+        is_due
+    }
+}
+
+impl Source {
+    /// Frees an original's name, if it still has this stamp.
+    pub(super) async fn clear(&self, name: &str, stamp: Stamp) -> io::Result<()> {
+        let settings = &self.origin.settings;
+        match (&settings.medium, &settings.after) {
+            (Medium::Folder(folder), _) => return self.take_aside(folder, name.to_owned(), stamp).await,
+            (Medium::Bucket(bucket), AfterDelivery::Move(Medium::Bucket(to))) => {
+                bucket.move_to(name, stamp, to).await?
+            }
+            (Medium::Bucket(bucket), AfterDelivery::Delete) => bucket.delete(name, stamp).await?,
+            _ => return Err(io::Error::other("originals cannot be moved from a bucket to a folder")),
+        }
+        self.count_cleared();
+        Ok(())
+    }
+
+    pub(super) async fn drive_asides(&self) -> Result<Infallible, Failure> {
+        let Medium::Folder(folder) = &self.origin.settings.medium else { return std::future::pending().await };
+        loop {
+            let now = Instant::now();
+            let next_at = self.asides.watched.lock().values().map(|watched| watched.until).min();
+            tokio::select! {
+                () = self.asides.added.notified() => {}
+                () = sleep_until(next_at.unwrap_or(now)), if next_at.is_some() => {}
+            }
+            let now = Instant::now();
+            let due = Vec::from_iter(
+                self.asides.watched.lock().iter().filter(|(_, it)| it.until <= now).map(|it| it.0.clone()),
+            );
+            stream::iter(due).for_each_concurrent(CLEARED_AT_ONCE, |aside| self.clear_aside(folder, aside)).await;
+            sleep(REST).await;
+        }
+    }
+
+    async fn take_aside(&self, folder: &Arc<Folder>, name: String, stamp: Stamp) -> io::Result<()> {
+        let aside = Aside::of(&name, stamp);
+        let writers = match folder.with_root(move |root| Aside::take(root, &name, stamp)).await {
+            // An earlier version with the same size and time is still watched.
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(changed()),
+            taken => taken?,
+        };
+        self.asides.see(aside, writers == Writers::None, self.origin.settings.watch);
+        Ok(())
+    }
+
+    async fn clear_aside(&self, folder: &Arc<Folder>, aside: Aside) {
+        let (after, cleared) = (self.origin.settings.after.clone(), aside.clone());
+        let clearing = folder.with_root(move |root| match after {
+            AfterDelivery::Move(Medium::Folder(to)) => cleared.clear(root, Some(&to.create()?)),
+            AfterDelivery::Delete => cleared.clear(root, None),
+            _ => Err(io::Error::other(
+                "an earlier setting has left a delivered original in .waybill-aside-*: move or delete it",
+            )),
+        });
+        let status = &self.session.status;
+        match clearing.await {
+            Ok(Cleared::Gone) => self.count_cleared(),
+            Ok(Cleared::Absent) => {}
+            Ok(Cleared::PutBack) => {
+                status.alert(Check::FileGrew, &"it has changed while it lay aside", None);
+                self.origin.changed.notify_one();
+            }
+            Err(_) if !self.asides.postpone(&aside) => return,
+            Err(error) => {
+                return match error.kind() {
+                    ErrorKind::AlreadyExists => {
+                        status.alert(Check::FileGrew, &"it lies aside until its name is free", None)
+                    }
+                    ErrorKind::Interrupted => status.alert(Check::FileOpen, &"it was delivered, and lies aside", None),
+                    _ => status.alert(Check::SourceSkipped, &error, None),
+                };
+            }
+        }
+        self.asides.watched.lock().remove(&aside);
+    }
+
+    fn count_cleared(&self) {
+        metrics::counter!("waybill_source_cleared_files_total", "topic" => self.origin.settings.topic.clone())
+            .increment(1);
+    }
+}

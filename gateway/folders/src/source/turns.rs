@@ -1,0 +1,85 @@
+//! Files are read side by side, and take turns to submit their manifests.
+
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::{Notify, watch};
+
+/// The files that are being sent, by their places in the order.
+#[derive(Default)]
+pub(super) struct Turns {
+    unsubmitted: Mutex<BTreeMap<u64, Arc<Notify>>>,
+    /// Those of them that may take long.
+    large: watch::Sender<BTreeSet<u64>>,
+    /// Those whose outcome is not known yet.
+    undecided: watch::Sender<BTreeSet<u64>>,
+}
+
+impl Turns {
+    /// Must be called in the order of the places. A file that has not entered waits for no other.
+    pub fn enter(&self, place: u64, is_large: bool) {
+        self.unsubmitted.lock().insert(place, Arc::default());
+        self.large.send_if_modified(|large| is_large && large.insert(place));
+        self.undecided.send_if_modified(|undecided| undecided.insert(place));
+    }
+
+    /// Resolves when all earlier files are submitted. False if this one has no turn.
+    pub async fn wait(&self, place: u64) -> bool {
+        loop {
+            let woken = {
+                let unsubmitted = self.unsubmitted.lock();
+                match unsubmitted.get(&place) {
+                    Some(woken) if unsubmitted.range(..place).next().is_some() => woken.clone(),
+                    first => return first.is_some(),
+                }
+            };
+            woken.notified().await;
+        }
+    }
+
+    pub async fn wait_for_large(&self, place: u64) {
+        none_before(&self.large, place).await;
+    }
+
+    pub async fn wait_for_outcomes(&self, place: u64) {
+        self.wait(place).await;
+        none_before(&self.undecided, place).await;
+    }
+
+    /// Gives the next file its turn.
+    pub fn pass(&self, place: u64) {
+        let mut unsubmitted = self.unsubmitted.lock();
+        unsubmitted.remove(&place);
+        unsubmitted.values().take(1).for_each(|first| first.notify_one());
+        self.large.send_if_modified(|large| large.remove(&place));
+    }
+
+    /// No file waits for this one any more.
+    pub fn leave(&self, place: u64) {
+        self.pass(place);
+        self.undecided.send_if_modified(|undecided| undecided.remove(&place));
+    }
+}
+
+async fn none_before(places: &watch::Sender<BTreeSet<u64>>, place: u64) {
+    let _ = places.subscribe().wait_for(|places| places.range(..place).next().is_none()).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn a_file_waits_for_earlier_submissions_and_a_trigger_for_their_outcomes() {
+        let turns = Turns::default();
+        (0..3).for_each(|place| turns.enter(place, place == 0));
+        let ready = || [turns.wait(2).now_or_never().is_some(), turns.wait_for_outcomes(2).now_or_never().is_some()];
+        turns.leave(1);
+        assert_eq!((ready(), turns.wait_for_large(2).now_or_never()), ([false, false], None));
+        turns.pass(0);
+        assert_eq!((ready(), turns.wait_for_large(2).now_or_never()), ([true, false], Some(())));
+        turns.leave(0);
+        assert_eq!(ready(), [true, true]);
+    }
+}

@@ -1,0 +1,56 @@
+//! The file with the credentials of one source or sink: a line `VARIABLE=value` for each variable that would be in the environment.
+
+use super::values::Environment;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use waybill_connector::store::object::BucketAddress;
+use waybill_storage::text_file;
+
+/// The error is a message, and quotes nothing from the file.
+pub(super) fn read(file: &Path) -> Result<Environment, String> {
+    let text = text_file::read(file).map_err(|error| format!("it cannot be read: {error}"))?;
+    let variables = parse(&text)?;
+    Ok(Rc::new(move |name| variables.get(name).cloned()))
+}
+
+fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
+    let mut variables = BTreeMap::new();
+    for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let assignment = line.strip_prefix("export ").unwrap_or(line).split_once('=');
+        let Some((name, value)) = assignment.filter(|(name, _)| BucketAddress::reads(name.trim())) else {
+            return Err(format!(
+                "line {number} does not set one of a bucket's variables, as AWS_ACCESS_KEY_ID=... does"
+            ));
+        };
+        let value = value.trim();
+        let unquoted = ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
+        variables.insert(name.trim().to_owned(), unquoted.unwrap_or(value).to_owned());
+    }
+    // The machine's own credentials would be used instead.
+    if variables.is_empty() { Err("it sets no variable".into()) } else { Ok(variables) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(52), ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_secret_is_read_as_written_and_never_quoted_in_an_error(
+            secret in "[A-Za-z0-9+/=#&]{20,40}",
+            (before, space, quote) in ("(# note\n|\n)?(export )?", " ?", "[\"']?"),
+        ) {
+            let read = parse(&format!("{before}AZURE_STORAGE_KEY{space}={space}{quote}{secret}{quote}\n")).unwrap();
+            prop_assert_eq!(&read["AZURE_STORAGE_KEY"], &secret);
+            prop_assert!(!parse(&secret).unwrap_err().contains(&secret[..10]));
+        }
+    }
+}
