@@ -66,6 +66,8 @@ impl Endpoint {
 
 /// A request, before it is known whose it is.
 pub struct Visit {
+    /// Names the request in its answer and in the log.
+    pub id: String,
     pub address: SocketAddr,
     pub query: Vec<(String, String)>,
     pub intake: Arc<Intake>,

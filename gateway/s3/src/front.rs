@@ -4,6 +4,7 @@ use crate::call::{Endpoint, Visit};
 use crate::door::{COPY_SOURCE, Door};
 use crate::headers::text;
 use crate::operations::{Copies, Operations};
+use crate::xml;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -11,8 +12,10 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body as _, Frame, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
+use s3s::header::X_AMZ_REQUEST_ID;
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, S3Error, StdError, s3_error};
+use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +48,8 @@ impl Front {
         let (mut head, body) = request.into_parts();
         let query = url::form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
         let query = query.into_owned().take(FIELDS_MAX + 1).collect();
-        let visit = Arc::new(Visit { address, query, intake: Arc::default(), operation: Default::default() });
+        let id = format!("{:016X}", RandomState::new().hash_one(address));
+        let visit = Arc::new(Visit { id, address, query, intake: Arc::default(), operation: Default::default() });
         head.extensions.insert(visit.clone());
         let may_be_slow = match head.method {
             Method::POST => visit.parameter("uploads").is_none(),
@@ -55,10 +59,11 @@ impl Front {
         let wants_page = text(&head.headers, "accept").is_some_and(|accepted| accepted.contains("text/html"));
         let (has_body, expects) = (!body.is_end_stream(), head.headers.contains_key(header::EXPECT));
         let body = visit.intake.watch(&head.headers, body, self.endpoint.settings.idle_max);
-        let mut work = self.call(visit, Request::from_parts(head, body)).boxed();
+        let mut work = self.call(visit.clone(), Request::from_parts(head, body)).boxed();
         let response = if may_be_slow { timeout(SLOW, &mut work).await } else { Ok((&mut work).await) };
         let mut response = response.unwrap_or_else(|_| kept_alive(work));
         let (is_success, headers) = (response.status().is_success(), response.headers_mut());
+        headers.insert(X_AMZ_REQUEST_ID, HeaderValue::try_from(&visit.id).expect("an id has only hexadecimal digits"));
         // After a body that may be unread, or a `100 Continue` that never came, clients lose track of where requests begin.
         if if has_body { !is_success } else { expects } {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -89,7 +94,8 @@ impl Front {
             } else {
                 self.service.call(request).await.unwrap_or_else(|_| failed(s3_error!(InternalError)))
             };
-        let response = visit.intake.failure.lock().take().map_or(response, failed);
+        let mut response = visit.intake.failure.lock().take().map_or(response, failed);
+        xml::finish(&mut response, &visit.id);
         if visit.operation.get().is_none() {
             if response.status() == StatusCode::FORBIDDEN {
                 Door(self.endpoint.clone()).note_refusal(&visit, authorization.as_deref());
@@ -98,7 +104,7 @@ impl Front {
             sleep_until(arrived_at + FAILURE_DELAY).await;
         }
         let (operation, status) = (visit.operation.get().map_or("none", String::as_str), response.status().as_u16());
-        tracing::debug!(client = %visit.address, operation, status, "S3 request");
+        tracing::debug!(client = %visit.address, id = %visit.id, operation, status, "S3 request");
         metrics::counter!("waybill_s3_requests_total", "operation" => operation.to_owned(), "status" => status.to_string())
             .increment(1);
         response

@@ -23,6 +23,7 @@
 //! | `body`, `chunked` | a request's bytes, without their framing |
 //! | `checksum` | ETags and S3's checksums |
 //! | `headers` | metadata and conditions |
+//! | `xml` | well-formed answers, and the request's id in errors |
 //! | `error` | S3's codes for our errors |
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
@@ -37,6 +38,7 @@ mod front;
 mod headers;
 mod operations;
 mod server;
+mod xml;
 
 pub use call::Settings;
 pub use door::ANONYMOUS_KEY;

@@ -5,6 +5,7 @@ use crate::call::Call;
 use crate::checksum::{ALGORITHM, TYPE, with_checksums};
 use crate::error::refused;
 use crate::headers::time;
+use crate::xml;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::dto::*;
 use s3s::{S3Request, S3Result, s3_error};
@@ -17,7 +18,9 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'
 
 pub async fn by_marker(call: &Call, request: S3Request<ListObjectsInput>) -> S3Result<ListObjectsOutput> {
     let ListObjectsInput { bucket, prefix, delimiter, marker, max_keys, encoding_type, .. } = request.input;
-    let (names, listing) = (Names::new(&encoding_type)?, listing([&prefix, &delimiter, &marker], max_keys)?);
+    let names = Names::new(&encoding_type)?;
+    let marker = names.original(marker);
+    let listing = listing([&prefix, &delimiter, &marker], max_keys)?;
     let Page { files, folders, next } = page(call, &bucket, listing).await?;
     Ok(ListObjectsOutput {
         name: Some(bucket),
@@ -36,12 +39,12 @@ pub async fn by_marker(call: &Call, request: S3Request<ListObjectsInput>) -> S3R
 
 pub async fn by_token(call: &Call, request: S3Request<ListObjectsV2Input>) -> S3Result<ListObjectsV2Output> {
     let input = request.input;
+    let names = Names::new(&input.encoding_type)?;
     let foreign = || s3_error!(InvalidArgument, "the continuation token is not from a listing");
     let after = match input.continuation_token.as_deref() {
-        None | Some("") => input.start_after.clone(),
+        None | Some("") => names.original(input.start_after.clone()),
         Some(token) => Some(hex::decode(token).and_then(|name| String::from_utf8(name).ok()).ok_or_else(foreign)?),
     };
-    let names = Names::new(&input.encoding_type)?;
     let listing = listing([&input.prefix, &input.delimiter, &after], input.max_keys)?;
     let Page { files, folders, next } = page(call, &input.bucket, listing).await?;
     Ok(ListObjectsV2Output {
@@ -66,9 +69,11 @@ pub async fn uploads(
     request: S3Request<ListMultipartUploadsInput>,
 ) -> S3Result<ListMultipartUploadsOutput> {
     let input = request.input;
+    let names = Names::new(&input.encoding_type)?;
+    let marker = names.original(input.key_marker);
     let Listing { prefix, delimiter, after, limit } =
-        listing([&input.prefix, &input.delimiter, &input.key_marker], input.max_uploads)?;
-    let (names, bucket) = (Names::new(&input.encoding_type)?, call.bucket(&input.bucket).await?);
+        listing([&input.prefix, &input.delimiter, &marker], input.max_uploads)?;
+    let bucket = call.bucket(&input.bucket).await?;
     let (open, after_id) =
         (bucket.uploads().await.map_err(refused)?, input.upload_id_marker.filter(|id| !id.is_empty()));
     // A folder is a row without an id.
@@ -176,6 +181,11 @@ impl Names {
 
     fn show(&self, name: &str) -> Option<String> {
         Some(if self.is_escaped { utf8_percent_encode(name, ESCAPED).to_string() } else { name.to_owned() })
+    }
+
+    /// The name behind a marker, which the client has from an earlier page.
+    fn original(&self, marker: Option<String>) -> Option<String> {
+        if self.is_escaped { marker } else { marker.as_deref().map(xml::original_name) }
     }
 
     fn files(&self, files: Vec<Listed>, has_owners: bool) -> Option<Vec<Object>> {

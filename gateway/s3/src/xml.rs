@@ -1,0 +1,75 @@
+//! Finishes the XML that `s3s` writes, which has no request id and may have characters that XML forbids.
+
+use hyper::Response;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use s3s::Body;
+
+const END_OF_ERROR: &str = "</Error>";
+/// The characters that a file's name can have, and XML cannot.
+const NONCHARACTERS: [char; 2] = ['\u{FFFE}', '\u{FFFF}'];
+
+/// Makes a response's XML well-formed, and adds the id to an error. Files are streams, and pass unchanged.
+pub fn finish(response: &mut Response<Body>, request_id: &str) {
+    let Some(written) = response.body().bytes().filter(|bytes| !bytes.is_empty()) else { return };
+    let mut xml = well_formed(&String::from_utf8_lossy(&written));
+    if xml.ends_with(END_OF_ERROR) {
+        xml.insert_str(xml.len() - END_OF_ERROR.len(), &format!("<RequestId>{request_id}</RequestId>"));
+    }
+    *response.body_mut() = xml.into();
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
+}
+
+/// The name that a listing has shown like this.
+pub fn original_name(shown: &str) -> String {
+    let restore = |name: String, character| name.replace(&substitute(character), &String::from(character));
+    NONCHARACTERS.into_iter().fold(shown.to_owned(), restore)
+}
+
+/// XML 1.0 allows the characters of its section 2.2 only, even as references.
+fn well_formed(written: &str) -> String {
+    let mut xml = String::with_capacity(written.len());
+    for character in written.chars() {
+        match character {
+            // A parser would turn it into a line feed.
+            '\r' => xml.push_str("&#13;"),
+            '\t' | '\n' | ' '..='\u{FFFD}' | '\u{10000}'.. => xml.push(character),
+            _ => xml.push_str(&substitute(character)),
+        }
+    }
+    xml
+}
+
+/// Has the character's number, so that a listing can continue after a name with it.
+fn substitute(character: char) -> String {
+    format!("{}{:04X}", char::REPLACEMENT_CHARACTER, u32::from(character))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finished(written: &str) -> bytes::Bytes {
+        let mut response = Response::new(Body::from(written.to_owned()));
+        finish(&mut response, "7");
+        response.body().bytes().unwrap()
+    }
+
+    #[test]
+    fn only_forbidden_characters_are_replaced() {
+        assert_eq!(finished("<Key>請求書\t🧾</Key>"), "<Key>請求書\t🧾</Key>");
+        assert_eq!(finished("<Key>\0\r\u{FFFF}</Key>"), "<Key>\u{FFFD}0000&#13;\u{FFFD}FFFF</Key>");
+    }
+
+    #[test]
+    fn a_shown_name_leads_back_to_the_original() {
+        let name = "a\u{FFFD}\u{FFFE}\u{FFFF}b";
+        assert_eq!(original_name(&well_formed(name)), name);
+    }
+
+    #[test]
+    fn only_the_error_of_a_whole_request_gets_its_id() {
+        assert_eq!(finished("<Error></Error>"), "<Error><RequestId>7</RequestId></Error>");
+        let of_one_file = "<DeleteResult><Error></Error></DeleteResult>";
+        assert_eq!(finished(of_one_file), of_one_file);
+    }
+}
