@@ -52,7 +52,7 @@ pub fn configure(organisations: &Organisations, name: &str, lines: &str) -> Stri
     address
 }
 
-/// Installs aws-cli, boto3, DuckDB and rclone from conda-forge, once. Returns the folder of their programs.
+/// Installs aws-cli, boto3, curl, DuckDB and rclone from conda-forge, once. Returns the folder of their programs.
 pub fn installed() -> PathBuf {
     let place = compat_directory().join("s3");
     let (prefix, stamp) = (place.join("tools"), place.join("stamp"));

@@ -28,7 +28,7 @@ fn s3s_clients_send_files_from_acme_to_globex() {
     create_topic(network.kafka("acme"), "records", 1, &[]).expect("a new topic");
     let given = &json!({"acme": at("acme"), "globex": at("globex"), "sftp_port": free_port()});
     std::thread::scope(|scope| {
-        ["tools", "operations", "refusals"].map(|module| _ = scope.spawn(move || s3::run(module, given)))
+        ["tools", "operations", "refusals", "fidelity"].map(|module| _ = scope.spawn(move || s3::run(module, given)))
     });
     assert!(!network.log().contains("hush-hush"), "a name is in the log");
 }

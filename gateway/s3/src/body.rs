@@ -1,16 +1,16 @@
 //! A request's body: limits on time and memory, and its way into a [`Writer`].
 
-use crate::checksum::{Algorithm, Hashes, Hashing};
+use crate::checksum::{Algorithm, Hashes};
 use crate::chunked::Decoder;
-use crate::error::{refused, unlisted};
+use crate::claims::{CONTENT_SHA256, Verifier};
+use crate::error::refused;
 use crate::headers::text;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
-use hyper::body::{Body as _, Incoming};
-use hyper::{HeaderMap, StatusCode};
+use hyper::HeaderMap;
+use hyper::body::{Body as _, Frame, Incoming};
 use parking_lot::Mutex;
-use s3s::dto::StreamingBlob;
 use s3s::{Body, S3Error, S3Request, S3Result, StdError, s3_error};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -27,6 +27,7 @@ const TAGS_MAX: usize = 200_000;
 /// A smaller piece is copied, so that it does not keep one of the connection's buffers.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 const DECODED_LENGTH: &str = "x-amz-decoded-content-length";
+const UNSIGNED_CHUNKS: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
 
 /// What is known of a body below `s3s`.
 #[derive(Default)]
@@ -38,37 +39,67 @@ pub struct Intake {
     tags: AtomicUsize,
     /// Why reading has stopped, which `s3s` does not pass on.
     pub failure: Mutex<Option<S3Error>>,
-    /// A body that we decode ourselves.
-    chunked: Mutex<Option<Body>>,
+    /// A file's body that `s3s` does not get. It would demand a `Content-Length`, and hold whole chunks in memory.
+    withheld: Mutex<Option<Body>>,
+    /// Those of HTTP itself, as opposed to those of `aws-chunked`.
+    trailers: Mutex<HeaderMap>,
+    xml_verifier: Mutex<Option<Verifier>>,
 }
 
 impl Intake {
-    /// Returns the body that `s3s` gets.
-    pub fn watch(self: &Arc<Self>, headers: &HeaderMap, body: Incoming, idle_max: Duration) -> Body {
+    /// Returns the same body, with limits on time and memory.
+    pub fn watch(self: &Arc<Self>, body: Incoming, idle_max: Duration) -> Body {
         if body.is_end_stream() {
             return Body::empty();
         }
         let frames = stream::try_unfold((body, self.clone()), move |(mut body, intake)| async move {
-            let failure = match timeout(idle_max, body.frame()).await {
-                Ok(None) => return Ok(None),
-                Ok(Some(Ok(frame))) => match frame.data_ref().map_or(Ok(()), |piece| intake.hold(piece)) {
-                    Ok(()) => return Ok(Some((frame.map_data(detached), (body, intake)))),
-                    Err(failure) => failure,
-                },
-                Ok(Some(Err(_))) => incomplete(),
-                Err(_) => s3_error!(RequestTimeout, "no more of the body arrived within {idle_max:?}"),
+            let next = match timeout(idle_max, body.frame()).await {
+                Ok(None) => intake.handle_end().map(|()| None),
+                Ok(Some(Ok(frame))) => {
+                    intake.handle_frame(&frame, body.is_end_stream()).map(|()| Some(frame.map_data(detached)))
+                }
+                Ok(Some(Err(_))) => Err(incomplete()),
+                Err(_) => Err(s3_error!(RequestTimeout, "no more of the body arrived within {idle_max:?}")),
             };
-            *intake.failure.lock() = Some(failure);
-            Err(incomplete())
+            match next {
+                Ok(frame) => Ok(frame.map(|frame| (frame, (body, intake)))),
+                Err(failure) => {
+                    *intake.failure.lock() = Some(failure);
+                    Err(incomplete())
+                }
+            }
         });
-        let body = Body::http_body_unsync(StreamBody::new(frames));
-        let is_unsigned =
-            text(headers, "x-amz-content-sha256").is_none_or(|it| it == "STREAMING-UNSIGNED-PAYLOAD-TRAILER");
-        if !is_unsigned || !headers.contains_key(DECODED_LENGTH) {
-            return body;
+        Body::http_body_unsync(StreamBody::new(frames))
+    }
+
+    /// Takes the body of a file or a part for [`Self::pour`], unless `s3s` has to check its chunks' signatures.
+    pub fn withhold(&self, headers: &HeaderMap, body: &mut Body) {
+        if !text(headers, CONTENT_SHA256).is_some_and(|it| it.starts_with("STREAMING-AWS4-")) {
+            *self.withheld.lock() = Some(std::mem::take(body));
         }
-        *self.chunked.lock() = Some(body);
-        Body::empty()
+    }
+
+    /// Has the XML checked while `s3s` reads it, and before any operation acts on it.
+    pub fn verify_xml(&self, verifier: Verifier) {
+        *self.xml_verifier.lock() = Some(verifier);
+    }
+
+    fn handle_frame(&self, frame: &Frame<Bytes>, is_last: bool) -> S3Result {
+        if let Some(trailers) = frame.trailers_ref() {
+            self.trailers.lock().clone_from(trailers);
+        }
+        let Some(piece) = frame.data_ref() else { return Ok(()) };
+        if let Some(verifier) = &mut *self.xml_verifier.lock() {
+            verifier.update(piece);
+        }
+        self.hold(piece)?;
+        // Given the last piece, `s3s` would report a wrong SHA-256 as an internal error.
+        if is_last { self.handle_end() } else { Ok(()) }
+    }
+
+    fn handle_end(&self) -> S3Result {
+        let Some(verifier) = self.xml_verifier.lock().take() else { return Ok(()) };
+        verifier.finish(&self.trailers.lock()).map(drop)
     }
 
     /// Counts a piece against the limits.
@@ -95,27 +126,21 @@ impl Intake {
     /// Writes the whole body, and checks all that the request says of it. `wanted` is computed even if the client sends none.
     pub async fn pour(
         &self,
-        request: S3Request<Option<StreamingBlob>>,
+        request: S3Request<Body>,
         wanted: Option<Algorithm>,
         writer: &mut Writer,
     ) -> S3Result<Hashes> {
         self.is_file.store(true, Ordering::Relaxed);
-        let (headers, chunked) = (&request.headers, self.chunked.lock().take());
+        let headers = &request.headers;
         let length = text(headers, DECODED_LENGTH).or(text(headers, "content-length"));
         if length.is_none() && !headers.contains_key("transfer-encoding") {
             return Err(s3_error!(MissingContentLength, "the request does not say how long its body is"));
         }
-        let mut hashing = match (wanted, Algorithm::sent(headers)?) {
-            (Some(wanted), Some(sent)) if wanted != sent => {
-                return Err(s3_error!(
-                    InvalidRequest,
-                    "the upload was started with {wanted}, and this part has {sent}"
-                ));
-            }
-            (wanted, sent) => Hashing::new(wanted.or(sent)),
-        };
-        let mut decoder = chunked.is_some().then(Decoder::default);
-        let mut body = chunked.or(request.input.map(Body::from)).unwrap_or_default();
+        let is_framed =
+            text(headers, CONTENT_SHA256).map_or(headers.contains_key(DECODED_LENGTH), |it| it == UNSIGNED_CHUNKS);
+        let mut decoder = is_framed.then(Decoder::default);
+        let mut verifier = Verifier::of_body(headers, wanted)?;
+        let mut body = self.withheld.lock().take().unwrap_or(request.input);
         while let Some(mut input) = body.next().await.transpose().map_err(unreadable)? {
             self.held_bytes.store(0, Ordering::Relaxed);
             while !input.is_empty() {
@@ -123,21 +148,30 @@ impl Intake {
                     Some(decoder) => decoder.next(&mut input).map_err(|_| incomplete())?.unwrap_or_default(),
                     None => std::mem::take(&mut input),
                 };
-                hashing.update(&bytes).await;
-                writer.write(bytes).await.map_err(refused)?;
+                write(bytes, &mut verifier, writer).await?;
             }
         }
         // `s3s` takes a body that ends between two chunks for whole.
         if length.is_some_and(|length| length.parse() != Ok(writer.position())) {
             return Err(incomplete());
         }
-        let trailers = match decoder {
+        let mut trailers = match decoder {
             Some(decoder) => decoder.finish().map_err(|_| incomplete())?,
             None => request.trailing_headers.and_then(|trailers| trailers.take()).unwrap_or_default(),
         };
-        let hashes = hashing.finish();
-        hashes.check(headers, &trailers).map(|()| hashes)
+        for (name, value) in self.trailers.lock().iter() {
+            trailers.append(name, value.clone());
+        }
+        verifier.finish(&trailers)
     }
+}
+
+/// Hashes and writes the next bytes of a file or a part.
+pub async fn write(bytes: Bytes, verifier: &mut Verifier, writer: &mut Writer) -> S3Result {
+    verifier.update(&bytes);
+    // A fast client never makes its task wait, and votes share these threads.
+    tokio::task::yield_now().await;
+    writer.write(bytes).await.map_err(refused)
 }
 
 fn detached(piece: Bytes) -> Bytes {
@@ -151,11 +185,6 @@ fn incomplete() -> S3Error {
 /// `s3s` keeps the types of these errors to itself.
 fn unreadable(error: StdError) -> S3Error {
     match error.to_string().rsplit(' ').next() {
-        Some("Sha256Mismatch") => unlisted(
-            "XAmzContentSHA256Mismatch",
-            StatusCode::BAD_REQUEST,
-            "the body does not match x-amz-content-sha256",
-        ),
         Some("SignatureMismatch") => s3_error!(SignatureDoesNotMatch, "a chunk does not match its signature"),
         _ => incomplete(),
     }

@@ -3,7 +3,9 @@
 use crate::body::Intake;
 use crate::error::refused;
 use futures_util::future::BoxFuture;
+use hyper::header::HeaderName;
 use hyper::http::Extensions;
+use percent_encoding::percent_decode_str;
 use s3s::{S3Result, s3_error};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -69,7 +71,11 @@ pub struct Visit {
     /// Names the request in its answer and in the log.
     pub id: String,
     pub address: SocketAddr,
+    /// What its path names, if that is more than a bucket.
+    pub object: Option<ObjectPath>,
     pub query: Vec<(String, String)>,
+    /// The headers that were sent as parameters.
+    pub query_headers: Vec<HeaderName>,
     pub intake: Arc<Intake>,
     /// S3's name for it, once it is admitted.
     pub operation: OnceLock<String>,
@@ -78,6 +84,22 @@ pub struct Visit {
 impl Visit {
     pub fn parameter(&self, name: &str) -> Option<&str> {
         self.query.iter().find(|(given, _)| given == name).map(|(_, value)| value.as_str())
+    }
+}
+
+/// A bucket, and the name of a file there.
+#[derive(Clone)]
+pub struct ObjectPath {
+    pub bucket: String,
+    pub name: String,
+}
+
+impl ObjectPath {
+    /// Reads `BUCKET/KEY`, URL-encoded, with or without a slash before it.
+    pub fn parse(path: &str) -> Option<Self> {
+        let path = percent_decode_str(path).decode_utf8().ok()?;
+        let (bucket, name) = path.strip_prefix('/').unwrap_or(&path).split_once('/')?;
+        (!name.is_empty()).then(|| ObjectPath { bucket: bucket.to_owned(), name: name.to_owned() })
     }
 }
 

@@ -9,11 +9,13 @@ use md5::{Digest, Md5};
 use ring::digest;
 use s3s::dto::ChecksumType;
 use s3s::{S3Result, s3_error};
+use std::collections::BTreeSet;
 use waybill_ledger::manifest::Metadata;
 use waybill_types::hex;
 
 const PREFIX: &str = "x-amz-checksum-";
 pub const ALGORITHM: &str = "x-amz-checksum-algorithm";
+pub const SDK_ALGORITHM: &str = "x-amz-sdk-checksum-algorithm";
 pub const TYPE: &str = "x-amz-checksum-type";
 
 /// One of the many outputs of `s3s` that have a field for each algorithm, with those that some metadata has.
@@ -47,14 +49,26 @@ impl Algorithm {
 
     /// That of the checksum which a request has in a header, or promises as a trailer.
     pub fn sent(headers: &HeaderMap) -> S3Result<Option<Self>> {
-        let trailers = text(headers, "x-amz-trailer").unwrap_or_default().to_ascii_lowercase();
-        let names = headers.keys().map(|name| name.as_str()).chain(trailers.split(',').map(str::trim));
-        let mut names =
-            names.filter_map(|it| it.strip_prefix(PREFIX)).filter(|it| !["algorithm", "type", "mode"].contains(it));
+        let trailers = ["x-amz-trailer", "trailer"].into_iter().filter_map(|name| text(headers, name));
+        let names = headers.keys().map(|name| name.as_str()).chain(trailers.flat_map(|list| list.split(',')));
+        let checksums: BTreeSet<_> =
+            names.map(|name| name.trim().to_ascii_lowercase()).filter(|name| is_checksum(name)).collect();
+        let mut names = checksums.iter().filter_map(|name| name.strip_prefix(PREFIX));
         match (names.next(), names.next()) {
             (name, None) => name.map(Self::named).transpose(),
             _ => Err(s3_error!(InvalidRequest, "a request can have one checksum")),
         }
+    }
+
+    /// The one that a request names, with or without a checksum.
+    pub fn asked(headers: &HeaderMap) -> S3Result<Option<Self>> {
+        let name = text(headers, ALGORITHM).or(text(headers, SDK_ALGORITHM));
+        name.filter(|name| !name.is_empty()).map(Self::named).transpose()
+    }
+
+    /// The checksum of no bytes.
+    pub fn of_nothing(self) -> String {
+        Sum::new(self).finish()
     }
 
     pub fn header(self) -> String {
@@ -96,6 +110,11 @@ impl Algorithm {
     }
 }
 
+/// Whether the header of this name has a checksum, by any algorithm.
+pub fn is_checksum(name: &str) -> bool {
+    name.strip_prefix(PREFIX).is_some_and(|rest| !["algorithm", "type", "mode"].contains(&rest))
+}
+
 /// Of the checksum in a file's metadata.
 pub fn kind(metadata: &Metadata) -> Option<ChecksumType> {
     let is_composite = Algorithm::ALL.into_iter().find_map(|it| it.kept(metadata))?.contains('-');
@@ -123,36 +142,14 @@ impl Hashing {
         Hashing(Md5::new(), algorithm.map(|algorithm| (algorithm, Sum::new(algorithm))))
     }
 
-    pub async fn update(&mut self, bytes: &[u8]) {
+    pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
         self.1.iter_mut().for_each(|(_, sum)| sum.update(bytes));
-        // A fast client never makes its task wait, and votes share these threads.
-        tokio::task::yield_now().await;
     }
 
     pub fn finish(self) -> Hashes {
         let checksums = self.1.map(|(algorithm, sum)| (algorithm.header(), sum.finish()));
         Hashes { etag: hex::encode(&self.0.finalize()), checksums: checksums.into_iter().collect() }
-    }
-}
-
-impl Hashes {
-    /// Compares them with what the client has computed.
-    pub fn check(&self, headers: &HeaderMap, trailers: &HeaderMap) -> S3Result {
-        if let Some(md5) = text(headers, "content-md5") {
-            let md5 = BASE64_STANDARD.decode(md5).ok().filter(|md5| md5.len() == 16);
-            if hex::encode(&md5.ok_or_else(|| s3_error!(InvalidDigest, "Content-MD5 is not an MD5 in Base64"))?)
-                != self.etag
-            {
-                return Err(s3_error!(BadDigest, "the body does not match Content-MD5"));
-            }
-        }
-        let Some(name) = Algorithm::sent(headers)?.map(Algorithm::header) else { return Ok(()) };
-        match text(headers, &name).or(text(trailers, &name)) {
-            Some(sent) if self.checksums.get(&name).is_some_and(|found| found == sent) => Ok(()),
-            Some(_) => Err(s3_error!(BadDigest, "the body does not match {name}")),
-            None => Err(s3_error!(IncompleteBody, "the trailer {name} is missing")),
-        }
     }
 }
 

@@ -2,12 +2,14 @@
 
 use crate::body::HELD_BYTES_MAX;
 use crate::call::{Answer, Call, Endpoint, Visit, attached};
-use crate::headers::text;
+use crate::claims::{CONTENT_SHA256, Verifier};
+use crate::headers::{check_unambiguous, text};
 use hyper::{HeaderMap, Method};
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{Credentials, S3Auth, SecretKey};
+use s3s::dto::GetObjectInput;
 use s3s::validation::NameValidation;
-use s3s::{S3Error, S3Result, s3_error};
+use s3s::{S3Error, S3Request, S3Result, s3_error};
 use std::collections::HashSet;
 use std::sync::Arc;
 use waybill_broker::access::{Login, Session};
@@ -62,6 +64,12 @@ impl Door {
             gate.note_login(audit::Door::S3, visit.address.ip(), MECHANISM, Login::Done(principal.user()));
         }
         check_supported(&visit, operation, headers)?;
+        check_unambiguous(headers)?;
+        match operation {
+            "CreateBucket" | "DeleteObjects" => visit.intake.verify_xml(Verifier::of_body(headers, None)?),
+            "CompleteMultipartUpload" => visit.intake.verify_xml(Verifier::of_part_list(headers)?),
+            _ => {}
+        }
         let context = Context::outside(principal, visit.address, CLIENT_ID);
         let session = Session::new(gate.clone(), context, audit::Door::S3, operation.to_owned());
         let length = text(headers, "content-length").and_then(|length| length.parse().ok());
@@ -123,6 +131,13 @@ impl S3Access for Door {
     fn check<'a: 'all, 'b: 'all, 'c: 'all, 'all>(&'a self, request: &'b mut S3AccessContext<'c>) -> Answer<'all, ()> {
         check_access(self, request)
     }
+
+    /// Leaves the download's name and type to the operation, since `s3s` refuses any that are not ASCII.
+    fn get_object<'a: 'all, 'b: 'all, 'all>(&'a self, request: &'b mut S3Request<GetObjectInput>) -> Answer<'all, ()> {
+        request.input.response_content_disposition = None;
+        request.input.response_content_type = None;
+        Box::pin(std::future::ready(Ok(())))
+    }
 }
 
 impl NameValidation for Door {
@@ -179,10 +194,9 @@ fn check_signed(visit: &Visit, headers: &HeaderMap) -> S3Result {
     }
     let lists = authorization.unwrap_or_default().split("SignedHeaders=").skip(1).filter_map(|it| it.split(',').next());
     for signed in lists.chain(visit.parameter("X-Amz-SignedHeaders")) {
-        let mut names = headers.keys().map(|name| name.as_str()).filter(|name| name.starts_with("x-amz-"));
-        if let Some(name) =
-            names.find(|name| *name != "x-amz-content-sha256" && signed.split(';').all(|it| it != *name))
-        {
+        let sent = headers.keys().filter(|name| !visit.query_headers.contains(name));
+        let mut names = sent.map(|name| name.as_str()).filter(|name| name.starts_with("x-amz-"));
+        if let Some(name) = names.find(|name| *name != CONTENT_SHA256 && signed.split(';').all(|it| it != *name)) {
             return Err(s3_error!(AccessDenied, "the signature does not cover {name}"));
         }
     }
@@ -198,8 +212,10 @@ fn check_supported(visit: &Visit, operation: &str, headers: &HeaderMap) -> S3Res
             return Err(s3_error!(NotImplemented, "files have no tags: use metadata"));
         }
     }
-    let is_subresource =
-        |(name, value): &(String, String)| value.is_empty() || name == "uploadId" || name == "partNumber";
+    let is_header = |name: &str| visit.query_headers.iter().any(|header| header == name);
+    let is_subresource = |(name, value): &(String, String)| {
+        value.is_empty() && !is_header(name) || name == "uploadId" || name == "partNumber"
+    };
     if FALLBACKS.contains(&operation) && visit.query.iter().any(is_subresource) {
         return Err(s3_error!(NotImplemented, "the query names no operation that is supported"));
     }

@@ -1,20 +1,21 @@
 //! What happens to every request before `s3s` gets it, and to every response after.
 
-use crate::call::{Endpoint, Visit};
+use crate::call::{Endpoint, ObjectPath, Visit};
 use crate::door::{COPY_SOURCE, Door};
 use crate::headers::text;
-use crate::operations::{Copies, Operations};
-use crate::xml;
+use crate::operations::{Operations, Writes};
+use crate::{query, xml};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body as _, Frame, Incoming};
-use hyper::header::{self, HeaderValue};
+use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use s3s::header::X_AMZ_REQUEST_ID;
 use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::{Body, S3Error, StdError, s3_error};
+use s3s::{Body, S3Error, S3Result, StdError, s3_error};
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -40,16 +41,24 @@ impl Front {
         service.set_auth(door.clone());
         service.set_access(door.clone());
         service.set_validation(door.clone());
-        service.set_route(Copies(door));
+        service.set_route(Writes(door));
         Front { endpoint, service: service.build() }
     }
 
     pub async fn answer(self, address: SocketAddr, request: Request<Incoming>) -> Response<Body> {
         let (mut head, body) = request.into_parts();
         let query = url::form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
-        let query = query.into_owned().take(FIELDS_MAX + 1).collect();
-        let id = format!("{:016X}", RandomState::new().hash_one(address));
-        let visit = Arc::new(Visit { id, address, query, intake: Arc::default(), operation: Default::default() });
+        let query: Vec<_> = query.into_owned().take(FIELDS_MAX + 1).collect();
+        let prepared = prepare(&mut head, &query);
+        let visit = Arc::new(Visit {
+            id: format!("{:016X}", RandomState::new().hash_one(address)),
+            address,
+            object: ObjectPath::parse(head.uri.path()),
+            query,
+            query_headers: prepared.as_deref().unwrap_or_default().to_vec(),
+            intake: Arc::default(),
+            operation: Default::default(),
+        });
         head.extensions.insert(visit.clone());
         let may_be_slow = match head.method {
             Method::POST => visit.parameter("uploads").is_none(),
@@ -58,8 +67,14 @@ impl Front {
         };
         let wants_page = text(&head.headers, "accept").is_some_and(|accepted| accepted.contains("text/html"));
         let (has_body, expects) = (!body.is_end_stream(), head.headers.contains_key(header::EXPECT));
-        let body = visit.intake.watch(&head.headers, body, self.endpoint.settings.idle_max);
-        let mut work = self.call(visit.clone(), Request::from_parts(head, body)).boxed();
+        let mut body = visit.intake.watch(body, self.endpoint.settings.idle_max);
+        if head.method == Method::PUT && visit.object.is_some() {
+            visit.intake.withhold(&head.headers, &mut body);
+        }
+        let authorization = text(&head.headers, "authorization").map(str::to_owned);
+        let request = prepared.map(|_| Request::from_parts(head, body));
+
+        let mut work = self.call(visit.clone(), authorization, request).boxed();
         let response = if may_be_slow { timeout(SLOW, &mut work).await } else { Ok((&mut work).await) };
         let mut response = response.unwrap_or_else(|_| kept_alive(work));
         let (is_success, headers) = (response.status().is_success(), response.headers_mut());
@@ -82,18 +97,17 @@ impl Front {
         response
     }
 
-    async fn call(self, visit: Arc<Visit>, request: Request<Body>) -> Response<Body> {
-        let is_form = |it: &HeaderValue| it.as_bytes().to_ascii_lowercase().starts_with(b"multipart/form-data");
-        let (arrived_at, authorization) = (Instant::now(), text(request.headers(), "authorization").map(str::to_owned));
-        // `s3s` would read a form into memory before anybody is admitted.
-        let response =
-            if request.method() == Method::POST && request.headers().get_all("content-type").iter().any(is_form) {
-                failed(s3_error!(NotImplemented, "forms are not supported: upload with a presigned PUT"))
-            } else if visit.query.len() > FIELDS_MAX {
-                failed(s3_error!(InvalidArgument, "a query can have at most {FIELDS_MAX} parameters"))
-            } else {
-                self.service.call(request).await.unwrap_or_else(|_| failed(s3_error!(InternalError)))
-            };
+    async fn call(
+        self,
+        visit: Arc<Visit>,
+        authorization: Option<String>,
+        request: S3Result<Request<Body>>,
+    ) -> Response<Body> {
+        let arrived_at = Instant::now();
+        let response = match request {
+            Ok(request) => self.service.call(request).await.unwrap_or_else(|_| failed(s3_error!(InternalError))),
+            Err(refusal) => failed(refusal),
+        };
         let mut response = visit.intake.failure.lock().take().map_or(response, failed);
         xml::finish(&mut response, &visit.id);
         if visit.operation.get().is_none() {
@@ -109,6 +123,22 @@ impl Front {
             .increment(1);
         response
     }
+}
+
+/// Refuses what `s3s` must not see, and completes the headers. Returns the names of those that the query has.
+fn prepare(head: &mut Parts, query: &[(String, String)]) -> S3Result<Vec<HeaderName>> {
+    if query.len() > FIELDS_MAX {
+        return Err(s3_error!(InvalidArgument, "a query can have at most {FIELDS_MAX} parameters"));
+    }
+    let query_headers = query::copy_to_headers(query, &mut head.headers)?;
+
+    // `s3s` would read a form into memory before anybody is admitted.
+    let is_form =
+        |it: &HeaderValue| it.as_bytes().to_ascii_lowercase().trim_ascii().starts_with(b"multipart/form-data");
+    if head.method == Method::POST && head.headers.get_all("content-type").iter().any(is_form) {
+        return Err(s3_error!(NotImplemented, "forms are not supported: upload with a presigned PUT"));
+    }
+    Ok(query_headers)
 }
 
 fn failed(error: S3Error) -> Response<Body> {

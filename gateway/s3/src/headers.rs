@@ -11,14 +11,26 @@ use waybill_ledger::manifest::Metadata;
 const USER_PREFIX: &str = "x-amz-meta-";
 /// Names and values together, as in S3.
 const USER_BYTES_MAX: usize = 2048;
-const DESCRIBING: [&str; 4] = ["content-type", "content-encoding", "content-language", "content-disposition"];
-/// Whether a proxy may keep a file is not for a partner to say.
-const CACHING: [&str; 2] = ["cache-control", "expires"];
+pub const DESCRIBING: [&str; 4] = ["content-type", "content-encoding", "content-language", "content-disposition"];
+/// Whether a proxy may keep a file, or where it sends a browser, is not for a partner to say.
+const DIRECTING: [&str; 3] = ["cache-control", "expires", "x-amz-website-redirect-location"];
 /// The end of the year 9999. A partner that orders a topic alone chooses its times.
 const TIME_S_MAX: u64 = 253_402_300_799;
 
 pub fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
-    headers.get(name).map(|value| value.to_str().unwrap_or("?"))
+    headers.get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap_or("?"))
+}
+
+/// Refuses a repeated header of which only the first value would count.
+pub fn check_unambiguous(headers: &HeaderMap) -> S3Result {
+    for (name, value) in headers {
+        let name = name.as_str();
+        let is_single = ["x-amz-", "if-", "content-md5"].iter().any(|start| name.starts_with(start));
+        if is_single && !name.starts_with(USER_PREFIX) && headers[name] != value {
+            return Err(s3_error!(InvalidRequest, "the request has {name} twice"));
+        }
+    }
+    Ok(())
 }
 
 /// In whole seconds, so that listings agree with `Last-Modified`.
@@ -32,15 +44,17 @@ pub fn etag(file: &File) -> Option<ETag> {
 
 /// What a request's file keeps of its headers.
 pub fn metadata(headers: &HeaderMap) -> S3Result<Metadata> {
+    if headers.contains_key(USER_PREFIX) {
+        return Err(s3_error!(InvalidArgument, "user metadata needs a name after {USER_PREFIX}"));
+    }
     let mut metadata = Metadata::new();
     for name in headers.keys().map(HeaderName::as_str).filter(|name| is_kept(name, true)) {
         let values: Result<Vec<_>, _> = headers.get_all(name).iter().map(|it| str::from_utf8(it.as_bytes())).collect();
         let mut values = values.map_err(|_| s3_error!(InvalidArgument, "{name} is not UTF-8"))?;
         if name == "content-encoding" {
-            values =
-                values.iter().flat_map(|it| it.split(',')).map(str::trim).filter(|it| *it != "aws-chunked").collect();
+            values = values.iter().flat_map(|it| it.split(',')).filter(|it| it.trim() != "aws-chunked").collect();
         }
-        metadata.extend((!values.is_empty()).then(|| (name.to_owned(), values.join(","))));
+        metadata.extend((!values.is_empty()).then(|| (name.to_owned(), values.join(",").trim_ascii().to_owned())));
     }
     let sizes = metadata.iter().filter_map(|(name, value)| Some(name.strip_prefix(USER_PREFIX)?.len() + value.len()));
     if sizes.sum::<usize>() > USER_BYTES_MAX {
@@ -49,24 +63,38 @@ pub fn metadata(headers: &HeaderMap) -> S3Result<Metadata> {
     Ok(metadata)
 }
 
+/// The `x-amz-meta-*` of a request whose other headers describe only its own body.
+pub fn user_metadata(headers: &HeaderMap) -> S3Result<Metadata> {
+    let mut metadata = metadata(headers)?;
+    metadata.retain(|name, _| name.starts_with(USER_PREFIX));
+    Ok(metadata)
+}
+
 /// Whether this name in a file's metadata counts as a header. A partner can put any name there.
 pub fn is_kept(name: &str, is_ours: bool) -> bool {
     let is_users = name.strip_prefix(USER_PREFIX).is_some_and(|rest| HeaderName::try_from(rest).is_ok());
-    is_users || DESCRIBING.contains(&name) || is_ours && CACHING.contains(&name)
+    is_users || DESCRIBING.contains(&name) || is_ours && DIRECTING.contains(&name)
 }
 
-/// A file's standard headers, and its user metadata, which `s3s` encodes.
-pub fn shown(metadata: &Metadata, is_ours: bool) -> (Metadata, dto::Metadata) {
-    let (mut standard, mut users) = (Metadata::new(), dto::Metadata::default());
-    for (name, value) in
-        metadata.iter().filter(|(name, it)| is_kept(name, is_ours) && HeaderValue::try_from(*it).is_ok())
-    {
-        match name.strip_prefix(USER_PREFIX) {
-            Some(name) => users.insert(name.to_owned(), value.clone()),
-            None => standard.insert(name.clone(), value.clone()),
-        };
+/// A file's standard headers, and its user metadata, which `s3s` encodes by RFC 2047 unless it is printable ASCII.
+pub fn shown(metadata: &Metadata, is_ours: bool) -> (HeaderMap, dto::Metadata) {
+    let kept = metadata
+        .iter()
+        .filter(|(name, value)| is_kept(name, is_ours) && HeaderValue::from_bytes(value.as_bytes()).is_ok());
+    let (users, standard): (Vec<_>, Vec<_>) = kept.partition(|(name, _)| name.starts_with(USER_PREFIX));
+    let users = users.into_iter().map(|(name, value)| (name[USER_PREFIX.len()..].to_owned(), value.clone()));
+    (from_pairs(standard), users.collect())
+}
+
+/// Names and values as headers in UTF-8, without those that no header can have.
+pub fn from_pairs<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)>) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    for (name, value) in pairs {
+        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes())) {
+            headers.insert(name, value);
+        }
     }
-    (standard, users)
+    headers
 }
 
 /// What a write demands of its name.
@@ -103,8 +131,33 @@ pub fn is_wanted(headers: &HeaderMap, prefix: &str, file: &File) -> S3Result<boo
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
+
+    /// From lines of `name: value`.
+    pub fn headers(lines: &str) -> HeaderMap {
+        let pairs = lines.lines().map(|line| line.split_once(": ").unwrap());
+        pairs.map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_bytes(value.as_bytes()).unwrap())).collect()
+    }
+
+    #[test]
+    fn standard_headers_are_shown_as_they_were_sent() {
+        let sent = headers("content-disposition: inline; filename=請求書\ncontent-encoding: deflate, gzip\nexpires: 0");
+        assert_eq!(shown(&metadata(&sent).unwrap(), true).0, sent);
+    }
+
+    #[test]
+    fn only_metadata_may_be_repeated() {
+        let sent = headers("x-amz-meta-town: Köln\nx-amz-meta-town: Київ");
+        assert!(check_unambiguous(&sent).is_ok());
+        assert_eq!(shown(&metadata(&sent).unwrap(), false).1["town"], "Köln,Київ");
+        assert!(check_unambiguous(&headers("if-match: a\nif-match: b")).is_err());
+    }
+
+    #[test]
+    fn metadata_without_a_name_is_refused() {
+        assert!(metadata(&headers("x-amz-meta-: a")).is_err());
+    }
 
     #[test]
     fn a_partners_metadata_becomes_no_header_of_its_choice() {
@@ -116,6 +169,7 @@ mod tests {
             ("content-type", "text/plain\r\nrefresh: 0"),
             ("content-language", "de"),
             ("x-amz-meta-a: b\r\nlocation", "/"),
+            ("x-amz-website-redirect-location", "/"),
             ("x-amz-meta-broken", "a\r\nlocation: /"),
             ("x-amz-meta-order", "7"),
         ];

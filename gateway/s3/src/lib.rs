@@ -21,6 +21,8 @@
 //! | `door` | who asks, and what is refused whoever asks |
 //! | `call` | what is known of the endpoint and of one request |
 //! | `body`, `chunked` | a request's bytes, without their framing |
+//! | `query` | headers that travel in a presigned URL |
+//! | `claims` | the digests that a request claims, and their check |
 //! | `checksum` | ETags and S3's checksums |
 //! | `headers` | metadata and conditions |
 //! | `xml` | well-formed answers, and the request's id in errors |
@@ -32,11 +34,13 @@ mod body;
 mod call;
 mod checksum;
 mod chunked;
+mod claims;
 mod door;
 mod error;
 mod front;
 mod headers;
 mod operations;
+mod query;
 mod server;
 mod xml;
 

@@ -1,18 +1,37 @@
-//! The operations that are served. All others get `NotImplemented`.
+//! The operations that are served, here and in `route`. All others get `NotImplemented`.
 
 mod buckets;
 mod copy;
 mod listing;
 mod read;
+mod route;
 mod uploads;
 mod write;
 
-pub use copy::Copies;
+pub use route::Writes;
 
 use crate::call::{Answer, Call, attached};
+use hyper::HeaderMap;
 use s3s::{S3, S3Request, S3Response, dto};
 
 pub struct Operations;
+
+/// What a handler returns: an output, alone or with headers that `s3s` cannot write.
+trait Outcome<T> {
+    fn into_response(self) -> S3Response<T>;
+}
+
+impl<T> Outcome<T> for T {
+    fn into_response(self) -> S3Response<T> {
+        S3Response::new(self)
+    }
+}
+
+impl<T> Outcome<T> for (T, HeaderMap) {
+    fn into_response(self) -> S3Response<T> {
+        S3Response::with_headers(self.0, self.1)
+    }
+}
 
 macro_rules! operations {
     ($($name:ident($input:ident) -> $output:ident = $handler:path;)*) => {
@@ -26,7 +45,7 @@ macro_rules! operations {
                 fn handle(request: S3Request<dto::$input>) -> Answer<'static, S3Response<dto::$output>> {
                     Box::pin(async {
                         let call = attached::<Call>(&request.extensions)?;
-                        $handler(&call, request).await.map(S3Response::new)
+                        $handler(&call, request).await.map(Outcome::into_response)
                     })
                 }
                 handle(request)
@@ -49,10 +68,8 @@ operations! {
     get_object(GetObjectInput) -> GetObjectOutput = read::get;
     head_object(HeadObjectInput) -> HeadObjectOutput = read::head;
     get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = read::tags;
-    put_object(PutObjectInput) -> PutObjectOutput = write::put;
     delete_object(DeleteObjectInput) -> DeleteObjectOutput = write::delete;
     delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = write::delete_many;
-    create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput = uploads::begin;
     upload_part(UploadPartInput) -> UploadPartOutput = uploads::put_part;
     complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput = uploads::complete;
     abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput = uploads::abort;

@@ -3,11 +3,11 @@
 use crate::call::Call;
 use crate::checksum::{self, with_checksums};
 use crate::error::{refused, unlisted};
-use crate::headers::{self, etag, is_wanted, text, time};
+use crate::headers::{self, DESCRIBING, etag, is_wanted, text, time};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use hyper::header::{CONTENT_RANGE, ETAG, HeaderName};
+use hyper::header::{CONTENT_RANGE, CONTENT_TYPE, ETAG, HeaderName, HeaderValue};
 use hyper::{HeaderMap, StatusCode};
 use s3s::dto::*;
 use s3s::{Body, S3Error, S3Request, S3Result, s3_error};
@@ -20,11 +20,11 @@ const READER_BYTES_MAX: u64 = 9 * CHUNK_BYTES as u64;
 /// How often a name is looked up whose file is replaced before its first byte is read.
 const LOOKUPS_MAX: usize = 4;
 
-/// The two outputs have the same fields.
+/// The two outputs have the same fields. Each comes with the standard headers of its file.
 macro_rules! described {
     ($output:ident, $call:expr, $input:expr, $file:expr, $range:expr) => {{
-        let (manifest, is_ours) = (&$file.manifest, $file.entry.sender == $call.broker().ledgers.org);
-        let (mut standard, users) = headers::shown(&manifest.metadata, is_ours);
+        let manifest = &$file.manifest;
+        let (standard, users) = shown($call, &$file)?;
         let length = $range.as_ref().map_or(manifest.size, |range| range.end - range.start);
         let output = $output {
             accept_ranges: Some("bytes".into()),
@@ -33,27 +33,22 @@ macro_rules! described {
             e_tag: etag(&$file),
             last_modified: Some(time($file.entry.time_ms)),
             parts_count: $input.part_number,
-            content_type: standard.remove("content-type").or(Some("application/octet-stream".into())),
-            content_encoding: standard.remove("content-encoding"),
-            content_language: standard.remove("content-language"),
-            content_disposition: standard.remove("content-disposition"),
-            cache_control: standard.remove("cache-control"),
-            expires: standard.remove("expires").and_then(|it| Timestamp::parse(TimestampFormat::HttpDate, &it).ok()),
             metadata: Some(users),
             ..Default::default()
         };
-        if $input.checksum_mode.is_some() && length == manifest.size {
+        let output = if $input.checksum_mode.is_some() && length == manifest.size {
             with_checksums!(&manifest.metadata, $output { checksum_type: checksum::kind(&manifest.metadata), ..output })
         } else {
             output
-        }
+        };
+        (output, standard)
     }};
 }
 
 pub async fn get(
     call: &Call,
     S3Request { input, headers, .. }: S3Request<GetObjectInput>,
-) -> S3Result<GetObjectOutput> {
+) -> S3Result<(GetObjectOutput, HeaderMap)> {
     let bucket = call.bucket(&input.bucket).await?;
     for _ in 0..LOOKUPS_MAX {
         let file = bucket.get(&input.key).await.map_err(refused)?;
@@ -72,7 +67,8 @@ pub async fn get(
             Frame::data(bytes)
         });
         let body = Some(Body::http_body_unsync(StreamBody::new(frames)).into());
-        return Ok(GetObjectOutput { body, ..described!(GetObjectOutput, call, input, file, range) });
+        let (output, standard) = described!(GetObjectOutput, call, input, file, range);
+        return Ok((GetObjectOutput { body, ..output }, standard));
     }
     Err(s3_error!(ServiceUnavailable, "the file keeps being replaced, or its bytes are gone"))
 }
@@ -81,7 +77,7 @@ pub async fn get(
 pub async fn head(
     call: &Call,
     S3Request { input, headers, .. }: S3Request<HeadObjectInput>,
-) -> S3Result<HeadObjectOutput> {
+) -> S3Result<(HeadObjectOutput, HeaderMap)> {
     let file = call.bucket(&input.bucket).await?.current(&input.key).await.map_err(refused)?;
     let range = select(&headers, &file, input.range, input.part_number)?;
     Ok(described!(HeadObjectOutput, call, input, file, range))
@@ -93,6 +89,20 @@ pub async fn tags(
     S3Request { input, .. }: S3Request<GetObjectTaggingInput>,
 ) -> S3Result<GetObjectTaggingOutput> {
     call.bucket(&input.bucket).await?.current(&input.key).await.map(|_| Default::default()).map_err(refused)
+}
+
+/// A file's standard headers, unless the query asks for others, and its user metadata.
+fn shown(call: &Call, file: &File) -> S3Result<(HeaderMap, Metadata)> {
+    let is_ours = file.entry.sender == call.broker().ledgers.org;
+    let (mut standard, users) = headers::shown(&file.manifest.metadata, is_ours);
+    standard.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/octet-stream"));
+    for name in DESCRIBING.into_iter().chain(["cache-control", "expires"]) {
+        if let Some(asked) = call.visit.parameter(&format!("response-{name}")) {
+            let invalid = |_| s3_error!(InvalidRequest, "response-{name} has a control character");
+            standard.insert(name, HeaderValue::from_bytes(asked.as_bytes()).map_err(invalid)?);
+        }
+    }
+    Ok((standard, users))
 }
 
 /// Checks the conditions, and returns the range if the answer is to have one.

@@ -1,12 +1,13 @@
 //! Uploads in parts.
 
-use crate::call::Call;
+use crate::call::{Call, ObjectPath};
 use crate::checksum::{self, ALGORITHM, Algorithm, Hashes, TYPE, etag_of_parts, with_checksums};
+use crate::claims;
 use crate::error::refused;
 use crate::headers::{self, condition, etag, text};
 use hyper::HeaderMap;
 use s3s::dto::*;
-use s3s::{S3ErrorCode, S3Request, S3Result, s3_error};
+use s3s::{Body, S3ErrorCode, S3Request, S3Result, s3_error};
 use waybill_broker::files::{Commit, Description, File, FileError, FileTopic, PARTS_MAX, Part, Upload, Writer};
 use waybill_ledger::manifest::Metadata;
 use waybill_types::{Offset, hex};
@@ -27,31 +28,33 @@ pub async fn find(bucket: &FileTopic, name: &str, id: &str) -> S3Result<Upload> 
 
 pub async fn begin(
     call: &Call,
-    request: S3Request<CreateMultipartUploadInput>,
-) -> S3Result<CreateMultipartUploadOutput> {
-    let (S3Request { input, headers, .. }, mut attributes) = (request, Metadata::new());
-    if let Some(algorithm) = text(&headers, ALGORITHM).map(Algorithm::named).transpose()? {
-        let kind = kind(algorithm, text(&headers, TYPE))?;
+    target: ObjectPath,
+    headers: &HeaderMap,
+) -> S3Result<(CreateMultipartUploadOutput, HeaderMap)> {
+    claims::check_none(headers)?;
+    let mut attributes = Metadata::new();
+    if let Some(algorithm) = text(headers, ALGORITHM).map(Algorithm::named).transpose()? {
+        let kind = kind(algorithm, text(headers, TYPE))?;
         attributes.extend([(ALGORITHM.into(), algorithm.to_string()), (TYPE.into(), kind.into())]);
     }
-    let description = Description { name: input.key.clone(), metadata: headers::metadata(&headers)?, attributes };
-    let bucket = call.bucket(&input.bucket).await?;
-    let mut upload = bucket.begin(description).await.map_err(refused)?;
-    Ok(CreateMultipartUploadOutput {
-        bucket: Some(input.bucket),
-        key: Some(input.key),
+    let description = Description { name: target.name.clone(), metadata: headers::metadata(headers)?, attributes };
+    let bucket = call.bucket(&target.bucket).await?;
+    let upload = bucket.begin(description).await.map_err(refused)?;
+    let output = CreateMultipartUploadOutput {
+        bucket: Some(target.bucket),
+        key: Some(target.name),
         upload_id: Some(upload_id(&bucket, upload.id)),
-        checksum_algorithm: upload.description.attributes.remove(ALGORITHM).map(Into::into),
-        checksum_type: upload.description.attributes.remove(TYPE).map(Into::into),
         ..Default::default()
-    })
+    };
+    Ok((output, headers::from_pairs(&upload.description.attributes)))
 }
 
 pub async fn put_part(call: &Call, request: S3Request<UploadPartInput>) -> S3Result<UploadPartOutput> {
     let (input, number) = (&request.input, part_number(call)?);
     let upload = find(&call.bucket(&input.bucket).await?, &input.key, &input.upload_id).await?;
-    let mut writer = upload.part().map_err(refused)?;
-    let hashes = call.visit.intake.pour(request.map_input(|input| input.body), algorithm(&upload), &mut writer).await?;
+    let mut writer = begin_part(&upload, &request.headers)?;
+    let request = request.map_input(|input| input.body.map(Body::from).unwrap_or_default());
+    let hashes = call.visit.intake.pour(request, algorithm(&upload), &mut writer).await?;
     let (e_tag, part) = finish_part(writer, number, hashes).await?;
     Ok(with_checksums!(&part.attributes, UploadPartOutput { e_tag, ..Default::default() }))
 }
@@ -64,6 +67,16 @@ pub fn part_number(call: &Call) -> S3Result<u16> {
 
 pub fn algorithm(upload: &Upload) -> Option<Algorithm> {
     Algorithm::named(upload.description.attributes.get(ALGORITHM)?).ok()
+}
+
+/// A part has no metadata, but its request may repeat that of the upload.
+pub fn begin_part(upload: &Upload, headers: &HeaderMap) -> S3Result<Writer> {
+    for (name, value) in headers::user_metadata(headers)? {
+        if upload.description.metadata.get(&name) != Some(&value) {
+            return Err(s3_error!(InvalidArgument, "a part has no metadata: send {name} when the upload starts"));
+        }
+    }
+    upload.part().map_err(refused)
 }
 
 pub async fn finish_part(
@@ -98,7 +111,9 @@ pub async fn complete(
         Err(error) if matches!(error.code(), S3ErrorCode::NoSuchUpload | S3ErrorCode::PreconditionFailed) => {
             let is_it =
                 |it: &File| upload_id(&bucket, it.id()) == input.upload_id && Some(it.manifest.etag()) == expected;
-            bucket.current(&input.key).await.ok().filter(is_it).ok_or(error)?
+            let file = bucket.current(&input.key).await.ok().filter(is_it).ok_or(error)?;
+            check_checksum(&headers, &file.manifest.metadata)?;
+            file
         }
         assembled => assembled?,
     };
@@ -132,7 +147,9 @@ async fn assemble(
     if input.mpu_object_size.is_some_and(|expected| expected != size as i64) {
         return Err(s3_error!(InvalidRequest, "the parts have {size} bytes, which is not x-amz-mp-object-size"));
     }
-    let metadata = checksum_of(&upload, headers, &parts).await?;
+    let mut metadata = checksum_of(&upload, headers, &parts).await?;
+    check_checksum(headers, &metadata)?;
+    metadata.extend(headers::user_metadata(headers)?);
     upload.complete(&parts, Commit { condition, etag, metadata, ..Default::default() }).await.map_err(refused)
 }
 
@@ -147,18 +164,24 @@ fn is_same(it: &CompletedPart, Part { attributes, .. }: &Part) -> bool {
         && sums.into_iter().zip(Algorithm::ALL).all(|(sum, by)| sum.is_none() || sum.as_ref() == by.kept(attributes))
 }
 
-/// The file's checksum as its metadata, compared with the one that the client has sent.
+/// The file's checksum as its metadata.
 async fn checksum_of(upload: &Upload, headers: &HeaderMap, parts: &[Part]) -> S3Result<Metadata> {
     let Some(algorithm) = Algorithm::sent(headers)?.or(algorithm(upload)) else { return Ok(Metadata::new()) };
     let kind = kind(algorithm, text(headers, TYPE).or(upload.description.attributes.get(TYPE).map(String::as_str)))?;
     let (name, parts) = (algorithm.header(), Vec::from_iter(parts.iter().map(|part| (&part.attributes, part.size))));
     let found = algorithm.of_parts(kind == ChecksumType::FULL_OBJECT, &parts).await;
     let found = found.ok_or_else(|| s3_error!(InvalidRequest, "the upload was not started with {algorithm}"))?;
-    // Clients may leave out the number of parts.
-    if text(headers, &name).is_some_and(|sent| sent != found && Some(sent) != found.split('-').next()) {
-        return Err(s3_error!(BadDigest, "the parts do not match {name}"));
-    }
     Ok([(name, found)].into())
+}
+
+/// Compares the checksum that the client has sent, if any, with the one in the file's metadata.
+fn check_checksum(headers: &HeaderMap, metadata: &Metadata) -> S3Result {
+    let Some(name) = Algorithm::sent(headers)?.map(Algorithm::header) else { return Ok(()) };
+    match (text(headers, &name), metadata.get(&name)) {
+        // Clients may leave out the number of parts.
+        (Some(sent), Some(found)) if sent == found || Some(sent) == found.split('-').next() => Ok(()),
+        _ => Err(s3_error!(BadDigest, "the parts do not match {name}")),
+    }
 }
 
 /// Only CRCs can be combined into that of all bytes, and S3 has no other use for CRC64NVME.

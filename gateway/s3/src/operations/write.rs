@@ -1,28 +1,33 @@
 //! PutObject, DeleteObject and DeleteObjects.
 
-use crate::call::Call;
-use crate::checksum::{self, Hashes, with_checksums};
+use crate::call::{Call, ObjectPath};
+use crate::checksum::{self, Hashes, TYPE};
 use crate::door::check_version;
 use crate::error::refused;
-use crate::headers::{self, condition, etag, matching};
+use crate::headers::{self, condition, matching};
 use futures_util::{StreamExt, stream};
 use s3s::dto::*;
-use s3s::{S3Request, S3Result, s3_error};
+use s3s::{Body, S3Request, S3Response, S3Result, s3_error};
 use waybill_broker::files::{Commit, Condition, Description, File, FileError, FileTopic, Writer};
 
 /// As in S3.
 const DELETIONS_MAX: usize = 1000;
 const DELETIONS_AT_ONCE: usize = 64;
 
-pub async fn put(call: &Call, request: S3Request<PutObjectInput>) -> S3Result<PutObjectOutput> {
-    let (metadata, condition) = (headers::metadata(&request.headers)?, condition(&request.headers)?);
-    let description = Description { name: request.input.key.clone(), metadata, ..Default::default() };
-    let mut writer = call.bucket(&request.input.bucket).await?.put(description).await.map_err(refused)?;
-    let hashes = call.visit.intake.pour(request.map_input(|input| input.body), None, &mut writer).await?;
+pub async fn put(call: &Call, target: ObjectPath, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+    let metadata = headers::metadata(&request.headers)?;
+    let condition = condition(&request.headers)?;
+    let description = Description { name: target.name, metadata, ..Default::default() };
+    let mut writer = call.bucket(&target.bucket).await?.put(description).await.map_err(refused)?;
+    let hashes = call.visit.intake.pour(request, None, &mut writer).await?;
+
+    let mut answer = hashes.checksums.clone();
+    if let Some(kind) = checksum::kind(&answer) {
+        answer.insert(TYPE.into(), kind.as_str().into());
+    }
     let file = commit(writer, hashes, condition).await?;
-    let kept = &file.manifest.metadata;
-    let output = PutObjectOutput { e_tag: etag(&file), checksum_type: checksum::kind(kept), ..Default::default() };
-    Ok(with_checksums!(kept, output))
+    answer.insert("etag".into(), format!("\"{}\"", file.manifest.etag()));
+    Ok(S3Response::with_headers(Body::empty(), headers::from_pairs(&answer)))
 }
 
 pub async fn commit(writer: Writer, Hashes { etag, checksums }: Hashes, condition: Condition) -> S3Result<File> {
