@@ -1,7 +1,6 @@
-"""aws-cli, rclone, sftp and DuckDB write at acme, and read at globex."""
+"""aws-cli, rclone and DuckDB write at acme, and read at globex."""
 
 import os
-import socket
 import subprocess
 import sys
 import urllib.request
@@ -85,28 +84,6 @@ class Tools(Case):
         self.assertTrue(tree("by-rclone") == TREE)
         self.assertEqual(Path("by-rclone/large").stat().st_mtime_ns, Path("out/large").stat().st_mtime_ns)
         run("rclone purge acme:rclone")
-
-    def test_sftp_through_rclone(self):
-        run("rclone mkdir acme:sftp")
-        for key in ("user", "host"):
-            subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
-        Path("scan").write_bytes(noise(1_500_000))
-        self.sftp("acme", "mkdir in\nput scan in/scan.part\nrename in/scan.part in/scan\nput out/empty gone\nrm gone")
-        arrive("sftp", ["in/scan"])
-        self.assertIn("1500000", self.sftp("globex", "ls -l in\nget in/scan by-sftp"))
-        self.assertTrue(Path("by-sftp").read_bytes() == noise(1_500_000))
-
-    def sftp(self, org, commands):
-        port = GIVEN["sftp_port"]
-        Path("known").write_text(f"[127.0.0.1]:{port} {Path('host.pub').read_text()}")
-        serve = f"rclone serve sftp {org}:sftp --addr 127.0.0.1:{port} --key host --authorized-keys user.pub"
-        with subprocess.Popen(serve.split(), env=os.environ | RCLONE) as server:
-            try:
-                eventually("rclone's port", lambda: socket.create_connection(("127.0.0.1", port))).close()
-                options = "-F none -i user -o IdentitiesOnly=yes -o UserKnownHostsFile=known"
-                return run(f"sftp {options} -b - -P {port} clerk@127.0.0.1", commands)
-            finally:
-                server.terminate()
 
     def test_duckdb(self):
         client(**GIVEN["acme"]).create_bucket(Bucket="lake")

@@ -4,3 +4,4 @@ mod folders;
 mod partners;
 mod receipts;
 mod s3;
+mod sftp;

@@ -16,7 +16,7 @@ use waybill_compat_tests::{audit_log, command, http, turn, wire};
 const NODES: [(&str, &str); 4] = [("acme", "acme"), ("acme-2", "acme"), ("acme-3", "acme"), ("globex", "globex")];
 
 #[test]
-#[ignore = "needs micromamba and openssh-client"]
+#[ignore = "needs micromamba"]
 fn s3s_clients_send_files_from_acme_to_globex() {
     s3::installed();
     let data = Data::new();
@@ -26,7 +26,7 @@ fn s3s_clients_send_files_from_acme_to_globex() {
         json!({"url": format!("http://{}", node.s3.as_ref().expect("an endpoint")), "key": Key::create(&node.kafka, "ANONYMOUS")})
     };
     create_topic(network.kafka("acme"), "records", 1, &[]).expect("a new topic");
-    let given = &json!({"acme": at("acme"), "globex": at("globex"), "sftp_port": free_port()});
+    let given = &json!({"acme": at("acme"), "globex": at("globex")});
     std::thread::scope(|scope| {
         ["tools", "operations", "refusals", "fidelity"].map(|module| _ = scope.spawn(move || s3::run(module, given)))
     });
