@@ -100,6 +100,8 @@ pub enum Service {
     History = 47,
     /// Blocks that the node's takeover has left out, and in which its organisation has restricted or erased something.
     Branch = 48,
+    /// What the node's sources and sinks have done with files, and writing one again, for others of its organisation.
+    Folders = 49,
 }
 
 impl Service {
@@ -111,6 +113,7 @@ impl Service {
             | Service::Erased
             | Service::Detector
             | Service::Proposals
+            | Service::Folders
             | Service::Holdings => true,
             Service::GlobalRaft
             | Service::Blocks
@@ -167,6 +170,7 @@ impl Service {
             | Service::Proposals
             | Service::NetworkChange
             | Service::Holdings
+            | Service::Folders
             | Service::OnlyCopies => Protocol::Second,
         }
     }

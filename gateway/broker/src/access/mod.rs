@@ -263,8 +263,13 @@ impl Session {
 
     /// Checks that the client may erase from a topic. Like deleting records, that needs `Delete`.
     pub fn may_erase(&self, topic: &NamedTopic) -> Result<(), Failure> {
-        let may = self.acls.may_use(AclOperation::Delete, topic);
-        if may { Ok(()) } else { Err(self.denied(AclOperation::Delete, ResourceKind::Topic, &topic.name)) }
+        self.check_own_acls(topic, AclOperation::Delete)
+    }
+
+    /// Checks the organisation's ACLs, whatever the topic's owner allows.
+    pub fn check_own_acls(&self, topic: &NamedTopic, operation: AclOperation) -> Result<(), Failure> {
+        let may = self.acls.may_use(operation, topic);
+        if may { Ok(()) } else { Err(self.denied(operation, ResourceKind::Topic, &topic.name)) }
     }
 
     /// Whether [`Self::topic`] would let the client read. A refusal does not count as a denial.

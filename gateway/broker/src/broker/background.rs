@@ -57,6 +57,7 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.restarting("retention", node(), move |node| retention::follow(node, check_every));
     tasks.restarting("deleted-topics", node(), coordinator::forget_deleted_topics);
     tasks.restarting("publishers", broker.clone(), |it| async move { it.exchange.forget_deleted_topics().await });
+    broker.files.answer_siblings();
     tasks.restarting("files", broker.files.clone(), |files| files.follow());
     tasks.restarting("group-expiry", broker.groups.clone(), |groups| groups.expire());
     tasks.restarting("txn-upkeep", broker.txns.clone(), |txns| txns.run_upkeep());

@@ -13,6 +13,8 @@
 //! | `topic` | who may do what; finding and listing files |
 //! | `writer`, `upload`, `commit` | cutting bytes into chunks; parts, resuming, and the manifest |
 //! | `file`, `delivery` | reading a file; for whom it is meant, and who has it |
+//! | `versions`, `activity` | earlier versions; what has become of each name |
+//! | `rewriting`, `siblings` | writing a file to a sink again; asking the sources and sinks of all our nodes |
 //! | `removal` | deleting, erasing and withdrawing |
 //! | `sources` | sending in place, and finding out what was sent |
 //! | `folders` | what the node's sources and sinks tell of their files |
@@ -25,6 +27,7 @@
 //! | `layout` | notes, and the order of a file's chunks |
 //! | `backlog` | work that one absent sender does not hold up |
 
+mod activity;
 mod backlog;
 mod catalogue;
 mod checking;
@@ -39,12 +42,16 @@ mod layout;
 mod log;
 mod removal;
 mod sinks;
+mod rewriting;
+mod siblings;
 mod sources;
 mod topic;
 mod upkeep;
 mod upload;
+mod versions;
 mod writer;
 
+pub use activity::{Activity, Step};
 pub use backlog::Backlog;
 pub use catalogue::{FILES_MAX, Listed, Listing, Page};
 pub use commit::{Prepared, Submitted};
@@ -56,6 +63,7 @@ pub use layout::{Description, PARTS_MAX, Part};
 pub use removal::Erased;
 pub use topic::{Condition, FileTopic};
 pub use upload::{Commit, Upload};
+pub use versions::{Search, Versions};
 pub use writer::Writer;
 
 use crate::access::Session;
