@@ -83,13 +83,22 @@ fn acls_apply(network: &Network, writer: &User, reader: &User) {
 
     writer.succeeds("send drop out --wait", "Received by globex.");
     writer.succeeds("send drop out --wait", "Skipped 2 files");
-    for line in ["ls drop", "get drop small -o -", "get drop out -o copy"] {
+    for line in [
+        "ls drop",
+        "ls drop --versions",
+        "log drop",
+        "rewrite drop small",
+        "get drop small --version 1 -o -",
+        "get drop small -o -",
+        "get drop out -o copy",
+    ] {
         writer.fails(line, "User:alice from 127.0.0.1 may not Read");
         User::at(plain).fails(line, "User:ANONYMOUS from 127.0.0.1 may not");
     }
     writer.fails("rm drop small --erase --reason asked", "may not Delete");
     reader.succeeds("get drop out -o copy", "Fetched 2 files");
     assert!(reader.read("copy/large") == large);
+    reader.fails("rewrite drop small", "may not Alter");
     reader.fails("send drop copy", "may not Write");
     reader.fails("rm drop small", "may not Write");
     writer.succeeds("rm drop small", "Deleted");

@@ -3,8 +3,10 @@
 mod everyday;
 mod kills;
 mod logins;
+mod order;
 mod page;
 mod valve;
+mod versions;
 mod waiting;
 
 use std::fs;
@@ -53,13 +55,13 @@ impl User {
 
     fn command(&self, line: &str) -> Command {
         let mut command = binary::command(&["file"]);
-        command.args(line.split(' ')).current_dir(&self.dir);
         if !self.server.is_empty() {
             command.args(["--bootstrap-server", &self.server]);
         }
         if self.path("client.properties").exists() {
             command.args(["--command-config", "client.properties"]);
         }
+        command.args(line.split(' ')).current_dir(&self.dir);
         command
     }
 

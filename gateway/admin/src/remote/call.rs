@@ -1,6 +1,7 @@
 //! A command's request, as its handler gets it.
 
 use super::Question;
+use super::files::staging::Staged;
 use crate::reply::{JSON, Refused, Reply, typed};
 use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
@@ -25,6 +26,8 @@ pub(super) struct Connection {
     pub share: Share,
     /// The file that it is sending.
     pub upload: Mutex<Option<Writer>>,
+    /// The files that it has sent, and not yet submitted.
+    pub staged: Mutex<Option<Vec<Staged>>>,
 }
 
 pub(super) struct Call {

@@ -52,7 +52,10 @@ fn route(head: Parts, call: Call, operators: &UserRoutes) -> BoxFuture<'static, 
         keys::Revoke::PATH => call.answer(keys::revoke),
         passwords::SetPassword::PATH => call.answer(passwords::set),
         files::Prepare::PATH => call.answer(files::sending::prepare),
-        files::Put::PATH => Box::pin(files::sending::put(call)),
+        files::Put::PATH => Box::pin(files::staging::put(call)),
+        files::Put::STAGE_PATH => Box::pin(files::staging::stage_small(call)),
+        files::Stage::PATH => call.answer(files::staging::stage),
+        files::SUBMIT_PATH => Box::pin(files::staging::submit(call)),
         files::Begin::PATH => call.answer(files::sending::begin),
         files::WRITE_PATH => Box::pin(files::sending::write(call)),
         files::Complete::PATH => call.answer(files::sending::complete),
@@ -61,9 +64,13 @@ fn route(head: Parts, call: Call, operators: &UserRoutes) -> BoxFuture<'static, 
         files::List::PATH => call.answer(files::reading::list),
         files::Read::PATH => Box::pin(files::reading::read(call)),
         files::ReadSmall::PATH => Box::pin(files::reading::read_small(call)),
+        files::ListVersions::PATH => call.answer(files::history::list),
+        files::FindVersion::PATH => call.answer(files::history::find),
+        files::Log::PATH => call.answer(files::history::log),
+        files::Rewrite::PATH => call.answer(files::history::rewrite),
         files::Remove::PATH => call.answer(files::sending::remove),
         receipts::OfRecords::PATH => Box::pin(receipts::of_records(call)),
-        receipts::OfFile::PATH => Box::pin(receipts::of_file(call)),
+        receipts::OfFile::PATH | receipts::OfFile::VERSION_PATH => Box::pin(receipts::of_file(call)),
         _ => operate(head, call, operators),
     }
 }
@@ -79,7 +86,7 @@ fn operate(head: Parts, mut call: Call, operators: &UserRoutes) -> BoxFuture<'st
 
 async fn serve(broker: Arc<Broker>, operators: UserRoutes, Handover { socket, context, share, stop }: Handover) {
     let (idle_max, address) = (broker.settings.connection_idle_max, context.address);
-    let connection = Arc::new(Connection { share, upload: Default::default() });
+    let connection = Arc::new(Connection { share, upload: Default::default(), staged: Default::default() });
     let answer = move |request: Request<Incoming>| {
         let (head, body) = request.into_parts();
         let request = format!("{} {}", head.method, head.uri.path());

@@ -48,13 +48,15 @@ pub struct OfRecords {
     pub whole_batches: bool,
 }
 
-/// Asks for the receipt of the last file that had a name. Needs `Read`, or `Write` for the organisation's own files.
+/// Asks for the receipt of a file. Needs `Read`, or `Write` for the organisation's own files.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OfFile {
     /// As the user's clients name it.
     pub topic: String,
     /// The file.
     pub name: String,
+    /// Its version, unless it is the last that had the name.
+    pub offset: Option<Offset>,
     /// The only organisation whose deliveries are shown.
     pub receiver: Option<String>,
 }
@@ -67,6 +69,8 @@ impl OfRecords {
 impl OfFile {
     /// Its route.
     pub const PATH: &str = "/v1/receipts/file";
+    /// Its route with an `offset`, which release 0.3 would ignore at the other.
+    pub const VERSION_PATH: &str = "/v1/receipts/file-version";
 }
 
 /// How an export has ended.
@@ -86,9 +90,13 @@ pub enum Ending {
 }
 
 pub(super) async fn of_file(mut call: Call) -> Reply {
-    let OfFile { topic, name, receiver } = call.json().await?;
+    let OfFile { topic, name, offset, receiver } = call.json().await?;
     let (broker, topic) = (call.broker.clone(), call.files(&topic).await?);
-    let file = match Box::pin(topic.latest(&name)).await {
+    let found = match offset {
+        Some(offset) => Box::pin(topic.version_of(&name, offset)).await,
+        None => Box::pin(topic.latest(&name)).await,
+    };
+    let file = match found {
         Err(FileError::NoFile) => return Err(Refused::not_found(NO_FILE)),
         found => found?,
     };

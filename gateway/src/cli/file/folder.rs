@@ -89,8 +89,9 @@ impl Folder<'_> {
         let (version, bytes) = match content {
             Some((version, bytes)) => (version, Some(bytes)),
             None => {
-                let found =
-                    remote.insist(&Find { topic: self.topic.into(), name: name.into(), only_own: false }).await?;
+                let found = remote
+                    .insist(&Find { topic: self.topic.into(), name: name.into(), only_own: false, or_readable: false })
+                    .await?;
                 (found.ok_or_else(|| Refused("it has been removed".into()))?, None)
             }
         };

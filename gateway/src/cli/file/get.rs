@@ -12,9 +12,10 @@ use std::fs::{self, File};
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use waybill_admin::remote::files::Find;
+use waybill_admin::remote::files::{Find, FindVersion};
 use waybill_folders::Root;
 use waybill_protocol::text::plain;
+use waybill_types::Offset;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -22,14 +23,26 @@ pub(super) struct Arguments {
     topic: String,
     /// A file, a folder, or '' for all files.
     name: String,
+    /// This version, as `ls --versions` shows it, instead of the current one.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(Offset).range(0..))]
+    version: Option<Offset>,
     /// The file to write, the folder to write into, or - for standard output.
     #[arg(short, long, value_name = "PATH")]
     output: PathBuf,
 }
 
-pub(super) async fn run(remote: &mut Remote, Arguments { topic, name, output }: &Arguments) -> Result<(), CliError> {
-    let found = remote.insist(&Find { topic: topic.clone(), name: name.clone(), only_own: false }).await?;
-    let Some(version) = found.filter(|_| !name.ends_with('/')) else {
+pub(super) async fn run(
+    remote: &mut Remote,
+    Arguments { topic, name, version, output }: &Arguments,
+) -> Result<(), CliError> {
+    let found = match *version {
+        Some(offset) => Some(remote.insist(&FindVersion { topic: topic.clone(), name: name.clone(), offset }).await?),
+        None => {
+            let find = Find { topic: topic.clone(), name: name.clone(), only_own: false, or_readable: false };
+            remote.insist(&find).await?.filter(|_| !name.ends_with('/'))
+        }
+    };
+    let Some(version) = found else {
         return folder::fetch(remote, topic, name, output).await;
     };
     let progress = Progress::new(Some(version.size));

@@ -2,25 +2,29 @@
 
 use crate::cli::CliError;
 use crate::cli::output::remark;
+use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use waybill_folders::{TEMPORARY_PREFIX, check_name};
 use waybill_ledger::manifest::{self, Metadata};
 use waybill_protocol::text::plain;
+use waybill_types::Offset;
 
 pub(super) struct Input {
     pub name: String,
     pub path: PathBuf,
     /// `None` for standard input and pipes, which can be read only once.
     pub size: Option<u64>,
+    /// It is sent even if it is unchanged, unless its current version is at this offset or later.
+    pub resend_before: Offset,
 }
 
 pub(super) fn is_dash(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 
-/// In the order of their names.
+/// In the order of `paths`, with each folder's files in the order of their names.
 pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str) -> Result<Vec<Input>, CliError> {
     if name.is_some() && paths.len() > 1 {
         return Err(CliError::usage("--name is for one file or folder: use --prefix for several"));
@@ -39,12 +43,15 @@ pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str) -> Resul
         match found {
             Some(found) if found.is_dir() => {
                 let slash = if name.is_empty() || name.ends_with('/') { "" } else { "/" };
+                let first = inputs.len();
                 walk(path, &format!("{prefix}{name}{slash}"), &mut inputs)?;
+                inputs[first..].sort_by(|one, other| one.name.cmp(&other.name));
             }
             _ => inputs.push(Input {
                 name: format!("{prefix}{name}"),
                 path: path.clone(),
                 size: found.map(|it| it.len()),
+                resend_before: 0,
             }),
         }
     }
@@ -54,15 +61,25 @@ pub(super) fn find(paths: &[PathBuf], name: Option<&str>, prefix: &str) -> Resul
             remark(&plain(&format!("{}: no sink will take this file, since {error}", input.name)));
         }
     }
-    inputs.sort_by(|one, other| one.name.cmp(&other.name));
-    inputs.dedup_by(|one, other| (&one.name, &one.path) == (&other.name, &other.path));
-    if let Some([one, other]) = inputs.windows(2).find(|pair| pair[0].name == pair[1].name) {
-        let (name, one, other) = (&one.name, one.path.display(), other.path.display());
-        return Err(CliError::Usage(format!(
-            "{one} and {other} would both be called {name}: send one of them with --name"
-        )));
+    without_repeats(inputs)
+}
+
+fn without_repeats(inputs: Vec<Input>) -> Result<Vec<Input>, CliError> {
+    let mut paths = HashMap::new();
+    let mut distinct = Vec::new();
+    for input in inputs {
+        match paths.insert(input.name.clone(), input.path.clone()) {
+            None => distinct.push(input),
+            Some(earlier) if earlier == input.path => {}
+            Some(earlier) => {
+                let (name, one, other) = (&input.name, earlier.display(), input.path.display());
+                return Err(CliError::Usage(format!(
+                    "{one} and {other} would both be called {name}: send one of them with --name"
+                )));
+            }
+        }
     }
-    Ok(inputs)
+    Ok(distinct)
 }
 
 fn walk(folder: &Path, prefix: &str, inputs: &mut Vec<Input>) -> Result<(), CliError> {
@@ -75,7 +92,7 @@ fn walk(folder: &Path, prefix: &str, inputs: &mut Vec<Input>) -> Result<(), CliE
                 remark(&plain(&format!("{}: skipped, since it is a temporary file", path.display())))
             }
             found if found.is_dir() => walk(&path, &format!("{name}/"), inputs)?,
-            found if found.is_file() => inputs.push(Input { name, path, size: Some(found.len()) }),
+            found if found.is_file() => inputs.push(Input { name, path, size: Some(found.len()), resend_before: 0 }),
             // A link could send a partner what is not in the folder.
             _ => remark(&plain(&format!("{}: skipped, since it is a link or a special file", path.display()))),
         }

@@ -4,10 +4,15 @@ mod download;
 mod folder;
 mod get;
 mod inputs;
+mod log;
 mod names;
+mod order;
 mod partial;
+mod pipe;
 mod progress;
 mod send;
+mod table;
+mod triggers;
 mod upload;
 
 use super::receipt::content;
@@ -38,6 +43,10 @@ enum FileCommand {
     Get(get::Arguments),
     /// List files, and who has received each.
     Ls(names::ListArguments),
+    /// Show what has become of each name: waiting, skipped, sent, written or refused, and why.
+    Log(log::LogArguments),
+    /// Have your organisation's sinks write a file again.
+    Rewrite(log::RewriteArguments),
     /// Delete files, or erase them everywhere.
     Rm(names::RemoveArguments),
     /// Export the proof of what a file was, and of who has received it.
@@ -53,6 +62,8 @@ pub(super) fn run(FileArguments { command, login, retry_for }: FileArguments) ->
             FileCommand::Send(arguments) => send::run(&mut remote, &arguments).await,
             FileCommand::Get(arguments) => get::run(&mut remote, &arguments).await,
             FileCommand::Ls(arguments) => names::list(&mut remote, arguments).await,
+            FileCommand::Log(arguments) => log::show(&mut remote, arguments).await,
+            FileCommand::Rewrite(arguments) => log::rewrite(&mut remote, arguments).await,
             FileCommand::Receipt(arguments) => content::of_file(&mut remote, arguments).await,
             FileCommand::Rm(arguments) => names::remove(&mut remote, arguments).await,
         }

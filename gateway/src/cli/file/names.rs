@@ -2,11 +2,12 @@
 
 use super::files;
 use super::progress::Progress;
+use super::table::Table;
 use crate::cli::CliError;
-use crate::cli::output::unwritten;
+use crate::cli::output::{remark, unwritten};
 use crate::cli::remote::Remote;
-use std::io::{self, BufWriter, Write};
-use waybill_admin::remote::files::{List, Remove, Removed, Row};
+use std::io;
+use waybill_admin::remote::files::{List, ListVersions, Remove, Removed, Row, VersionRow};
 use waybill_protocol::text::{grouped, plain};
 
 #[derive(Debug, clap::Args)]
@@ -15,6 +16,9 @@ pub(super) struct ListArguments {
     topic: String,
     /// Only names with this prefix.
     prefix: Option<String>,
+    /// List every version, oldest first, including replaced and deleted ones.
+    #[arg(long)]
+    versions: bool,
     /// Print a line of JSON for each file.
     #[arg(long)]
     json: bool,
@@ -37,27 +41,42 @@ pub(super) struct RemoveArguments {
 
 pub(super) async fn list(
     remote: &mut Remote,
-    ListArguments { topic, prefix, json }: ListArguments,
+    ListArguments { topic, prefix, versions, json }: ListArguments,
 ) -> Result<(), CliError> {
-    const HEADINGS: [&str; 5] = ["time", "bytes", "sender", "received by", "name"];
-    let (mut widths, mut headings) = ([0; 4], Some(HEADINGS.map(str::to_owned)));
-    let print = |rows: Vec<Row>| {
-        let mut out = BufWriter::new(io::stdout().lock());
-        if json {
-            rows.iter().try_for_each(|row| writeln!(out, "{}", serde_json::to_string(row)?))?;
-            return out.flush();
+    let prefix = prefix.unwrap_or_default();
+    if versions {
+        return list_versions(remote, &topic, &prefix, json).await;
+    }
+    let mut table = Table::new(["time", "bytes", "sender", "received by", "name"], json);
+    each_page(remote, &topic, &prefix, |rows| table.print(rows, cells)).await
+}
+
+async fn list_versions(remote: &mut Remote, topic: &str, prefix: &str, json: bool) -> Result<(), CliError> {
+    let mut table = Table::new(["version", "time", "bytes", "sender", "received by", "state", "name"], json);
+    let mut unknown = 0;
+    let mut next = Some(0);
+    while let Some(from) = next {
+        let page = remote.insist(&ListVersions { topic: topic.into(), prefix: prefix.into(), from }).await?;
+        unknown += page.unknown;
+        next = page.next;
+        if !page.versions.is_empty() || next.is_none() {
+            table.print(page.versions, version_cells).map_err(unwritten)?;
         }
-        let lines: Vec<_> = headings.take().into_iter().chain(rows.into_iter().map(cells)).collect();
-        for line in &lines {
-            widths.iter_mut().zip(line).for_each(|(width, cell)| *width = cell.len().max(*width));
-        }
-        let [a, b, c, d] = widths;
-        for [time, bytes, sender, receivers, name] in lines {
-            writeln!(out, "{time:a$}  {bytes:>b$}  {sender:c$}  {receivers:d$}  {name}")?;
-        }
-        out.flush()
-    };
-    each_page(remote, &topic, &prefix.unwrap_or_default(), print).await
+    }
+    remark_on_unknown(unknown);
+    Ok(())
+}
+
+pub(super) fn remark_on_unknown(count: usize) {
+    if count > 0 {
+        remark(&format!("{} cannot be shown now, being quarantined or at a sender that is offline.", files(count)));
+    }
+}
+
+fn version_cells(VersionRow { file, version, state, has_bytes }: VersionRow) -> [String; 7] {
+    let [time, bytes, sender, receivers, name] = cells(file);
+    let state = if has_bytes { state } else { format!("{state} (no bytes)") };
+    [version.to_string(), time, bytes, sender, receivers, state, name]
 }
 
 fn cells(row: Row) -> [String; 5] {
@@ -65,7 +84,7 @@ fn cells(row: Row) -> [String; 5] {
     receivers.extend(row.declined_by.iter().map(|org| format!("({org}:declined)")));
     receivers.extend(row.unanswered_by.iter().map(|org| format!("({org}:unanswered)")));
     let receivers = if receivers.is_empty() { "-".to_owned() } else { receivers.join(",") };
-    [row.time, grouped(row.size), row.sender, receivers, plain(&row.name)]
+    [row.time, grouped(row.size), row.sender, receivers, row.name]
 }
 
 pub(super) async fn each_page(

@@ -1,9 +1,10 @@
 //! `waybill file send`.
 
-use super::files;
 use super::inputs::{self, Input};
+use super::order::Order;
 use super::progress::Progress;
 use super::upload::Uploader;
+use super::{files, triggers};
 use crate::cli::CliError;
 use crate::cli::output::{remark, word};
 use crate::cli::remote::Remote;
@@ -12,9 +13,12 @@ use indicatif::DecimalBytes;
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
+use std::time::Duration;
 use waybill_admin::remote::files::{BYTES_AT_ONCE, FILES_AT_ONCE, Fate, Prepare, Sent, Watch};
+use waybill_folders::Patterns;
 use waybill_ledger::manifest::{self, Metadata};
 use waybill_protocol::text::plain;
+use waybill_types::Offset;
 
 /// While the files of one are being ordered, the others send.
 const CONNECTIONS: usize = 4;
@@ -23,7 +27,7 @@ const CONNECTIONS: usize = 4;
 pub(super) struct Arguments {
     /// The topic. It is created if necessary.
     topic: String,
-    /// Files, folders, or - for standard input. A folder's files are called FOLDER/PATH.
+    /// Files, folders, or - for standard input. They appear in this order. A folder's files are called FOLDER/PATH, and sorted by name.
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
     /// Another name for the one file or folder.
@@ -38,6 +42,21 @@ pub(super) struct Arguments {
     /// Metadata to send with every file. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     metadata: Vec<(String, String)>,
+    /// Names of trigger files, such as '*.done'. They are sent last, and only if all other files were. May be repeated.
+    #[arg(long, value_name = "PATTERN", value_parser = Patterns::parse)]
+    trigger: Vec<Patterns>,
+    /// Also send files that the topic has unchanged.
+    #[arg(long)]
+    resend: bool,
+    /// How long a file that makes no progress holds up later ones. Triggers wait without a limit.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    order_timeout: u32,
+    /// Run the words after -- as a command, and send its output. The file appears only if the command exits with 0.
+    #[arg(long, requires = "name")]
+    from_command: bool,
+    /// Let empty standard input, or an empty pipe, replace a file that is not empty.
+    #[arg(long)]
+    allow_empty: bool,
     /// Return when every partner that may read the topic has signed for the files.
     #[arg(long)]
     wait: bool,
@@ -52,8 +71,14 @@ struct Done<'a> {
 
 pub(super) async fn run(remote: &mut Remote, arguments: &Arguments) -> Result<(), CliError> {
     let (topic, metadata) = (&arguments.topic, Metadata::from_iter(arguments.metadata.clone()));
-    manifest::check("-", &metadata).map_err(CliError::usage)?;
-    let inputs = inputs::find(&arguments.paths, arguments.name.as_deref(), &arguments.prefix)?;
+    let trigger_metadata = triggers::marked(metadata.clone());
+    manifest::check("-", if arguments.trigger.is_empty() { &metadata } else { &trigger_metadata })
+        .map_err(CliError::usage)?;
+    let pipe = [PathBuf::from("-")];
+    let (paths, command) =
+        if arguments.from_command { (&pipe[..], &arguments.paths[..]) } else { (&arguments.paths[..], &[][..]) };
+    let mut inputs = inputs::find(paths, arguments.name.as_deref(), &arguments.prefix)?;
+
     let prepared = remote.insist(&Prepare { topic: topic.clone(), settings: arguments.config.clone() }).await?;
     if prepared.is_created {
         remark(&format!("Created topic {topic}."));
@@ -66,9 +91,35 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments) -> Result<()
         )));
     }
     let progress = Progress::new(inputs.iter().map(|input| input.size).sum());
-    let (uploader, left) = (Uploader { topic, metadata, progress: &progress }, Cell::new(&inputs[..]));
-    let done = try_join_all((0..CONNECTIONS).map(|_| work(remote.another(), &uploader, &left))).await?;
-    let done: Vec<_> = done.into_iter().flatten().collect();
+    if prepared.end_offset.is_none() && inputs.len() > 1 {
+        progress.remark("The node runs release 0.3, so only triggers keep their place in the order.");
+    }
+    let end_offset = prepared.end_offset.unwrap_or(Offset::MAX);
+    if arguments.resend {
+        inputs.iter_mut().for_each(|input| input.resend_before = end_offset);
+    }
+    let mut triggers = triggers::take(&mut inputs, &arguments.trigger);
+
+    let order = Order::new(Duration::from_secs(arguments.order_timeout.into()));
+    let uploader = Uploader {
+        topic,
+        metadata,
+        command,
+        allows_empty: arguments.allow_empty,
+        can_stage: prepared.end_offset.is_some(),
+        progress: &progress,
+    };
+    let mut done = send_all(remote, &uploader, &order, &inputs).await?;
+    if done.len() < inputs.len() || done.iter().any(|file| file.sent.is_held) {
+        for trigger in &triggers {
+            progress.fail(&trigger.name, "this trigger is not sent, since another file has failed or is quarantined");
+        }
+    } else if !triggers.is_empty() {
+        triggers::renew(&mut triggers, done.iter().map(|file| (file.name, file.sent.offset)), end_offset);
+        let uploader = Uploader { metadata: trigger_metadata, ..uploader };
+        done.extend(send_all(remote, &uploader, &order, &triggers).await?);
+    }
+
     progress.clear();
     report(topic, &done);
     if arguments.wait && !done.is_empty() {
@@ -77,9 +128,22 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments) -> Result<()
     progress.finish()
 }
 
+/// Returns the files that have not failed.
+async fn send_all<'a>(
+    remote: &Remote,
+    uploader: &Uploader<'_>,
+    order: &Order,
+    inputs: &'a [Input],
+) -> Result<Vec<Done<'a>>, CliError> {
+    let left = Cell::new(inputs);
+    let done = try_join_all((0..CONNECTIONS).map(|_| work(remote.another(), uploader, order, &left))).await?;
+    Ok(done.into_iter().flatten().collect())
+}
+
 async fn work<'a>(
     mut remote: Remote,
     uploader: &Uploader<'_>,
+    order: &Order,
     left: &Cell<&'a [Input]>,
 ) -> Result<Vec<Done<'a>>, CliError> {
     let mut done = Vec::new();
@@ -87,14 +151,17 @@ async fn work<'a>(
         let rooms = inputs
             .iter()
             .take(FILES_AT_ONCE)
+            // Release 0.3 skips every unchanged file of a group.
+            .take_while(|input| uploader.can_stage || input.resend_before == 0)
             .scan(BYTES_AT_ONCE as u64, |room, input| room.checked_sub(input.size?).map(|rest| *room = rest));
         let small = &inputs[..rooms.count()];
         left.set(&inputs[small.len().max(1)..]);
+        let turn = order.join();
         if small.is_empty() {
-            let outcome = uploader.progress.outcome(&first.name, uploader.large(&mut remote, first).await)?;
+            let outcome = uploader.progress.outcome(&first.name, uploader.large(&mut remote, first, &turn).await)?;
             done.extend(outcome.map(|(size, sent)| Done { name: &first.name, size, sent }));
         } else {
-            let sent = uploader.small(&mut remote, small).await?.into_iter();
+            let sent = uploader.small(&mut remote, small, &turn).await?.into_iter();
             done.extend(sent.map(|(input, sent)| Done { name: &input.name, size: input.size.unwrap_or(0), sent }));
         }
     }

@@ -1,29 +1,41 @@
 //! Brings the bytes of files to the node. The command keeps no state: the node knows how far an upload has got.
 
 use super::hash;
-use super::inputs::{Input, is_dash};
+use super::inputs::Input;
+use super::order::Turn;
+use super::pipe::{self, Producer};
 use super::progress::{Meter, Progress};
 use crate::cli::CliError;
-use crate::cli::remote::{Remote, RemoteError, from_json};
+use crate::cli::remote::{Remote, RemoteError, from_json, malformed};
 use bytes::Bytes;
 use std::fs::File;
 use std::io::{self, Read, Seek};
-use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use waybill_admin::http::Hex;
-use waybill_admin::remote::files::{BYTES_AT_ONCE, Begin, Complete, Find, Put, Sent, WRITE_PATH, pack};
+use waybill_admin::remote::files::{
+    BYTES_AT_ONCE, Begin, Complete, Find, Put, SUBMIT_PATH, Sent, Stage, Submitted, WRITE_PATH, pack,
+};
 use waybill_ledger::manifest::Metadata;
 use waybill_types::digest::Hasher;
 
 /// While we wait for input, empty writes keep the connection from being closed as idle.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_millis(500);
+/// The node abandons small files two minutes after they were staged, so those that have waited this long are staged again.
+const STAGED_FOR: Duration = Duration::from_secs(90);
+const EMPTY: &str = "the input is empty, and would replace a file that is not: if that is meant, add --allow-empty";
 const CHANGED: &str = "it has changed while it was being sent: send it again";
 
 pub(super) struct Uploader<'a> {
     pub topic: &'a str,
     pub metadata: Metadata,
+    /// The program and arguments whose output takes the place of standard input, or nothing.
+    pub command: &'a [PathBuf],
+    pub allows_empty: bool,
+    /// False for a node of release 0.3, which commits files as they come.
+    pub can_stage: bool,
     pub progress: &'a Progress,
 }
 
@@ -33,6 +45,7 @@ impl Uploader<'_> {
         &self,
         remote: &mut Remote,
         inputs: &'a [Input],
+        turn: &Turn<'_>,
     ) -> Result<Vec<(&'a Input, Sent)>, CliError> {
         let (mut readable, mut files, mut contents) = (Vec::new(), Vec::new(), Vec::new());
         for input in inputs {
@@ -42,10 +55,12 @@ impl Uploader<'_> {
                 contents.push(bytes);
             }
         }
-        let body = pack(&Put { topic: self.topic.into(), metadata: self.metadata.clone(), files }, &contents);
-        let answer = remote.retrying(async |remote| remote.post(Put::PATH, body.clone()).await).await?;
+        let resend_before = readable.iter().map(|input| input.resend_before).collect();
+        let body =
+            pack(&Put { topic: self.topic.into(), metadata: self.metadata.clone(), files, resend_before }, &contents);
+        let outcomes = remote.retrying(async |remote| self.put(remote, &body, turn).await).await?;
         self.progress.advance(inputs.iter().filter_map(|input| input.size).sum());
-        let outcomes = readable.into_iter().zip(from_json::<Vec<Result<Sent, String>>>(&answer)?);
+        let outcomes = readable.into_iter().zip(outcomes);
         let sent = outcomes.filter_map(|(input, outcome)| {
             Some((input, outcome.inspect_err(|reason| self.progress.fail(&input.name, reason)).ok()?))
         });
@@ -53,22 +68,14 @@ impl Uploader<'_> {
     }
 
     /// Sends a file of any size, and returns that too.
-    pub async fn large(&self, remote: &mut Remote, input: &Input) -> Result<(u64, Sent), RemoteError> {
+    pub async fn large(&self, remote: &mut Remote, input: &Input, turn: &Turn<'_>) -> Result<(u64, Sent), RemoteError> {
         let mut meter = self.progress.meter();
         if input.size.is_some() {
-            return remote.retrying(async |remote| self.attempt(remote, input, &mut meter).await).await;
+            return remote.retrying(async |remote| self.attempt(remote, input, &mut meter, turn).await).await;
         }
-        let pipe = if is_dash(&input.path) {
-            io::stdin().as_fd().try_clone_to_owned()?.into()
-        } else {
-            File::open(&input.path)?
-        };
+        let opened = pipe::open(&input.path, self.command)?;
         remote.insist(&self.begin(input, None)).await?;
-        let sending = async {
-            let (size, complete) = write(remote, pipe, 0, &mut meter).await?;
-            Ok((size, remote.ask(&complete).await?))
-        };
-        sending.await.map_err(|error| match error {
+        self.piped(remote, input, opened, &mut meter, turn).await.map_err(|error| match error {
             RemoteError::Unavailable(reason) => {
                 RemoteError::Unavailable(format!("{reason}; a pipe cannot be resumed, so send it again"))
             }
@@ -81,11 +88,14 @@ impl Uploader<'_> {
         remote: &mut Remote,
         input: &Input,
         meter: &mut Meter<'_>,
+        turn: &Turn<'_>,
     ) -> Result<(u64, Sent), RemoteError> {
         let mut file = File::open(&input.path)?;
         let (before, size) = (token(&file)?, file.metadata()?.len());
-        if let Some(there) =
-            remote.ask(&Find { topic: self.topic.into(), name: input.name.clone(), only_own: true }).await?
+        if let Some(there) = remote
+            .ask(&Find { topic: self.topic.into(), name: input.name.clone(), only_own: true, or_readable: false })
+            .await?
+            && there.offset >= input.resend_before
             && (there.size, &there.metadata) == (size, &self.metadata)
             && hash(&file, size).await?.finish() == there.sha256.0
         {
@@ -95,16 +105,87 @@ impl Uploader<'_> {
         file.rewind()?;
         let position = remote.ask(&self.begin(input, Some(before.clone()))).await?;
         meter.resume(&input.name, position);
-        let (size, complete) = write(remote, file.try_clone()?, position, meter).await?;
+        let (size, complete) = write(remote, file.try_clone()?, position, meter, turn).await?;
         if token(&file)? != before {
             return Err(RemoteError::Refused(CHANGED.into()));
         }
+        if !self.can_stage {
+            return Ok((size, remote.ask(&complete).await?));
+        }
+        let node = remote.ask(&Stage(complete)).await?;
+        self.await_turn(remote, turn, node).await?;
+        let outcome = submit(remote, turn, node).await?.pop().ok_or_else(malformed)?;
+        Ok((size, outcome.map_err(RemoteError::Refused)?))
+    }
+
+    /// A pipe is the only input of its command, so it waits for no other.
+    async fn piped(
+        &self,
+        remote: &mut Remote,
+        input: &Input,
+        (pipe, producer): (File, Option<Producer>),
+        meter: &mut Meter<'_>,
+        turn: &Turn<'_>,
+    ) -> Result<(u64, Sent), RemoteError> {
+        let (size, complete) = write(remote, pipe, 0, meter, turn).await?;
+        if let Some(producer) = producer {
+            keeping_alive(remote, producer.succeeded()).await??;
+        } else if size == 0 && !self.allows_empty {
+            let find = Find { topic: self.topic.into(), name: input.name.clone(), only_own: true, or_readable: true };
+            if remote.ask(&find).await?.is_some_and(|there| there.size > 0) {
+                return Err(RemoteError::Refused(EMPTY.into()));
+            }
+        }
         Ok((size, remote.ask(&complete).await?))
+    }
+
+    async fn put(
+        &self,
+        remote: &mut Remote,
+        body: &Bytes,
+        turn: &Turn<'_>,
+    ) -> Result<Vec<Result<Sent, String>>, RemoteError> {
+        if !self.can_stage {
+            return from_json(&remote.post(Put::PATH, body.clone()).await?);
+        }
+        loop {
+            let node = from_json(&remote.post(Put::STAGE_PATH, body.clone()).await?)?;
+            let staged_at = Instant::now();
+            self.await_turn(remote, turn, node).await?;
+            if staged_at.elapsed() < STAGED_FOR {
+                return submit(remote, turn, node).await;
+            }
+            remote.note_progress();
+            turn.note_progress();
+        }
+    }
+
+    async fn await_turn(&self, remote: &mut Remote, turn: &Turn<'_>, node: u64) -> Result<(), RemoteError> {
+        let waited = keeping_alive(remote, turn.wait(node)).await.inspect_err(|_| {
+            // The time spent waiting for others was no failure to reach the node.
+            remote.note_progress();
+            turn.note_progress();
+        });
+        if waited? {
+            self.progress.remark("A file has made no progress within --order-timeout, so later files go ahead of it.");
+        }
+        Ok(())
     }
 
     fn begin(&self, input: &Input, token: Option<String>) -> Begin {
         Begin { topic: self.topic.into(), name: input.name.clone(), metadata: self.metadata.clone(), token }
     }
+}
+
+/// Makes the staged files appear. Later files follow as soon as these have their place, without waiting for the ledger.
+async fn submit(remote: &mut Remote, turn: &Turn<'_>, node: u64) -> Result<Vec<Result<Sent, String>>, RemoteError> {
+    let submitting = async {
+        let response = remote.open(SUBMIT_PATH, Bytes::new()).await?;
+        turn.note_submitted(node);
+        from_json::<Submitted>(&remote.rest(response).await?)?.map_err(RemoteError::Unavailable)
+    };
+    // Later files wait for the next attempt.
+    submitting.await.inspect_err(|_| turn.note_progress())
 }
 
 /// Sends what follows `position`, and hashes all. Each piece is read while the one before it travels.
@@ -113,6 +194,7 @@ async fn write(
     file: File,
     mut position: u64,
     meter: &mut Meter<'_>,
+    turn: &Turn<'_>,
 ) -> Result<(u64, Complete), RemoteError> {
     let start_reading = |file: File, mut hasher: Hasher| {
         waybill_tasks::spawn_blocking("reading", move || {
@@ -131,6 +213,7 @@ async fn write(
         remote.post(WRITE_PATH, bytes).await?;
         if meter.reach(position) {
             remote.note_progress();
+            turn.note_progress();
         }
         match next {
             Some(next) => reading = next,

@@ -21,6 +21,9 @@ pub(in crate::cli) struct FileArguments {
     topic: String,
     /// The file. If it was deleted, the last one that had this name.
     name: String,
+    /// This version, as `ls --versions` shows it, instead of the current one.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(Offset).range(0..))]
+    version: Option<Offset>,
     /// Show only this organisation's signature, and leave out those of other readers.
     #[arg(long, value_name = "ORG", value_parser = crate::cli::node::organisation)]
     receiver: Option<OrgId>,
@@ -30,11 +33,12 @@ pub(in crate::cli) struct FileArguments {
 }
 
 pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArguments) -> Result<(), CliError> {
-    let FileArguments { topic, name, receiver, output } = arguments;
+    let FileArguments { topic, name, version, receiver, output } = arguments;
     let receiver = receiver.as_ref().map(OrgId::to_string);
-    let request = to_json(&OfFile { topic: topic.clone(), name: name.clone(), receiver });
+    let request = to_json(&OfFile { topic: topic.clone(), name: name.clone(), offset: version, receiver });
+    let path = if version.is_some() { OfFile::VERSION_PATH } else { OfFile::PATH };
     let (spool, exported, dropped) =
-        remote.retrying(async |remote| download(remote, OfFile::PATH, &request, &output).await).await?;
+        remote.retrying(async |remote| download(remote, path, &request, &output).await).await?;
     save(spool, &output, &format!("{name:?}"))?;
     if let Some((reason, offset)) = dropped {
         let export = format!("waybill receipt export --topic {} --partition 0 --offset {offset}", word(&topic));

@@ -123,6 +123,11 @@ impl Remote {
     /// Returns a whole response.
     pub async fn post(&mut self, path: &str, body: Bytes) -> Result<Bytes, RemoteError> {
         let response = self.open(path, body).await?;
+        self.rest(response).await
+    }
+
+    /// Reads a response to its end.
+    pub async fn rest(&self, response: Incoming) -> Result<Bytes, RemoteError> {
         Ok(self.watched(response.collect()).await?.to_bytes())
     }
 

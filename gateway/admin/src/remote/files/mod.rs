@@ -2,9 +2,16 @@
 //!
 //! Small files go hundreds at a time, in a [`Put`]. Another takes a [`Begin`], its bytes at [`WRITE_PATH`] and a [`Complete`], all on one
 //! connection. A version of a file is named by the offset of its manifest.
+//!
+//! To keep an order across connections, a command stages files instead, at [`Put::STAGE_PATH`] or with a [`Stage`]. They appear
+//! when it asks [`SUBMIT_PATH`] on the same connection.
 
+pub(super) mod history;
 pub(super) mod reading;
 pub(super) mod sending;
+pub(super) mod staging;
+
+pub use history::{FindVersion, ListVersions, Log, LogCursor, LogLine, LogPage, Rewrite, VersionPage, VersionRow};
 
 use super::Question;
 use crate::wire::Hex;
@@ -18,8 +25,14 @@ use waybill_types::{Digest, Offset};
 pub const FILES_AT_ONCE: usize = 256;
 /// The most bytes of files in one request.
 pub const BYTES_AT_ONCE: usize = 4 << 20;
-/// Appends its body to the connection's upload.
+/// Appends its body to the connection's upload. An empty one also keeps a connection with staged files open.
 pub const WRITE_PATH: &str = "/v1/files/write";
+/// Submits the connection's staged files. The head of the response comes once they have their place in the node's order, and its
+/// body is a [`Submitted`].
+pub const SUBMIT_PATH: &str = "/v1/files/submit";
+
+/// The outcome of each staged file, or why all should be sent again.
+pub type Submitted = Result<Vec<Result<Sent, String>>, String>;
 
 macro_rules! questions {
     ($($question:ty => $path:literal, $answer:ty;)*) => {$(
@@ -34,9 +47,14 @@ questions! {
     Prepare => "/v1/files/prepare", Prepared;
     Begin => "/v1/files/begin", u64;
     Complete => "/v1/files/complete", Sent;
+    Stage => "/v1/files/stage", u64;
     Watch => "/v1/files/watch", Vec<Fate>;
     Find => "/v1/files/find", Option<Version>;
     List => "/v1/files/list", Listed;
+    ListVersions => "/v1/files/versions", VersionPage;
+    FindVersion => "/v1/files/find-version", Version;
+    Log => "/v1/files/log", LogPage;
+    Rewrite => "/v1/files/rewrite", Vec<String>;
     Remove => "/v1/files/remove", Option<Removed>;
 }
 
@@ -56,6 +74,8 @@ pub struct Prepared {
     pub is_created: bool,
     /// The settings that it does not have as they were given.
     pub differing: Vec<String>,
+    /// The offset after its last file. None from release 0.3, which cannot stage files.
+    pub end_offset: Option<Offset>,
 }
 
 /// Sends small files, [packed](pack) with their bytes. The answer has a `Result<Sent, String>` for each.
@@ -67,11 +87,16 @@ pub struct Put {
     pub metadata: Metadata,
     /// Names and sizes.
     pub files: Vec<(String, usize)>,
+    /// For each file: it is sent even if it is unchanged, unless its current version is at this offset or later.
+    #[serde(default)]
+    pub resend_before: Vec<Offset>,
 }
 
 impl Put {
     /// Its route.
     pub const PATH: &str = "/v1/files/put";
+    /// The route that only stages the files. The answer is the node's id.
+    pub const STAGE_PATH: &str = "/v1/files/stage-small";
 }
 
 /// Begins or resumes the connection's upload. The answer is how many bytes it has.
@@ -93,6 +118,10 @@ pub struct Complete {
     /// Of all its bytes.
     pub sha256: Hex<Digest>,
 }
+
+/// Like [`Complete`], but only stages the file. The answer is the node's id.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Stage(pub Complete);
 
 /// A file is in its topic.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -135,6 +164,9 @@ pub struct Find {
     pub name: String,
     /// Only a file of this organisation counts, and `Write` is enough.
     pub only_own: bool,
+    /// With `only_own`: another organisation's file counts too, if the user may read it.
+    #[serde(default)]
+    pub or_readable: bool,
 }
 
 /// The file that a name stands for.

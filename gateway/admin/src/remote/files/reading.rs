@@ -10,7 +10,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use waybill_broker::files::{Delivery, File, FileError, Listing};
+use waybill_broker::files::{self, Delivery, File, FileError, Listing};
 use waybill_ledger::partition::Withheld;
 use waybill_types::OrgId;
 use waybill_types::calendar::utc;
@@ -22,11 +22,13 @@ const WATCH_EVERY: Duration = Duration::from_millis(25);
 
 pub(in crate::remote) async fn find(
     call: Call,
-    Find { topic, name, only_own }: Find,
+    Find { topic, name, only_own, or_readable }: Find,
 ) -> Result<Option<Version>, FileError> {
     let topic = call.files(&topic).await?;
     match if only_own { topic.current(&name).await } else { topic.get(&name).await } {
-        Ok(file) => Ok((!only_own || file.entry.sender == call.broker.ledgers.org).then(|| version(&file))),
+        Ok(file) => {
+            Ok((!only_own || or_readable || file.entry.sender == call.broker.ledgers.org).then(|| version(&file)))
+        }
         Err(FileError::NoFile) => Ok(None),
         Err(error) => Err(error),
     }
@@ -36,21 +38,7 @@ pub(in crate::remote) async fn list(call: Call, List { topic, prefix, after }: L
     let (topic, mut files) = (call.files(&topic).await?, Vec::new());
     let page = topic.list(Listing { prefix: &prefix, delimiter: "", after: &after, limit: FILES_AT_ONCE }).await?;
     for file in page.files {
-        let deliveries = topic.deliveries(&file)?;
-        let received_by = those(&deliveries, |it| matches!(it, Delivery::Checked(_)));
-        let declined_by = those(&deliveries, |it| it == Delivery::Declined);
-        let unanswered_by = those(&deliveries, |it| it == Delivery::Unanswered);
-        let (name, sender, time) = (file.name.to_string(), file.sender.to_string(), utc(file.time_ms));
-        files.push(Row {
-            name,
-            size: file.size,
-            sender,
-            offset: file.offset,
-            time,
-            received_by,
-            declined_by,
-            unanswered_by,
-        });
+        files.push(row(&file, &topic.deliveries(&file)?));
         tokio::task::coop::consume_budget().await;
     }
     Ok(Listed { files, next: page.next })
@@ -132,11 +120,24 @@ fn fate(file: &mut File) -> Result<Fate, FileError> {
     })
 }
 
+pub(super) fn row(file: &files::Listed, deliveries: &BTreeMap<OrgId, Delivery>) -> Row {
+    Row {
+        name: file.name.to_string(),
+        size: file.size,
+        sender: file.sender.to_string(),
+        offset: file.offset,
+        time: utc(file.time_ms),
+        received_by: those(deliveries, |it| matches!(it, Delivery::Checked(_))),
+        declined_by: those(deliveries, |it| it == Delivery::Declined),
+        unanswered_by: those(deliveries, |it| it == Delivery::Unanswered),
+    }
+}
+
 fn those(deliveries: &BTreeMap<OrgId, Delivery>, counts: impl Fn(Delivery) -> bool) -> Vec<String> {
     deliveries.iter().filter(|(_, delivery)| counts(**delivery)).map(|(org, _)| org.to_string()).collect()
 }
 
-fn version(File { manifest, entry, .. }: &File) -> Version {
+pub(super) fn version(File { manifest, entry, .. }: &File) -> Version {
     let (sha256, metadata) = (Hex(manifest.sha256), manifest.metadata.clone());
     Version { offset: entry.base_offset, size: manifest.size, sha256, metadata }
 }

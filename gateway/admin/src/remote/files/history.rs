@@ -1,0 +1,200 @@
+//! The requests about single versions, and about what has become of them.
+
+use super::reading::{row, version};
+use super::{FILES_AT_ONCE, Row, Version};
+use crate::remote::call::Call;
+use serde::{Deserialize, Serialize};
+use waybill_broker::files::{Activity, FileError, Listed, Search, Step};
+use waybill_types::Offset;
+use waybill_types::calendar::utc;
+
+/// Asks for a page of versions, oldest first.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ListVersions {
+    /// Their topic.
+    pub topic: String,
+    /// How their names begin.
+    pub prefix: String,
+    /// 0, or the last page's `next`.
+    pub from: Offset,
+}
+
+/// A page of versions. It may be empty although more follow.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct VersionPage {
+    /// Oldest first.
+    pub versions: Vec<VersionRow>,
+    /// How many files are left out because their names cannot be read now.
+    pub unknown: usize,
+    /// Present if there may be more.
+    pub next: Option<Offset>,
+}
+
+/// A line of `waybill file ls --versions --json`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct VersionRow {
+    /// What `ls` says of any file.
+    #[serde(flatten)]
+    pub file: Row,
+    /// Its offset, under the name that `--version` and the log use.
+    pub version: Offset,
+    /// See [`File::state`](waybill_broker::files::File::state).
+    pub state: String,
+    /// Whether the topic still offers its bytes.
+    pub has_bytes: bool,
+}
+
+/// Looks up a version for reading. If its bytes are gone, the error says why.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct FindVersion {
+    /// Its topic.
+    pub topic: String,
+    /// Its name.
+    pub name: String,
+    /// That of its manifest.
+    pub offset: Offset,
+}
+
+/// Asks for a page of what has become of files.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Log {
+    /// Their topic.
+    pub topic: String,
+    /// How their names begin.
+    pub prefix: String,
+    /// Offset 0, or the last page's `next`.
+    pub from: LogCursor,
+}
+
+/// The log has the topic's versions first, and then the names that sources have not sent.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LogCursor {
+    /// The versions from this one on.
+    Offset(Offset),
+    /// The unsent names after this one.
+    UnsentAfter(String),
+}
+
+/// A page of the log. It may be empty although more follow.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LogPage {
+    /// Those of one file are adjacent.
+    pub lines: Vec<LogLine>,
+    /// The ids of the organisation's nodes that did not answer.
+    pub silent_nodes: Vec<u64>,
+    /// How many files are left out because their names cannot be read now.
+    pub unknown: usize,
+    /// Present if there may be more.
+    pub next: Option<LogCursor>,
+}
+
+/// A line of `waybill file log --json`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LogLine {
+    /// The file's name.
+    pub name: String,
+    /// None unless it is in the topic.
+    pub version: Option<Offset>,
+    /// `waiting`, `skipped`, `sent`, `written` or `refused`.
+    pub state: String,
+    /// The source or sink. None for what the ledger says.
+    pub path: Option<String>,
+    /// In UTC.
+    pub time: String,
+    /// It may be empty.
+    pub reason: String,
+}
+
+/// Has sinks write a file again. The answer is their paths. Repeating the request repeats its effect.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Rewrite {
+    /// Its topic.
+    pub topic: String,
+    /// Its name.
+    pub name: String,
+    /// Its version, unless that is the last.
+    pub offset: Option<Offset>,
+    /// The path of the only sink that is meant.
+    pub sink: Option<String>,
+}
+
+pub(in crate::remote) async fn list(
+    call: Call,
+    ListVersions { topic, prefix, from }: ListVersions,
+) -> Result<VersionPage, FileError> {
+    let page = call.files(&topic).await?.versions(oldest_first(&prefix, from)).await?;
+    let mut versions = Vec::new();
+    for file in page.files {
+        let listed = Listed {
+            name: file.manifest.name.as_str().into(),
+            offset: file.entry.base_offset,
+            size: file.manifest.size,
+            etag: file.manifest.etag().into(),
+            sender: file.entry.sender.clone(),
+            time_ms: file.entry.time_ms,
+        };
+        versions.push(VersionRow {
+            file: row(&listed, &file.deliveries()?),
+            version: listed.offset,
+            state: file.state(),
+            has_bytes: file.check_has_bytes().is_ok(),
+        });
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(VersionPage { versions, unknown: page.unknown, next: page.next })
+}
+
+pub(in crate::remote) async fn find(
+    call: Call,
+    FindVersion { topic, name, offset }: FindVersion,
+) -> Result<Version, FileError> {
+    let file = call.files(&topic).await?.version_of(&name, offset).await?;
+    file.check_has_bytes()?;
+    Ok(version(&file))
+}
+
+pub(in crate::remote) async fn log(call: Call, Log { topic, prefix, from }: Log) -> Result<LogPage, FileError> {
+    let topic = call.files(&topic).await?;
+    match from {
+        LogCursor::Offset(from) => {
+            let activity = topic.activity(oldest_first(&prefix, from)).await?;
+            let next = activity.next.map_or(LogCursor::UnsentAfter(String::new()), LogCursor::Offset);
+            Ok(log_page(activity, Some(next)))
+        }
+        LogCursor::UnsentAfter(after) => {
+            let activity = topic.unsent(&prefix, &after, FILES_AT_ONCE).await?;
+            let next = activity.next.clone().map(LogCursor::UnsentAfter);
+            Ok(log_page(activity, next))
+        }
+    }
+}
+
+pub(in crate::remote) async fn rewrite(
+    call: Call,
+    Rewrite { topic, name, offset, sink }: Rewrite,
+) -> Result<Vec<String>, FileError> {
+    let topic = call.files(&topic).await?;
+    let file = match offset {
+        Some(offset) => Box::pin(topic.version_of(&name, offset)).await?,
+        None => Box::pin(topic.latest(&name)).await?,
+    };
+    file.write_again(sink.as_deref()).await
+}
+
+fn oldest_first(prefix: &str, from: Offset) -> Search<'_> {
+    Search { prefix, from, newest_first: false, limit: FILES_AT_ONCE }
+}
+
+fn log_page<Cursor>(activity: Activity<Cursor>, next: Option<LogCursor>) -> LogPage {
+    let lines = activity.steps.into_iter().map(|Step { name, file, path, event }| LogLine {
+        name,
+        version: file.map(|file| file.entry.base_offset),
+        state: event.stage.to_string(),
+        path,
+        time: utc(event.time_ms),
+        reason: event.reason,
+    });
+    let silent_nodes = activity.silent.iter().map(|node| node.0.into()).collect();
+    LogPage { lines: lines.collect(), silent_nodes, unknown: activity.unknown, next }
+}

@@ -1,0 +1,147 @@
+//! Makes files appear in a given order. Their chunks travel side by side, and their manifests are then submitted one by one.
+
+use super::sending::sent;
+use super::{BYTES_AT_ONCE, Complete, FILES_AT_ONCE, Put, Sent, Stage, Submitted, unpack};
+use crate::remote::call::{Call, compact};
+use crate::reply::{JSON, Refused, Reply, typed};
+use axum::body::Body;
+use bytes::Bytes;
+use futures_util::future::{join_all, ready};
+use futures_util::{FutureExt, stream};
+use tokio::sync::oneshot;
+use waybill_broker::files::{Commit, Description, File, FileError, FileTopic, Prepared};
+use waybill_ledger::manifest::NAME_BYTES_MAX;
+use waybill_tasks::{BoxFuture, Tasks};
+use waybill_types::digest::Hasher;
+use waybill_types::{Offset, OrgId};
+
+/// The most JSON in a [`Put`]. Escapes can double a name.
+const HEAD_BYTES_MAX: usize = 3 * NAME_BYTES_MAX * FILES_AT_ONCE;
+
+/// Resolves when the ledger has decided on each file of a request.
+type Outcomes = BoxFuture<'static, Result<Vec<Result<Sent, String>>, FileError>>;
+
+/// A file that waits for its turn.
+pub(in crate::remote) enum Staged {
+    /// It lacks only its manifest.
+    Prepared(Box<Prepared>),
+    /// The topic has it already, or does not take it.
+    Decided(Result<Sent, FileError>),
+}
+
+pub(in crate::remote) async fn put(mut call: Call) -> Reply {
+    let staged = prepare_small(&mut call).await?;
+    let outcomes = submit_in_order(&call.broker.tasks(), staged).await?;
+    compact(&outcomes.await?)
+}
+
+pub(in crate::remote) async fn stage_small(mut call: Call) -> Reply {
+    let staged = prepare_small(&mut call).await?;
+    compact(&keep(&call, staged))
+}
+
+pub(in crate::remote) async fn stage(call: Call, Stage(Complete { sha256 }): Stage) -> Result<u64, FileError> {
+    let writer = call.connection.upload.lock().take().ok_or(FileError::NoUpload)?;
+    let prepared = writer.prepare(Commit { sha256: Some(sha256.0), ..Commit::default() }).await?;
+    Ok(keep(&call, vec![Staged::Prepared(Box::new(prepared))]))
+}
+
+pub(in crate::remote) async fn submit(call: Call) -> Reply {
+    let staged = call.connection.staged.lock().take().ok_or(FileError::NoUpload)?;
+    let outcomes = submit_in_order(&call.broker.tasks(), staged).await?;
+    let body = outcomes.map(|outcomes| serde_json::to_vec::<Submitted>(&outcomes.map_err(|error| error.to_string())));
+    typed(JSON, Body::from_stream(stream::once(body)))
+}
+
+/// Leaves files with the connection, in place of any earlier ones, and returns this node's id.
+fn keep(call: &Call, staged: Vec<Staged>) -> u64 {
+    *call.connection.staged.lock() = Some(staged);
+    call.broker.ledgers.node.0.into()
+}
+
+async fn prepare_small(call: &mut Call) -> Result<Vec<Staged>, Refused> {
+    let malformed = || Refused::bad_request("there are too many files, or their sizes differ from those declared");
+    let body = call.read(HEAD_BYTES_MAX + BYTES_AT_ONCE).await?;
+    let (Put { topic, metadata, files, resend_before }, rest) =
+        unpack(&body.slice(..body.len().min(HEAD_BYTES_MAX))).ok_or_else(malformed)?;
+    let mut contents = body.slice(body.len().min(HEAD_BYTES_MAX) - rest.len()..);
+    let total = files.iter().try_fold(0, |total, (_, size)| size.checked_add(total));
+    if files.len() > FILES_AT_ONCE || total != Some(contents.len()) {
+        return Err(malformed());
+    }
+    // Before it is copied for each file.
+    waybill_ledger::manifest::check("-", &metadata).map_err(FileError::from)?;
+
+    let topic = call.files(&topic).await?;
+    let org = &call.broker.ledgers.org;
+    let preparing = files.into_iter().enumerate().map(|(index, (name, size))| {
+        let description = Description { name, metadata: metadata.clone(), ..Description::default() };
+        let resend_before = resend_before.get(index).copied().unwrap_or(0);
+        Box::pin(prepare_one(&topic, org, description, contents.split_to(size), resend_before))
+    });
+    let mut staged = Vec::new();
+    for outcome in join_all(preparing).await {
+        staged.push(unless_transient(outcome)?.unwrap_or_else(|error| Staged::Decided(Err(error))));
+    }
+    Ok(staged)
+}
+
+async fn prepare_one(
+    topic: &FileTopic,
+    org: &OrgId,
+    description: Description,
+    bytes: Bytes,
+    resend_before: Offset,
+) -> Result<Staged, FileError> {
+    if let Ok(File { manifest, entry, .. }) = topic.current(&description.name).await
+        && entry.base_offset >= resend_before
+        && (&entry.sender, manifest.size, &manifest.metadata) == (org, bytes.len() as u64, &description.metadata)
+    {
+        let mut hasher = Hasher::untagged();
+        hasher.update(&bytes);
+        if hasher.finish() == manifest.sha256 {
+            return Ok(Staged::Decided(Ok(Sent { offset: entry.base_offset, is_unchanged: true, is_held: false })));
+        }
+    }
+    let mut writer = topic.put(description).await?;
+    writer.write(bytes).await?;
+    Ok(Staged::Prepared(Box::new(writer.prepare(Commit::default()).await?)))
+}
+
+/// Returns when all manifests are queued.
+async fn submit_in_order(tasks: &Tasks, staged: Vec<Staged>) -> Result<Outcomes, FileError> {
+    let (queued, is_queued) = oneshot::channel();
+    // A job of its own: a connection that breaks must not abandon files whose manifests are on their way.
+    let job = tasks.job("file-commit", async move {
+        let mut pending = Vec::new();
+        for file in staged {
+            pending.push(match file {
+                Staged::Decided(outcome) => ready(outcome).boxed(),
+                Staged::Prepared(prepared) => match unless_transient(prepared.submit().await) {
+                    Ok(submitted) => async move { submitted?.file().await.map(sent) }.boxed(),
+                    Err(error) => {
+                        join_all(pending).await;
+                        return Err(error);
+                    }
+                },
+            });
+        }
+        let _ = queued.send(());
+        let outcomes = join_all(pending).await.into_iter();
+        outcomes.map(|outcome| Ok(unless_transient(outcome)?.map_err(|error| error.to_string()))).collect()
+    });
+    let outcomes =
+        job.map(|ended| ended.unwrap_or_else(|_| Err(FileError::Unavailable("the node is stopping".into()))));
+    match is_queued.await {
+        Ok(()) => Ok(outcomes.boxed()),
+        Err(_) => Err(outcomes.await.err().unwrap_or(FileError::NoUpload)),
+    }
+}
+
+/// An error that may pass fails the whole request. The command repeats it, and files that have arrived are then unchanged.
+fn unless_transient<T>(outcome: Result<T, FileError>) -> Result<Result<T, FileError>, FileError> {
+    match outcome {
+        Err(error @ (FileError::Unavailable(_) | FileError::NoUpload)) => Err(error),
+        outcome => Ok(outcome),
+    }
+}
