@@ -44,6 +44,12 @@ impl Browser {
         Browser { driver: Driver::start() }
     }
 
+    /// Sets the folder for downloads.
+    pub fn save_downloads_in(&self, folder: &Path) {
+        let parameters = json!({ "behavior": "allow", "downloadPath": folder });
+        self.dev_tools("Browser.setDownloadBehavior", parameters);
+    }
+
     /// Loads a page.
     pub fn open(&self, url: &str) {
         self.driver.post("url", json!({ "url": url }));

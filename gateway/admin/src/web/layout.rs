@@ -1,7 +1,7 @@
 //! What surrounds a page's content, and the sign-in form.
 
 use super::dropped;
-use super::pages::{Page, Visit, Waiting, records};
+use super::pages::{Page, Visit, Waiting, file_log, records};
 use super::request::{Fields, link};
 use super::secure::{SIGN_IN, SIGN_OUT};
 use super::sessions::Notice;
@@ -75,7 +75,7 @@ fn menu(visit: &Visit) -> Markup {
         ("/ui/network", "Network", 0, sees_cluster),
     ];
     let here = match visit.uri.path() {
-        "/ui/topic" | records::PATH => "/ui/topics",
+        "/ui/topic" | records::PATH | file_log::PATH => "/ui/topics",
         "/ui/group" => "/ui/groups",
         path => path,
     };

@@ -22,6 +22,7 @@
 //! | [`pages`], [`actions`] | what is shown, and what buttons do |
 //! | [`layout`], [`widgets`], [`lists`] | markup that pages share |
 //! | [`decisions`] | who signed each grant |
+//! | [`transfers`] | uploads and downloads of files |
 //! | [`dropped`] | verifies receipts that are dropped on the page |
 //! | [`request`], [`response`] | cookies and forms; security headers and static files |
 
@@ -38,6 +39,7 @@ mod response;
 mod secure;
 mod sessions;
 mod sign_in;
+mod transfers;
 mod viewer;
 mod widgets;
 
@@ -47,7 +49,7 @@ use crate::server;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use decisions::Decisions;
-use pages::{Loaded, Visit, files, groups, records};
+use pages::{Loaded, Visit, file_log, files, groups, records};
 use parking_lot::Mutex;
 use request::Fields;
 use sessions::Notice;
@@ -97,10 +99,14 @@ pub fn serve(broker: Arc<Broker>, listener: WebListener, tasks: &Tasks) {
         },
         protocol: Protocol {
             read_timeout: server::READ_TIMEOUT,
-            write_timeout: None,
+            write_timeout: Some(transfers::STALL_TIMEOUT),
             buffer_bytes: None,
             headers_max: None,
-            closing: Closing::After { lifetime: Duration::from_secs(300), drain_timeout: Duration::from_secs(60) },
+            // A large file may take as long as a session lasts.
+            closing: Closing::After {
+                lifetime: Duration::from_secs(300),
+                drain_timeout: Duration::from_secs(12 * 3600),
+            },
         },
         tcp_user_timeout: None,
         linger: None,
@@ -116,6 +122,7 @@ pub(crate) struct Site {
     rendering: Arc<Semaphore>,
     uploads: Arc<Semaphore>,
     browsing: Semaphore,
+    transfers: Arc<Semaphore>,
 }
 
 impl Site {
@@ -126,6 +133,7 @@ impl Site {
             rendering: Arc::new(Semaphore::new(RENDERING_MAX)),
             uploads: Arc::new(Semaphore::new(READING_MAX)),
             browsing: Semaphore::new(READING_MAX),
+            transfers: Arc::new(Semaphore::new(transfers::TRANSFERS_MAX)),
         })
     }
 
@@ -140,6 +148,7 @@ impl Site {
             "/ui/topic" => Loaded::Files(Box::pin(files::load(&self.broker, &viewer, &query)).await),
             "/ui/groups" | "/ui/group" => Loaded::Groups(Box::pin(groups::load(&self.broker)).await),
             records::PATH => Loaded::Records(Box::pin(records::load(self, &viewer, &query)).await),
+            file_log::PATH => Loaded::FileLog(Box::pin(file_log::load(&self.broker, &viewer, &query)).await),
             files::RECEIPT => {
                 let download = Box::pin(files::receipt(&self.broker, &viewer, &query)).await;
                 return download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason));

@@ -4,7 +4,7 @@ use super::provider::{Flow, ProviderClient};
 use super::request::{self, Fields};
 use super::sessions::{Notice, Sessions, SignedIn};
 use super::viewer::Viewer;
-use super::{Site, actions, dropped, response, sign_in};
+use super::{Site, actions, dropped, response, sign_in, transfers};
 use axum::body::Body;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::header::{ALLOW, SET_COOKIE};
@@ -14,6 +14,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::any;
 use axum::{Extension, Router};
+use futures_util::StreamExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
@@ -65,6 +66,8 @@ pub(super) fn router(
         .route(sign_in::FROM_PROVIDER, any(wrong_method).get(sign_in::from_provider))
         .route(SIGN_OUT, any(wrong_method).get(show).post(sign_out))
         .route(dropped::PATH, any(wrong_method).get(show).post(verify))
+        .route(transfers::UPLOAD, any(wrong_method).get(show).post(upload))
+        .route(transfers::DOWNLOAD, any(wrong_method).get(show).post(download))
         .fallback(any(wrong_method).get(show).post(change))
         .layer(from_fn_with_state(door.clone(), admit))
         .with_state(door)
@@ -122,6 +125,50 @@ async fn change(
     };
     *session.notice.lock() = Some(notice);
     response::redirect(next.as_deref().unwrap_or(form.next()))
+}
+
+async fn upload(
+    State(door): Door,
+    Extension(Connection { address, .. }): Extension<Connection>,
+    head: Parts,
+    body: Body,
+) -> Response {
+    let form = head.headers.get(transfers::FORM_HEADER).map(|form| Fields::parse(form.as_bytes())).unwrap_or_default();
+    let session = match door.author(&head, &form) {
+        Ok(session) => session,
+        Err(refusal) => return *refusal,
+    };
+    let viewer = Viewer::user(&door.site.broker, &session, address, &head);
+    let site = door.site.clone();
+    Box::pin(transfers::upload(&site, &viewer, &form, while_signed_in(door, head, body))).await
+}
+
+async fn download(
+    State(door): Door,
+    Extension(Connection { address, .. }): Extension<Connection>,
+    Posted { head, form }: Posted,
+) -> Response {
+    let session = match door.author(&head, &form) {
+        Ok(session) => session,
+        Err(refusal) => return *refusal,
+    };
+    let viewer = Viewer::user(&door.site.broker, &session, address, &head);
+    let started = Box::pin(transfers::download(&door.site, &viewer, &form)).await;
+    match started {
+        Ok(response) => response.map(|body| while_signed_in(door, head, body)),
+        Err(error) => {
+            *session.notice.lock() = Some(Notice::Refused(format!("Not downloaded: {error}.")));
+            response::redirect(form.next())
+        }
+    }
+}
+
+/// Breaks a transfer off when its session ends.
+fn while_signed_in(door: Arc<SecureDoor>, head: Parts, body: Body) -> Body {
+    Body::from_stream(body.into_data_stream().map(move |bytes| match door.session(&head) {
+        Some(_) => bytes,
+        None => Err(axum::Error::new("the session has ended")),
+    }))
 }
 
 async fn verify(State(door): Door, head: Parts, body: Body) -> Response {

@@ -94,6 +94,19 @@ impl Viewer {
         session.may_read(topic).then_some(session).ok_or_else(refusal)
     }
 
+    /// Our own ACLs are enough: an organisation that may only write sees its own files there.
+    pub fn may_see_file_log(&self, topic: &NamedTopic) -> Result<&Session, String> {
+        match &self.user {
+            Some(user) if user.acls.may_use(AclOperation::Read, topic) => Ok(&user.session),
+            _ => self.may_read(topic),
+        }
+    }
+
+    /// Whether to offer writing a file to one of our sinks again.
+    pub fn may_rewrite_files(&self, topic: &NamedTopic) -> bool {
+        self.user.as_ref().is_some_and(|user| user.acls.may_use(AclOperation::Alter, topic))
+    }
+
     /// Whether to offer a change of one of our own topics.
     pub fn may_change(&self, topic: &NamedTopic, operation: AclOperation) -> bool {
         topic.topic.owner == self.naming.ledgers.org && self.session().is_ok_and(|it| it.may_use(topic, operation))

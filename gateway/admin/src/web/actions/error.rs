@@ -4,6 +4,7 @@ use crate::commands::InvitationError;
 use crate::web::request::NotANumber;
 use std::error::Error;
 use waybill_broker::api::direct::ChangeError;
+use waybill_broker::files::FileError;
 use waybill_ledger::state_machine::EXPLANATION_BYTES_MAX;
 use waybill_types::{DecodeError, OrgId};
 
@@ -47,6 +48,8 @@ pub(in crate::web) enum ActionError {
     Invitation(#[from] InvitationError),
     #[error(transparent)]
     Change(#[from] ChangeError),
+    #[error("Not confirmed: {0}.")]
+    File(#[from] FileError),
     /// The [`CommandError`](crate::commands::CommandError) of any command.
     #[error("{0}")]
     Command(Box<dyn Error + Send>),

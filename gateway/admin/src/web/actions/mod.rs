@@ -19,6 +19,7 @@ pub(super) const RELEASE: &str = "/ui/holds/release";
 pub(super) const REVOKE: &str = "/ui/holds/revoke";
 pub(super) const RELEASE_BATCH: &str = "/ui/batches/release";
 pub(super) const REJECT_BATCH: &str = "/ui/batches/reject";
+pub(super) const REWRITE_FILE: &str = "/ui/file/rewrite";
 pub(super) const SHARE: &str = "/ui/access/grant";
 pub(super) const UNSHARE: &str = "/ui/access/revoke";
 pub(super) const ACCEPT_PARTNER: &str = "/ui/partners/accept";
@@ -71,6 +72,7 @@ pub(super) async fn perform(
                 .map(|_| format!("Alert {id} is marked as expected."))
         }
         RELEASE_BATCH | REJECT_BATCH => decide_batch(broker, viewer, form, path == RELEASE_BATCH).await,
+        REWRITE_FILE => Box::pin(rewrite_file(broker, viewer, form)).await,
         _ => return kafka::perform(broker, viewer, form, path).await,
     };
     sentence.map(Done::from)
@@ -79,6 +81,15 @@ pub(super) async fn perform(
 async fn execute(broker: &Arc<Broker>, viewer: &Viewer, command: impl AdminCommand) -> Result<String, ActionError> {
     let session = viewer.session().map_err(ActionError::Denied)?;
     commands::execute(broker, session, command).await.map_err(|error| ActionError::Command(Box::new(error)))
+}
+
+/// The sentence is logged, so it lacks the file's name.
+async fn rewrite_file(broker: &Broker, viewer: &Viewer, form: &Fields) -> Result<String, ActionError> {
+    let session = viewer.session().map_err(ActionError::Denied)?;
+    let offset = form.number("offset")?;
+    let file = broker.files.open(Some(session), form.text("topic")).await?.version(offset).await?;
+    let sinks = file.write_again(Some(form.text("sink"))).await?;
+    Ok(format!("Version {offset} is queued for {}.", sinks.join(", ")))
 }
 
 async fn decide_batch(

@@ -1,4 +1,4 @@
-// Keeps the page current, sends its forms without leaving it, and uploads dropped receipts. Everything else works without this script.
+// Keeps the page current, sends its forms without leaving it, and uploads files and dropped receipts. Everything else works without this script.
 
 const REFRESH_MS = 2000;
 const REFRESH_TIMEOUT_MS = 15000;
@@ -149,14 +149,61 @@ async function verify(files) {
   }
 }
 
+// Resolves once the node has the whole file. The browser streams it from the disk.
+function sendFile(form, file, name) {
+  return new Promise((resolve, reject) => {
+    const { token, topic } = form.elements;
+    const request = new XMLHttpRequest();
+    request.open("POST", form.dataset.upload);
+    request.setRequestHeader("Waybill-Form", new URLSearchParams({ token: token.value, topic: topic.value, name, size: file.size }));
+    request.upload.onprogress = ({ loaded, total }) =>
+      notice.replaceChildren(paragraph("warning", `Sending ${name}: ${Math.floor((100 * loaded) / (total || 1))} %`));
+    request.onload = () => {
+      if (request.status === 201) resolve();
+      else reject(new Error(`${name}: ${leftForSignIn(request) ? "the session has ended" : request.responseText.trim()}`));
+    };
+    request.onerror = () => reject(new Error(`${name}: the file cannot be read, or the connection broke`));
+    request.send(file);
+  });
+}
+
+// Files go one by one, and none after a failure, so that a trigger file cannot arrive without the data before it.
+async function upload(event) {
+  const form = event.target;
+  if (!form.dataset.upload) return;
+  event.preventDefault();
+  if (changing) return;
+  changing = true;
+  form.setAttribute("aria-busy", "true");
+  // Leaving would break the upload off.
+  window.onbeforeunload = (leaving) => leaving.preventDefault();
+  const files = [...form.elements.files.files];
+  const folder = form.elements.folder.value.trim().split("/").filter(Boolean);
+  let sent = 0;
+  try {
+    for (const file of files) {
+      await sendFile(form, file, [...folder, file.name].join("/"));
+      sent += 1;
+    }
+    notice.replaceChildren(paragraph("good", `Sent ${sent === 1 ? files[0].name : `${sent} files`}.`));
+    form.reset();
+  } catch (error) {
+    notice.replaceChildren(paragraph("bad", `Sent ${sent} of ${files.length}, and stopped at ${error.message}.`));
+  }
+  window.onbeforeunload = null;
+  form.removeAttribute("aria-busy");
+  changing = false;
+}
+
 function drag(event) {
+  if (event.target.matches?.("[data-upload] [type=file]")) return;
   if (!event.dataTransfer.types.includes("Files")) return;
   event.preventDefault();
   if (event.type === "drop" && event.dataTransfer.files.length) verify([...event.dataTransfer.files]);
 }
 
 function choose({ target }) {
-  if (!target.files?.length) return;
+  if (!target.files?.length || target.form?.dataset.upload) return;
   verify([...target.files]);
   target.value = "";
 }
@@ -174,6 +221,7 @@ function shortcut(event) {
 // The sign-in page has none of this.
 if (notice) {
   document.addEventListener("submit", change);
+  document.addEventListener("submit", upload);
   document.addEventListener("keydown", shortcut);
   document.addEventListener("dragover", drag);
   document.addEventListener("drop", drag);

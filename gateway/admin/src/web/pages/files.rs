@@ -1,12 +1,12 @@
 //! A topic's files. Their names are content, so only a signed-in user with `Read` sees them.
 
-use super::Visit;
+use super::{Visit, file_log};
 use crate::content::export_file;
 use crate::web::lists::{Row, search_form, table};
 use crate::web::request::{Fields, link};
-use crate::web::response;
 use crate::web::viewer::Viewer;
-use crate::web::widgets::{Tone, badge, date, folded, number, section, text};
+use crate::web::widgets::{Tone, badge, date, folded, number, panel, section, text};
+use crate::web::{response, transfers};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_DISPOSITION;
 use axum::response::Response;
@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{Delivery, FileError, FileTopic, Listed, Listing, Page};
+use waybill_ledger::organisation::AclOperation;
 use waybill_node::names::NamedTopic;
 
 pub(in crate::web) const RECEIPT: &str = "/ui/file/receipt";
@@ -46,15 +47,15 @@ pub(super) fn list(visit: &Visit, name: &str, files: &Files) -> Markup {
     let (prefix, is_first) = (visit.query.text("prefix"), visit.query.text("after").is_empty());
     let to = |prefix: &str, after: &str| link("/ui/topic", &[("name", name), ("prefix", prefix), ("after", after)]);
     let folders = page.folders.iter().map(|folder| {
-        let mut cells: [Markup; 6] = Default::default();
+        let mut cells: [Markup; 7] = Default::default();
         cells[0] = html! { a href=(to(folder, "")) { (text(folder)) } };
         (format!("folder {folder}"), cells)
     });
-    let rows = folders.chain(page.files.iter().map(|file| row(name, topic, file)));
+    let rows = folders.chain(page.files.iter().map(|file| row(visit, name, topic, file)));
     let empty = if prefix.is_empty() { "There are no files." } else { "No file's name begins with that." };
     let body = html! {
         (search_form("/ui/topic", &[("name", name)], ("prefix", prefix), "Name begins with"))
-        (table(["Name", "Bytes", "Sender", "Sent", "Partners", "Proof"], rows, empty))
+        (table(["Name", "Bytes", "Sender", "Sent", "Partners", "Proof", "Content"], rows, empty))
         p.pager data-key="files" {
             @if !prefix.is_empty() { a href=(to("", "")) { "All files" } }
             @if !is_first { a href=(to(prefix, "")) { "First files" } }
@@ -62,6 +63,42 @@ pub(super) fn list(visit: &Visit, name: &str, files: &Files) -> Markup {
         }
     };
     section("Files", body)
+}
+
+/// The link to the log, and the form for uploads, which the script sends.
+pub(super) fn tools(visit: &Visit, named: &NamedTopic) -> Markup {
+    let prefix = visit.query.text("prefix");
+    let log = link(file_log::PATH, &[("topic", &named.name), ("prefix", prefix)]);
+    let may_write = visit.viewer.session().is_ok_and(|session| session.may_use(named, AclOperation::Write));
+    let upload = html! {
+        form method="dialog" data-upload=(transfers::UPLOAD) {
+            input type="hidden" name="token" value=(visit.viewer.token());
+            input type="hidden" name="topic" value=(named.name);
+            label { "Files" input type="file" name="files" multiple required; }
+            label { "Folder (optional)" input name="folder" value=[prefix.rsplit_once('/').map(|(folder, _)| folder)]; }
+            button.primary { "Send" }
+            p.quiet { "A file replaces one of the same name. Uploading needs JavaScript." }
+        }
+    };
+    html! {
+        @if visit.viewer.may_see_file_log(named).is_ok() { a.button href=(log) { "File log" } }
+        @if may_write { (panel("Upload files", upload)) }
+    }
+}
+
+/// The script leaves this form to the browser, which saves the response.
+pub(super) fn download_button(visit: &Visit, topic: &str, offset: &str) -> Markup {
+    let fields = [("token", visit.viewer.token()), ("next", visit.here()), ("topic", topic), ("offset", offset)];
+    html! {
+        form method="post" action=(transfers::DOWNLOAD) {
+            @for (name, value) in fields { input type="hidden" name=(name) value=(value); }
+            button.link { "Download" }
+        }
+    }
+}
+
+pub(super) fn receipt_link(topic: &str, offset: &str) -> Markup {
+    html! { a href=(link(RECEIPT, &[("topic", topic), ("offset", offset)])) { "Receipt" } }
 }
 
 /// The receipt of one version, as a download.
@@ -75,7 +112,7 @@ pub(in crate::web) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fi
     Ok(response::with(reply, CONTENT_DISPOSITION, &format!("attachment; filename=\"{}-{offset}.receipt\"", named.name)))
 }
 
-fn row(name: &str, topic: &FileTopic, file: &Listed) -> Row<6> {
+fn row(visit: &Visit, name: &str, topic: &FileTopic, file: &Listed) -> Row<7> {
     let offset = file.offset.to_string();
     let deliveries = Vec::from_iter(topic.deliveries(file).unwrap_or_default());
     let received = deliveries.iter().filter(|(_, delivery)| matches!(delivery, Delivery::Checked(_))).count();
@@ -91,17 +128,22 @@ fn row(name: &str, topic: &FileTopic, file: &Listed) -> Row<6> {
         html! { (text(org)) " " (state) }
     });
     let partners = folded(lines.collect(), format!("{received} of {} received", deliveries.len()));
-    let receipt = html! { a href=(link(RECEIPT, &[("topic", name), ("offset", &offset)])) { "Receipt" } };
-    (
-        offset,
-        [text(&file.name), html! { (number(file.size)) }, text(&file.sender), date(file.time_ms), partners, receipt],
-    )
+    let cells = [
+        text(&file.name),
+        html! { (number(file.size)) },
+        text(&file.sender),
+        date(file.time_ms),
+        partners,
+        receipt_link(name, &offset),
+        download_button(visit, name, &offset),
+    ];
+    (offset, cells)
 }
 
 async fn open(broker: &Broker, viewer: &Viewer, named: &NamedTopic) -> Result<FileTopic, String> {
     broker.files.look_at(Some(viewer.may_read(named)?), &named.name).await.map_err(unavailable)
 }
 
-fn unavailable(error: FileError) -> String {
+pub(super) fn unavailable(error: FileError) -> String {
     format!("Not available: {error}.")
 }

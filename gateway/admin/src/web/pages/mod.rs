@@ -5,6 +5,7 @@ mod alerts;
 mod backlogs;
 mod batches;
 mod deliveries;
+pub(super) mod file_log;
 pub(super) mod files;
 mod grants;
 mod group;
@@ -120,6 +121,7 @@ enum Unavailable {
 pub(super) enum Loaded {
     Nothing,
     Files(Option<files::Files>),
+    FileLog(Result<file_log::FileLog, String>),
     Groups(groups::States),
     Records(Result<records::Browsed, String>),
 }
@@ -129,6 +131,7 @@ pub(super) fn answer(visit: &Visit, loaded: Loaded, notice: Option<Notice>) -> R
         ("/", _) => Ok(overview::page(visit)),
         ("/ui/topics", _) => Ok(topics::page(visit)),
         ("/ui/topic", Loaded::Files(files)) => topic::page(visit, files),
+        (file_log::PATH, Loaded::FileLog(log)) => file_log::page(visit, log),
         (records::PATH, Loaded::Records(browsed)) => records::page(visit, browsed),
         ("/ui/groups", Loaded::Groups(states)) => Ok(groups::page(visit, &states)),
         ("/ui/group", Loaded::Groups(states)) => group::page(visit, &states),

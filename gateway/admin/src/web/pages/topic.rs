@@ -32,6 +32,7 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
         (facts([("Ordering", text(ordering(visit, topic)))].into_iter().chain(settings::facts(visit, &named))))
         div.tools {
             @if files.is_none() && visit.viewer.may_read(&named).is_ok() { a.button.primary href=(browse) { "Browse records" } }
+            @if files.is_some() { (files::tools(visit, &named)) }
             @if is_ours { (grants::sharing(visit, Some(&topic.name))) }
             (settings::forms(visit, &named))
         }
