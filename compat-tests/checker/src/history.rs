@@ -37,6 +37,10 @@ pub enum Kind {
     Unconfirmed,
     /// A reader never signs for a file.
     Unsigned,
+    /// An importer gets something other than a finished file.
+    Incomplete,
+    /// A source has deleted an original that had not arrived, or that it was to keep.
+    Destroyed,
     /// A store has a sealed record in the clear.
     Unsealed,
     /// Two parties tell different stories of a topic.
