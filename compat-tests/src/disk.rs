@@ -77,7 +77,8 @@ pub fn used_bytes(path: &Path) -> u64 {
     path.metadata().map_or(0, |file| file.blocks() * 512) + below.sum::<u64>()
 }
 
-fn files(path: &Path) -> Vec<PathBuf> {
+/// All files below a directory. Any other path is returned as it is.
+pub fn files(path: &Path) -> Vec<PathBuf> {
     let Ok(entries) = std::fs::read_dir(path) else { return vec![path.to_owned()] };
     entries.flatten().flat_map(|entry| files(&entry.path())).collect()
 }

@@ -19,6 +19,7 @@
 //!   ([`detour`]).
 //! - [`firewall`] puts one of these machines behind nftables and squid.
 //! - [`disk`] copies and searches nodes' files, and mounts a small disk, which can be made full or read-only.
+//! - [`share`] mounts such a disk a second time, directly or through sshfs.
 //! - [`command`] runs any command to completion; [`wait`] waits for conditions; [`turn`] limits the busy stories.
 //! - [`kcat`] runs kcat; [`librdkafka`] has shared helpers for librdkafka's Rust client.
 //! - [`transactions`] begins and ends Kafka's transactions, and asks for their state.
@@ -65,6 +66,7 @@ pub mod records;
 pub mod release;
 pub mod s3;
 pub mod schemas;
+pub mod share;
 pub mod suite;
 pub mod switchboard;
 pub mod transactions;
