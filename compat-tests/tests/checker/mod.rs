@@ -10,6 +10,7 @@
 //! | `files` | writers and rules for topics of files |
 //! | `reading` | a consumer that stays with one node |
 //! | `verdict` | the checks at the end |
+//! | `folders` | rounds of their own, for sources and sinks |
 //!
 //! The topics, and the rules for what a consumer may read of them, are in `waybill-checker`, which the simulator uses too.
 //!
@@ -18,6 +19,7 @@
 mod cluster;
 mod faults;
 mod files;
+mod folders;
 mod plan;
 mod reading;
 mod verdict;

@@ -1,0 +1,97 @@
+//! Runs a plan's phases. Nothing waits for deliveries between them, so each fault also meets what the one before has held up.
+
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+
+use waybill_checker::history::Finding;
+use waybill_compat_tests::command;
+use waybill_compat_tests::share::Mount;
+use waybill_compat_tests::wait::{LIMIT, eventually};
+
+use super::importer::Importer;
+use super::plan::{Fault, Habit, Phase, Plan};
+use super::sites::{self, Site};
+use super::verdict::Verdict;
+use super::writer::Writer;
+use crate::checker::Report;
+
+pub fn run(seed: u64, mount: Mount, report: &mut Report) {
+    command::require(&["rsync", "--version"], "rsync");
+    let started = Instant::now();
+    let Plan { routes, phases } = Plan::new(seed);
+    routes.iter().for_each(|route| println!("round {seed}: {route:?}"));
+    let (acme, mut globex) = sites::start(&routes, mount);
+    let importers: Vec<_> = routes.iter().map(|route| Importer::start(route, &globex)).collect();
+    let mut writers: Vec<_> =
+        routes.iter().zip(seed << 8..).map(|(route, seed)| Writer::new(route, &acme, mount, seed)).collect();
+
+    // A sink can only remember a mount that it has seen.
+    writers.iter_mut().for_each(|writer| writer.follow(Habit::Single));
+    for (route, importer) in routes.iter().zip(&importers) {
+        eventually(&format!("{}: a first file arrives", route.topic), LIMIT, || importer.collect().pop());
+    }
+
+    for phase in &phases {
+        println!("round {seed}, {:.0?}: {:?}, {:?}", started.elapsed(), phase.fault, phase.habits);
+        run_phase(phase, &mut writers, &acme, &mut globex);
+    }
+
+    // Whatever a fault has made a node send again comes before these.
+    writers.iter_mut().for_each(|writer| writer.follow(Habit::Single));
+    println!("round {seed}, {:.0?}: the faults are over", started.elapsed());
+    let Verdict { transfers, findings } = Verdict::reach(&writers, &importers, &acme, &mut globex);
+
+    println!("round {seed}, {:.0?}: {} findings", started.elapsed(), findings.len());
+    findings.iter().for_each(|Finding { kind, detail }| println!("round {seed}: {kind:?}: {detail}"));
+    report.findings.extend(findings.into_iter().map(|finding| (seed, finding)));
+    for transfer in transfers {
+        report.count("files finished".into(), transfer.versions.len());
+        report.count("files imported".into(), transfer.imports.len());
+        transfer.alerts.iter().for_each(|(kind, count)| report.count(format!("alerts: {kind}"), *count));
+    }
+}
+
+fn run_phase(phase: &Phase, writers: &mut [Writer], acme: &Site, globex: &mut Site) {
+    match phase.fault {
+        Fault::None => write(phase, writers, || ()),
+        Fault::KillSender(pauses) => write(phase, writers, || kill_after(&pauses, acme)),
+        Fault::KillPartner(pauses) => write(phase, writers, || kill_after(&pauses, globex)),
+        Fault::AbsentPartner => {
+            globex.machine().kill();
+            let finished_before: Vec<_> = writers.iter().map(|writer| writer.versions.len()).collect();
+            write(phase, writers, || ());
+            writers.iter_mut().zip(finished_before).for_each(|(writer, first)| writer.note_early_removals(first));
+            globex.machine().start();
+        }
+        Fault::FullSink => {
+            globex.share.disk.fill();
+            write(phase, writers, || ());
+            globex.share.disk.make_room();
+        }
+        Fault::UnmountedSink { restarts } => {
+            globex.share.unmount();
+            if restarts {
+                globex.kill_and_start();
+            }
+            write(phase, writers, || ());
+            globex.share.mount();
+        }
+    }
+}
+
+/// Lets all writers follow their habits, side by side.
+fn write(phase: &Phase, writers: &mut [Writer], meanwhile: impl FnOnce()) {
+    thread::scope(|scope| {
+        for (writer, habits) in writers.iter_mut().zip(&phase.habits) {
+            scope.spawn(move || habits.iter().for_each(|habit| writer.follow(*habit)));
+        }
+        meanwhile();
+    });
+}
+
+fn kill_after(pauses: &[Duration], site: &Site) {
+    for pause in pauses {
+        sleep(*pause);
+        site.kill_and_start();
+    }
+}
