@@ -1,5 +1,6 @@
 //! What sources and sinks share: opening their topic and their state, and telling operators when they pause.
 
+use waybill_broker::observe::alerts;
 use waybill_storage::table::Table;
 
 use crate::medium::Medium;
@@ -123,10 +124,20 @@ impl Status {
 
     /// `file` is a number by which operators can find it.
     pub fn alert(&self, check: Check, reason: &dyn Display, file: Option<(&str, u64)>) {
+        self.broker.alerts.raise(self.finding(check, reason, file));
+    }
+
+    /// An alert about `count` files that survives a crash. It comes before the step that loses a version or gives up the order.
+    pub async fn record(&self, check: Check, reason: &str, file: Option<(&str, u64)>, count: u64) {
+        let finding = self.finding(check, &reason, file);
+        alerts::record(&self.broker.naming, finding, count).await;
+    }
+
+    fn finding(&self, check: Check, reason: &dyn Display, file: Option<(&str, u64)>) -> Finding {
         let mut finding = Finding::failed(check, Subject::Node(self.broker.ledgers.node));
         finding.topic = self.opened.lock().as_ref().map(|(ledger, _)| ledger.topic);
         let finding = file.into_iter().fold(finding, |finding, (name, number)| finding.with(name, number));
-        self.broker.alerts.raise(finding.with("path", &self.path).with("reason", reason));
+        finding.with("path", &self.path).with("reason", reason)
     }
 
     fn is_alert_due(&self, reason: &dyn Display, patience: Duration) -> bool {

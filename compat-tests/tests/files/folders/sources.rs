@@ -41,6 +41,7 @@ fn a_sealed_file_is_served_from_its_original_only_while_that_is_unchanged() {
     let draft = fs::File::options().write(true).open(story.path("private/draft")).unwrap();
     let modified = draft.metadata().unwrap().modified().unwrap();
     draft.write_all_at(b"final", 0).and_then(|()| draft.set_modified(modified)).unwrap();
+    drop(draft);
     story.sink("globex", "plans", "in");
     story.start(&["globex"]);
     story.reaches("acme", "rebuilt_chunks_total changed", 1);

@@ -2,15 +2,17 @@
 
 use super::log::{AT_ONCE, Log};
 use super::{Delivery, FileError, delivery};
+use crate::observe::alerts;
 use waybill_connector::Connector;
 use waybill_connector::store::StoreError;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::partition::BatchEntry;
 use waybill_node::ledgers::Partition;
+use waybill_node::names::Naming;
 use waybill_types::files::DropReason;
 
 /// Goes on from a durable cursor, since the owner expires files also while their sender is down.
-pub(super) async fn report(log: &Log, connector: &Connector) -> Result<(), FileError> {
+pub(super) async fn report(log: &Log, connector: &Connector, naming: &Naming) -> Result<(), FileError> {
     let unavailable = |error: StoreError| FileError::Unavailable(error.to_string());
     let partition = log.partition()?;
     let reader = &partition.replica.reader;
@@ -25,14 +27,14 @@ pub(super) async fn report(log: &Log, connector: &Connector) -> Result<(), FileE
         entries.retain(|entry| entry.base_offset < end);
         next = entries.last().map_or(end, |last| last.last_offset() + 1);
         entries.retain(|it| it.is_manifest() && it.dropped == Some(DropReason::Expired) && connector.holds(it));
+        let mut undelivered = Vec::new();
         for manifest in entries {
-            if let Some(reason) = lack(log, &partition, &manifest)? {
-                let finding = Finding::failed(Check::FileExpired, Subject::Topic).on(log.ledger);
-                log.ledgers()
-                    .consensus
-                    .findings()
-                    .raise(finding.with("offset", manifest.base_offset).with("reason", reason));
-            }
+            undelivered.extend(lack(log, &partition, &manifest)?.map(|reason| (manifest.base_offset, reason)));
+        }
+        if let Some((offset, reason)) = undelivered.last() {
+            let finding = Finding::failed(Check::FileExpired, Subject::Topic).on(log.ledger);
+            alerts::record(naming, finding.with("offset", offset).with("reason", reason), undelivered.len() as u64)
+                .await;
         }
         notes.write(log.ledger, &next).map_err(unavailable)?;
         tokio::task::yield_now().await;

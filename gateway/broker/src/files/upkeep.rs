@@ -11,6 +11,7 @@ use waybill_ledger::state_machine::{Settings, UploadStage};
 use waybill_node::deletion::retention::delete_before;
 use waybill_node::holds;
 use waybill_node::ledgers::Partition;
+use waybill_node::names::Naming;
 use waybill_node::policy::settings::{delete_delay, upload_timeout};
 use waybill_types::Offset;
 use waybill_types::entry::Retention;
@@ -22,7 +23,7 @@ const NAMES_PER_LOOK: usize = 1024;
 /// An upload that began without a note cannot be continued, so it is abandoned after this long.
 const NAMELESS_MS: u64 = 4 * TIMEOUT.as_millis() as u64;
 
-pub(super) async fn follow(log: Arc<Log>, check_every: Duration) {
+pub(super) async fn follow(log: Arc<Log>, naming: Naming, check_every: Duration) {
     let (node, mut after, mut expired_at, mut skips_checks) = (&log.ledgers().consensus, None, Instant::now(), true);
     loop {
         waybill_tasks::tick(LOOK_EVERY).await;
@@ -33,7 +34,7 @@ pub(super) async fn follow(log: Arc<Log>, check_every: Duration) {
             }
         }
         if let Some(connector) = log.exchange.embedded_connector()
-            && let Err(error) = expiry::report(&log, connector).await
+            && let Err(error) = expiry::report(&log, connector, &naming).await
         {
             tracing::debug!(ledger = %log.ledger, %error, "expired files cannot be looked at now");
         }

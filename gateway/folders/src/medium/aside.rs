@@ -29,8 +29,8 @@ pub(crate) struct Aside {
 pub(crate) enum Cleared {
     /// It is moved or deleted.
     Gone,
-    /// It has changed, and has its name again.
-    PutBack,
+    /// It has changed, and must be [put back](Aside::put_back).
+    Changed,
     /// It was no longer there.
     Absent,
 }
@@ -67,8 +67,7 @@ impl Aside {
         original.is_ok_and(|found| found.is_some_and(|(leaf, stamp)| step(&leaf, stamp) != self.step))
     }
 
-    /// Moves the original, or without a destination deletes it. One that has changed is put back, which fails with
-    /// [`io::ErrorKind::AlreadyExists`] while another file has its name.
+    /// Moves the original, or without a destination deletes it, unless it has changed.
     pub fn clear(&self, root: &Root, destination: Option<&Root>) -> io::Result<Cleared> {
         let Some(parent) = unless_absent(root.descend(&self.parent))? else { return Ok(Cleared::Absent) };
         let Some(folder) = unless_absent(parent.enter(&self.step))? else { return Ok(Cleared::Absent) };
@@ -79,16 +78,26 @@ impl Aside {
         // In this order, a writer that is gone has left its mark. Opening also has network file systems ask their servers.
         let writers = system::writers(place.open()?);
         let stamp = Stamp::of_file(&place.open()?.metadata()?)?;
-        let has_changed = step(&leaf, stamp) != self.step;
+
         match destination {
-            _ if has_changed => place.rename_new(&parent.find(&leaf)?)?,
+            _ if step(&leaf, stamp) != self.step => return Ok(Cleared::Changed),
             _ if writers == Writers::Some => return Err(changed()),
             Some(destination) => move_to(&place, &format!("{}{leaf}", self.parent), stamp, destination)?,
             None => place.remove()?,
         }
         // A later scan finds what this leaves.
         let _ = parent.remove_folder(&self.step);
-        Ok(if has_changed { Cleared::PutBack } else { Cleared::Gone })
+        Ok(Cleared::Gone)
+    }
+
+    /// Gives the original its name again. Fails with [`io::ErrorKind::AlreadyExists`] while another file has that.
+    pub fn put_back(&self, root: &Root) -> io::Result<()> {
+        let parent = root.descend(&self.parent)?;
+        let folder = parent.enter(&self.step)?;
+        if let Some((leaf, _)) = self.original(&folder)? {
+            folder.find(&leaf)?.rename_new(&parent.find(&leaf)?)?;
+        }
+        parent.remove_folder(&self.step)
     }
 
     /// The hash tells it from what a file server may leave there, such as `.nfs0001`.
@@ -133,11 +142,12 @@ mod tests {
 
         assert_eq!([grown.has_changed(&root), unchanged.has_changed(&root)], [true, false]);
         assert_eq!(unchanged.clear(&root, None).unwrap(), Cleared::Gone);
-        assert_eq!(grown.clear(&root, None).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(grown.clear(&root, None).unwrap(), Cleared::Changed);
+        assert_eq!(grown.put_back(&root).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(fs::read_to_string(&path).unwrap(), "new");
 
         fs::remove_file(&path).unwrap();
-        assert_eq!(grown.clear(&root, None).unwrap(), Cleared::PutBack);
+        grown.put_back(&root).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "half, and the rest");
         assert_eq!(root.entries().unwrap(), ["a.csv"]);
     }

@@ -27,6 +27,7 @@ impl Sink {
         let at_once = if self.settings.order_timeout.is_zero() { group.len() } else { 1 };
         let mut outcomes = Outcomes::new();
         for some in group.chunks(at_once) {
+            self.alert_before_writing(some).await;
             outcomes.extend(join_all(some.iter().map(|it| self.write_object(bucket, it))).await);
             if outcomes.last().is_some_and(Result::is_err) {
                 break;

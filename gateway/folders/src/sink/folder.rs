@@ -74,6 +74,7 @@ impl Sink {
 
         let written = &group[..count_written(&outcomes)];
         if !written.is_empty() {
+            self.alert_before_writing(written).await;
             written.iter().for_each(|it| state.write(self.rows_of_written(it).into_iter().chain(it.row.clone())));
             state.sync().await?;
             let (files, permissions) = (Vec::from_iter(written.iter().cloned().zip(places.clone())), disk.permissions);
@@ -177,7 +178,12 @@ async fn stream(file: &File, place: Place) -> Result<(), Setback> {
         }
         let (mut file, mut position, mut started) = (place.create()?, 0, 0);
         while let Some(bytes) = queued.blocking_recv() {
-            file.write_all(&bytes).inspect_err(|_| _ = place.remove())?;
+            if let Err(error) = file.write_all(&bytes) {
+                // FUSE and NFS would keep an open file under another name.
+                drop(file);
+                let _ = place.remove();
+                return Err(error);
+            }
             position += bytes.len() as u64;
             if position - started >= WRITE_BACK_BYTES {
                 // This starts the disk's work without waiting for it, so that little is left for the sync.

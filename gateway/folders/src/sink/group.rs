@@ -25,7 +25,7 @@ impl Sink {
         let (mut wanted, mut stopped) = (Vec::new(), None);
         for &offset in offsets {
             match self.why_dropped(offset)? {
-                Some(setback) => stopped = self.unless_final(offset, setback)?,
+                Some(setback) => stopped = self.unless_final(offset, setback).await?,
                 None => wanted.push(offset),
             }
             if stopped.is_some() {
@@ -42,7 +42,7 @@ impl Sink {
                     files.push_back(file);
                 }
                 Err(error) => {
-                    if let Some(earlier) = self.unless_final(offset, error.into())? {
+                    if let Some(earlier) = self.unless_final(offset, error.into()).await? {
                         stopped = Some(earlier);
                         break;
                     }
@@ -89,7 +89,7 @@ impl Sink {
         for (file, occupant) in group.iter().zip(occupants) {
             match self.admit(file, occupant).await {
                 Ok(file) => admitted.push(file),
-                Err(setback) => stopped = self.unless_final(file.entry.base_offset, setback)?,
+                Err(setback) => stopped = self.unless_final(file.entry.base_offset, setback).await?,
             }
             if stopped.is_some() {
                 break;
@@ -107,7 +107,7 @@ impl Sink {
             for (it, outcome) in tried.iter().zip(outcomes) {
                 match outcome {
                     Ok(()) => self.on_written(it),
-                    Err(setback) => failed = failed.or(self.unless_final(it.offset(), setback)?),
+                    Err(setback) => failed = failed.or(self.unless_final(it.offset(), setback).await?),
                 }
             }
             if failed.is_some() {
@@ -118,16 +118,27 @@ impl Sink {
         Ok(stopped)
     }
 
+    /// Says which of these files, which are about to appear, come late or replace a version that nobody took.
+    pub(super) async fn alert_before_writing(&self, files: &[Admitted]) {
+        let Some(sender) = files.first().map(|first| &first.file.entry.sender) else { return };
+        if !self.settings.order_timeout.is_zero() {
+            let is_late =
+                |offset: &Offset| self.unwritten.lock().get(*offset).is_some_and(|it| it.is_aside && !it.has_alert);
+            let late: Vec<_> = files.iter().map(Admitted::offset).filter(is_late).collect();
+            self.alert(Check::FileStuck, &late, sender, "it is written now, perhaps after later files").await;
+        }
+        if self.settings.on_existing == OnExisting::ReplaceAndAlert {
+            let replacing: Vec<_> =
+                files.iter().filter(|it| it.replaces.is_some() && !it.is_asked_again).map(Admitted::offset).collect();
+            self.alert(Check::FileReplaced, &replacing, sender, "it has replaced an earlier version").await;
+        }
+    }
+
     fn on_written(&self, written: &Admitted) {
         let (offset, sender) = (written.offset(), &written.file.entry.sender);
-        let waiting = self.unwritten.lock().remove(offset);
-        if waiting.is_some_and(|it| it.is_aside && !it.has_alert) && !self.settings.order_timeout.is_zero() {
-            self.alert(Check::FileStuck, offset, sender, "it is written now, perhaps after later files");
-        }
+        self.unwritten.lock().remove(offset);
         if written.is_asked_again {
             self.session.state.write([Row::Again(offset).unset()]);
-        } else if written.replaces.is_some() && self.settings.on_existing == OnExisting::ReplaceAndAlert {
-            self.alert(Check::FileReplaced, offset, sender, "it has replaced an earlier version");
         }
         self.count("written");
         written.file.sign();

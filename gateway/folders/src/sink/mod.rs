@@ -173,10 +173,11 @@ impl Sink {
             failed = self.drive_tidying() => failed,
             failed = self.drive_reports() => failed,
         };
+        let oldest = self.unwritten.lock().iter().next().map(|(offset, waiting)| (offset, waiting.sender.clone()));
         if matches!(failure, Failure::Topic(FileError::NoTopic(_) | FileError::Denied(_)))
-            && let Some((offset, waiting)) = self.unwritten.lock().iter().next()
+            && let Some((offset, sender)) = oldest
         {
-            self.alert(Check::FileMissed, offset, &waiting.sender, "its topic is deleted, or no longer shared");
+            self.alert(Check::FileMissed, &[offset], &sender, "its topic is deleted, or no longer shared").await;
         }
         failure
     }
@@ -252,8 +253,11 @@ impl Sink {
         *sender == self.session.status.broker.ledgers.org
     }
 
-    fn alert(&self, check: Check, offset: Offset, sender: &OrgId, reason: &str) {
-        self.session.status.alert(check, &format!("a file from {sender}: {reason}"), Some(("offset", offset as u64)));
+    /// Resolves when an alert about these files of one sender survives a crash.
+    async fn alert(&self, check: Check, offsets: &[Offset], sender: &OrgId, reason: &str) {
+        let Some(last) = offsets.last() else { return };
+        let reason = format!("a file from {sender}: {reason}");
+        self.session.status.record(check, &reason, Some(("offset", *last as u64)), offsets.len() as u64).await;
     }
 
     fn count(&self, result: &'static str) {

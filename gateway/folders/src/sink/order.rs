@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use waybill_broker::files::{FileError, Stage};
 use waybill_ledger::findings::Check;
 use waybill_tasks::Backoff;
-use waybill_types::Offset;
+use waybill_types::{Offset, OrgId};
 
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
@@ -87,7 +87,7 @@ impl Sink {
                 let is_cheap =
                     matches!(self.target, Target::Disk(_)) && matches!(setback, Setback::Waits(_) | Setback::Behind(_));
                 has_costly_failure |= !is_cheap;
-                match self.steps_aside(offset, &setback) {
+                match self.steps_aside(offset, &setback).await {
                     true => left.retain(|other| *other != offset),
                     false => sleep(backoff.whole_pause().min(if is_cheap { NAME_POLL_MAX } else { RETRY_MAX })).await,
                 }
@@ -105,7 +105,11 @@ impl Sink {
     }
 
     /// Ends the attempts at a file if its setback is for good, and otherwise returns that.
-    pub(super) fn unless_final(&self, offset: Offset, setback: Setback) -> Result<Option<(Offset, Setback)>, Failure> {
+    pub(super) async fn unless_final(
+        &self,
+        offset: Offset,
+        setback: Setback,
+    ) -> Result<Option<(Offset, Setback)>, Failure> {
         let setback = match setback {
             Setback::Unread(error) => self.why_unread(offset, error)?,
             other => other,
@@ -115,19 +119,41 @@ impl Sink {
             Setback::Lost(..) | Setback::Skipped(_) => (Stage::Skipped, "skipped"),
             _ => return Ok(Some((offset, setback))),
         };
-        let Some(waiting) = self.unwritten.lock().remove(offset) else { return Ok(None) };
+        let Some(sender) = self.sender_of(offset) else { return Ok(None) };
         if let Setback::Lost(check, reason) = &setback {
-            self.alert(*check, offset, &waiting.sender, reason);
+            self.alert(*check, &[offset], &sender, reason).await;
         }
-        let rows = self.rows_of_end(offset, &waiting.sender, stage, &setback.to_string());
+        self.unwritten.lock().remove(offset);
+        let rows = self.rows_of_end(offset, &sender, stage, &setback.to_string());
         self.session.state.write(rows.into_iter().chain([Row::Again(offset).unset()]));
         self.count(result);
-        self.unchecked.add(&waiting.sender, offset);
+        self.unchecked.add(&sender, offset);
         Ok(None)
     }
 
     /// Notes a failed attempt, and decides whether later files go ahead.
-    fn steps_aside(&self, offset: Offset, setback: &Setback) -> bool {
+    async fn steps_aside(&self, offset: Offset, setback: &Setback) -> bool {
+        let Some(sender) = self.sender_of(offset) else { return true };
+        if let Some(check) = self.note_setback(offset, setback) {
+            self.alert(check, &[offset], &sender, &setback.to_string()).await;
+        }
+        if let Some(waiting) = self.unwritten.lock().get(offset)
+            && waiting.is_aside
+            && !matches!(setback, Setback::Paused(_))
+        {
+            self.check_ahead(offset, waiting);
+            return true;
+        }
+        self.check_waiting(Some(&sender));
+        false
+    }
+
+    fn sender_of(&self, offset: Offset) -> Option<OrgId> {
+        self.unwritten.lock().get(offset).map(|waiting| waiting.sender.clone())
+    }
+
+    /// Returns the alert that is due.
+    fn note_setback(&self, offset: Offset, setback: &Setback) -> Option<Check> {
         let timeout = self.settings.order_timeout;
         let mut unwritten = self.unwritten.lock();
         match setback {
@@ -146,26 +172,19 @@ impl Sink {
             unwritten.step_aside(offset);
         }
 
-        let Some(waiting) = unwritten.get(offset) else { return true };
-        let (sender, is_taken) = (waiting.sender.clone(), matches!(setback, Setback::Taken(_)));
+        let waiting = unwritten.get(offset)?;
+        let is_taken = matches!(setback, Setback::Taken(_));
         let event = self.session.event(if is_taken { Stage::Refused } else { Stage::Waiting }, setback);
         let is_news = waiting.event.as_ref().is_none_or(|before| before.reason != event.reason);
-        if is_taken && is_news {
-            self.count("refused");
-            self.alert(Check::SinkRefused, offset, &sender, &event.reason);
-        } else if is_overdue && !waiting.has_alert && !timeout.is_zero() {
-            self.alert(Check::FileStuck, offset, &sender, &event.reason);
-        }
+        let had_alert = waiting.has_alert;
         waiting.has_alert |= is_taken || is_overdue;
         if is_news {
             waiting.event = Some(event);
         }
-        if waiting.is_aside && !matches!(setback, Setback::Paused(_)) {
-            self.check_ahead(offset, waiting);
-            return true;
+        if is_taken && is_news {
+            self.count("refused");
+            return Some(Check::SinkRefused);
         }
-        drop(unwritten);
-        self.check_waiting(Some(&sender));
-        false
+        (is_overdue && !had_alert && !timeout.is_zero()).then_some(Check::FileStuck)
     }
 }

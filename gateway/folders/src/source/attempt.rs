@@ -62,7 +62,7 @@ impl Attempt {
             Err(Failure::Storage(error)) if error.kind() == ErrorKind::NotFound => Err(Obstacle::Absent),
             Err(Failure::Storage(error)) if error.kind() == ErrorKind::Interrupted => Err(Obstacle::Changed),
             Err(failure) => {
-                self.alert(Check::SourceSkipped, &failure.to_string());
+                source.session.status.alert(Check::SourceSkipped, &failure, Some(("size", self.seen.stamp.size)));
                 Err(Obstacle::Failed(failure.to_string()))
             }
         };
@@ -89,7 +89,7 @@ impl Attempt {
             done = &mut step => return done,
             true = stuck => {}
         }
-        self.alert(Check::FileStuck, "its folder or bucket does not answer");
+        self.record(Check::FileStuck, "its folder or bucket does not answer").await;
         self.source.turns.leave(self.place);
         step.await
     }
@@ -117,7 +117,7 @@ impl Attempt {
             }
             _ => match self.send().await {
                 Err(Failure::Storage(error)) if error.kind() == ErrorKind::Interrupted => {
-                    self.alert(Check::SourceSkipped, OVERWRITTEN);
+                    self.record(Check::SourceSkipped, OVERWRITTEN).await;
                     return Ok(Err(Obstacle::Changed));
                 }
                 sent => sent?,
@@ -157,7 +157,7 @@ impl Attempt {
         // A file that stays and was closed may be meant to grow, as a log is.
         let may_be_half = inspected.writers == Writers::Unknown || source.origin.settings.after != AfterDelivery::Keep;
         if may_be_half && !is_withdrawn && size > earlier.size && self.begins_with(earlier).await? {
-            self.alert(Check::FileGrew, "it has grown since it was sent");
+            self.record(Check::FileGrew, "it has grown since it was sent").await;
         }
         Ok(true)
     }
@@ -187,8 +187,8 @@ impl Attempt {
         })
     }
 
-    fn alert(&self, check: Check, reason: &str) {
-        self.source.session.status.alert(check, &reason, Some(("size", self.seen.stamp.size)));
+    async fn record(&self, check: Check, reason: &str) {
+        self.source.session.status.record(check, reason, Some(("size", self.seen.stamp.size)), 1).await;
     }
 }
 

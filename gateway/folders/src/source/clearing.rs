@@ -118,20 +118,28 @@ impl Source {
         match clearing.await {
             Ok(Cleared::Gone) => self.count_cleared(),
             Ok(Cleared::Absent) => {}
-            Ok(Cleared::PutBack) => {
-                status.alert(Check::FileGrew, &"it has changed while it lay aside", None);
+            Ok(Cleared::Changed) => {
+                if self.asides.postpone(&aside) {
+                    status
+                        .record(
+                            Check::FileGrew,
+                            "it has changed while it lay aside, and is put back once its name is free",
+                            None,
+                            1,
+                        )
+                        .await;
+                }
+                let changed = aside.clone();
+                if folder.with_root(move |root| changed.put_back(root)).await.is_err() {
+                    return;
+                }
                 self.origin.changed.notify_one();
             }
             Err(_) if !self.asides.postpone(&aside) => return,
-            Err(error) => {
-                return match error.kind() {
-                    ErrorKind::AlreadyExists => {
-                        status.alert(Check::FileGrew, &"it lies aside until its name is free", None)
-                    }
-                    ErrorKind::Interrupted => status.alert(Check::FileOpen, &"it was delivered, and lies aside", None),
-                    _ => status.alert(Check::SourceSkipped, &error, None),
-                };
+            Err(error) if error.kind() == ErrorKind::Interrupted => {
+                return status.alert(Check::FileOpen, &"it was delivered, and lies aside", None);
             }
+            Err(error) => return status.alert(Check::SourceSkipped, &error, None),
         }
         self.asides.watched.lock().remove(&aside);
     }

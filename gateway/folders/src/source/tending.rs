@@ -65,8 +65,8 @@ impl Source {
 
     pub(super) async fn withdraw(&self, manifest: Offset, reason: &str) -> Result<(), Failure> {
         if let Some(file) = self.file(manifest).await? {
+            self.session.status.record(Check::FileWithdrawn, reason, Some(("offset", manifest as u64)), 1).await;
             file.withdraw().await?;
-            self.session.status.alert(Check::FileWithdrawn, &reason, Some(("offset", manifest as u64)));
         }
         Ok(())
     }

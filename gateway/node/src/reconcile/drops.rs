@@ -86,7 +86,9 @@ impl Work<'_> {
         if !written.is_empty() {
             let _turn = self.all.disposing.acquire().await;
             for page in reader.pieces(written.clone(), Height::MAX) {
-                let payloads: Vec<_> = page?.iter().flat_map(|entry| self.discarded(entry)).collect();
+                let mut pieces = page?;
+                pieces.retain(|piece| self.discarded(piece).is_some() || piece.base_offset < reader.log_start_offset());
+                let payloads: Vec<_> = pieces.iter().flat_map(|piece| Removal::all_of(piece)).collect();
                 self.discard(&payloads, &[], Disposal::Remove).await?;
             }
             self.change_noted(|noted| noted.retain(|file| !written.contains(file)))?;

@@ -4,6 +4,7 @@ use super::inputs::Input;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use waybill_folders::Patterns;
+use waybill_folders::TRIGGER_METADATA;
 use waybill_ledger::manifest::Metadata;
 use waybill_types::Offset;
 
@@ -17,7 +18,7 @@ pub(super) fn take(inputs: &mut Vec<Input>, patterns: &[Patterns]) -> Vec<Input>
 
 /// Adds what makes a sink wait for the sender's earlier files.
 pub(super) fn marked(mut metadata: Metadata) -> Metadata {
-    metadata.insert("waybill-trigger".into(), "true".into());
+    metadata.insert(TRIGGER_METADATA.0.into(), TRIGGER_METADATA.1.into());
     metadata
 }
 

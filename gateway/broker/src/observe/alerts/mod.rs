@@ -13,24 +13,25 @@
 mod view;
 
 pub use view::{AlertView, rounded};
-pub use waybill_ledger::findings::{Check, Finding, Subject, UNUSUAL, Unusual};
+pub use waybill_ledger::findings::{Check, Finding, Findings, Subject, UNUSUAL, Unusual};
 pub use waybill_ledger::organisation::alerts::{Alert, Expected};
 
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use waybill_ledger::organisation::alerts::{AlertCommand, Raise};
 use waybill_ledger::organisation::{Answer, Command};
 use waybill_node::ledgers::{Changes, Ledgers};
 use waybill_node::names::Naming;
 use waybill_protocol::error::{Failure, Refusal};
-use waybill_tasks::Tasks;
+use waybill_tasks::{BoxFuture, Tasks};
 
 /// Findings gather for this long after a command, and after a failed one.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Repeats alone gather for longer, since each command costs every node of the organisation a sync.
 const REPEATS_PAUSE: Duration = Duration::from_secs(5);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The organisation's alerts.
 #[derive(Clone)]
@@ -84,6 +85,24 @@ pub fn start(naming: Naming, tasks: &Tasks) {
     tasks.restarting("alerts", (naming, raised), |(naming, raised)| order_findings(naming, raised));
 }
 
+/// Raises a finding `count` times, and resolves when that survives a crash. For what happens once, and so is not found again after a
+/// restart. If the organisation's ledger does not answer in time, the finding waits in memory like any other.
+pub fn record(naming: &Naming, finding: Finding, count: u64) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let ledgers = &naming.ledgers;
+        // This cuts it to size.
+        let alone = Findings::default();
+        (0..count).for_each(|_| alone.raise(finding.clone()));
+        let raise = Raise { node: ledgers.node, time_ms: ledgers.now_ms(), findings: alone.take() };
+        if ledgers.system().rules().know_alerts()
+            && let Ok(Ok(started)) = timeout(RECORD_TIMEOUT, write(ledgers, AlertCommand::Raise(raise))).await
+        {
+            return announce(naming, &started);
+        }
+        (0..count).for_each(|_| ledgers.consensus.findings().raise(finding.clone()));
+    })
+}
+
 async fn order_findings(naming: Naming, raised: Arc<Notify>) {
     let ledgers = &naming.ledgers;
     let mut system_changed = ledgers.consensus.system_changed();
@@ -103,11 +122,16 @@ async fn order_findings(naming: Naming, raised: Arc<Notify>) {
                 Err(_) => sleep(PAUSE).await,
             }
         };
-        for alert in started.iter().filter_map(|id| ledgers.organisation().alerts(|alerts| alerts.get(*id).cloned())) {
-            counter(&alert.finding.kind).increment(1);
-            AlertView::of(&alert, &ledgers.consensus, &naming.names()).log();
-        }
+        announce(&naming, &started);
         sleep(if started.is_empty() { REPEATS_PAUSE } else { PAUSE }).await;
+    }
+}
+
+fn announce(naming: &Naming, started: &[u64]) {
+    let ledgers = &naming.ledgers;
+    for alert in started.iter().filter_map(|id| ledgers.organisation().alerts(|alerts| alerts.get(*id).cloned())) {
+        counter(&alert.finding.kind).increment(1);
+        AlertView::of(&alert, &ledgers.consensus, &naming.names()).log();
     }
 }
 
