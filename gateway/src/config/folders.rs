@@ -107,7 +107,7 @@ impl<'a> Table<'a> {
         });
         let [include, exclude, trigger] =
             ["include", "exclude", "trigger"].map(|key| self.read(key, "", Patterns::parse));
-        let excludes_well_known = self.read("exclude.defaults", "true", flag);
+        let excludes_well_known = self.read("default.excludes", "true", flag);
         let [resends, copies] = ["resend", "copy"].map(|key| self.read(key, "false", flag));
         let watch = self.read("watch.ms", "300000", |text| ms(text, 0));
         let open_alert_after = self.read("open.alert.ms", "300000", |text| ms(text, 100));

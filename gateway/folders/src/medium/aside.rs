@@ -62,9 +62,12 @@ impl Aside {
         read(&root.descend(&parent)?.enter(&step)?, &name[parent.len()..], range)
     }
 
-    pub(super) fn has_changed(&self, parent: &Root) -> bool {
-        let original = parent.enter(&self.step).and_then(|folder| self.original(&folder));
-        original.is_ok_and(|found| found.is_some_and(|(leaf, stamp)| step(&leaf, stamp) != self.step))
+    /// Whether there is nothing to wait for: the original has changed, is not there, or is known to be closed.
+    pub(super) fn is_due(&self, parent: &Root) -> io::Result<bool> {
+        let folder = parent.enter(&self.step)?;
+        let Some((leaf, stamp)) = self.original(&folder)? else { return Ok(true) };
+        Ok(step(&leaf, stamp) != self.step
+            || system::is_local(&folder.0) && system::writers(folder.find(&leaf)?.open()?) == Writers::None)
     }
 
     /// Moves the original, or without a destination deletes it, unless it has changed.
@@ -72,7 +75,9 @@ impl Aside {
         let Some(parent) = unless_absent(root.descend(&self.parent))? else { return Ok(Cleared::Absent) };
         let Some(folder) = unless_absent(parent.enter(&self.step))? else { return Ok(Cleared::Absent) };
         let Some((leaf, _)) = self.original(&folder)? else {
-            return parent.remove_folder(&self.step).map(|()| Cleared::Absent);
+            // Its original may be arriving just now.
+            let _ = parent.remove_folder(&self.step);
+            return Ok(Cleared::Absent);
         };
         let place = folder.find(&leaf)?;
         // In this order, a writer that is gone has left its mark. Opening also has network file systems ask their servers.
@@ -140,7 +145,11 @@ mod tests {
         fs::write(dir.path().join(&grown.step).join("a.csv"), "half, and the rest").unwrap();
         fs::write(&path, "new").unwrap();
 
-        assert_eq!([grown.has_changed(&root), unchanged.has_changed(&root)], [true, false]);
+        let writers = [&grown, &unchanged]
+            .map(|it| fs::File::options().append(true).open(dir.path().join(&it.step).join("a.csv")));
+        assert_eq!([&grown, &unchanged].map(|it| it.is_due(&root).unwrap()), [true, false]);
+        drop(writers);
+        assert!(unchanged.is_due(&root).unwrap());
         assert_eq!(unchanged.clear(&root, None).unwrap(), Cleared::Gone);
         assert_eq!(grown.clear(&root, None).unwrap(), Cleared::Changed);
         assert_eq!(grown.put_back(&root).unwrap_err().kind(), io::ErrorKind::AlreadyExists);

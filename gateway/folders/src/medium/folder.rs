@@ -110,8 +110,8 @@ fn list(folder: &Root, prefix: &str, folders: &mut Vec<String>, meet: &mut dyn F
             continue;
         };
         if let Some(aside) = Aside::listed(prefix, leaf) {
-            let has_changed = aside.has_changed(folder);
-            meet(Met::Aside(aside, has_changed));
+            let is_due = aside.is_due(folder).unwrap_or(false);
+            meet(Met::Aside(aside, is_due));
         }
         if [".", "..", "lost+found"].contains(&leaf) || is_temporary(leaf) {
             continue;

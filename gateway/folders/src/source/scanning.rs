@@ -190,9 +190,7 @@ impl Scan {
     fn meet(&self, met: Met) {
         match met {
             Met::File(name, stamp) => self.see(name, stamp),
-            Met::Aside(aside, has_changed) => {
-                self.source.asides.see(aside, has_changed, self.source.origin.settings.watch)
-            }
+            Met::Aside(aside, is_due) => self.source.asides.see(aside, is_due, self.source.origin.settings.watch),
             Met::Special(name) => self.leave_out(name, Stage::Skipped, &"it is a link or a special file"),
             Met::Odd(name, _) | Met::Unreadable(name, _) if self.excludes(name) => {}
             Met::Odd(name, reason) => self.leave_out(name, Stage::Refused, &reason),
@@ -251,7 +249,7 @@ impl Scan {
         let reason = if settings.exclude.covers(name) {
             "it matches `exclude`"
         } else if settings.well_known.covers(name) {
-            "its name is that of a temporary or system file: see `exclude.defaults`"
+            "its name is that of a temporary or system file: see `default.excludes`"
         } else {
             return false;
         };
