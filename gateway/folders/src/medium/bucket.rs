@@ -3,7 +3,6 @@
 use super::{Met, Stamp, changed, unless_absent};
 use crate::root::{check_name, is_temporary};
 use bytes::Bytes;
-use futures_util::TryStreamExt;
 use object_store::list::PaginatedListOptions;
 use object_store::path::Error as PathError;
 use object_store::path::Path;
