@@ -10,7 +10,17 @@ from xml.etree import ElementTree
 from botocore.auth import S3SigV4Auth, S3SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from common import GIVEN, LIMIT_S, Case, checksum, client, eventually, names, noise, read
+from common import (
+    GIVEN,
+    LIMIT_S,
+    Case,
+    checksum,
+    client,
+    eventually,
+    names,
+    noise,
+    read,
+)
 from refusals import KEY, S3, URL, ask, connect
 
 GLOBEX = client(**GIVEN["globex"])

@@ -40,7 +40,7 @@ mod state;
 mod system;
 
 pub use medium::Medium;
-pub use patterns::{Patterns, TRIGGER_METADATA};
+pub use patterns::{Patterns, TRIGGER_METADATA, split_extension, stems_of};
 pub use root::{Place, Root, TEMPORARY_PREFIX, check_name};
 pub use running::Folders;
 pub use settings::{AfterDelivery, OnExisting, Permissions, Settings, SinkSettings, SourceSettings};

@@ -78,12 +78,17 @@ pub(crate) fn is_data_of(name: &str, trigger: &str) -> bool {
 
 /// Whether a trigger is named after a file, as `a.done` and `a.csv.done` are after `a.csv`.
 pub(crate) fn is_named_after(trigger: &str, name: &str) -> bool {
-    let stem = split_extension(trigger).0;
-    name.strip_prefix(stem).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '/']))
+    let own = split_extension(trigger).0;
+    name.starts_with(own) && stems_of(name).any(|stem| stem == own)
 }
 
-/// The extension has its dot, and may be empty.
-pub(crate) fn split_extension(name: &str) -> (&str, &str) {
+/// What a trigger that is named after this file can have before its extension.
+pub fn stems_of(name: &str) -> impl Iterator<Item = &str> {
+    name.match_indices(['.', '/']).map(|(end, _)| &name[..end]).chain([name])
+}
+
+/// A name without its extension, and that with its dot.
+pub fn split_extension(name: &str) -> (&str, &str) {
     name.split_at(name.rfind('.').filter(|dot| *dot > folder_of(name).len()).unwrap_or(name.len()))
 }
 

@@ -16,7 +16,14 @@ const ACL_BYTES_MAX: usize = 8192;
 impl Permissions {
     pub(super) fn set_up_folder(&self, folder: &Root) -> io::Result<()> {
         let inherited = folder.0.metadata()?.mode() & SET_GROUP_ID;
-        self.apply(&folder.0, self.folder_mode.map(|mode| mode | inherited))
+        self.apply(&folder.0, self.folder_mode.map(|mode| mode | inherited))?;
+        // The kernel silently clears the bit for a user outside the group, and the importer could then not reach what is below.
+        if folder.0.metadata()?.mode() & inherited != inherited {
+            return Err(io::Error::other(
+                "`folder.mode` would clear a folder's setgid bit: add the node's user to its group",
+            ));
+        }
+        Ok(())
     }
 
     /// For a temporary file that is about to be renamed into `destination`.

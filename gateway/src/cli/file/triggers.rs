@@ -3,8 +3,7 @@
 use super::inputs::Input;
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use waybill_folders::Patterns;
-use waybill_folders::TRIGGER_METADATA;
+use waybill_folders::{Patterns, TRIGGER_METADATA, split_extension, stems_of};
 use waybill_ledger::manifest::Metadata;
 use waybill_types::Offset;
 
@@ -22,17 +21,18 @@ pub(super) fn marked(mut metadata: Metadata) -> Metadata {
     metadata
 }
 
-/// Has an unchanged trigger sent again, unless the topic has it after all `data` in its folder and below. One without such data
-/// is always sent: `end` is where the topic ended when the command began.
+/// Has an unchanged trigger sent again, unless the topic has it after the `data` that it is named after, or else after all in its folder
+/// and below. One without such data is always sent: `end` is where the topic ended when the command began.
 pub(super) fn renew<'a>(triggers: &mut [Input], data: impl Iterator<Item = (&'a str, Offset)>, end: Offset) {
     let mut newest = HashMap::<&str, Offset>::new();
     for (name, offset) in data {
-        for folder in folders(name) {
-            newest.entry(folder).and_modify(|known| *known = offset.max(*known)).or_insert(offset);
+        for beginning in folders(name).chain(stems_of(name)) {
+            newest.entry(beginning).and_modify(|known| *known = offset.max(*known)).or_insert(offset);
         }
     }
     for trigger in triggers {
-        let of_data = folders(&trigger.name).last().and_then(|folder| newest.get(folder));
+        let of_namesakes = newest.get(split_extension(&trigger.name).0);
+        let of_data = of_namesakes.or_else(|| newest.get(folders(&trigger.name).last()?));
         trigger.resend_before = of_data.map_or(end, |offset| offset + 1).max(trigger.resend_before);
     }
 }
@@ -40,4 +40,17 @@ pub(super) fn renew<'a>(triggers: &mut [Input], data: impl Iterator<Item = (&'a 
 /// The folders on the way to a name, beginning with the empty one.
 fn folders(name: &str) -> impl Iterator<Item = &str> {
     std::iter::once("").chain(name.match_indices('/').map(|(slash, _)| &name[..=slash]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_file_renews_its_own_trigger_and_that_of_its_folder() {
+        let input = |name: &str| Input { name: name.into(), path: name.into(), size: Some(0), resend_before: 0 };
+        let mut triggers = ["old.done", "new.csv.done", "_SUCCESS", "empty/_SUCCESS"].map(input);
+        renew(&mut triggers, [("old.csv", 1), ("new.csv", 9)].into_iter(), 7);
+        assert_eq!(triggers.map(|trigger| trigger.resend_before), [2, 10, 10, 7]);
+    }
 }
