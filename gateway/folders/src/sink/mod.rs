@@ -275,7 +275,7 @@ impl SinkView for Sink {
         let mut unwritten = self.unwritten.lock();
         let Some(waiting) = unwritten.get(manifest) else { return self.session.state.read(Row::Event(manifest)).ok()? };
         let reason = match self.is_recovered.load(Ordering::Relaxed) {
-            true => "it is being written, after the files before it",
+            true => "it is being written, or waits for an earlier file",
             false => "the sink is paused: see `waybill alerts`",
         };
         let queued = || Event { time_ms: waiting.time_ms, stage: Stage::Waiting, reason: reason.into() };

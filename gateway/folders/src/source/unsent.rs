@@ -215,7 +215,7 @@ impl Unsent {
                 (Some(Obstacle::AwaitsData), _) => (Stage::Waiting, "it is a trigger, and its data is not sent yet"),
                 (Some(Obstacle::Absent), _) => (Stage::Skipped, "it is listed, and is not a file"),
                 (Some(Obstacle::Failed(reason)), _) => (Stage::Refused, reason.as_str()),
-                (_, Step::Placed(_)) => (Stage::Waiting, "it is being sent, after the files before it"),
+                (_, Step::Placed(_)) => (Stage::Waiting, "it is being sent, or waits for an earlier file"),
                 _ => (Stage::Waiting, "it must stay unchanged for settle.ms"),
             };
             let time_ms = (entry.seen.finished_ns / 1_000_000).try_into().unwrap_or(0);
@@ -272,8 +272,10 @@ mod tests {
         let (mut unsent, start) = (Unsent::default(), Instant::now());
         assert_eq!(scan(&mut unsent, start, &[("a", 9), ("log", 1)]), "");
         assert_eq!(scan(&mut unsent, start + SETTLE, &[("a", 9), ("b", 8), ("log", 2)]), "");
-        assert_eq!(scan(&mut unsent, start + 2 * SETTLE, &[("a", 9), ("b", 8), ("log", 3)]), "b a");
-        assert_eq!([0, 1].map(|_| unsent.poll_unfinished(start + 2 * SETTLE, SETTLE).len()), [1, 0]);
+        // The log may have been finished just before `b`, until it changes once more.
+        assert_eq!(scan(&mut unsent, start + 2 * SETTLE, &[("a", 9), ("b", 8), ("log", 3)]), "");
+        assert_eq!(scan(&mut unsent, start + 3 * SETTLE, &[("a", 9), ("b", 8), ("log", 4)]), "b a");
+        assert_eq!([0, 1].map(|_| unsent.poll_unfinished(start + 3 * SETTLE, SETTLE).len()), [1, 0]);
     }
 
     #[test]

@@ -69,7 +69,7 @@ pub(super) async fn rewrite(remote: &mut Remote, arguments: RewriteArguments) ->
     // Asked once: after a lost answer, a second request would write the file twice.
     let sinks = remote.ask(&Rewrite { topic: topic.clone(), name: name.clone(), offset: version, sink }).await?;
     println!("Queued {} for {}.", plain(&name), plain(&sinks.join(", ")));
-    remark(&format!("`waybill file log {}` shows when it is written.", word(&topic)));
+    remark(&format!("`waybill file log {}` shows what becomes of it.", word(&topic)));
     Ok(())
 }
 
