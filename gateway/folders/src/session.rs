@@ -109,6 +109,11 @@ impl Status {
         }
     }
 
+    /// Whether it has had a session with a topic that is not deleted.
+    pub fn has_opened(&self) -> bool {
+        self.opened.lock().is_some()
+    }
+
     pub fn pause(&self, reason: &dyn Display) {
         if self.is_alert_due(reason, Duration::ZERO) {
             self.alert(self.paused, reason, None);

@@ -46,7 +46,12 @@ impl Sink {
         let is_missed = reason == DropReason::Expired
             || reason == DropReason::Replaced && self.settings.on_existing != OnExisting::Replace;
         let reason = format!("it was {reason} before it had arrived");
-        Ok(Some(if is_missed { Setback::Lost(Check::FileMissed, reason) } else { Setback::Skipped(reason) }))
+        let was_expected = manifest.time_ms >= self.began.opened_ms;
+        Ok(Some(if is_missed && was_expected {
+            Setback::Lost(Check::FileMissed, reason)
+        } else {
+            Setback::Skipped(reason)
+        }))
     }
 
     /// Whether a trigger was withdrawn together with data that this sink has not written. Its source sends both again.

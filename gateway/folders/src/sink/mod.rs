@@ -43,7 +43,7 @@ use unwritten::Unwritten;
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{Backlog, Event, FileError, SinkView, Stage};
 use waybill_ledger::findings::Check;
-use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
 use waybill_storage::table::Change;
 use waybill_tasks::{BoxFuture, tick};
 use waybill_types::{Offset, OrgId, codec_struct, hex};
@@ -103,13 +103,34 @@ pub(crate) async fn drive(broker: Arc<Broker>, settings: SinkSettings) {
     };
     // Before that, the node may not know that a file was erased.
     status.broker.health.serves_reads().await;
+    let mut system = status.broker.ledgers.consensus.system_changed();
     loop {
+        system.mark_unchanged();
         let failure = match Sink::open(&status, &settings, target.clone(), configured_ms).await {
             Ok(sink) => sink.run().await,
             Err(failure) => failure,
         };
-        status.end(failure).await;
+        let awaits_topic = matches!(failure, Failure::Topic(FileError::NoTopic(_)));
+        tokio::select! {
+            biased;
+            () = status.end(failure) => {}
+            // No node keeps a new topic's files for the sink until it has opened that.
+            Ok(()) = system.changed(), if awaits_topic && !status.has_opened() => {}
+        }
     }
+}
+
+/// Where a new sink begins: at the log start, or before it if files have come and expired since the sink was configured.
+fn first_offset(reader: &Reader, configured_ms: u64) -> Result<Offset, ReadError> {
+    let mut candidates = 0..reader.log_start_offset();
+    while !candidates.is_empty() {
+        let middle = candidates.start.midpoint(candidates.end);
+        match reader.entry_at(middle)? {
+            Some(entry) if entry.time_ms >= configured_ms => candidates.end = middle,
+            _ => candidates.start = middle + 1,
+        }
+    }
+    Ok(candidates.end)
 }
 
 impl Sink {
@@ -125,7 +146,7 @@ impl Sink {
         topic.files_at(&[]).await?;
         let session = status.begin(topic, &format!("sink-{}", hex::encode(&settings.path_hash()))).await?;
         let (state, reader) = (&session.state, session.reader()?);
-        let next = state.read(Row::Next)?.unwrap_or(reader.log_start_offset());
+        let next = state.read(Row::Next)?.map_or_else(|| first_offset(&reader, configured_ms), Ok)?;
         if reader.log_end_offset() < next {
             return Err(FileError::Unavailable("this node is still catching up with the topic".into()).into());
         }
