@@ -31,6 +31,8 @@ pub(crate) enum Cleared {
     Gone,
     /// It has changed, and must be [put back](Aside::put_back).
     Changed,
+    /// It may have a writer, and has not been watched for long enough.
+    TooEarly,
     /// It was no longer there.
     Absent,
 }
@@ -62,7 +64,7 @@ impl Aside {
         read(&root.descend(&parent)?.enter(&step)?, &name[parent.len()..], range)
     }
 
-    /// Whether there is nothing to wait for: the original has changed, is not there, or is known to be closed.
+    /// Whether an attempt to clear it is worthwhile now: the original has changed, is not there, or is known to be closed.
     pub(super) fn is_due(&self, parent: &Root) -> io::Result<bool> {
         let folder = parent.enter(&self.step)?;
         let Some((leaf, stamp)) = self.original(&folder)? else { return Ok(true) };
@@ -71,7 +73,7 @@ impl Aside {
     }
 
     /// Moves the original, or without a destination deletes it, unless it has changed.
-    pub fn clear(&self, root: &Root, destination: Option<&Root>) -> io::Result<Cleared> {
+    pub fn clear(&self, root: &Root, destination: Option<&Root>, has_been_watched: bool) -> io::Result<Cleared> {
         let Some(parent) = unless_absent(root.descend(&self.parent))? else { return Ok(Cleared::Absent) };
         let Some(folder) = unless_absent(parent.enter(&self.step))? else { return Ok(Cleared::Absent) };
         let Some((leaf, _)) = self.original(&folder)? else {
@@ -86,6 +88,7 @@ impl Aside {
 
         match destination {
             _ if step(&leaf, stamp) != self.step => return Ok(Cleared::Changed),
+            _ if writers != Writers::None && !has_been_watched => return Ok(Cleared::TooEarly),
             _ if writers == Writers::Some => return Err(changed()),
             Some(destination) => move_to(&place, &format!("{}{leaf}", self.parent), stamp, destination)?,
             None => place.remove()?,
@@ -148,10 +151,11 @@ mod tests {
         let writers = [&grown, &unchanged]
             .map(|it| fs::File::options().append(true).open(dir.path().join(&it.step).join("a.csv")));
         assert_eq!([&grown, &unchanged].map(|it| it.is_due(&root).unwrap()), [true, false]);
+        assert_eq!(unchanged.clear(&root, None, false).unwrap(), Cleared::TooEarly);
         drop(writers);
         assert!(unchanged.is_due(&root).unwrap());
-        assert_eq!(unchanged.clear(&root, None).unwrap(), Cleared::Gone);
-        assert_eq!(grown.clear(&root, None).unwrap(), Cleared::Changed);
+        assert_eq!(unchanged.clear(&root, None, false).unwrap(), Cleared::Gone);
+        assert_eq!(grown.clear(&root, None, false).unwrap(), Cleared::Changed);
         assert_eq!(grown.put_back(&root).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(fs::read_to_string(&path).unwrap(), "new");
 

@@ -51,7 +51,7 @@ pub(crate) enum Met<'a> {
     File(&'a str, Stamp),
     /// A link, a pipe or a device.
     Special(&'a str),
-    /// An original that lies [aside], and whether it need not be watched any longer.
+    /// An original that lies [aside], and whether it needs attention now.
     Aside(aside::Aside, bool),
     /// A name that cannot be sent, as far as it can be shown, and why.
     Odd(&'a str, &'a str),

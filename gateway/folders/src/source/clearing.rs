@@ -32,17 +32,20 @@ pub(super) struct Asides {
 
 struct Watched {
     until: Instant,
+    /// When the next attempt is. A scan can bring that forward, but not the end of the watch.
+    attempt_at: Instant,
     /// Set once an attempt has failed: when the next alert is due.
     alert_at: Option<Instant>,
 }
 
 impl Asides {
-    /// Watches an original for this long, unless that has begun already, or it `is_due` now.
+    /// Watches an original for this long, unless that has begun already. If it `is_due`, it is also looked at now.
     pub fn see(&self, aside: Aside, is_due: bool, watch: Duration) {
         let (mut all, now) = (self.watched.lock(), Instant::now());
-        let watched = all.entry(aside).or_insert(Watched { until: now + watch, alert_at: None });
+        let watched =
+            all.entry(aside).or_insert(Watched { until: now + watch, attempt_at: now + watch, alert_at: None });
         if is_due && watched.alert_at.is_none() {
-            watched.until = now;
+            watched.attempt_at = now;
         }
         self.added.notify_one();
     }
@@ -51,7 +54,7 @@ impl Asides {
     fn postpone(&self, aside: &Aside) -> bool {
         let (mut all, now) = (self.watched.lock(), Instant::now());
         let Some(watched) = all.get_mut(aside) else { return false };
-        watched.until = now + RETRY_PAUSE;
+        watched.attempt_at = now + RETRY_PAUSE;
         let is_due = watched.alert_at.is_none_or(|at| at <= now);
         if is_due {
             watched.alert_at = Some(now + ALERT_EVERY);
@@ -80,14 +83,14 @@ impl Source {
         let Medium::Folder(folder) = &self.origin.settings.medium else { return std::future::pending().await };
         loop {
             let now = Instant::now();
-            let next_at = self.asides.watched.lock().values().map(|watched| watched.until).min();
+            let next_at = self.asides.watched.lock().values().map(|watched| watched.attempt_at).min();
             tokio::select! {
                 () = self.asides.added.notified() => {}
                 () = sleep_until(next_at.unwrap_or(now)), if next_at.is_some() => {}
             }
             let now = Instant::now();
             let due = Vec::from_iter(
-                self.asides.watched.lock().iter().filter(|(_, it)| it.until <= now).map(|it| it.0.clone()),
+                self.asides.watched.lock().iter().filter(|(_, it)| it.attempt_at <= now).map(|it| it.0.clone()),
             );
             stream::iter(due).for_each_concurrent(CLEARED_AT_ONCE, |aside| self.clear_aside(folder, aside)).await;
             sleep(REST).await;
@@ -107,9 +110,10 @@ impl Source {
 
     async fn clear_aside(&self, folder: &Arc<Folder>, aside: Aside) {
         let (after, cleared) = (self.origin.settings.after.clone(), aside.clone());
+        let has_been_watched = self.asides.watched.lock().get(&aside).is_some_and(|it| it.until <= Instant::now());
         let clearing = folder.with_root(move |root| match after {
-            AfterDelivery::Move(Medium::Folder(to)) => cleared.clear(root, Some(&to.create()?)),
-            AfterDelivery::Delete => cleared.clear(root, None),
+            AfterDelivery::Move(Medium::Folder(to)) => cleared.clear(root, Some(&to.create()?), has_been_watched),
+            AfterDelivery::Delete => cleared.clear(root, None, has_been_watched),
             _ => Err(io::Error::other(
                 "an earlier setting has left a delivered original in .waybill-aside-*: move or delete it",
             )),
@@ -118,6 +122,10 @@ impl Source {
         match clearing.await {
             Ok(Cleared::Gone) => self.count_cleared(),
             Ok(Cleared::Absent) => {}
+            Ok(Cleared::TooEarly) => {
+                self.asides.watched.lock().entry(aside).and_modify(|watched| watched.attempt_at = watched.until);
+                return;
+            }
             Ok(Cleared::Changed) => {
                 if self.asides.postpone(&aside) {
                     status
