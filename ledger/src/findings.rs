@@ -192,6 +192,7 @@ pub struct Findings(Arc<Shared>);
 struct Shared {
     /// The latest finding of each key, and how many there were.
     pending: Mutex<BTreeMap<Key, (Finding, u64)>>,
+    last_command_ms: Mutex<u64>,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -217,6 +218,15 @@ impl Findings {
         std::mem::take(&mut *self.0.pending.lock()).into_values().collect()
     }
 
+    /// The time for this node's next command that raises alerts. The ledger takes two with one time for a command and its repeat.
+    pub fn command_time_ms(&self, now_ms: u64) -> u64 {
+        let mut last_ms = self.0.last_command_ms.lock();
+        // Beyond that, the clock has been set back.
+        let is_taken = (now_ms..now_ms.saturating_add(60_000)).contains(&last_ms);
+        *last_ms = if is_taken { *last_ms + 1 } else { now_ms };
+        *last_ms
+    }
+
     /// Calls `wake` after each new finding. Only the first caller is heard.
     pub fn subscribe(&self, wake: impl Fn() + Send + Sync + 'static) {
         let _ = self.0.wake.set(Box::new(wake));
@@ -229,6 +239,12 @@ mod tests {
 
     fn denied(node: u32, topic: u8) -> Finding {
         Finding::failed(Check::DeniedPull, Subject::Node(NodeId(node))).on(LedgerId::new(TopicId([topic; 16]), 0))
+    }
+
+    #[test]
+    fn no_two_commands_have_one_time() {
+        let findings = Findings::default();
+        assert_eq!([5, 5, 6, 900_000, 9].map(|now_ms| findings.command_time_ms(now_ms)), [5, 6, 7, 900_000, 9]);
     }
 
     #[test]

@@ -93,9 +93,9 @@ pub fn record(naming: &Naming, finding: Finding, count: u64) -> BoxFuture<'_, ()
         // This cuts it to size.
         let alone = Findings::default();
         (0..count).for_each(|_| alone.raise(finding.clone()));
-        let raise = Raise { node: ledgers.node, time_ms: ledgers.now_ms(), findings: alone.take() };
+        let command = raising(ledgers, alone.take());
         if ledgers.system().rules().know_alerts()
-            && let Ok(Ok(started)) = timeout(RECORD_TIMEOUT, write(ledgers, AlertCommand::Raise(raise))).await
+            && let Ok(Ok(started)) = timeout(RECORD_TIMEOUT, write(ledgers, command)).await
         {
             return announce(naming, &started);
         }
@@ -115,7 +115,7 @@ async fn order_findings(naming: Naming, raised: Arc<Notify>) {
             raised.notified().await;
             continue;
         }
-        let command = AlertCommand::Raise(Raise { node: ledgers.node, time_ms: ledgers.now_ms(), findings });
+        let command = raising(ledgers, findings);
         let started = loop {
             match write(ledgers, command.clone()).await {
                 Ok(started) => break started,
@@ -125,6 +125,11 @@ async fn order_findings(naming: Naming, raised: Arc<Notify>) {
         announce(&naming, &started);
         sleep(if started.is_empty() { REPEATS_PAUSE } else { PAUSE }).await;
     }
+}
+
+fn raising(ledgers: &Ledgers, findings: Vec<(Finding, u64)>) -> AlertCommand {
+    let time_ms = ledgers.consensus.findings().command_time_ms(ledgers.now_ms());
+    AlertCommand::Raise(Raise { node: ledgers.node, time_ms, findings })
 }
 
 fn announce(naming: &Naming, started: &[u64]) {
