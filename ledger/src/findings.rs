@@ -18,6 +18,8 @@ const PENDING_PER_SUBJECT_MAX: usize = 128;
 /// The limits of a finding. Its texts can quote a partner's.
 const TEXT_BYTES_MAX: usize = 400;
 const EVIDENCE_MAX: usize = 16;
+/// If the last command's time is further ahead than this, the clock has been set back.
+const COMMAND_AHEAD_MS_MAX: u64 = 60_000;
 
 macro_rules! checks {
     ($($variant:ident, $kind:literal, $summary:literal;)*) => {
@@ -135,7 +137,8 @@ impl Finding {
         (self.subject.clone(), self.kind.clone(), self.topic, feature)
     }
 
-    fn truncate(&mut self) {
+    /// Cuts it to the size that a ledger takes.
+    pub fn truncate(&mut self) {
         self.evidence.truncate(EVIDENCE_MAX);
         for text in self.evidence.iter_mut().map(|(_, value)| value).chain([&mut self.summary]) {
             let end = (0..=TEXT_BYTES_MAX.min(text.len())).rfind(|end| text.is_char_boundary(*end));
@@ -221,8 +224,7 @@ impl Findings {
     /// The time for this node's next command that raises alerts. The ledger takes two with one time for a command and its repeat.
     pub fn command_time_ms(&self, now_ms: u64) -> u64 {
         let mut last_ms = self.0.last_command_ms.lock();
-        // Beyond that, the clock has been set back.
-        let is_taken = (now_ms..now_ms.saturating_add(60_000)).contains(&last_ms);
+        let is_taken = (now_ms..now_ms.saturating_add(COMMAND_AHEAD_MS_MAX)).contains(&last_ms);
         *last_ms = if is_taken { *last_ms + 1 } else { now_ms };
         *last_ms
     }

@@ -28,9 +28,13 @@ pub(crate) fn begins_file_system(path: &Path) -> bool {
     both.is_some_and(|(here, above)| here.dev() != above.dev() || here.ino() == above.ino())
 }
 
-/// The mount points of `/etc/fstab`.
-pub(crate) fn listed() -> Vec<PathBuf> {
-    points_in(&String::from_utf8_lossy(&std::fs::read("/etc/fstab").unwrap_or_default()))
+/// A mount point at or above a path that `/etc/fstab` has, and at which nothing is mounted.
+pub(crate) fn missing_above(path: &Path) -> Option<PathBuf> {
+    missing_in(&String::from_utf8_lossy(&std::fs::read("/etc/fstab").unwrap_or_default()), path)
+}
+
+fn missing_in(fstab: &str, path: &Path) -> Option<PathBuf> {
+    points_in(fstab).into_iter().find(|point| path.starts_with(point) && !is_mount_point(point))
 }
 
 fn points_in(fstab: &str) -> Vec<PathBuf> {
@@ -48,6 +52,13 @@ mod tests {
         let plain = tempfile::tempdir().unwrap();
         let paths = [Path::new("/"), Path::new("/proc"), plain.path(), &plain.path().join("missing")];
         assert_eq!(paths.map(|path| require(path).is_ok()), [true, true, false, false]);
+    }
+
+    #[test]
+    fn only_the_mounts_above_a_path_are_missed() {
+        let fstab = "/dev/a / ext4\n//nas/x /no/share cifs\n";
+        assert_eq!(missing_in(fstab, Path::new("/no/share/sent")), Some("/no/share".into()));
+        assert_eq!(missing_in(fstab, Path::new("/no/shared/sent")), None);
     }
 
     #[test]

@@ -1,8 +1,5 @@
 //! What sources and sinks share: opening their topic and their state, and telling operators when they pause.
 
-use waybill_broker::observe::alerts;
-use waybill_storage::table::Table;
-
 use crate::medium::Medium;
 use crate::state::State;
 use metrics::{Gauge, gauge};
@@ -15,10 +12,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{Event, FileError, FileTopic, Stage};
+use waybill_broker::observe::alerts;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_ledger::partition::{ReadError, Reader};
+use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
+use waybill_storage::table::Table;
 use waybill_tasks::{blocking, tick};
-use waybill_types::LedgerId;
+use waybill_types::{LedgerId, Offset};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const CLOSED_POLL: Duration = Duration::from_millis(50);
@@ -184,6 +183,11 @@ impl Session {
     /// Something that has happened to a file just now.
     pub fn event(&self, stage: Stage, reason: impl Display) -> Event {
         Event { time_ms: self.status.broker.ledgers.now_ms(), stage, reason: reason.to_string() }
+    }
+
+    /// `None` if the ledger is cut there.
+    pub fn manifest(&self, offset: Offset) -> Result<Option<Arc<BatchEntry>>, Failure> {
+        Ok(self.reader()?.entry_at(offset)?.filter(|entry| entry.base_offset == offset))
     }
 
     pub fn reader(&self) -> Result<Reader, FileError> {

@@ -1,8 +1,7 @@
 //! The tables `[[source]]` and `[[sink]]`.
 
-use super::bucket_credentials;
-
 use super::WEEK_MS;
+use super::bucket_credentials;
 use super::process::ProcessConfig;
 use super::values::{Environment, Mistakes, Values, flag, number};
 use std::collections::BTreeSet;

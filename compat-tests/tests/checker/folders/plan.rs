@@ -43,6 +43,8 @@ pub enum Fault {
     UnmountedSink {
         restarts: bool,
     },
+    /// The share breaks off and comes back after each of these times, and every other time the node has just been killed and started.
+    UnsteadySink([Duration; 12]),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +53,8 @@ pub enum Habit {
     Single,
     /// Drops small files in quick succession.
     Burst,
+    /// Drops small files for several seconds, so that the sink is always at work.
+    Stream,
     /// Pauses with its file open, while another file is finished.
     PausedExport,
     /// Stalls under `NAME.filepart`, as WinSCP does, and then renames the file.
@@ -105,6 +109,7 @@ impl Route {
             Fault::None if self.writes_at_server => Some(Habit::PausedExport),
             Fault::None if self.removes_originals() => Some(Habit::DropAgain),
             Fault::AbsentPartner if !self.removes_originals() => Some(Habit::Daily),
+            Fault::UnsteadySink(_) => Some(Habit::Stream),
             Fault::FullSink | Fault::UnmountedSink { .. } => match self.sender {
                 Sender::Command => Some(Habit::SendAndRemove),
                 _ => Some(Habit::Single),
@@ -144,7 +149,7 @@ fn routes(random: &mut Random) -> Vec<Route> {
     routes.collect()
 }
 
-fn faults(random: &mut Random) -> [Fault; 6] {
+fn faults(random: &mut Random) -> [Fault; 7] {
     let mut faults = [
         Fault::None,
         Fault::KillSender([random.millis(500, 2000), random.millis(500, 2500)]),
@@ -152,6 +157,7 @@ fn faults(random: &mut Random) -> [Fault; 6] {
         Fault::AbsentPartner,
         Fault::FullSink,
         Fault::UnmountedSink { restarts: random.below(2) == 0 },
+        Fault::UnsteadySink(std::array::from_fn(|_| random.millis(0, 150))),
     ];
     random.shuffle(&mut faults[1..]);
     faults

@@ -15,6 +15,9 @@ use super::verdict::Verdict;
 use super::writer::Writer;
 use crate::checker::Report;
 
+/// About how long a sink needs to notice that its share is back.
+const AT_WORK_AGAIN: Duration = Duration::from_secs(1);
+
 pub fn run(seed: u64, mount: Mount, report: &mut Report) {
     command::require(&["rsync", "--version"], "rsync");
     let started = Instant::now();
@@ -56,6 +59,7 @@ fn run_phase(phase: &Phase, writers: &mut [Writer], acme: &Site, globex: &mut Si
         Fault::None => write(phase, writers, || ()),
         Fault::KillSender(pauses) => write(phase, writers, || kill_after(&pauses, acme)),
         Fault::KillPartner(pauses) => write(phase, writers, || kill_after(&pauses, globex)),
+        Fault::UnsteadySink(pauses) => write(phase, writers, || break_off_after(&pauses, globex)),
         Fault::AbsentPartner => {
             globex.machine().kill();
             let finished_before: Vec<_> = writers.iter().map(|writer| writer.versions.len()).collect();
@@ -93,5 +97,17 @@ fn kill_after(pauses: &[Duration], site: &Site) {
     for pause in pauses {
         sleep(*pause);
         site.kill_and_start();
+    }
+}
+
+fn break_off_after(pauses: &[Duration], site: &mut Site) {
+    for (index, pause) in pauses.iter().enumerate() {
+        if index % 2 == 0 {
+            site.kill_and_start();
+        }
+        sleep(*pause);
+        site.share.unmount();
+        site.share.mount();
+        sleep(AT_WORK_AGAIN);
     }
 }

@@ -50,6 +50,7 @@ impl<'a> Writer<'a> {
         match habit {
             Habit::Single => self.drop_small_files(1),
             Habit::Burst => self.drop_small_files(8),
+            Habit::Stream => self.drop_stream(),
             Habit::PausedExport => self.export_with_pause(),
             Habit::StalledUpload => self.upload_with_stall(),
             Habit::StalledRsync => self.rsync_with_stall(),
@@ -71,6 +72,13 @@ impl<'a> Writer<'a> {
     fn drop_small_files(&mut self, count: usize) {
         let files = (0..count).map(|_| self.compose("edi", 2_000)).collect();
         self.drop_files(files);
+    }
+
+    fn drop_stream(&mut self) {
+        for _ in 0..25 {
+            self.drop_small_files(6);
+            sleep(COMMAND_PAUSE);
+        }
     }
 
     fn export_with_pause(&mut self) {

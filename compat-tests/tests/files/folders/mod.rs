@@ -70,14 +70,14 @@ impl<'o> Story<'o> {
 
     /// Waits until `waybill file log` has a line for a name with this state and this in its reason.
     fn logs(&self, node: &str, topic: &str, name: &str, state: &str, reason: &str) -> Value {
+        eventually(&format!("{name} is {state}: {reason}"), LIMIT, || self.log_line(node, topic, name, state, reason))
+    }
+
+    fn log_line(&self, node: &str, topic: &str, name: &str, state: &str, reason: &str) -> Option<Value> {
         let words = ["file", "log", topic, name, "--json", "--bootstrap-server", &self.organisations.kafka(node)];
-        eventually(&format!("{name} is {state}: {reason}"), LIMIT, || {
-            let text = self.organisations.try_waybill(&words).text();
-            let mut lines = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
-            lines.find(|line| {
-                line["name"] == name && line["state"] == state && line["reason"].to_string().contains(reason)
-            })
-        })
+        let text = self.organisations.try_waybill(&words).text();
+        let mut lines = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+        lines.find(|line| line["name"] == name && line["state"] == state && line["reason"].to_string().contains(reason))
     }
 
     fn create(&self, topic: &str, settings: &[(&str, &str)]) {

@@ -1,5 +1,6 @@
 //! Programs that write into a source pause, use temporary names, write triggers, and use a name again.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
@@ -119,4 +120,31 @@ fn a_file_that_expires_undelivered_has_an_alert_and_its_original_stays() {
     assert_eq!(story.entries("out"), "order");
     story.put("out/order", "urgent");
     story.reaches("acme", "files_sent_total", 2);
+}
+
+#[test]
+fn a_version_that_is_overwritten_while_it_waits_for_the_one_before_has_an_alert() {
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let mut story = Story::new(&organisations);
+    // Without a reader, each new version waits for seconds until the last one is withdrawn.
+    story.source("acme", "_orders", "out", "");
+    story.put("out/orders.csv", "the first");
+    story.start(&["acme", "globex"]);
+    story.reaches("acme", "files_sent_total", 1);
+
+    let accounted_for = || {
+        let alerts = alerts::list(&organisations.http("acme"));
+        let skipped = alerts.iter().find(|alert| alert["kind"] == "source-skipped");
+        story.metric("acme", "files_sent_total") as u64 + skipped.map_or(0, |alert| alert["count"].as_u64().unwrap())
+    };
+    let mut settled_times = BTreeSet::new();
+    for count in 2..=4 {
+        story.put("out/orders.csv", count.to_string());
+        eventually("the version has settled", LIMIT, || {
+            let waiting = story.log_line("acme", "_orders", "orders.csv", "waiting", "being sent");
+            let is_waiting = waiting.is_some_and(|line| settled_times.insert(line["time"].to_string()));
+            (is_waiting || accounted_for() == count).then_some(())
+        });
+    }
+    eventually("each version is sent or has an alert", LIMIT, || (accounted_for() == 4).then_some(()));
 }

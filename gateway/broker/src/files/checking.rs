@@ -110,13 +110,7 @@ async fn check(topic: &FileTopic, offsets: &[Offset]) -> Result<Vec<Offset>, Fil
             Ok(file) => file.check().await.map(|()| true),
             Err(error) => Err(error),
         };
-        let is_done = match is_done {
-            Ok(is_done) => is_done,
-            Err(FileError::NoFile | FileError::Mismatch) => true,
-            Err(FileError::OriginalGone) => log.entries(&[*offset])?.iter().all(|it| topic.has_reached_a_reader(it)),
-            Err(_) => false,
-        };
-        if !is_done {
+        if !is_done.unwrap_or_else(|error| topic.is_final(&error, *offset)) {
             left.push(*offset);
         }
     }

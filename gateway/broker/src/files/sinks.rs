@@ -1,6 +1,6 @@
 //! What a sink needs of its topic.
 
-use super::{Delivery, File, FileTopic, checking, delivery};
+use super::{Delivery, File, FileError, FileTopic, checking, delivery};
 use waybill_ledger::partition::BatchEntry;
 use waybill_types::Offset;
 
@@ -13,6 +13,17 @@ impl FileTopic {
     /// Whether the organisation's signature for a file is certified.
     pub fn is_signed(&self, manifest: Offset) -> bool {
         checking::is_signed(&self.log, manifest)
+    }
+
+    /// Whether another attempt to check a file would fail as this one has.
+    pub fn is_final(&self, error: &FileError, manifest: Offset) -> bool {
+        match error {
+            FileError::NoFile | FileError::Mismatch => true,
+            FileError::OriginalGone => {
+                self.log.entries(&[manifest]).is_ok_and(|found| found.iter().all(|it| self.has_reached_a_reader(it)))
+            }
+            _ => false,
+        }
     }
 
     /// Whether any reader has signed for a file. If its original is gone after that, it is not expected back.

@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use waybill_ledger::manifest::NAME_BYTES_MAX;
-
 use waybill_tasks::blocking;
 use waybill_types::digest::Hasher;
 

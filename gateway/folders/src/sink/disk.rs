@@ -53,6 +53,12 @@ impl Disk {
         blocking(move || disk.open_now(&state)).await
     }
 
+    /// The folder in which the last session had its temporary files, and its entries.
+    pub async fn list_last_temporary_dir(self: &Arc<Self>, state: &Arc<State>) -> io::Result<(Root, Vec<String>)> {
+        let (disk, state) = (self.clone(), state.clone());
+        blocking(move || disk.list_last_now(disk.open_now(&state)?, &state)).await
+    }
+
     pub async fn occupants(
         self: &Arc<Self>,
         state: &Arc<State>,
@@ -74,6 +80,18 @@ impl Disk {
             Ok(names.iter().map(look).collect())
         });
         looking.await
+    }
+
+    /// A file counts as written unless this finds it, so a disk that goes meanwhile must not pass for an empty folder.
+    fn list_last_now(&self, opened: Opened, state: &State) -> io::Result<(Root, Vec<String>)> {
+        let last = match read_path(state, Row::TemporaryDir)? {
+            Some(dir) if dir == self.temporary_dir() => opened.temporary,
+            Some(dir) => unless_absent(Root::open(&dir))?.unwrap_or(opened.root),
+            None => opened.root,
+        };
+        let entries = last.entries()?;
+        self.check_mounts(state)?;
+        Ok((last, entries))
     }
 
     fn open_now(&self, state: &State) -> io::Result<Opened> {
@@ -108,7 +126,8 @@ impl Disk {
         match &self.mount {
             Some(mount) => mounts::require(mount)?,
             None => {
-                let known = mounts::listed().into_iter().chain(remembered.clone()).chain(last_mount.clone());
+                let known =
+                    mounts::missing_above(&path).into_iter().chain(remembered.clone()).chain(last_mount.clone());
                 known.filter(|point| path.starts_with(point)).try_for_each(|point| mounts::require(&point))?;
             }
         }
@@ -133,7 +152,7 @@ impl Disk {
     }
 }
 
-pub(super) fn read_path(state: &State, row: Row) -> io::Result<Option<PathBuf>> {
+fn read_path(state: &State, row: Row) -> io::Result<Option<PathBuf>> {
     Ok(state.read::<Bytes>(row)?.map(|bytes| OsStr::from_bytes(&bytes).into()))
 }
 
@@ -168,6 +187,32 @@ fn is_dot_file_at_home(root: &Folder, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_disk_that_goes_during_the_recovery_does_not_look_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        let [share, mount] = ["share", "mount"].map(|name| dir.path().join(name));
+        // A mount point that can go without privileges.
+        std::os::unix::fs::symlink("/", &mount).unwrap();
+        let disk = Disk {
+            folder: Arc::new(Folder::new(&share.join("in"))),
+            mount: Some(mount.clone()),
+            temporary_dir: Some(share.join("temp")),
+            permissions: Permissions::default(),
+            last_mount: Mutex::default(),
+        };
+        let state = State::open(&dir.path().join("state")).unwrap();
+        write_path(&state, Row::TemporaryDir, disk.temporary_dir());
+        let opened = disk.open_now(&state).unwrap();
+        opened.temporary.temporary("7").create().unwrap();
+
+        std::fs::rename(&share, dir.path().join("detached")).unwrap();
+        assert_eq!(disk.list_last_now(opened.clone(), &state).unwrap().1, [".waybill-7"]);
+
+        std::fs::remove_file(mount).unwrap();
+        let error = disk.list_last_now(opened, &state).unwrap_err();
+        assert!(error.to_string().starts_with("nothing is mounted"), "{error}");
+    }
 
     #[test]
     fn dot_files_are_refused_in_and_on_the_way_through_a_home() {

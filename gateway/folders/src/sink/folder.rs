@@ -4,16 +4,15 @@
 //! 2. The state says, durably, that the files are written.
 //! 3. The temporary files are renamed, in order and until one fails.
 //!
-//! After a crash, a file has appeared if the state says so and its temporary file is gone. Nothing depends on whether the file
-//! itself is still there.
+//! After a crash, or a rename without an answer, a file has appeared if the state says so and its temporary file is gone. Nothing
+//! depends on whether the file itself is still there.
 
-use super::disk::{Disk, Opened, read_path, write_path};
+use super::disk::{Disk, Opened, write_path};
 use super::group::{GROUP_BYTES, Outcomes};
 use super::names::Admitted;
 use super::order::Setback;
 use super::{Pending, Sink, Target};
 use crate::medium::folder::{close_whole, unchanged};
-use crate::medium::unless_absent;
 use crate::root::{Place, Root, TEMPORARY_PREFIX};
 use crate::session::Failure;
 use crate::settings::Permissions;
@@ -37,23 +36,29 @@ const SYNCED_SINGLY_MAX: usize = 8;
 /// What waits between reading and writing a large file.
 const CHUNKS_QUEUED: usize = 8;
 const WRITE_BACK_BYTES: u64 = 16 << 20;
+/// What FUSE, NFS and SMB report when their server is gone.
+const CONNECTION_ERRORS: [Errno; 8] = [
+    Errno::IO,
+    Errno::NOTCONN,
+    Errno::CONNABORTED,
+    Errno::CONNRESET,
+    Errno::TIMEDOUT,
+    Errno::HOSTDOWN,
+    Errno::STALE,
+    Errno::AGAIN,
+];
 
 impl Sink {
     /// Makes the files pending again that a crash has left temporary.
     pub(super) async fn recover(&self) -> Result<(), Failure> {
         let Target::Disk(disk) = &self.target else { return Ok(()) };
         let state = &self.session.state;
-        let (root, last_dir) = (disk.open(state).await?.root, read_path(state, Row::TemporaryDir)?);
-        let listing = blocking(move || {
-            let last = last_dir.map_or(Ok(None), |dir| unless_absent(Root::open(&dir)))?.unwrap_or(root);
-            last.entries().map(|entries| (last, entries))
-        });
-        let (last, entries) = listing.await?;
+        let (last, entries) = disk.list_last_temporary_dir(state).await?;
         let prefix = format!("{TEMPORARY_PREFIX}{}-", state.id());
         let offsets: Vec<Offset> = entries.iter().filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect();
         let next = state.read(Row::Next)?.unwrap_or(0);
         for offset in offsets.iter().filter(|offset| **offset < next) {
-            self.manifest(*offset)?.inspect(|manifest| self.queue(manifest));
+            self.session.manifest(*offset)?.inspect(|manifest| self.queue(manifest));
         }
         self.discard(offsets.into_iter().map(|offset| self.temporary(&last, offset)).collect()).await?;
         write_path(state, Row::TemporaryDir, disk.temporary_dir());
@@ -80,10 +85,14 @@ impl Sink {
             let (files, permissions) = (Vec::from_iter(written.iter().cloned().zip(places.clone())), disk.permissions);
             // While this has the state, no later session can begin its recovery.
             let renaming = blocking(move || {
-                let failed = files
+                let mut failed = files
                     .iter()
                     .enumerate()
                     .find_map(|(at, (it, place))| Some((at, rename(place, &root, it, permissions).err()?)));
+                if let Some((_, error)) = failed.take_if(|(_, error)| leaves_outcome_open(error)) {
+                    // This ends the session, and the next one looks for the temporary file.
+                    return Err(error);
+                }
                 let left = failed.iter().flat_map(|(at, _)| &files[*at..]);
                 state.write(left.map(|(it, _)| Pending::row(it.offset(), &it.file.entry.sender, false)));
                 // The nodes give up their copies next.
@@ -115,6 +124,11 @@ impl Sink {
 
 fn count_written(outcomes: &Outcomes) -> usize {
     outcomes.iter().take_while(|outcome| outcome.is_ok()).count()
+}
+
+/// Whether a file server may have carried out a request whose answer was lost.
+fn leaves_outcome_open(error: &io::Error) -> bool {
+    Errno::from_io_error(error).is_some_and(|number| CONNECTION_ERRORS.contains(&number))
 }
 
 fn rename(temporary: &Place, root: &Root, it: &Admitted, permissions: Permissions) -> io::Result<()> {

@@ -18,9 +18,9 @@ use waybill_types::files::DropReason;
 const SEARCHED_FOR: Duration = Duration::from_secs(15);
 
 impl Sink {
-    /// Why a file is not read at all, if it is dropped.
+    /// Why a file is not read at all, if it is dropped. A withdrawal is also noted for [`Self::has_lost_its_data`].
     pub(super) fn why_dropped(&self, offset: Offset) -> Result<Option<Setback>, Failure> {
-        let Some(manifest) = self.manifest(offset)? else {
+        let Some(manifest) = self.session.manifest(offset)? else {
             return Ok(Some(Setback::Lost(Check::FileMissed, "it has expired".into())));
         };
         let Some(reason) = manifest.dropped else { return Ok(None) };
@@ -40,9 +40,9 @@ impl Sink {
             return Ok(Some(Setback::Waits("its sender has dropped it, and may have our signature")));
         }
 
-        self.session
-            .state
-            .write((reason == DropReason::Withdrawn).then(|| Row::Withdrawn.set(&reader.log_end_offset())));
+        if reason == DropReason::Withdrawn {
+            self.session.state.write([Row::Withdrawn.set(&reader.log_end_offset())]);
+        }
         let is_missed = reason == DropReason::Expired
             || reason == DropReason::Replaced && self.settings.on_existing != OnExisting::Replace;
         let reason = format!("it was {reason} before it had arrived");
@@ -67,7 +67,7 @@ impl Sink {
         if let Some(setback) = self.why_dropped(offset)? {
             return Ok(setback);
         }
-        let Some(manifest) = self.manifest(offset)? else { return Ok(error.into()) };
+        let Some(manifest) = self.session.manifest(offset)? else { return Ok(error.into()) };
         let dropped = self.unwritten.lock().get(offset).and_then(|waiting| waiting.dropped);
         Ok(match (error, dropped) {
             (FileError::Mismatch, _) => Setback::Skipped("it does not match its manifest".into()),

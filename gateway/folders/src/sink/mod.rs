@@ -178,7 +178,7 @@ impl Sink {
                 self.unchecked.add(&sender, offset);
                 continue;
             }
-            let file = self.manifest(offset)?.and_then(|entry| entry.file()).unwrap_or(offset);
+            let file = self.session.manifest(offset)?.and_then(|entry| entry.file()).unwrap_or(offset);
             self.unwritten.lock().add(offset, &sender, file, self.session.status.broker.ledgers.now_ms());
             self.backlog.add(&sender, offset);
         }
@@ -254,11 +254,6 @@ impl Sink {
         unwritten.add(offset, &manifest.sender, manifest.file().unwrap_or(offset), manifest.time_ms);
         self.session.state.write([Pending::row(offset, &manifest.sender, false)]);
         self.backlog.add(&manifest.sender, offset);
-    }
-
-    /// `None` if the ledger is cut there.
-    fn manifest(&self, offset: Offset) -> Result<Option<Arc<BatchEntry>>, Failure> {
-        Ok(self.session.reader()?.entry_at(offset)?.filter(|entry| entry.base_offset == offset))
     }
 
     /// What the state says of a file that needs no further attempt.

@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_broker::files::{Event, FileError, Stage};
+use waybill_broker::files::{Event, Stage};
 use waybill_ledger::organisation::sinks::Unwritten;
 use waybill_node::health::Waiter;
 use waybill_node::kept_files;
@@ -103,7 +103,7 @@ impl Sink {
         let topic = &self.session.topic;
         let mut due = Vec::new();
         for &offset in page {
-            match self.manifest(offset)? {
+            match self.session.manifest(offset)? {
                 Some(it) if it.dropped.is_none() && !self.is_us(&it.sender) && !topic.is_signed(offset) => due.push(it),
                 _ => self.forget_unless_waiting(offset),
             }
@@ -116,10 +116,7 @@ impl Sink {
             let offset = manifest.base_offset;
             match async { file?.check().await }.await {
                 Ok(()) => self.on_checked(offset, &manifest.sender),
-                Err(FileError::NoFile | FileError::Mismatch) => self.forget_unless_waiting(offset),
-                Err(FileError::OriginalGone) if topic.has_reached_a_reader(manifest) => {
-                    self.forget_unless_waiting(offset)
-                }
+                Err(error) if topic.is_final(&error, offset) => self.forget_unless_waiting(offset),
                 Err(_) => left.push(offset),
             }
         }

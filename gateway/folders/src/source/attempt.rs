@@ -3,7 +3,7 @@
 use super::Source;
 use super::sending::RESUMED_BYTES;
 use super::tracker::{Outcome, Sent};
-use super::unsent::{Obstacle, Seen};
+use super::unsent::{Obstacle, Queued, Seen};
 use crate::medium::{self, Inspected};
 use crate::patterns::is_data_of;
 use crate::session::Failure;
@@ -22,7 +22,8 @@ use waybill_broker::files::FileError;
 use waybill_ledger::findings::Check;
 use waybill_types::files::DropReason;
 
-pub(super) const OVERWRITTEN: &str = "a file was changed before it could be sent, so only its new content is";
+pub(super) const OVERWRITTEN: &str =
+    "a file was overwritten before it could be sent: only its new content will be sent";
 const CLAIM_POLL: Duration = Duration::from_millis(20);
 
 pub(super) struct Attempt {
@@ -31,15 +32,17 @@ pub(super) struct Attempt {
     pub place: u64,
     pub key: Key,
     pub seen: Seen,
+    /// See [`Queued::was_open`].
+    was_open: bool,
 }
 
 impl Attempt {
     /// Must be called in the order of the places.
-    pub fn new(source: Arc<Source>, place: u64, key: Key, seen: Seen) -> Self {
+    pub fn new(source: Arc<Source>, Queued { place, key, seen, was_open }: Queued) -> Self {
         if !source.origin.settings.order_timeout.is_zero() {
             source.turns.enter(place, seen.stamp.size > RESUMED_BYTES);
         }
-        Attempt { source, place, key, seen }
+        Attempt { source, place, key, seen, was_open }
     }
 
     /// Fails if the session must end. The file then keeps its turn, so that no later one overtakes it.
@@ -60,7 +63,10 @@ impl Attempt {
             // A manifest may still reach the ledger, which only a recovery finds out.
             Err(failure @ Failure::Topic(FileError::Unavailable(_) | FileError::NoTopic(_))) => return Err(failure),
             Err(Failure::Storage(error)) if error.kind() == ErrorKind::NotFound => Err(Obstacle::Absent),
-            Err(Failure::Storage(error)) if error.kind() == ErrorKind::Interrupted => Err(Obstacle::Changed),
+            Err(Failure::Storage(error)) if error.kind() == ErrorKind::Interrupted => {
+                self.record(Check::SourceSkipped, OVERWRITTEN).await;
+                Err(Obstacle::Changed)
+            }
             Err(failure) => {
                 source.session.status.alert(Check::SourceSkipped, &failure, Some(("size", self.seen.stamp.size)));
                 Err(Obstacle::Failed(failure.to_string()))
@@ -106,7 +112,10 @@ impl Attempt {
         if *is_trigger && self.awaits_data() {
             return Ok(Err(Obstacle::AwaitsData));
         }
-        let inspected = self.unless_stuck(source.origin.settings.medium.inspect(name, *stamp)).await?;
+        let inspected = match self.unless_stuck(source.origin.settings.medium.inspect(name, *stamp)).await {
+            Err(error) if error.kind() == ErrorKind::Interrupted && self.was_open => return Ok(Err(Obstacle::Changed)),
+            inspected => inspected?,
+        };
         if source.is_open(name, inspected.writers) {
             return Ok(Err(Obstacle::Open));
         }
@@ -115,13 +124,7 @@ impl Attempt {
             Some(earlier) if earlier.stamp == Some(*stamp) || !self.supersedes(earlier, inspected).await? => {
                 Sent { stamp: Some(*stamp), ..earlier }
             }
-            _ => match self.send().await {
-                Err(Failure::Storage(error)) if error.kind() == ErrorKind::Interrupted => {
-                    self.record(Check::SourceSkipped, OVERWRITTEN).await;
-                    return Ok(Err(Obstacle::Changed));
-                }
-                sent => sent?,
-            },
+            _ => self.send().await?,
         };
         if *is_trigger {
             source.tracker.lock().note_trigger(self.key, name);
@@ -172,7 +175,8 @@ impl Attempt {
         self.source.origin.settings.resends || self.seen.is_trigger
     }
 
-    /// Tells that from `chmod`, `chown` and `ln`, which change a stamp too. `cp -p` changes neither its time nor its attributes.
+    /// Whether a file with the same content and a new stamp has been written again. `chmod`, `chown` and `ln` change a stamp too, and
+    /// show in the attributes. `cp -p` keeps both those and the modification time.
     fn is_written_again(&self, earlier: Sent, inspected: Inspected) -> Result<bool, Failure> {
         let (session, modified_ns) = (&self.source.session, self.seen.stamp.modified_ns);
         Ok(match earlier.stamp {

@@ -4,6 +4,8 @@ use super::Source;
 use crate::medium::aside::{Aside, Cleared};
 use crate::medium::folder::Folder;
 use crate::medium::{Medium, Stamp, changed};
+use crate::mounts;
+use crate::root::Root;
 use crate::session::{ALERT_EVERY, Failure};
 use crate::settings::AfterDelivery;
 use crate::system::Writers;
@@ -112,7 +114,9 @@ impl Source {
         let (after, cleared) = (self.origin.settings.after.clone(), aside.clone());
         let has_been_watched = self.asides.watched.lock().get(&aside).is_some_and(|it| it.until <= Instant::now());
         let clearing = folder.with_root(move |root| match after {
-            AfterDelivery::Move(Medium::Folder(to)) => cleared.clear(root, Some(&to.create()?), has_been_watched),
+            AfterDelivery::Move(Medium::Folder(to)) => {
+                cleared.clear(root, Some(&open_destination(&to)?), has_been_watched)
+            }
             AfterDelivery::Delete => cleared.clear(root, None, has_been_watched),
             _ => Err(io::Error::other(
                 "an earlier setting has left a delivered original in .waybill-aside-*: move or delete it",
@@ -155,5 +159,16 @@ impl Source {
     fn count_cleared(&self) {
         metrics::counter!("waybill_source_cleared_files_total", "topic" => self.origin.settings.topic.clone())
             .increment(1);
+    }
+}
+
+/// Creates `move.to` if need be, but not below the mount point of a disk that is away.
+fn open_destination(folder: &Folder) -> io::Result<Root> {
+    match mounts::missing_above(&folder.resolved()) {
+        Some(point) => Err(io::Error::other(format!(
+            "move.to is below {}, where nothing is mounted: mount it, or remove it from /etc/fstab",
+            point.display()
+        ))),
+        None => folder.create(),
     }
 }

@@ -138,9 +138,9 @@ impl Source {
                 running.push(jobs.job("source-file", self.clone().carry_out(key, task)));
             }
             while running.len() < TASKS_MAX
-                && let Some((place, key, seen)) = self.unsent.lock().poll()
+                && let Some(queued) = self.unsent.lock().poll()
             {
-                running.push(jobs.job("source-file", Attempt::new(self.clone(), place, key, seen).run()));
+                running.push(jobs.job("source-file", Attempt::new(self.clone(), queued).run()));
             }
             if self.unsent.lock().poll_room() {
                 self.origin.changed.notify_one();

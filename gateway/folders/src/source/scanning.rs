@@ -1,20 +1,19 @@
 //! Finds out what a source has. Only scans say that: the system's notifications, which miss other machines' writes, bring the
 //! next one forward.
 
+use super::Source;
 use super::attempt::OVERWRITTEN;
 use super::unsent::Seen;
-use crate::mounts;
-
-use super::Source;
 use crate::medium::folder::{self, Folder};
 use crate::medium::{Medium, Met, Stamp};
+use crate::mounts;
 use crate::root::{Root, check_name};
 use crate::session::{ALERT_EVERY, Failure};
 use crate::state::{Key, Row};
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::fmt::Display;
-use std::io::{self};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;

@@ -80,8 +80,7 @@ impl Source {
 
     /// False also if the ledger is cut there, and cannot say.
     pub(super) fn has_reached_nobody(&self, manifest: Offset) -> Result<bool, Failure> {
-        let entry = self.session.reader()?.entry_at(manifest)?.filter(|entry| entry.base_offset == manifest);
-        Ok(entry.is_some_and(|entry| !self.session.topic.has_reached_a_reader(&entry)))
+        Ok(self.session.manifest(manifest)?.is_some_and(|entry| !self.session.topic.has_reached_a_reader(&entry)))
     }
 
     pub(super) fn first_chunk(&self, manifest: Offset) -> Result<Option<Arc<BatchEntry>>, Failure> {

@@ -32,6 +32,15 @@ impl Seen {
     }
 }
 
+/// A file that is due for an attempt.
+pub(super) struct Queued {
+    pub place: u64,
+    pub key: Key,
+    pub seen: Seen,
+    /// Whether the last attempt found it open. A change is then its writer going on, and loses no version.
+    pub was_open: bool,
+}
+
 /// Why an attempt has not sent a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
@@ -156,11 +165,11 @@ impl Unsent {
         next_at
     }
 
-    /// The next file to send, with its place.
-    pub fn poll(&mut self) -> Option<(u64, Key, Seen)> {
+    /// The next file to send.
+    pub fn poll(&mut self) -> Option<Queued> {
         std::iter::from_fn(|| self.queue.pop_first()).find_map(|(place, key)| {
             let entry = self.entries.get(&key).filter(|entry| entry.step == Step::Placed(place))?;
-            Some((place, key, entry.seen.clone()))
+            Some(Queued { place, key, seen: entry.seen.clone(), was_open: entry.obstacle == Some(Obstacle::Open) })
         })
     }
 
@@ -256,7 +265,7 @@ mod tests {
         unsent.begin_scan();
         files.iter().for_each(|(name, time)| _ = unsent.see(key(name), seen(name, *time), now));
         unsent.end_scan(now, now + SETTLE);
-        Vec::from_iter(std::iter::from_fn(|| unsent.poll()).map(|(.., seen)| seen.name)).join(" ")
+        Vec::from_iter(std::iter::from_fn(|| unsent.poll()).map(|queued| queued.seen.name)).join(" ")
     }
 
     #[test]

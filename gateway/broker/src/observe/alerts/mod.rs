@@ -13,7 +13,7 @@
 mod view;
 
 pub use view::{AlertView, rounded};
-pub use waybill_ledger::findings::{Check, Finding, Findings, Subject, UNUSUAL, Unusual};
+pub use waybill_ledger::findings::{Check, Finding, Subject, UNUSUAL, Unusual};
 pub use waybill_ledger::organisation::alerts::{Alert, Expected};
 
 use std::sync::Arc;
@@ -87,13 +87,11 @@ pub fn start(naming: Naming, tasks: &Tasks) {
 
 /// Raises a finding `count` times, and resolves when that survives a crash. For what happens once, and so is not found again after a
 /// restart. If the organisation's ledger does not answer in time, the finding waits in memory like any other.
-pub fn record(naming: &Naming, finding: Finding, count: u64) -> BoxFuture<'_, ()> {
+pub fn record(naming: &Naming, mut finding: Finding, count: u64) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         let ledgers = &naming.ledgers;
-        // This cuts it to size.
-        let alone = Findings::default();
-        (0..count).for_each(|_| alone.raise(finding.clone()));
-        let command = raising(ledgers, alone.take());
+        finding.truncate();
+        let command = raising(ledgers, vec![(finding.clone(), count)]);
         if ledgers.system().rules().know_alerts()
             && let Ok(Ok(started)) = timeout(RECORD_TIMEOUT, write(ledgers, command)).await
         {
