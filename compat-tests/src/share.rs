@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 
 use crate::command;
 use crate::disk::Disk;
@@ -33,7 +34,7 @@ pub struct Share {
     /// Where the node's machine has it.
     pub mount_point: PathBuf,
     mount: Mount,
-    processes: Vec<Running>,
+    processes: Mutex<Vec<Running>>,
     harness: Harness,
 }
 
@@ -44,14 +45,14 @@ impl Share {
         let mount_point = harness.path().join("share");
         fs::create_dir(&mount_point).expect("a directory of ours");
         let disk = Disk::new(server_path.clone(), mebibytes);
-        let mut share =
-            Share { disk, server_path, mount_point, mount, processes: Vec::new(), harness: harness.clone() };
+        let share =
+            Share { disk, server_path, mount_point, mount, processes: Mutex::default(), harness: harness.clone() };
         share.mount();
         share
     }
 
     /// Mounts it again.
-    pub fn mount(&mut self) {
+    pub fn mount(&self) {
         match self.mount {
             Mount::Local => {
                 let mut bind = Command::new("mount");
@@ -63,12 +64,12 @@ impl Share {
     }
 
     /// Leaves the bare mount point. With sshfs the connection breaks too, so open files fail.
-    pub fn unmount(&mut self) {
+    pub fn unmount(&self) {
         command::run(&mut self.umount_command(), b"", LIMIT).expect_success("umount");
-        self.processes.clear();
+        self.processes.lock().expect("no panic").clear();
     }
 
-    fn start_sshfs(&mut self) {
+    fn start_sshfs(&self) {
         command::require(&["sshfs", "--version"], "sshfs and fuse3");
         command::require(&["test", "-x", SFTP_SERVER], "openssh-sftp-server");
         let (server_end, client_end) = UnixStream::pair().expect("a pair of sockets");
@@ -82,7 +83,7 @@ impl Share {
         let device = |path: &Path| path.metadata().expect("a directory of ours").dev();
         client
             .wait_for("sshfs is mounted", |_| (device(&self.mount_point) != device(self.harness.path())).then_some(()));
-        self.processes = vec![client, server];
+        *self.processes.lock().expect("no panic") = vec![client, server];
     }
 
     fn start_on(&self, socket: UnixStream, log: &str, mut command: Command) -> Running {

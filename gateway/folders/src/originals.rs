@@ -1,7 +1,7 @@
 //! Reads chunks for the connector, from where their originals are or have been moved to.
 
 use crate::medium::aside::Aside;
-use crate::medium::{Medium, Stamp};
+use crate::medium::{Medium, Stamp, is_disconnected};
 use crate::settings::{AfterDelivery, SourceSettings};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -10,7 +10,7 @@ use futures_util::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::future::ready;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
@@ -90,7 +90,7 @@ impl Originals for Sources {
             match reading.await {
                 Ok((bytes, _)) => Some(Ok(bytes)),
                 // A reader waits for what is unavailable before it takes later files, so that is only said of a whole source.
-                Err(error) => (place == 0 && error.kind() == ErrorKind::Other).then(|| Err(error.to_string())),
+                Err(error) => (place == 0 && concerns_whole_source(&error)).then(|| Err(error.to_string())),
             }
         });
         let paused = (!origin.is_readable.load(Ordering::Relaxed)).then(|| Err("its source is paused".into()));
@@ -103,5 +103,27 @@ impl Originals for Sources {
         if suspects.len() < SUSPECTS_MAX {
             suspects.insert(original.name, original.stamp);
         }
+    }
+}
+
+/// A bucket that does not answer gives errors of no particular kind.
+fn concerns_whole_source(error: &io::Error) -> bool {
+    is_disconnected(error) || error.kind() == ErrorKind::Other
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustix::io::Errno;
+
+    #[tokio::test]
+    async fn a_share_that_is_away_has_not_lost_its_originals() {
+        let dir = tempfile::tempdir().unwrap();
+        for (root, is_away) in [("", false), ("unmounted", true)] {
+            let error = Medium::folder(&dir.path().join(root)).read("a.csv".into(), 0..1).await.unwrap_err();
+            assert_eq!(concerns_whole_source(&error), is_away, "{error}");
+        }
+        let errors = [Errno::NOTCONN, Errno::CONNABORTED, Errno::ACCESS];
+        assert_eq!(errors.map(|number| concerns_whole_source(&number.into())), [true, true, false]);
     }
 }

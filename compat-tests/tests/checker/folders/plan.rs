@@ -45,6 +45,8 @@ pub enum Fault {
     },
     /// The share breaks off and comes back after each of these times, and every other time the node has just been killed and started.
     UnsteadySink([Duration; 12]),
+    /// The same at the sender, once the writers have finished.
+    UnsteadySource([Duration; 6]),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +57,8 @@ pub enum Habit {
     Burst,
     /// Drops small files for several seconds, so that the sink is always at work.
     Stream,
+    /// Drops enough small files at once to keep the source at work.
+    Backlog,
     /// Pauses with its file open, while another file is finished.
     PausedExport,
     /// Stalls under `NAME.filepart`, as WinSCP does, and then renames the file.
@@ -149,7 +153,7 @@ fn routes(random: &mut Random) -> Vec<Route> {
     routes.collect()
 }
 
-fn faults(random: &mut Random) -> [Fault; 7] {
+fn faults(random: &mut Random) -> [Fault; 8] {
     let mut faults = [
         Fault::None,
         Fault::KillSender([random.millis(500, 2000), random.millis(500, 2500)]),
@@ -158,6 +162,7 @@ fn faults(random: &mut Random) -> [Fault; 7] {
         Fault::FullSink,
         Fault::UnmountedSink { restarts: random.below(2) == 0 },
         Fault::UnsteadySink(std::array::from_fn(|_| random.millis(0, 150))),
+        Fault::UnsteadySource(std::array::from_fn(|_| random.millis(0, 900))),
     ];
     random.shuffle(&mut faults[1..]);
     faults

@@ -3,6 +3,7 @@
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+use waybill_checker::folders::Sender;
 use waybill_checker::history::Finding;
 use waybill_compat_tests::command;
 use waybill_compat_tests::share::Mount;
@@ -15,7 +16,7 @@ use super::verdict::Verdict;
 use super::writer::Writer;
 use crate::checker::Report;
 
-/// About how long a sink needs to notice that its share is back.
+/// About how long a node needs to notice that its share is back.
 const AT_WORK_AGAIN: Duration = Duration::from_secs(1);
 
 pub fn run(seed: u64, mount: Mount, report: &mut Report) {
@@ -23,7 +24,7 @@ pub fn run(seed: u64, mount: Mount, report: &mut Report) {
     let started = Instant::now();
     let Plan { routes, phases } = Plan::new(seed);
     routes.iter().for_each(|route| println!("round {seed}: {route:?}"));
-    let (acme, mut globex) = sites::start(&routes, mount);
+    let (acme, globex) = sites::start(&routes, mount);
     let importers: Vec<_> = routes.iter().map(|route| Importer::start(route, &globex)).collect();
     let mut writers: Vec<_> =
         routes.iter().zip(seed << 8..).map(|(route, seed)| Writer::new(route, &acme, mount, seed)).collect();
@@ -36,13 +37,13 @@ pub fn run(seed: u64, mount: Mount, report: &mut Report) {
 
     for phase in &phases {
         println!("round {seed}, {:.0?}: {:?}, {:?}", started.elapsed(), phase.fault, phase.habits);
-        run_phase(phase, &mut writers, &acme, &mut globex);
+        run_phase(phase, &mut writers, &acme, &globex);
     }
 
     // Whatever a fault has made a node send again comes before these.
     writers.iter_mut().for_each(|writer| writer.follow(Habit::Single));
     println!("round {seed}, {:.0?}: the faults are over", started.elapsed());
-    let Verdict { transfers, findings } = Verdict::reach(&writers, &importers, &acme, &mut globex);
+    let Verdict { transfers, findings } = Verdict::reach(&writers, &importers, &acme, &globex);
 
     println!("round {seed}, {:.0?}: {} findings", started.elapsed(), findings.len());
     findings.iter().for_each(|Finding { kind, detail }| println!("round {seed}: {kind:?}: {detail}"));
@@ -54,12 +55,18 @@ pub fn run(seed: u64, mount: Mount, report: &mut Report) {
     }
 }
 
-fn run_phase(phase: &Phase, writers: &mut [Writer], acme: &Site, globex: &mut Site) {
+fn run_phase(phase: &Phase, writers: &mut [Writer], acme: &Site, globex: &Site) {
     match phase.fault {
         Fault::None => write(phase, writers, || ()),
         Fault::KillSender(pauses) => write(phase, writers, || kill_after(&pauses, acme)),
         Fault::KillPartner(pauses) => write(phase, writers, || kill_after(&pauses, globex)),
         Fault::UnsteadySink(pauses) => write(phase, writers, || break_off_after(&pauses, globex)),
+        Fault::UnsteadySource(pauses) => {
+            write(phase, writers, || ());
+            let at_sources = writers.iter_mut().filter(|writer| writer.route.sender != Sender::Command);
+            at_sources.for_each(|writer| writer.follow(Habit::Backlog));
+            break_off_after(&pauses, acme);
+        }
         Fault::AbsentPartner => {
             globex.machine().kill();
             let finished_before: Vec<_> = writers.iter().map(|writer| writer.versions.len()).collect();
@@ -100,7 +107,7 @@ fn kill_after(pauses: &[Duration], site: &Site) {
     }
 }
 
-fn break_off_after(pauses: &[Duration], site: &mut Site) {
+fn break_off_after(pauses: &[Duration], site: &Site) {
     for (index, pause) in pauses.iter().enumerate() {
         if index % 2 == 0 {
             site.kill_and_start();

@@ -23,7 +23,7 @@ pub struct Verdict {
 
 impl Verdict {
     /// Gives the nodes time to catch up, and ends with the sinks' share unmounted. Any finding keeps the logs.
-    pub fn reach(writers: &[Writer], importers: &[Importer], acme: &Site, globex: &mut Site) -> Self {
+    pub fn reach(writers: &[Writer], importers: &[Importer], acme: &Site, globex: &Site) -> Self {
         let started = Instant::now();
         let mut verdict = Verdict::at_present(writers, importers, acme, globex);
         while !verdict.findings.is_empty() && started.elapsed() < LIMIT {

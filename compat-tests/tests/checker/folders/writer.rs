@@ -51,6 +51,7 @@ impl<'a> Writer<'a> {
             Habit::Single => self.drop_small_files(1),
             Habit::Burst => self.drop_small_files(8),
             Habit::Stream => self.drop_stream(),
+            Habit::Backlog => self.drop_small_files(40),
             Habit::PausedExport => self.export_with_pause(),
             Habit::StalledUpload => self.upload_with_stall(),
             Habit::StalledRsync => self.rsync_with_stall(),

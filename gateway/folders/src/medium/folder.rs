@@ -58,7 +58,7 @@ impl Folder {
     }
 
     fn failed(&self, error: &io::Error) -> io::Error {
-        io::Error::other(format!("{self} cannot be opened: {error}"))
+        io::Error::new(ErrorKind::NotConnected, format!("{self} cannot be opened: {error}"))
     }
 }
 

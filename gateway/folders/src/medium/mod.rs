@@ -196,6 +196,11 @@ pub(crate) async fn sha256(mut content: BoxStream<'_, io::Result<Bytes>>, mut si
     Ok(hasher.finish())
 }
 
+/// Whether an error concerns the whole folder, and says nothing about one file.
+pub(crate) fn is_disconnected(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotConnected | ErrorKind::ConnectionAborted)
+}
+
 pub(crate) fn changed() -> io::Error {
     io::Error::new(ErrorKind::Interrupted, "the file has changed")
 }

@@ -62,6 +62,7 @@ impl Attempt {
             Ok(outcome) => outcome,
             // A manifest may still reach the ledger, which only a recovery finds out.
             Err(failure @ Failure::Topic(FileError::Unavailable(_) | FileError::NoTopic(_))) => return Err(failure),
+            Err(Failure::Storage(error)) if medium::is_disconnected(&error) => return Err(error.into()),
             Err(Failure::Storage(error)) if error.kind() == ErrorKind::NotFound => Err(Obstacle::Absent),
             Err(Failure::Storage(error)) if error.kind() == ErrorKind::Interrupted => {
                 self.record(Check::SourceSkipped, OVERWRITTEN).await;
