@@ -4,7 +4,7 @@ use std::fs;
 
 use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{disk, turn};
+use waybill_compat_tests::{alerts, disk, turn};
 
 use super::{MIB, SEALED, Story, TWO, content};
 
@@ -67,6 +67,54 @@ fn an_expired_file_keeps_no_other_and_goes_when_its_sink_does() {
     story.reaches("globex", "removed_payloads_total inbox", 4);
     edit(&story, "globex", "[[sink]]\ntopic = 'bills'\npath = '../in'", "");
     story.reaches("globex", "removed_payloads_total inbox", 6);
+}
+
+#[test]
+fn an_expired_file_is_erased_by_its_version() {
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let mut story = Story::new(&organisations);
+    organisations.configure("acme", "log.retention.check.interval.ms = 100");
+    story.sink_with("globex", "bills", "share/in", "mount = '../share'");
+    story.start(&["acme", "globex"]);
+    story.create("bills", &[("file.delete.delay.ms", "0"), ("retention.bytes", "1")]);
+    story.alert("globex", "sink-paused");
+    for (name, content) in [("erased", "a secret of acme's"), ("kept", "1"), ("last", "2")] {
+        story.deliver("bills", name, content);
+    }
+    story.reaches("acme", "removed_payloads_total outbox", 4);
+    let has_secret = || !disk::found(&organisations.data("globex"), &[b"a secret of acme's".into()]).is_empty();
+    assert!(has_secret());
+
+    story.run("acme", "payload erase --topic bills --partition 0 --offsets 1 --reason asked");
+    eventually("the erased file is destroyed", LIMIT, || (!has_secret()).then_some(()));
+    edit(&story, "globex", "mount = '../share'", "");
+    story.has("share/in/last", "2");
+    assert_eq!(story.entries("share/in"), "kept last");
+}
+
+#[test]
+fn kept_files_use_up_the_budget_and_the_next_is_signed_for_only_once_it_is_written() {
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let mut story = Story::new(&organisations);
+    organisations.configure("globex", "super.users = 'User:ANONYMOUS'");
+    story.sink_with("globex", "bills", "share/in", "mount = '../share'");
+    story.start(&["acme", "globex"]);
+    story.run("globex", "partner limit acme --bytes 5MiB");
+    story.create("bills", &[]);
+    story.alert("globex", "sink-paused");
+    let [kept, beyond] = [1, 2].map(|seed| content(seed, 4 * MIB));
+    story.deliver("bills", "kept", &kept);
+    story.file("acme", "rm bills kept");
+
+    story.put("beyond", &beyond);
+    story.file("acme", "send bills beyond");
+    alerts::expect(&organisations.http("globex"), "over-budget", Some("acme"));
+    story.logs("acme", "bills", "beyond", "sent", "not yet received");
+
+    edit(&story, "globex", "mount = '../share'", "");
+    story.has("share/in/kept", &kept);
+    story.has("share/in/beyond", &beyond);
+    story.file("acme", "send bills beyond --wait");
 }
 
 #[test]

@@ -129,7 +129,11 @@ impl<'o> Story<'o> {
 
     /// Runs `waybill file` against a node.
     fn file(&self, node: &str, words: &str) -> Finished {
-        let line = format!("file {words} --bootstrap-server {}", self.organisations.kafka(node));
+        self.run(node, &format!("file {words}"))
+    }
+
+    fn run(&self, node: &str, words: &str) -> Finished {
+        let line = format!("{words} --bootstrap-server {}", self.organisations.kafka(node));
         self.organisations.waybill(&Vec::from_iter(line.split_whitespace()))
     }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 use tokio::time::Instant;
 use waybill_consensus::replica::{SubmitError, executed_by};
-use waybill_ledger::partition::ReadError;
+use waybill_ledger::partition::{ReadError, Reader};
 use waybill_ledger::state_machine::{ERASE_REASON_BYTES_MAX, ERASURES_MAX};
 use waybill_types::entry::Erase;
 use waybill_types::files::{DropFiles, DropReason};
@@ -116,9 +116,10 @@ pub async fn erase_files(
 ) -> Result<(), EraseError> {
     check_reason(reason)?;
     let (reader, records_only) = (&partition.replica.reader, *org != partition.topic.owner);
+    let start = first_erasable(reader)?;
     let mut named = BTreeMap::new();
     for page in reader.pieces(files, reader.executed_height()) {
-        for piece in page?.iter().filter(|it| it.base_offset >= reader.log_start_offset()) {
+        for piece in page?.iter().filter(|it| it.base_offset >= start) {
             if let Some(file) = piece.file().filter(|file| piece.is_manifest() || !named.contains_key(file)) {
                 named.insert(file, piece.base_offset);
             }
@@ -171,15 +172,24 @@ async fn order_all(partition: &Partition, entries: Vec<LedgerEntry>, deadline: I
     Ok(())
 }
 
+/// The log start, except that readers may [keep](crate::kept_files) expired files. Those can be erased until the ledger is cut.
+fn first_erasable(reader: &Reader) -> Result<Offset, ReadError> {
+    let log_start = reader.log_start_offset();
+    if !reader.has_files() || !reader.rules().is_some_and(Rules::deleted_records_can_be_erased) {
+        return Ok(log_start);
+    }
+    Ok(reader.entries(0, 1)?.first().map_or(log_start, |first| first.base_offset.min(log_start)))
+}
+
 /// The full offset range of the batches that contain these offsets.
 fn whole_batches(
     partition: &Partition,
     offsets: &RangeInclusive<Offset>,
 ) -> Result<RangeInclusive<Offset>, EraseError> {
     let reader = &partition.replica.reader;
-    let (log_start, end) = (reader.log_start_offset(), reader.log_end_offset());
-    if offsets.is_empty() || *offsets.start() < log_start || *offsets.end() >= end {
-        return Err(EraseError::OutOfRange(log_start..end));
+    let (start, end) = (first_erasable(reader)?, reader.log_end_offset());
+    if offsets.is_empty() || *offsets.start() < start || *offsets.end() >= end {
+        return Err(EraseError::OutOfRange(start..end));
     }
     let entry_at = |offset| reader.entry_at(offset).and_then(|entry| entry.ok_or(ReadError::Corrupt("a batch")));
     Ok(entry_at(*offsets.start())?.base_offset..=entry_at(*offsets.end())?.last_offset())
