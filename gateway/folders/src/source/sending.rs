@@ -12,6 +12,7 @@ use crate::state::Key;
 use futures_util::TryStreamExt;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use waybill_broker::files::{Commit, Description, File, FileError, Upload, Writer};
+use waybill_ledger::findings::Check;
 use waybill_types::files::{CHUNK_BYTES, DropReason};
 use waybill_types::{Codec, Offset, hex};
 
@@ -94,8 +95,14 @@ impl Attempt {
         let end = source.session.reader()?.log_end_offset();
         source.committing.lock().insert(self.key, end);
         let submitted = prepared.submit().await?;
-        source.turns.pass(self.place);
-        Ok(submitted.file().await?)
+        source.turns.on_submitted(self.place);
+        let file = submitted.file().await;
+        if matches!(file, Err(FileError::Unavailable(_) | FileError::NoUpload)) && source.turns.is_followed(self.place)
+        {
+            let reason = "the ledger has not confirmed it, so it may appear after later files";
+            source.session.status.alert(Check::FileStuck, &reason, Some(("size", self.seen.stamp.size)));
+        }
+        Ok(file?)
     }
 }
 

@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
 
 /// The files that are being sent, by their places in the order.
@@ -13,6 +14,8 @@ pub(super) struct Turns {
     large: watch::Sender<BTreeSet<u64>>,
     /// Those whose outcome is not known yet.
     undecided: watch::Sender<BTreeSet<u64>>,
+    /// The last place whose file has been submitted.
+    last_submitted: AtomicU64,
 }
 
 impl Turns {
@@ -46,8 +49,18 @@ impl Turns {
         none_before(&self.undecided, place).await;
     }
 
+    pub fn on_submitted(&self, place: u64) {
+        self.last_submitted.fetch_max(place, Ordering::Relaxed);
+        self.pass(place);
+    }
+
+    /// Whether a later file would appear first if this one had to be submitted again.
+    pub fn is_followed(&self, place: u64) -> bool {
+        self.undecided.borrow().contains(&place) && self.last_submitted.load(Ordering::Relaxed) > place
+    }
+
     /// Gives the next file its turn.
-    pub fn pass(&self, place: u64) {
+    fn pass(&self, place: u64) {
         let mut unsubmitted = self.unsubmitted.lock();
         unsubmitted.remove(&place);
         unsubmitted.values().take(1).for_each(|first| first.notify_one());
@@ -71,13 +84,24 @@ mod tests {
     use futures_util::FutureExt;
 
     #[test]
+    fn a_file_can_lose_its_place_only_to_one_that_is_submitted() {
+        let turns = Turns::default();
+        (0..3).for_each(|place| turns.enter(place, false));
+        turns.on_submitted(0);
+        turns.leave(1);
+        assert!(!turns.is_followed(0));
+        turns.on_submitted(2);
+        assert_eq!([0, 2].map(|place| turns.is_followed(place)), [true, false]);
+    }
+
+    #[test]
     fn a_file_waits_for_earlier_submissions_and_a_trigger_for_their_outcomes() {
         let turns = Turns::default();
         (0..3).for_each(|place| turns.enter(place, place == 0));
         let ready = || [turns.wait(2).now_or_never().is_some(), turns.wait_for_outcomes(2).now_or_never().is_some()];
         turns.leave(1);
         assert_eq!((ready(), turns.wait_for_large(2).now_or_never()), ([false, false], None));
-        turns.pass(0);
+        turns.on_submitted(0);
         assert_eq!((ready(), turns.wait_for_large(2).now_or_never()), ([true, false], Some(())));
         turns.leave(0);
         assert_eq!(ready(), [true, true]);

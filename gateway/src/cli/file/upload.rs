@@ -114,7 +114,7 @@ impl Uploader<'_> {
         }
         let node = remote.ask(&Stage(complete)).await?;
         self.await_turn(remote, turn, node).await?;
-        let outcome = submit(remote, turn, node).await?.pop().ok_or_else(malformed)?;
+        let outcome = self.submit(remote, turn, node).await?.pop().ok_or_else(malformed)?;
         Ok((size, outcome.map_err(RemoteError::Refused)?))
     }
 
@@ -153,7 +153,7 @@ impl Uploader<'_> {
             let staged_at = Instant::now();
             self.await_turn(remote, turn, node).await?;
             if staged_at.elapsed() < STAGED_FOR {
-                return submit(remote, turn, node).await;
+                return self.submit(remote, turn, node).await;
             }
             remote.note_progress();
             turn.note_progress();
@@ -172,20 +172,29 @@ impl Uploader<'_> {
         Ok(())
     }
 
+    /// Makes the staged files appear. Later files follow as soon as these have their place, without waiting for the ledger.
+    async fn submit(
+        &self,
+        remote: &mut Remote,
+        turn: &Turn<'_>,
+        node: u64,
+    ) -> Result<Vec<Result<Sent, String>>, RemoteError> {
+        let submitting = async {
+            let response = remote.open(SUBMIT_PATH, Bytes::new()).await?;
+            turn.note_submitted(node);
+            from_json::<Submitted>(&remote.rest(response).await?)?.map_err(RemoteError::Unavailable)
+        };
+        submitting.await.inspect_err(|_| {
+            self.progress
+                .remark("The node has not confirmed a file. If that is sent again, it may appear after later ones.");
+            // Those that are not submitted yet wait for the next attempt.
+            turn.note_progress();
+        })
+    }
+
     fn begin(&self, input: &Input, token: Option<String>) -> Begin {
         Begin { topic: self.topic.into(), name: input.name.clone(), metadata: self.metadata.clone(), token }
     }
-}
-
-/// Makes the staged files appear. Later files follow as soon as these have their place, without waiting for the ledger.
-async fn submit(remote: &mut Remote, turn: &Turn<'_>, node: u64) -> Result<Vec<Result<Sent, String>>, RemoteError> {
-    let submitting = async {
-        let response = remote.open(SUBMIT_PATH, Bytes::new()).await?;
-        turn.note_submitted(node);
-        from_json::<Submitted>(&remote.rest(response).await?)?.map_err(RemoteError::Unavailable)
-    };
-    // Later files wait for the next attempt.
-    submitting.await.inspect_err(|_| turn.note_progress())
 }
 
 /// Sends what follows `position`, and hashes all. Each piece is read while the one before it travels.
