@@ -5,7 +5,7 @@ use std::time::Duration;
 use waybill_consensus::node::Node;
 use waybill_ledger::organisation::Command;
 use waybill_ledger::organisation::sinks::Unwritten;
-use waybill_ledger::partition::{BatchEntry, Reader};
+use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
 use waybill_types::files::DropReason;
 use waybill_types::{Codec, Offset, TopicId};
 
@@ -58,6 +58,21 @@ pub fn readable(node: &Node, reader: &Reader, entry: &BatchEntry) -> Option<Arc<
         && KeptFiles::of(node, entry.ledger.topic).has(entry)
         && !reader.erasures().touch(entry.base_offset, entry.last_offset());
     is_kept.then(|| Arc::new(BatchEntry { withheld: None, ..entry.clone() }))
+}
+
+/// The log start, or where the first expired file may be that is kept.
+pub fn first_readable(node: &Node, reader: &Reader) -> Result<Offset, ReadError> {
+    let log_start = reader.log_start_offset();
+    let first_kept = reader.entries(KeptFiles::of(node, reader.ledger().topic).first(), 1)?;
+    Ok(first_kept.first().map_or(log_start, |first| first.base_offset.min(log_start)))
+}
+
+/// What the same sink had yet to write at another node, such as the one whose backup was restored.
+pub fn left_by_predecessor(node: &Node, sink: u64, topic: TopicId) -> Option<Unwritten> {
+    let sinks = node.organisation().sinks();
+    let earlier =
+        sinks.iter().filter(|((at, id), unwritten)| *at != node.id() && *id == sink && unwritten.topic == topic);
+    earlier.map(|(_, unwritten)| unwritten).max_by_key(|unwritten| unwritten.first()).cloned()
 }
 
 /// Records what one of this node's sinks has yet to write, or that it is gone. False if that must be repeated.

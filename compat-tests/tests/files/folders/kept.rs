@@ -6,7 +6,7 @@ use waybill_compat_tests::organisations::Organisations;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{alerts, disk, turn};
 
-use super::{MIB, SEALED, Story, TWO, content};
+use super::{DELETE, MIB, SEALED, Story, TWO, content};
 
 /// Changes a node's configuration, and has it reloaded.
 fn edit(story: &Story, node: &str, from: &str, to: &str) {
@@ -85,7 +85,8 @@ fn an_expired_file_is_erased_by_its_version() {
     let has_secret = || !disk::found(&organisations.data("globex"), &[b"a secret of acme's".into()]).is_empty();
     assert!(has_secret());
 
-    story.run("acme", "payload erase --topic bills --partition 0 --offsets 1 --reason asked");
+    let version = &story.logs("globex", "bills", "erased", "waiting", "paused")["version"];
+    story.run("acme", &format!("payload erase --topic bills --partition 0 --offsets {version} --reason asked"));
     eventually("the erased file is destroyed", LIMIT, || (!has_secret()).then_some(()));
     edit(&story, "globex", "mount = '../share'", "");
     story.has("share/in/last", "2");
@@ -153,4 +154,37 @@ fn a_separate_connector_keeps_a_file_for_its_gateways_sink() {
     story.restart("globex");
     story.import("in/deleted", "local");
     story.has("in/deleted", "acme's");
+}
+
+#[test]
+fn a_restored_sink_has_an_alert_for_each_file_that_only_the_lost_node_had() {
+    let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
+    let mut story = Story::new(&organisations);
+    story.sink("globex", "bills", "in");
+    story.put("in/deleted", "local");
+    story.put("in/cleared", "local");
+    story.source("acme", "bills", "out", DELETE);
+    story.put("out/cleared", "acme's");
+    story.start(&["acme", "globex"]);
+    story.loses("out/cleared");
+    story.deliver("bills", "deleted", "acme's");
+    story.file("acme", "rm bills deleted");
+    organisations.waybill(&["backup", "backup", "--node", &organisations.http("globex")]);
+    story.deliver("bills", "deleted", "after the backup");
+    story.file("acme", "rm bills deleted");
+    // It serves recent chunks from memory.
+    story.restart("acme");
+
+    story.kill("globex");
+    fs::rename(story.path("globex/root"), story.path("root")).unwrap();
+    for folder in ["globex", "in"] {
+        fs::remove_dir_all(story.path(folder)).unwrap();
+    }
+    organisations.waybill(&["restore", "backup", "--root", "root", "--dir", "globex"]);
+    story.start(&["globex"]);
+    story.deliver("bills", "new", "acme's");
+    story.has("in/new", "acme's");
+    eventually("three files are missed", LIMIT, || {
+        (alerts::expect(&organisations.http("globex"), "file-missed", Some("globex"))["count"] == 3).then_some(())
+    });
 }

@@ -80,4 +80,6 @@ fn a_backup_has_no_originals_and_a_restored_source_sends_only_what_was_not_deliv
     assert_eq!(["files_sent_total", "files_dropped_total withdrawn"].map(|it| story.metric("acme", it)), [1, 1]);
     story.misses_no_payload("acme");
     assert_eq!(story.metric("acme", "restored_payloads_total"), 0);
+    // Its two versions are on either side of the takeover's gap.
+    assert_eq!(story.file("acme", "ls scans owed --versions --json").text().lines().count(), 2);
 }

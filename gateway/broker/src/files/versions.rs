@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::partition::{BatchEntry, Withheld};
+use waybill_node::kept_files;
 use waybill_types::access::PartnerOperation;
 use waybill_types::files::DropReason;
 use waybill_types::{Offset, OrgId};
@@ -46,12 +47,19 @@ impl FileTopic {
         let Search { prefix, from, newest_first, limit } = search;
         let sender = self.listed_sender()?;
         let end = self.end_offset().await?;
-        let start = self.log.reader()?.log_start_offset();
+        let reader = self.log.reader()?;
+        let start = kept_files::first_readable(&self.log.ledgers().consensus, &reader)?;
         let mut left = if newest_first { start..end.min(from.saturating_add(1)) } else { start.max(from)..end };
 
         let deadline = Instant::now() + SEARCH_FOR;
         let mut page = Versions::default();
         while !left.is_empty() && page.files.len() < limit && Instant::now() < deadline {
+            // The gap after a takeover is one entry with billions of offsets.
+            match reader.entry_at(if newest_first { left.end - 1 } else { left.start })? {
+                Some(last) if newest_first => left.end = (last.base_offset + 1).clamp(left.start, left.end),
+                Some(first) => left.start = first.last_offset().clamp(left.start, left.end),
+                None => {}
+            }
             // No more offsets than the page has room for, unless that would make the steps tiny.
             let step = (limit - page.files.len()).clamp(64, AT_ONCE) as Offset;
             let window = match newest_first {

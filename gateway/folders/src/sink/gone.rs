@@ -46,8 +46,7 @@ impl Sink {
         let is_missed = reason == DropReason::Expired
             || reason == DropReason::Replaced && self.settings.on_existing != OnExisting::Replace;
         let reason = format!("it was {reason} before it had arrived");
-        let was_expected = manifest.time_ms >= self.began.opened_ms;
-        Ok(Some(if is_missed && was_expected {
+        Ok(Some(if is_missed && self.began.expects(&manifest) {
             Setback::Lost(Check::FileMissed, reason)
         } else {
             Setback::Skipped(reason)
@@ -82,9 +81,10 @@ impl Sink {
                 if self.session.topic.has_reached_a_reader(&manifest) && self.reaches_all_nodes() =>
             {
                 let reason = "its original went after it was delivered to others".into();
-                if manifest.time_ms < self.began.opened_ms && !self.is_asked_again(offset)? {
+                let is_asked_again = self.is_asked_again(offset)?;
+                if !self.began.expects(&manifest) && !is_asked_again {
                     Setback::Skipped(reason)
-                } else if self.is_us(&manifest.sender) || self.is_asked_again(offset)? {
+                } else if self.is_us(&manifest.sender) || is_asked_again || manifest.time_ms < self.began.opened_ms {
                     Setback::Lost(Check::FileMissed, reason)
                 } else {
                     FileError::OriginalGone.into()

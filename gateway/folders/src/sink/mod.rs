@@ -4,6 +4,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `began` | which files a new sink takes |
 //! | `unwritten` | the files that are not written yet |
 //! | `order` | how long a file that fails holds up later ones |
 //! | `group` | consecutive files that share their syncs |
@@ -13,6 +14,7 @@
 //! | `disk`, `permissions` | whether a folder is mounted or somebody's home; modes and groups |
 //! | `upkeep` | signing for files that wait, and having the nodes keep them |
 
+mod began;
 mod bucket;
 mod disk;
 mod folder;
@@ -29,6 +31,7 @@ use crate::medium::bucket::Bucket;
 use crate::session::{Failure, Session, Status};
 use crate::settings::SinkSettings;
 use crate::state::{Key, Row};
+use began::Began;
 use disk::Disk;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
@@ -43,7 +46,8 @@ use unwritten::Unwritten;
 use waybill_broker::broker::Broker;
 use waybill_broker::files::{Backlog, Event, FileError, SinkView, Stage};
 use waybill_ledger::findings::Check;
-use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
+use waybill_ledger::partition::BatchEntry;
+use waybill_node::kept_files;
 use waybill_storage::table::Change;
 use waybill_tasks::{BoxFuture, tick};
 use waybill_types::{Offset, OrgId, codec_struct, hex};
@@ -84,15 +88,6 @@ struct Pending {
 }
 codec_struct!(Pending { sender, is_written });
 
-/// In milliseconds since 1970. Nobody expects a sink to write what had gone before it began.
-#[derive(Clone, Copy)]
-struct Began {
-    configured_ms: u64,
-    /// When it first had access to its topic.
-    opened_ms: u64,
-}
-codec_struct!(Began { configured_ms, opened_ms });
-
 /// Never returns.
 pub(crate) async fn drive(broker: Arc<Broker>, settings: SinkSettings) {
     let status = Status::new(broker, Check::SinkPaused, &settings.topic, &settings.medium);
@@ -120,19 +115,6 @@ pub(crate) async fn drive(broker: Arc<Broker>, settings: SinkSettings) {
     }
 }
 
-/// Where a new sink begins: at the log start, or before it if files have come and expired since the sink was configured.
-fn first_offset(reader: &Reader, configured_ms: u64) -> Result<Offset, ReadError> {
-    let mut candidates = 0..reader.log_start_offset();
-    while !candidates.is_empty() {
-        let middle = candidates.start.midpoint(candidates.end);
-        match reader.entry_at(middle)? {
-            Some(entry) if entry.time_ms >= configured_ms => candidates.end = middle,
-            _ => candidates.start = middle + 1,
-        }
-    }
-    Ok(candidates.end)
-}
-
 impl Sink {
     async fn open(
         status: &Arc<Status>,
@@ -146,12 +128,16 @@ impl Sink {
         topic.files_at(&[]).await?;
         let session = status.begin(topic, &format!("sink-{}", hex::encode(&settings.path_hash()))).await?;
         let (state, reader) = (&session.state, session.reader()?);
-        let next = state.read(Row::Next)?.map_or_else(|| first_offset(&reader, configured_ms), Ok)?;
+        let ledgers = &status.broker.ledgers;
+        let began = state.read(Row::Began)?.unwrap_or_else(|| Began {
+            configured_ms,
+            opened_ms: ledgers.now_ms(),
+            inherited: kept_files::left_by_predecessor(&ledgers.consensus, settings.id(), reader.ledger().topic),
+        });
+        let next = state.read(Row::Next)?.map_or_else(|| began.first_offset(&reader), Ok)?;
         if reader.log_end_offset() < next {
             return Err(FileError::Unavailable("this node is still catching up with the topic".into()).into());
         }
-        let began =
-            state.read(Row::Began)?.unwrap_or(Began { configured_ms, opened_ms: status.broker.ledgers.now_ms() });
         state.write([Row::Began.set(&began), Row::Next.set(&next)]);
 
         let sink = Sink {
@@ -208,7 +194,7 @@ impl Sink {
         let mut next = state.read(Row::Next)?.unwrap_or(0);
         loop {
             let (mut manifests, end) = self.session.topic.arrivals(next).await?;
-            manifests.retain(|entry| entry.dropped.is_none() || entry.time_ms >= self.began.configured_ms);
+            manifests.retain(|entry| self.began.concerns(entry));
             if end > next {
                 next = end;
                 manifests.iter().for_each(|entry| self.queue(entry));
