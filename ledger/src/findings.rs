@@ -137,7 +137,7 @@ impl Finding {
         (self.subject.clone(), self.kind.clone(), self.topic, feature)
     }
 
-    /// Cuts it to the size that a ledger takes.
+    /// Truncates the summary and the evidence to their limits.
     pub fn truncate(&mut self) {
         self.evidence.truncate(EVIDENCE_MAX);
         for text in self.evidence.iter_mut().map(|(_, value)| value).chain([&mut self.summary]) {
@@ -221,7 +221,7 @@ impl Findings {
         std::mem::take(&mut *self.0.pending.lock()).into_values().collect()
     }
 
-    /// The time for this node's next command that raises alerts. The ledger takes two with one time for a command and its repeat.
+    /// The time for this node's next command that raises alerts. It must be unique, or the ledger drops the command as a retry.
     pub fn command_time_ms(&self, now_ms: u64) -> u64 {
         let mut last_ms = self.0.last_command_ms.lock();
         let is_taken = (now_ms..now_ms.saturating_add(COMMAND_AHEAD_MS_MAX)).contains(&last_ms);

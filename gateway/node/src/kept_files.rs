@@ -60,11 +60,15 @@ pub fn readable(node: &Node, reader: &Reader, entry: &BatchEntry) -> Option<Arc<
     is_kept.then(|| Arc::new(BatchEntry { withheld: None, ..entry.clone() }))
 }
 
-/// The log start, or where the first expired file may be that is kept.
+/// The log start, extended back to the expired files that are kept.
 pub fn first_readable(node: &Node, reader: &Reader) -> Result<Offset, ReadError> {
+    extended_log_start(reader, KeptFiles::of(node, reader.ledger().topic).first())
+}
+
+/// The log start, extended back towards `offset` as far as the ledger still has entries.
+pub(crate) fn extended_log_start(reader: &Reader, offset: Offset) -> Result<Offset, ReadError> {
     let log_start = reader.log_start_offset();
-    let first_kept = reader.entries(KeptFiles::of(node, reader.ledger().topic).first(), 1)?;
-    Ok(first_kept.first().map_or(log_start, |first| first.base_offset.min(log_start)))
+    Ok(reader.entries(offset, 1)?.first().map_or(log_start, |first| first.base_offset.min(log_start)))
 }
 
 /// What the same sink had yet to write at another node, such as the one whose backup was restored.

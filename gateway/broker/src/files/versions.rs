@@ -55,10 +55,10 @@ impl FileTopic {
         let mut page = Versions::default();
         while !left.is_empty() && page.files.len() < limit && Instant::now() < deadline {
             // The gap after a takeover is one entry with billions of offsets.
-            match reader.entry_at(if newest_first { left.end - 1 } else { left.start })? {
-                Some(last) if newest_first => left.end = (last.base_offset + 1).clamp(left.start, left.end),
-                Some(first) => left.start = first.last_offset().clamp(left.start, left.end),
-                None => {}
+            if !newest_first {
+                left.start = reader.after_gaps(left.start)?.min(left.end);
+            } else if let Some(last) = reader.entry_at(left.end - 1)? {
+                left.end = (last.base_offset + 1).clamp(left.start, left.end);
             }
             // No more offsets than the page has room for, unless that would make the steps tiny.
             let step = (limit - page.files.len()).clamp(64, AT_ONCE) as Offset;

@@ -1,4 +1,4 @@
-//! Nobody expects a sink to write what had gone before it began, unless it takes over from another node.
+//! Where a sink begins. It ignores files that were dropped before that, unless its predecessor on another node had yet to write them.
 
 use waybill_ledger::organisation::sinks::Unwritten;
 use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
@@ -33,7 +33,7 @@ impl Began {
         manifest.dropped.is_none() || manifest.time_ms >= self.configured_ms || self.has_inherited(manifest)
     }
 
-    /// Whether it is worth an alert if the file cannot be had.
+    /// Whether missing this file raises an alert.
     pub fn expects(&self, manifest: &BatchEntry) -> bool {
         manifest.time_ms >= self.opened_ms || self.has_inherited(manifest)
     }

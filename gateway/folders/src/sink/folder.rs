@@ -36,7 +36,7 @@ const SYNCED_SINGLY_MAX: usize = 8;
 /// What waits between reading and writing a large file.
 const CHUNKS_QUEUED: usize = 8;
 const WRITE_BACK_BYTES: u64 = 16 << 20;
-/// What FUSE, NFS and SMB report when their server is gone.
+/// Errors that can mean a lost connection to a file server.
 const CONNECTION_ERRORS: [Errno; 8] = [
     Errno::IO,
     Errno::NOTCONN,

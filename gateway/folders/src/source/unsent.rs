@@ -37,7 +37,7 @@ pub(super) struct Queued {
     pub place: u64,
     pub key: Key,
     pub seen: Seen,
-    /// Whether the last attempt found it open. A change is then its writer going on, and loses no version.
+    /// Whether the last attempt found it open. If so, it was unfinished, and a change loses no version.
     pub was_open: bool,
 }
 

@@ -1,6 +1,7 @@
 //! Erasure removes records before their retention ends. A topic's owner can erase whole batches, and a sender also
 //! single records of its own.
 
+use crate::kept_files::extended_log_start;
 use crate::ledgers::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
@@ -174,11 +175,11 @@ async fn order_all(partition: &Partition, entries: Vec<LedgerEntry>, deadline: I
 
 /// The log start, except that readers may [keep](crate::kept_files) expired files. Those can be erased until the ledger is cut.
 fn first_erasable(reader: &Reader) -> Result<Offset, ReadError> {
-    let log_start = reader.log_start_offset();
-    if !reader.has_files() || !reader.rules().is_some_and(Rules::deleted_records_can_be_erased) {
-        return Ok(log_start);
+    if reader.has_files() && reader.rules().is_some_and(Rules::deleted_records_can_be_erased) {
+        extended_log_start(reader, 0)
+    } else {
+        Ok(reader.log_start_offset())
     }
-    Ok(reader.entries(0, 1)?.first().map_or(log_start, |first| first.base_offset.min(log_start)))
 }
 
 /// The full offset range of the batches that contain these offsets.
