@@ -38,14 +38,14 @@ class Opened:
         require(story.sent["sealed"] == self.is_sealed, "content", "a batch has a key if and only if it is sealed")
         if self.commitment.hex() == story.sent["commitment"]:
             return False
-        rewrite, payload = story.events.get(("rewritten", story.sender)), (story.batch, self.commitment)
-        is_signed = rewrite and not story.piece and payload in rewrite.transaction.payloads
+        is_signed = not story.piece and story.is_rewritten_to(self.commitment)
         require(is_signed, "content", "a batch does not match the commitment that its sender signed")
         return True
 
     def to_json(self, story: Story) -> Json:
         """The field that a story of this batch gains."""
         is_rewritten = self.is_rewritten(story)
+        story.opened = self.commitment
         records = [record for record in self.records if story.first <= record["offset"] <= story.last]
         if story.piece.get("kind") != "manifest":
             return {"content": {"rewritten": is_rewritten, "records": records}}

@@ -13,11 +13,14 @@ from content import Opened
 from crypto import merkle_root, sha256, tagged
 from keys import read_change
 from ledger import Checkpoint, Countersignature, Genesis, Leaf, Ledger, Topic
+from parties import RequiredRoots, read_card
+from received import check_inclusions, read_inclusion
 from story import LEVELS, Story, tell
 from transactions import Entry
 from wire import ORG, Invalid, Json, Reader, require, u32, u64
 
 T = TypeVar("T")
+U = TypeVar("U")
 
 TITLE_1, TITLE_2, TITLE_3 = b"waybill-receipt@v1\n", b"waybill-receipt@v2\n", b"waybill-receipt@v3\n"
 TEXT_BYTES_MAX, FRAME_BYTES_MAX, CONTENT_BYTES_MAX, CLAIMS_MAX = 1 << 20, 4 << 20, 128 << 20, 256
@@ -122,7 +125,17 @@ def read_steps(text: Text, ledger: Ledger) -> None:
         require(ledger.epoch == int(line[1]), "statement", "a step begins another epoch than it says")
 
 
-def read_text(file: bytes, genesis: Genesis) -> Json:
+def read_encoded(text: Text, name: str, read: Callable[[Reader], T]) -> list[T]:
+    """Lines of this name with one value each."""
+    items = []
+    for line in text.each(f"{name} (.*)\n"):
+        data = Reader(base64(line[1]))
+        items.append(read(data))
+        data.finish()
+    return items
+
+
+def read_text(file: bytes, genesis: Genesis, required: RequiredRoots) -> Json:
     """Verifies a whole file of format 1."""
     content, _, digest = file.rpartition(b"digest ")
     is_whole = len(file) <= TEXT_BYTES_MAX and digest == tagged("waybill-receipt-v1", content).hex().encode() + b"\n"
@@ -132,28 +145,27 @@ def read_text(file: bytes, genesis: Genesis) -> Json:
     name, topic_id, partition, offset = text.take(f"topic (.*) ({HEX}{{32}})\npartition {NUMBER}\noffset {NUMBER}\n")
     require(network == (genesis.name, genesis.network.hex()), "network", OTHER_NETWORK)
 
-    changes = []
-    for line in text.each("change (.*)\n"):
-        data = Reader(base64(line[1]))
-        changes.append(read_change(data))
-        data.finish()
-    system = genesis.system(changes)
+    system = genesis.system(read_encoded(text, "change", read_change))
+    cards = read_encoded(text, "card", read_card)
     read_steps(text, system)
     (owner,), proof, (checkpoint, _) = text.take(f"created ({ORG})"), Proof(text), read_note(text, system)
     text.take("")
-    topic = Topic(genesis, system, proof.verify(system, checkpoint))
+    topic = Topic(genesis, system, proof.verify(system, checkpoint), cards)
     is_named = (name, topic_id, owner) == (topic.created.name, topic.created.id.hex(), topic.owner)
     require(is_named, "statement", "the entry creates another topic")
 
     ledger = topic.partition(int(partition))
     read_steps(text, ledger)
     sections = [(line.groups(), Proof(text)) for line in text.each(f"({'|'.join(LEVELS)}) ({ORG})")]
+    inclusions = read_encoded(text, "included", read_inclusion)
     checkpoint, witnesses = read_note(text, ledger)
     countersigners = ledger.countersigners(checkpoint, list(read_countersignatures(text)))
     text.take("")
     require(text.position == len(text.text), "malformed", "text follows the last checkpoint")
     story = tell(topic, int(offset), int(offset), [proof.verify(ledger, checkpoint) for _, proof in sections])
     require([label for label, _ in sections] == list(story.events), "statement", "a label does not fit its entry")
+    check_inclusions([(story, [proof.index for _, proof in sections])], inclusions)
+    required.check(story.roots())
     return story.to_json(topic, ledger, witnesses, countersigners)
 
 
@@ -206,13 +218,18 @@ def read_step(data: Reader, ledger: Ledger) -> None:
     ledger.step(*read_single(data, ledger))
 
 
-def read_trailing(data: Reader, item: Callable[[], T]) -> list[T]:
-    """The list that may end a frame."""
-    if data.position == len(data.data):
-        return []
-    items = data.many(item)
-    require(items, "malformed", "a frame ends with an empty list")
+def read_trailing(data: Reader, first: Callable[[Reader], T], second: Callable[[Reader], U]) -> tuple[list[T], list[U]]:
+    """The two lists that may end a frame."""
+    lists = read_if_there(data, first), read_if_there(data, second)
     data.finish()
+    return lists
+
+
+def read_if_there(data: Reader, item: Callable[[Reader], T]) -> list[T]:
+    if not data.left():
+        return []
+    items = data.many(partial(item, data))
+    require(items or data.left(), "malformed", "a frame ends with an empty list")
     return items
 
 
@@ -245,7 +262,7 @@ def read_contents(frames: Frames, stories: list[Story]) -> Iterator[Json]:
         yield from (opened.to_json(story) if opened else {} for story in of_batch)
 
 
-def read_bundle(file: BinaryIO, genesis: Genesis, *, has_content: bool) -> Iterator[Json]:
+def read_bundle(file: BinaryIO, genesis: Genesis, required: RequiredRoots, *, has_content: bool) -> Iterator[Json]:
     """Verifies what follows the title of format 2 or 3, one frame at a time."""
     frames = Frames(file)
     head = frames.read()
@@ -254,11 +271,12 @@ def read_bundle(file: BinaryIO, genesis: Genesis, *, has_content: bool) -> Itera
     start = head.position
     for _ in range(head.u32() + 1):
         skip_certified(head)
-    system = genesis.system(read_trailing(head, lambda: read_change(head)))
+    changes, cards = read_trailing(head, read_change, read_card)
+    system = genesis.system(changes)
     head.position = start
     for _ in range(head.u32()):
         read_step(head, system)
-    topic = Topic(genesis, system, read_single(head, system)[1])
+    topic = Topic(genesis, system, read_single(head, system)[1], cards)
 
     ledger, reached = None, (-1, 0)
     while (data := frames.read()).left():
@@ -269,7 +287,8 @@ def read_bundle(file: BinaryIO, genesis: Genesis, *, has_content: bool) -> Itera
             read_step(data, ledger)
         checkpoint, witnesses, leaves = read_certified(data, ledger)
         claims = [(data.offsets(), data.many(data.u64)) for _ in range(data.u32())]
-        countersigners = ledger.countersigners(checkpoint, read_trailing(data, partial(read_countersignature, data)))
+        countersignatures, inclusions = read_trailing(data, read_countersignature, read_inclusion)
+        countersigners = ledger.countersigners(checkpoint, countersignatures)
         require(1 <= len(claims) <= CLAIMS_MAX, "malformed", "a section has no claims, or too many")
         stories = []
         for (first, last), indices in claims:
@@ -277,6 +296,8 @@ def read_bundle(file: BinaryIO, genesis: Genesis, *, has_content: bool) -> Itera
             require(leaves.keys() >= set(indices), "statement", "an entry is missing")
             reached = partition, last
             stories.append(tell(topic, first, last, [leaves[index] for index in indices]))
+        check_inclusions([(story, indices) for story, (_, indices) in zip(stories, claims)], inclusions)
         for story, content in zip(stories, read_contents(frames, stories) if has_content else [{}] * len(stories)):
+            required.check(story.roots())
             yield story.to_json(topic, ledger, witnesses, countersigners) | content
     require(ledger, "malformed", "the file has no evidence")

@@ -51,8 +51,8 @@ class Keyring:
 
     def __init__(self, founding: bytes) -> None:
         self.founding, data = tagged("waybill-founding-v1", founding), Reader(founding)
-        self.roots: dict[str, bytes] = {}
-        self.all_roots: set[tuple[str, bytes]] = set()
+        self.roots: dict[str, list[bytes]] = {}  # Oldest first.
+        self.behind: dict[int, list[bytes]] = {}  # For each node, the roots up to the one that first certified it.
         self.present: set[str] = set()
         self.core: set[str] = set()
         self.owners: dict[int, str] = {}
@@ -70,13 +70,13 @@ class Keyring:
         def has_signed(org: str, root: bytes) -> bool:
             return org in consents and verifies(root, message, consents[org])
 
-        if message in self.taken or (part.nodes and not has_signed(part.org, self.roots.get(part.org, part.root))):
+        if message in self.taken or (part.nodes and not has_signed(part.org, self.roots_of(part)[-1])):
             return
         was_member = part.org in self.present and part.org not in self.core
         is_core = not was_member if change.role is None else change.role == ROLES["core"]
         if not part.nodes or part.org not in self.present or is_core == was_member:
             needed = min(len(self.core) * self.approval_percent // 100 + 1, len(self.core))
-            if sum(has_signed(org, self.roots[org]) for org in self.core) < needed:
+            if sum(has_signed(org, self.roots[org][-1]) for org in self.core) < needed:
                 return
         self.taken.add(message)
         self.present.discard(part.org)
@@ -84,15 +84,20 @@ class Keyring:
         if part.nodes:
             self.admit(part, is_core=is_core)
 
+    def roots_of(self, part: Part) -> list[bytes]:
+        """The organisation's roots before this part. The last of them signs it."""
+        return self.roots.get(part.org, [part.root])
+
     def admit(self, part: Part, *, is_core: bool) -> None:
         if is_core:
             self.core.add(part.org)
-        self.roots[part.org] = part.root
-        self.all_roots.add((part.org, part.root))
+        before = self.roots_of(part)
+        self.roots[part.org] = before if before[-1] == part.root else [*before, part.root]
         self.present.add(part.org)
         for node in part.nodes:
             if node.org == part.org and self.owners.setdefault(node.node, node.org) == node.org:
                 self.keys.add(node)
+                self.behind.setdefault(node.node, before)
 
 
 class Signers:

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from crypto import sha256, tagged, verifies
 from keys import ROLES, ROOTED_RULES, UNCERTIFIED, Change, Keyring, Signers, read_change
+from parties import Card, verify_cards
 from transactions import (
     APPENDED,
     RECONFIGURED,
@@ -211,7 +212,7 @@ class Ledger:
         )
         require(follows, "statement", "a takeover does not follow these replicas, or its root has not signed it")
         keyring = self.signers.keyring
-        are_roots = all((org, root) in keyring.all_roots for org, root, _ in step.consents)
+        are_roots = all(root in keyring.roots.get(org, []) for org, root, _ in step.consents)
         require(are_roots and (is_system or step.successor in keyring.keys), "key", UNCERTIFIED)
         self.signers.add([step.successor], organisations(self.replicas), FIRST_RULES)
         self.earlier.append((step.last_height, self.replicas))
@@ -271,6 +272,8 @@ class Genesis:
             org_entry(org) + listing(node_entry(node) for node in nodes if node["org"] == org["id"]) for org in orgs
         )
         self.founding = listing(parts) + approval
+        self.roots = {org["id"]: bytes.fromhex(org["root_key"]) for org in orgs}
+        self.signatures: Json = file.get("signatures", {})
         self.changes: list[Change] = []
         for change in file.get("changes", []):
             # A garbled one certifies nothing.
@@ -290,6 +293,16 @@ class Genesis:
             option(self.founding),
         )
 
+    def unsigned_founders(self) -> dict[str, bytes]:
+        """The founders' roots that have not signed it."""
+
+        def has_signed(org: str, root: bytes) -> bool:
+            signature = self.signatures.get(org, "")
+            is_hex = isinstance(signature, str) and re.fullmatch("[0-9a-f]{128}", signature)
+            return bool(is_hex) and verifies(root, tagged("waybill-consent-v1", self.network), bytes.fromhex(signature))
+
+        return {org: root for org, root in self.roots.items() if not has_signed(org, root)}
+
     def system(self, changes: list[Change]) -> Ledger:
         """The system ledger in its first epoch, for a receipt with these changes."""
         keyring = Keyring(self.founding)
@@ -304,10 +317,11 @@ class Genesis:
 class Topic:
     """One whose creation is proved."""
 
-    def __init__(self, genesis: Genesis, system: Ledger, leaf: Leaf) -> None:
+    def __init__(self, genesis: Genesis, system: Ledger, leaf: Leaf, cards: list[Card]) -> None:
         if not isinstance(leaf.transaction, CreateTopic) or leaf.outcome.kind != RECORDED:
             raise Invalid("statement", "the entry creates no topic")
         self.genesis, self.system, self.owner, self.created = genesis, system, leaf.signer.org, leaf.transaction
+        self.cards = verify_cards(cards, system.signers.keyring)
         self.created_ms = leaf.time_ms if self.created.created_ms is None else self.created.created_ms
 
     def partition(self, partition: int) -> Ledger:

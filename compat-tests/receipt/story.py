@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from crypto import sha256
 from ledger import Leaf, Ledger, Topic
 from transactions import APPENDED, RECORDED, REJECTED, Expired, Marker, Outcome, Report, Send
 from wire import Invalid, Json, require
@@ -28,6 +29,7 @@ LEVELS = [
     "rejected",
     "checked",
     "dropped",
+    "rechecked",
 ]
 FAILED_CHECK = 5
 TXN_EXPIRED = Outcome(REJECTED, 14)
@@ -43,6 +45,9 @@ class Story:
         self.batch = range(sent.outcome.number, sent.outcome.number + sent.transaction.details["record_count"])
         require(first in self.batch and last in self.batch, "statement", "the batch does not have these offsets")
         self.events: dict[tuple[str, str], Leaf] = {("sent", self.sender): sent}
+        self.received: dict[tuple[str, str], bytes] = {}  # The commitments that receivers have signed.
+        self.opened: bytes | None = None  # That of the content.
+        self.keyring = topic.system.signers.keyring
         self.owner, self.sent = topic.owner, sent.transaction.details
         self.piece: Json = self.sent.get("piece", {})
         if self.piece:
@@ -92,6 +97,35 @@ class Story:
         earlier = {"received": ["retrieved"], "committed": ["retrieved", "received"]}.get(level, [])
         return max([recorded_ms, *(self.time_ms(step, org) for step in earlier if (step, org) in self.events)])
 
+    def is_rewritten_to(self, commitment: bytes) -> bool:
+        said = self.events[label].transaction if (label := ("rewritten", self.sender)) in self.events else None
+        return isinstance(said, Report) and (self.batch, commitment) in said.payloads
+
+    def details(self, label: tuple[str, str]) -> Json:
+        if label[0] not in ("received", "rechecked"):
+            said = self.events[label].transaction
+            return said.details if isinstance(said, (Send, Report)) else {}
+        if (commitment := self.received.get(label)) is None:
+            return {"signed_for": "offsets", "commitment": None}
+        as_sent = bytes.fromhex(self.sent["commitment"])
+        is_shown = self.is_rewritten_to(commitment) if self.opened in (None, as_sent) else commitment == self.opened
+        form = "sent" if commitment == as_sent else "rewritten" if is_shown else "other-rewrite"
+        return {"signed_for": form, "commitment": commitment.hex()}
+
+    def roots(self) -> dict[str, list[bytes]]:
+        """For each organisation that has signed, the roots behind all its keys here. Empty if one is not certified."""
+        uncertified = {leaf.signer.node for leaf in self.events.values() if leaf.signer not in self.keyring.keys}
+        found: dict[str, list[bytes]] = {}
+        for (_, about), leaf in self.events.items():
+            signers = [(leaf.signer.org, leaf.signer.node)]
+            if isinstance(leaf.transaction, Report) and leaf.transaction.request:
+                signers.append((about, leaf.transaction.request.signer))
+            for org, node in signers:
+                is_certified = self.keyring.owners.get(node) == org and node not in uncertified
+                behind = self.keyring.behind[node] if is_certified else []
+                found[org] = min(found.get(org, behind), behind, key=len)
+        return found
+
     def to_json(self, topic: Topic, ledger: Ledger, witnesses: list[str], countersigners: list[Json]) -> Json:
         latest_ms = max(self.time_ms(level, org) for level, org in self.events)
         return {
@@ -137,6 +171,12 @@ class Story:
                 for step in each.time_steps
             ],
             "times_contradict": any(latest_ms > each["time_ms"] + CLOCK_TOLERANCE_MS for each in countersigners),
+            "txn_end_missing": self.txn is not None and not any(level.startswith("txn-") for level, _ in self.events),
+            "parties": [
+                {"organisation": org, "root_fingerprint": sha256(roots[-1]).hex(), "card": topic.cards.get(org)}
+                for org, roots in sorted(self.roots().items())
+                if roots
+            ],
             "events": [
                 {
                     "level": level,
@@ -145,7 +185,7 @@ class Story:
                     "node": leaf.signer.node,
                     "time_ms": self.time_ms(level, org),
                     "recorded_ms": leaf.time_ms,
-                    "details": leaf.transaction.details if isinstance(leaf.transaction, (Send, Report)) else {},
+                    "details": self.details((level, org)),
                 }
                 for (level, org), leaf in self.events.items()
             ],

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple, Union
 
 from wire import FIRST_RULES, SYSTEM, Json, Member, Reader, require
@@ -31,6 +31,12 @@ class Request(NamedTuple):
     signature: bytes
 
 
+class BatchesRoot(NamedTuple):
+    revision: int
+    size: int
+    root: bytes
+
+
 @dataclass
 class Report:
     """A statement about ranges of offsets, about the whole batch that has one offset, or about files."""
@@ -44,6 +50,7 @@ class Report:
     request: Request | None = None
     files: list[int] = field(default_factory=list)
     payloads: list[tuple[range, bytes]] = field(default_factory=list)  # Rewritten batches, and their new commitments.
+    batches: BatchesRoot | None = None
 
 
 class Marker(NamedTuple):
@@ -167,6 +174,14 @@ def read_retrieve(data: Reader) -> Report:
 def read_receive(data: Reader) -> Report:
     offsets, _salts = data.offsets(), data.digest()
     return Report("received", ranges=[offsets])
+
+
+def read_receive_batches(data: Reader) -> Report:
+    return replace(read_receive(data), batches=BatchesRoot(data.u32(), data.u32(), data.digest()))
+
+
+def read_receive_again(data: Reader) -> Report:
+    return replace(read_receive_batches(data), level="rechecked")
 
 
 def read_commit(data: Reader) -> Report:
@@ -294,6 +309,8 @@ READERS: dict[int, Callable[[Reader], Transaction]] = {
     35: read_take_over,
     41: read_drop_files,
     42: read_files_checked,
+    44: read_receive_batches,
+    45: read_receive_again,
 }
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import hashlib
 import json
+import re
 import sys
 from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
@@ -18,21 +19,24 @@ from typing import BinaryIO
 
 import formats
 from ledger import Genesis
+from parties import RequiredRoots
 from wire import Invalid, Json
 
 # The Gregorian calendar repeats after this time.
 MS_PER_400_YEARS = 146_097 * 86_400_000
 
 
-def stories(file: BinaryIO, genesis: Genesis) -> Iterator[Json]:
+def stories(file: BinaryIO, genesis: Genesis, required: RequiredRoots) -> Iterator[Json]:
     """Yields each story once it is proved."""
+    required.check_genesis()
     title = file.read(len(formats.TITLE_1))
     if title == formats.TITLE_1:
-        yield formats.read_text(title + file.read(formats.TEXT_BYTES_MAX), genesis)
+        yield formats.read_text(title + file.read(formats.TEXT_BYTES_MAX), genesis, required)
     elif title in (formats.TITLE_2, formats.TITLE_3):
-        yield from formats.read_bundle(file, genesis, has_content=title == formats.TITLE_3)
+        yield from formats.read_bundle(file, genesis, required, has_content=title == formats.TITLE_3)
     else:
         raise Invalid("malformed", "its first line is neither waybill-receipt@v1 nor waybill-receipt@v2 or @v3")
+    required.finish()
 
 
 def compared(proved: Iterator[Json], path: Path) -> Iterator[Json]:
@@ -57,12 +61,43 @@ def print_content(story: Json) -> None:
     if story["events"][0]["details"].get("piece", {}).get("in_place"):
         print("  SENT IN PLACE: erasure does not touch the sender's original of the file")
     if content := story.get("content"):
-        if content["rewritten"]:
+        rechecks = [event["details"] for event in story["events"] if event["level"] == "rechecked"]
+        if content["rewritten"] and not any(each["signed_for"] == "rewritten" for each in rechecks):
             print("  REWRITTEN: that these records were in the original batch rests on its sender's word")
         for record in content["records"]:
             fields = dict(record)
             time_ms = fields.pop("timestamp_ms")
             print(f"  record {utc(time_ms) if time_ms >= 0 else 'without a time'} {json.dumps(fields)}")
+
+
+def print_parties(story: Json) -> None:
+    """Who has signed, and for what."""
+    for party in story["parties"]:
+        stated = f"is, by its own statement, {json.dumps(party['card'])}" if party["card"] else "has not stated a legal name"
+        print(f"  {party['organisation']} {stated}")
+        print(f"    its root's fingerprint: {' '.join(re.findall('.{8}', party['root_fingerprint']))}")
+    sent = story["events"][0]
+    forms: dict[str, list[str]] = {}
+    for event in story["events"]:
+        if "signed_for" in event["details"]:
+            forms.setdefault(event["organisation"], []).append(event["details"]["signed_for"])
+    shown = {"rewritten"} if story.get("content", {}).get("rewritten") else {"sent"}
+    if "content" not in story and "file" not in story:
+        shown = {"sent", "rewritten"}
+    sender, certified = sent["organisation"], {party["organisation"] for party in story["parties"]}
+    for org, signed in forms.items():
+        if not shown.intersection(signed if shown == {"rewritten"} else signed[:1]):
+            if signed[0] == "offsets":
+                print(f"  ONLY OFFSETS: {org} signed for offsets. Which content they had rests on the replicas and witnesses")
+            else:
+                print(f"  ANOTHER FORM: {org} signed for the batch before or after a rewrite, and not as it is shown")
+        elif certified >= {sender, org}:
+            print(f"  which bytes {sender} sent, and that {org} received them, rests on the keys of these two alone")
+        has_read = any((event["level"], event["organisation"]) == ("checked", org) for event in story["events"])
+        if sent["details"]["sealed"] and not has_read:
+            print(f"  ONLY CIPHERTEXT: the batch is sealed, and the signature of {org} does not prove that it had the key")
+    if story["txn_end_missing"]:
+        print("  the batch is part of a TRANSACTION whose end is not shown")
 
 
 def orderers(organisations: list[str], replicas: int) -> str:
@@ -84,7 +119,8 @@ def print_text(proved: Iterator[Json]) -> None:
         for event in story["events"]:
             print("  {level:16} {time}  {organisation}, signed by {signed_by}".format(time=utc(event["time_ms"]), **event))
         print_content(story)
-        warning = "" if story["fault_tolerant"] else " (NOT FAULT TOLERANT)"
+        print_parties(story)
+        warning = "" if story["fault_tolerant"] else " (NOT FAULT TOLERANT for offsets, order and times)"
         print(f"  ordered by {', then by '.join(orderers(**each) for each in story['ordered_by'])}")
         print(f"  witnessed by {', '.join(story['witnesses'])}{warning}")
         for each in story["takeovers"]:
@@ -116,20 +152,38 @@ def print_json(proved: Iterator[Json]) -> None:
     print('],"valid":true}')
 
 
+def required_root(text: str) -> tuple[str, bytes]:
+    org, _, fingerprint = text.partition("=")
+    digits = re.sub(r"[\s:-]", "", fingerprint)
+    if not re.fullmatch("[0-9a-fA-F]{64}", digits):
+        raise argparse.ArgumentTypeError("write the organisation, `=` and the 64 hexadecimal digits of its root's fingerprint")
+    return org.strip(), bytes.fromhex(digits)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("file", type=Path, help="the receipt")
     parser.add_argument("--genesis", type=Path, required=True, help="the network's genesis file")
     parser.add_argument("--json", action="store_true", help="print what `waybill receipt verify --json` prints")
     parser.add_argument("--file", type=Path, dest="sent", help="fail unless this is the file that was sent")
+    parser.add_argument(
+        "--require-root",
+        type=required_root,
+        action="append",
+        default=[],
+        metavar="ORG=FINGERPRINT",
+        help="fail unless this organisation has signed, and only with keys that go back to this root",
+    )
     arguments = parser.parse_args()
     try:
         genesis = Genesis(json.loads(arguments.genesis.read_text(encoding="utf-8-sig")))
+        required = RequiredRoots(arguments.require_root, genesis.unsigned_founders() if arguments.require_root else {})
     except (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError) as error:
         parser.error(f"{arguments.genesis} is not a readable genesis file ({type(error).__name__}: {error})")
     try:
         with arguments.file.open("rb") as file:
-            proved = compared(stories(file, genesis), arguments.sent) if arguments.sent else stories(file, genesis)
+            proved = stories(file, genesis, required)
+            proved = compared(proved, arguments.sent) if arguments.sent else proved
             (print_json if arguments.json else print_text)(proved)
     except OSError as error:
         parser.error(str(error))

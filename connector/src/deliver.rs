@@ -18,7 +18,7 @@ mod unseal;
 pub use obtain::Lack;
 pub(crate) use unseal::Seal;
 
-use crate::evidence::{Event, Evidence};
+use crate::evidence::{Event, Evidence, Receipt};
 use crate::inbox::{self, Lookup};
 use crate::model::{BatchRef, DeliverError, Fate, NetworkContext, NodeLedgers, PullError, Verified, read_groups};
 use crate::options::Options;
@@ -417,8 +417,7 @@ impl Delivery {
             self.fetch_key(Seal::new(&batch.sender, batch, payload), true);
         }
         if batch.sender != self.org && batch.sealing != Some(Sealing::KeyOnPull) {
-            let (ledger, sender, salt) = (batch.ledger, batch.sender.clone(), payload.salt());
-            self.evidence.note(Event::Received { ledger, sender, first: batch.first, last: batch.last, salt }).await;
+            self.evidence.note(Event::Received(Receipt::new(batch, payload.commitment(), payload.salt()))).await;
         }
     }
 }

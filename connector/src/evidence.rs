@@ -4,7 +4,7 @@
 //! Events are collected briefly, merged into ranges and reported in batches. If a ledger records only the digest of a
 //! signed pull request, the request is made durable here before its `Retrieve` is reported.
 
-use crate::model::NodeLedgers;
+use crate::model::{BatchRef, NodeLedgers};
 use crate::request::SignedPullRequest;
 use crate::store::{Record, Store};
 use futures_util::future::join_all;
@@ -18,6 +18,7 @@ use waybill_ledger::state_machine::RefuseReason;
 use waybill_types::codec::Codec;
 use waybill_types::digest::Hasher;
 use waybill_types::entry::{Receive, Refuse, Retrieve};
+use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{Commitment, Digest, LedgerEntry, LedgerId, Offset, OrgId, Salt};
 
 mod acknowledged;
@@ -27,7 +28,7 @@ use acknowledged::Acknowledged;
 use refusals::RecentRefusals;
 use waybill_tasks::contain;
 
-/// The most batches that one `Receive` covers.
+/// The most batches that one `Receive` of any release covers.
 pub const BATCHES_PER_RECEIVE_MAX: usize = 4096;
 
 /// The proof of delivery in a `Receive`:
@@ -41,11 +42,49 @@ pub fn receive_digest<'s>(receiver: &OrgId, salts: impl IntoIterator<Item = &'s 
     hasher.finish()
 }
 
+/// What we sign for one payload.
+#[derive(Clone, Debug)]
+pub(crate) struct Receipt {
+    pub ledger: LedgerId,
+    pub batch: ReceivedBatch,
+    /// How often the batch had been rewritten when it had this payload.
+    pub revision: u32,
+    pub salt: Salt,
+}
+
+impl Receipt {
+    /// For the payload of `batch` that has this commitment and salt.
+    pub fn new(batch: &BatchRef, commitment: Commitment, salt: Salt) -> Self {
+        let revision = batch.payloads().position(|payload| payload == commitment).unwrap_or(batch.revision());
+        let received = ReceivedBatch { sender: batch.sender.clone(), first: batch.first, last: batch.last, commitment };
+        Receipt { ledger: batch.ledger, batch: received, revision: revision as u32, salt }
+    }
+
+    /// Whether one `Receive` can have both.
+    fn is_followed_by(&self, next: &Receipt) -> bool {
+        (self.ledger, &self.batch.sender, self.revision) == (next.ledger, &next.batch.sender, next.revision)
+            && self.batch.last.checked_add(1) == Some(next.batch.first)
+    }
+}
+
+/// Merges receipts into as few entries as can have them. They must be in the order of their ledgers and offsets.
+pub(crate) fn join(receiver: &OrgId, receipts: &[Receipt], ledgers: &dyn NodeLedgers) -> Vec<(LedgerId, LedgerEntry)> {
+    let runs = receipts.chunk_by(Receipt::is_followed_by).flat_map(|run| run.chunks(BatchesRoot::COUNT_MAX));
+    let receive = |run: &[Receipt]| {
+        let (Receipt { ledger, revision, batch: oldest, .. }, newest) = (&run[0], &run[run.len() - 1].batch);
+        let salts = receive_digest(receiver, run.iter().map(|receipt| &receipt.salt));
+        let root = || BatchesRoot::new(*revision, run.iter().map(|receipt| &receipt.batch));
+        let batches = ledgers.records_commitments(*ledger).then(root);
+        (*ledger, LedgerEntry::Receive(Receive { first: oldest.first, last: newest.last, salts, batches }))
+    };
+    runs.map(receive).collect()
+}
+
 /// Something that happened to a payload.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// A batch of another organisation is verified and durable here.
-    Received { ledger: LedgerId, sender: OrgId, first: Offset, last: Offset, salt: Salt },
+    Received(Receipt),
     /// Batches of ours were served to `request.receiver`, all of `first..=last`.
     Retrieved { first: Offset, last: Offset, request: Arc<SignedPullRequest> },
     /// An organisation was refused one of our batches.
@@ -114,7 +153,7 @@ impl Reporter {
                 return;
             }
             let mut entries = self.keep_requests(&gathered).await;
-            entries.extend(join_received(&self.receiver, &gathered, &mut acknowledged));
+            entries.extend(join(&self.receiver, &new_receipts(&gathered, &mut acknowledged), &*self.ledgers));
             entries.extend(gathered.into_iter().filter_map(|event| refused(event, &mut refusals)));
             if !entries.is_empty() {
                 counter!("waybill_connector_evidence_total").increment(entries.len() as u64);
@@ -171,30 +210,13 @@ impl Reporter {
     }
 }
 
-/// Merges consecutive received batches of one sender into ranges.
-fn join_received(receiver: &OrgId, events: &[Event], acknowledged: &mut Acknowledged) -> Vec<(LedgerId, LedgerEntry)> {
-    let mut received: Vec<_> = events
-        .iter()
-        .filter_map(|event| match event {
-            Event::Received { ledger, sender, first, last, salt } => Some((*ledger, *first, *last, sender, salt)),
-            _ => None,
-        })
-        .collect();
-    received.sort_by_key(|(ledger, first, ..)| (*ledger, *first));
-    received.dedup_by_key(|(ledger, first, ..)| (*ledger, *first));
-    received.retain(|(ledger, first, last, ..)| acknowledged.insert(*ledger, *first, *last));
-    let follows = |left: &(LedgerId, Offset, Offset, &OrgId, &Salt),
-                   right: &(LedgerId, Offset, Offset, &OrgId, &Salt)| {
-        left.0 == right.0 && left.2.checked_add(1) == Some(right.1) && left.3 == right.3
-    };
-    received
-        .chunk_by(follows)
-        .filter_map(|range| {
-            let ((ledger, first, ..), (_, _, last, ..)) = (range.first()?, range.last()?);
-            let salts = receive_digest(receiver, range.iter().map(|batch| batch.4));
-            Some((*ledger, LedgerEntry::Receive(Receive { first: *first, last: *last, salts })))
-        })
-        .collect()
+/// The receipts among these events that were not reported before, in the order of their ledgers and offsets.
+fn new_receipts(events: &[Event], acknowledged: &mut Acknowledged) -> Vec<Receipt> {
+    let receipt = |event: &Event| if let Event::Received(receipt) = event { Some(receipt.clone()) } else { None };
+    let mut receipts: Vec<_> = events.iter().filter_map(receipt).collect();
+    receipts.sort_by_key(|receipt| (receipt.ledger, receipt.batch.first));
+    receipts.retain(|Receipt { ledger, batch, .. }| acknowledged.insert(*ledger, batch.first, batch.last));
+    receipts
 }
 
 fn refused(event: Event, recent: &mut RecentRefusals) -> Option<(LedgerId, LedgerEntry)> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use waybill_types::entry::SendEntry;
 use waybill_types::files::{Chunk, DropReason, PieceKind};
+use waybill_types::receive::ReceivedBatch;
 use waybill_types::txn::Ending;
 use waybill_types::{Commitment, Height, LedgerId, NodeId, Offset, OrgId};
 
@@ -128,6 +129,17 @@ impl BatchEntry {
     /// one.
     pub fn former(&self) -> &[Version] {
         self.versions.as_deref().and_then(<[_]>::split_last).map_or(&[], |(_, former)| former)
+    }
+
+    /// What a receiver signs for the payload that the batch had after so many rewrites.
+    pub fn received(&self, revision: usize) -> Option<ReceivedBatch> {
+        let commitment = self.former().iter().copied().chain([self.version()]).nth(revision)?.commitment;
+        Some(ReceivedBatch {
+            sender: self.sender.clone(),
+            first: self.base_offset,
+            last: self.last_offset(),
+            commitment,
+        })
     }
 
     /// The size of the largest of its payloads: reading the batch may take that much.

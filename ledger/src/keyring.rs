@@ -7,6 +7,7 @@
 //! complete history: a change that is left out only leaves keys unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
+use waybill_types::card::SignedCard;
 use waybill_types::network::{Founding, Role};
 use waybill_types::{Digest, LedgerId, Member, NetworkChange, NodeId, OrgId, OrganisationNodes, PublicKey, Takeover};
 
@@ -15,10 +16,8 @@ use waybill_types::{Digest, LedgerId, Member, NetworkChange, NodeId, OrgId, Orga
 pub struct Keyring {
     founding: Option<Digest>,
     approval_percent: u8,
-    /// The newest root of every organisation that ever was in the network.
-    roots: BTreeMap<OrgId, PublicKey>,
-    /// Those and all earlier ones.
-    all_roots: BTreeSet<(OrgId, PublicKey)>,
+    /// The roots of every organisation that ever was in the network, oldest first.
+    roots: BTreeMap<OrgId, Vec<PublicKey>>,
     /// The organisations that have not left.
     present: BTreeSet<OrgId>,
     /// Those of them that approve changes.
@@ -27,6 +26,8 @@ pub struct Keyring {
     ever_core: BTreeSet<OrgId>,
     /// Each node's keys, oldest first. All are of one organisation.
     keys: BTreeMap<NodeId, Vec<Member>>,
+    /// For each node, the index among its organisation's roots of the one that first certified it.
+    certifiers: BTreeMap<NodeId, usize>,
     /// The changes that have added something, in order.
     changes: Vec<NetworkChange>,
     /// The indices of those that did more than certify keys.
@@ -42,7 +43,7 @@ impl Keyring {
         let mut keyring = Keyring { founding: digest, approval_percent, ..Keyring::default() };
         for part in &founding.parts {
             keyring.place(part, Role::Core);
-            keyring.certify(part);
+            keyring.certify(part, 0);
         }
         keyring
     }
@@ -55,13 +56,15 @@ impl Keyring {
         }
         self.digests.insert(signed);
         let part = &change.part;
+        // A change to a new root is signed by the one before.
+        let signer = self.roots.get(&part.org.id).map_or(0, |roots| roots.len() - 1);
         // A leaving organisation need not sign, so the root that such a change names is not believed.
         let is_structural = match part.nodes.is_empty() {
             true => self.core.remove(&part.org.id) | self.present.remove(&part.org.id),
             false => self.place(part, self.role_after(change)),
         };
         self.structural.extend(is_structural.then_some(self.changes.len()));
-        if self.certify(part) || is_structural {
+        if self.certify(part, signer) || is_structural {
             self.changes.push(change.clone());
         }
     }
@@ -75,7 +78,30 @@ impl Keyring {
     pub fn knows_parties_of(&self, takeover: &Takeover) -> bool {
         // The change that certifies the system ledger's successor may follow the takeover. Until then its root's signature does.
         (takeover.last.ledger == LedgerId::SYSTEM || self.certifies(&takeover.successor))
-            && takeover.roots().all(|(org, root)| self.all_roots.contains(&(org.clone(), root)))
+            && takeover.roots().all(|(org, root)| self.has_had_root(org, root))
+    }
+
+    /// Whether a card is well formed, and signed by a root that its organisation has or has had.
+    pub fn confirms(&self, signed: &SignedCard) -> bool {
+        self.has_had_root(&signed.card.org, signed.root)
+            && signed.card.check().is_ok()
+            && self.founding.is_some_and(|founding| signed.verifies(&founding))
+    }
+
+    /// An organisation's roots, from its first to the one that first certified this node. Each has signed the change to the next, but
+    /// none for those before it. Empty unless the node is certified for the organisation.
+    pub fn roots_behind(&self, org: &OrgId, node: NodeId) -> &[PublicKey] {
+        let is_its = self.keys_of(node).any(|member| member.org == *org);
+        let found = self.roots.get(org).zip(self.certifiers.get(&node)).filter(|_| is_its);
+        found.map_or(&[], |(roots, certifier)| &roots[..=*certifier])
+    }
+
+    fn has_had_root(&self, org: &OrgId, root: PublicKey) -> bool {
+        self.roots.get(org).is_some_and(|roots| roots.contains(&root))
+    }
+
+    fn root(&self, org: &OrgId) -> Option<&PublicKey> {
+        self.roots.get(org)?.last()
     }
 
     /// The certified keys of a node, newest first.
@@ -128,8 +154,7 @@ impl Keyring {
         };
         let is_approved = || {
             let all = self.core.len();
-            let approving =
-                self.core.iter().filter(|org| self.roots.get(*org).is_some_and(|root| has_signed(org, root)));
+            let approving = self.core.iter().filter(|org| self.root(org).is_some_and(|root| has_signed(org, root)));
             approving.count() >= (all * usize::from(self.approval_percent) / 100 + 1).min(all)
         };
         let OrganisationNodes { org, nodes } = &change.part;
@@ -138,25 +163,28 @@ impl Keyring {
         }
         let keeps_place =
             self.present.contains(&org.id) && self.core.contains(&org.id) == (self.role_after(change) == Role::Core);
-        has_signed(&org.id, self.roots.get(&org.id).unwrap_or(&org.root_key)) && (keeps_place || is_approved())
+        has_signed(&org.id, self.root(&org.id).unwrap_or(&org.root_key)) && (keeps_place || is_approved())
     }
 
     /// Notes that an organisation is there, with its root and role. Returns whether any of that is new.
     fn place(&mut self, OrganisationNodes { org, .. }: &OrganisationNodes, role: Role) -> bool {
         let mut is_new = self.present.insert(org.id.clone());
-        is_new |= self.roots.insert(org.id.clone(), org.root_key) != Some(org.root_key);
-        self.all_roots.insert((org.id.clone(), org.root_key));
+        if self.root(&org.id) != Some(&org.root_key) {
+            self.roots.entry(org.id.clone()).or_default().push(org.root_key);
+            is_new = true;
+        }
         self.ever_core.extend((role == Role::Core).then(|| org.id.clone()));
         is_new | if role == Role::Core { self.core.insert(org.id.clone()) } else { self.core.remove(&org.id) }
     }
 
-    /// Returns whether any key was new.
-    fn certify(&mut self, OrganisationNodes { org, nodes }: &OrganisationNodes) -> bool {
+    /// Returns whether any key was new. `signer` is an index among the organisation's roots.
+    fn certify(&mut self, OrganisationNodes { org, nodes }: &OrganisationNodes, signer: usize) -> bool {
         let mut is_new = false;
         for member in nodes.iter().filter(|node| node.org == org.id).map(|node| node.member()) {
             let keys = self.keys.entry(member.node).or_default();
             // An envelope names only its node, so a number must stay with one organisation.
             if keys.iter().all(|known| known.org == member.org && known.key != member.key) {
+                self.certifiers.entry(member.node).or_insert(signer);
                 keys.push(member);
                 is_new = true;
             }

@@ -289,6 +289,11 @@ impl Roster {
         change.signed(&self.founding)
     }
 
+    /// The digest that binds what roots sign to this network.
+    pub fn founding_digest(&self) -> Digest {
+        self.founding
+    }
+
     /// Checks that a change is valid and fully signed in the current state.
     pub fn check(&self, change: &NetworkChange) -> Result<(), ChangeError> {
         self.check_under(Rules::NEWEST, change)

@@ -108,6 +108,16 @@ impl Claims {
         })
     }
 
+    /// Every payload that a batch has had, oldest first.
+    pub fn payloads<'c>(
+        &'c self,
+        offsets: RangeInclusive<Offset>,
+        sender: &'c OrgId,
+        sent: Commitment,
+    ) -> impl Iterator<Item = Commitment> {
+        [sent].into_iter().chain(self.of_batch(offsets, sender, sent).map(|claim| claim.batch.after))
+    }
+
     /// Updates an entry from its original payload to its current one.
     pub fn apply(&self, entry: Arc<BatchEntry>) -> Arc<BatchEntry> {
         let offsets = entry.base_offset..=entry.last_offset();

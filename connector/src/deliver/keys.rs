@@ -6,7 +6,7 @@
 
 use super::Delivery;
 use super::Seal;
-use crate::evidence::{Event, receive_digest};
+use crate::evidence::{Event, Receipt, join};
 use crate::model::{DeliverError, Fate, PullError, Removal};
 use crate::sealing::cipher::DataKey;
 use crate::sealing::messages::{KEYS_MAX, KeyReply, KeyRequest, NoKey, Recipient};
@@ -21,8 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use waybill_tasks::{Backoff, contain};
 use waybill_types::conditions::Sealing;
-use waybill_types::entry::Receive;
-use waybill_types::{Commitment, LedgerEntry, LedgerId, NodeId, Offset};
+use waybill_types::{Commitment, LedgerId, NodeId, Offset};
 
 const TASK: &str = "key-fetch";
 /// Keys that wait in one queue. Further ones are fetched when a consumer asks again.
@@ -210,7 +209,7 @@ impl Fetcher {
 
     async fn repeat_receipts(&self) {
         let Delivery { ledgers, org, storage, .. } = &*self.delivery;
-        let mut overdue: Vec<&Seal> = Vec::new();
+        let mut overdue = Vec::new();
         for job in &self.jobs {
             if job.awaits_receipt
                 && job.since.elapsed() >= RECEIPT_TIMEOUT
@@ -218,16 +217,10 @@ impl Fetcher {
                 && (storage.unstored(&job.seal.batch).is_some()
                     || storage.has(&job.seal.batch.sender, job.seal.commitment).await == Ok(true))
             {
-                overdue.push(&job.seal);
+                overdue.push(Receipt::new(&job.seal.batch, job.seal.commitment, job.seal.salt));
             }
         }
-        let mut receipts = Vec::new();
-        for run in overdue.chunk_by(|left, right| left.batch.last + 1 == right.batch.first) {
-            let (first, last) = (run[0].batch.first, run[run.len() - 1].batch.last);
-            let salts = receive_digest(org, run.iter().map(|seal| &seal.salt));
-            receipts.push((self.ledger, LedgerEntry::Receive(Receive { first, last, salts })));
-        }
-        ledgers.report(receipts).await;
+        ledgers.report(join(org, &overdue, &**ledgers)).await;
     }
 
     /// False if there is nothing to ask for yet.
@@ -362,8 +355,7 @@ impl Fetcher {
             && (flight.is_some_and(|flight| flight.in_inbox)
                 || delivery.storage.has(&batch.sender, *commitment).await == Ok(true))
         {
-            let (ledger, sender, first, last) = (batch.ledger, batch.sender.clone(), batch.first, batch.last);
-            delivery.evidence.note(Event::Received { ledger, sender, first, last, salt: *salt }).await;
+            delivery.evidence.note(Event::Received(Receipt::new(batch, *commitment, *salt))).await;
         }
     }
 

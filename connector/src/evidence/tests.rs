@@ -22,6 +22,10 @@ impl NodeLedgers for Ledgers {
         Vec::new()
     }
 
+    fn records_commitments(&self, ledger: LedgerId) -> bool {
+        ledger == OTHER
+    }
+
     fn fate(&self, _: BatchCopy) -> Fate {
         Fate::Kept
     }
@@ -32,7 +36,11 @@ fn org(name: &str) -> OrgId {
 }
 
 fn received(ledger: LedgerId, sender: &str, first: Offset, last: Offset) -> Event {
-    Event::Received { ledger, sender: org(sender), first, last, salt: Salt([first as u8; 32]) }
+    Event::Received(Receipt { ledger, batch: batch(sender, first, last), revision: 0, salt: Salt([first as u8; 32]) })
+}
+
+fn batch(sender: &str, first: Offset, last: Offset) -> ReceivedBatch {
+    ReceivedBatch { sender: org(sender), first, last, commitment: Commitment(Digest([last as u8; 32])) }
 }
 
 /// Reports `events`. Returns the entries that reached the ledgers, and the store of requests.
@@ -54,9 +62,9 @@ async fn report(events: Vec<Event>) -> (Vec<(LedgerId, LedgerEntry)>, Arc<Memory
     (entries, requests)
 }
 
-fn receive(first: Offset, last: Offset, salts: &[u8]) -> LedgerEntry {
+fn receive(first: Offset, last: Offset, salts: &[u8], batches: Option<BatchesRoot>) -> LedgerEntry {
     let salts: Vec<_> = salts.iter().map(|salt| Salt([*salt; 32])).collect();
-    LedgerEntry::Receive(Receive { first, last, salts: receive_digest(&org("globex"), &salts) })
+    LedgerEntry::Receive(Receive { first, last, salts: receive_digest(&org("globex"), &salts), batches })
 }
 
 #[tokio::test]
@@ -72,13 +80,29 @@ async fn what_follows_without_a_gap_and_from_one_sender_is_one_receive() {
     ];
     let (entries, _) = report(events).await;
     let expected = vec![
-        (LEDGER, receive(0, 9, &[0, 5])),
-        (LEDGER, receive(10, 12, &[10])),
-        (LEDGER, receive(13, 13, &[13])),
-        (LEDGER, receive(15, 15, &[15])),
-        (OTHER, receive(10, 10, &[10])),
+        (LEDGER, receive(0, 9, &[0, 5], None)),
+        (LEDGER, receive(10, 12, &[10], None)),
+        (LEDGER, receive(13, 13, &[13], None)),
+        (LEDGER, receive(15, 15, &[15], None)),
+        (OTHER, receive(10, 10, &[10], Some(BatchesRoot::new(0, [&batch("acme", 10, 10)])))),
     ];
     assert_eq!(entries, expected);
+}
+
+#[test]
+fn one_root_has_at_most_256_batches_of_one_revision() {
+    let receipt = |offset| Receipt {
+        ledger: OTHER,
+        batch: batch("acme", offset, offset),
+        revision: u32::from(offset >= 300),
+        salt: Salt([1; 32]),
+    };
+    let receipts: Vec<_> = (0..302).map(receipt).collect();
+    let expected = [0..256, 256..300, 300..302].map(|range| {
+        let root = BatchesRoot::new(receipts[range.start].revision, receipts[range.clone()].iter().map(|it| &it.batch));
+        (OTHER, receive(range.start as Offset, range.end as Offset - 1, &vec![1; range.len()], Some(root)))
+    });
+    assert_eq!(join(&org("globex"), &receipts, &Ledgers::default()), expected);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! What a connector gets from its node: its identity, its tasks, and access to the ledgers.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use tracing::Span;
 use waybill_identity::{Directory, Identity};
@@ -102,6 +103,17 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// Whether the ledger records signed pull requests whole, so that the connector need not keep them.
     fn records_requests(&self, _ledger: LedgerId) -> bool {
         false
+    }
+
+    /// Whether a `Receive` on this ledger has the root of its commitments.
+    fn records_commitments(&self, _ledger: LedgerId) -> bool {
+        false
+    }
+
+    /// The offsets of the `Receive` with which an organisation has signed for the batch at this offset. `None` if it is false, and so
+    /// would be in no receipt.
+    fn truly_received(&self, _ledger: LedgerId, offset: Offset, _receiver: &OrgId) -> Option<RangeInclusive<Offset>> {
+        Some(offset..=offset)
     }
 
     /// The key that a node has published for sealed topics.

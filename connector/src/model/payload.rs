@@ -148,7 +148,7 @@ impl Verified {
     }
 
     /// Knowing the salt proves delivery, so it is sent only to receivers, and only after the last byte.
-    pub(crate) fn salt(&self) -> Salt {
+    pub fn salt(&self) -> Salt {
         self.salt
     }
 

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use hyper::Response;
 use hyper::body::Incoming;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_identity::Peer;
@@ -65,8 +66,19 @@ pub(super) async fn release(
     }
     let mut replies = vec![KeyReply::NoKey(NoKey::NotYet); request.payloads.len()];
     let (mut allowed, mut missing) = (Vec::new(), Vec::new());
+    // One `Receive` covers many batches, and checking it reads them all.
+    let mut signed: Option<RangeInclusive<Offset>> = None;
+    let mut is_signed_for = |offset| {
+        if signed.as_ref().is_none_or(|signed| !signed.contains(&offset)) {
+            signed = delivery.ledgers.truly_received(ledger, offset, &peer.org);
+        }
+        signed.is_some()
+    };
     for (place, &(offset, commitment)) in request.payloads.iter().enumerate() {
         match permitted(server, peer, ledger, offset, commitment) {
+            Ok(batch) if needs_receipt(server, peer, &batch) && !is_signed_for(offset) => {
+                replies[place] = KeyReply::NoKey(NoKey::Refused);
+            }
             Ok(batch) => allowed.push(Allowed { place, batch, commitment }),
             Err(reason) => replies[place] = KeyReply::NoKey(reason),
         }
@@ -116,8 +128,7 @@ fn permitted(
         _ => NoKey::Refused,
     })?;
     let batch = delivery.batch_ref(&permit);
-    let is_partner = peer.org != delivery.org && !server.is_restoring(peer, &batch);
-    if batch.sealing.is_none() || is_partner && batch.connector != delivery.node {
+    if batch.sealing.is_none() || is_partner(server, peer, &batch) && batch.connector != delivery.node {
         return Err(NoKey::Refused);
     }
     if commitment != batch.commitment {
@@ -128,11 +139,18 @@ fn permitted(
             return Err(NoKey::Replaced);
         }
     }
-    let needs_receipt = is_partner && batch.sealing == Some(Sealing::KeyOnReceipt);
-    if needs_receipt && !delivery.ledgers.received_by(ledger, offset).contains(&peer.org) {
+    if needs_receipt(server, peer, &batch) && !delivery.ledgers.received_by(ledger, offset).contains(&peer.org) {
         return Err(NoKey::NotYet);
     }
     Ok(batch)
+}
+
+fn is_partner(server: &Server, peer: &Peer, batch: &BatchRef) -> bool {
+    peer.org != server.delivery.org && !server.is_restoring(peer, batch)
+}
+
+fn needs_receipt(server: &Server, peer: &Peer, batch: &BatchRef) -> bool {
+    is_partner(server, peer, batch) && batch.sealing == Some(Sealing::KeyOnReceipt)
 }
 
 /// Gets keys that are not here. Their payloads are read for the hashes to check them against.

@@ -35,7 +35,7 @@ async fn what_one_organisation_sends_another_receives_and_both_can_prove_it() {
     assert_eq!(payload.to_bytes(), batch);
 
     let received = receiver.reports.wait(|reports| !reports.is_empty()).await;
-    let [LedgerEntry::Receive(Receive { first: 0, last: 9, salts })] = received[..] else { panic!("{received:?}") };
+    let [LedgerEntry::Receive(Receive { first: 0, last: 9, salts, .. })] = received[..] else { panic!("{received:?}") };
     let (ours, theirs) = ([sender.permit(0)], org("globex"));
     assert_eq!(sender.connector.check_receive(&theirs, &ours, &salts, soon()).await, Some(true));
     assert_eq!(sender.connector.check_receive(&org("initech"), &ours, &salts, soon()).await, Some(false));

@@ -1,12 +1,14 @@
 //! What a ledger's leaves say about a batch, and how a leaf is proved. Cuts, the global ledger's index, receipts and
 //! audits all build on this, so that they agree.
 
+mod inclusion;
 mod level;
 pub(crate) mod path;
 mod proof;
 mod report;
 mod source;
 
+pub use inclusion::{Included, Inclusion, signed_batches};
 pub use level::Level;
 pub(crate) use proof::{BAD_SIGNATURE, NOT_IN_ENVELOPE, NOT_IN_TREE, signer};
 pub use proof::{Proof, SignedLeaf};

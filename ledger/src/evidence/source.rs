@@ -3,6 +3,9 @@
 use super::{Level, SignedLeaf};
 use crate::keyring::Keyring;
 use crate::witness::Countersigned;
+use std::ops::RangeInclusive;
+use waybill_types::card::SignedCard;
+use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{Certificate, Digest, Epoch, LedgerId, Offset, OrgId, Rules};
 
 /// An error from a source of evidence.
@@ -35,6 +38,8 @@ pub trait SystemSource: LedgerSource {
     fn keyring(&self) -> Keyring;
     /// The rules in force.
     fn rules(&self) -> Rules;
+    /// An organisation's [card at a time](crate::state_machine::SystemState::card_at).
+    fn card_at(&self, org: &OrgId, time_ms: u64) -> Option<SignedCard>;
 }
 
 /// The parts of a partition's ledger that receipts need.
@@ -42,6 +47,9 @@ pub trait Deliveries: LedgerSource {
     /// The evidence for an offset: the index of the first leaf for each level and organisation. For retrievals and
     /// refusals, only the sender's reports count.
     fn deliveries(&self, offset: Offset) -> Result<Vec<(Level, OrgId, u64)>, SourceError>;
+    /// The batches that a root should have which is signed for these offsets. Fewer if this node lacks some, or they were never
+    /// rewritten that often.
+    fn batches(&self, offsets: RangeInclusive<Offset>, signed: BatchesRoot) -> Result<Vec<ReceivedBatch>, SourceError>;
     /// Before this offset the ledger is cut, and only some evidence is left.
     fn cut_before(&self) -> Offset {
         0

@@ -248,7 +248,6 @@ impl GlobalLedger {
         remove(writers_key(ledger, 0), writers_key(ledger, cut.tree_size))?;
         remove(Key::Countersigned(ledger, 0), Key::Countersigned(ledger, cut.height))?;
         remove(Key::BlockOfLeaf(ledger, 0), Key::BlockOfLeaf(ledger, cut.tree_size))?;
-        remove(Key::Rewritten(ledger, 0, 0), Key::Rewritten(ledger, cut.next_offset, 0))?;
         // Outsiders must not see the cut of a parties-only ledger, so snapshots need all its headers and certificates.
         if self.visibility(ledger) == Visibility::Network {
             remove(Key::Certificate(ledger, 0), Key::Certificate(ledger, cut.height))?;

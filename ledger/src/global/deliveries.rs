@@ -1,8 +1,8 @@
 //! Indices of who sent and who received each offset, for receipts and audits.
 //!
 //! A *track* holds one organisation's evidence of one level: disjoint ranges of offsets, each with the first leaf that
-//! reported it. A report only adds offsets that no earlier one covered, so an offset's evidence never changes and takes
-//! one lookup to find.
+//! reported it. A report only adds offsets that no earlier one covered, so an offset's evidence takes one lookup to
+//! find. It never changes, except for [`Level::Rechecked`].
 
 use super::keys::{Key, Track};
 use super::stage::{Stage, stored};
@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use waybill_types::codec::Reader;
 use waybill_types::entry::SendEntry;
+use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{
     Codec, Commitment, DecodeError, Leaf, LedgerEntry, LedgerId, NodeId, Offset, OrgId, Outcome, codec_struct,
 };
@@ -80,7 +81,7 @@ pub struct Covered {
     pub leaf_index: u64,
     /// Its block's executed time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The reason's number, if it is a refusal or a drop; else 0.
+    /// The reason's number, if it is a refusal or a drop. The batch's revision, if it is rechecked. Else 0.
     pub reason: u16,
 }
 codec_struct!(Covered { first, last, leaf_index, time_ms, reason });
@@ -136,6 +137,11 @@ impl<'a> Indexer<'a> {
                     .iter()
                     .try_for_each(|&file| self.cover(stage, track, covered(file..=file, drop.reason as u16)))
             }
+            (LedgerEntry::ReceiveAgain(again), Outcome::Recorded) => {
+                let track = Track { level: Level::Rechecked, org: actor, by: None };
+                let revision = u16::try_from(again.batches.revision).unwrap_or(u16::MAX);
+                self.recheck(stage, track, covered(again.first..=again.last, revision))
+            }
             (entry, _) => {
                 let Some(Report { level, org, about, is_senders_word }) = Report::of(leaf, actor) else {
                     return Ok(());
@@ -178,6 +184,17 @@ impl<'a> Indexer<'a> {
             let last = next.map_or(range.last, |before_next| before_next.min(range.last));
             stage.put(&key(at), &Covered { first: at, last, ..range.clone() });
             at = last.saturating_add(1);
+        }
+        Ok(())
+    }
+
+    /// Only a batch's newest payload can be shown, so the first report of the highest revision replaces any other.
+    fn recheck(&self, stage: &mut Stage<'_>, track: Track<'_>, range: Covered) -> Result<(), StoreError> {
+        let is_a_batch =
+            sent_at(stage, self.ledger, range.first)?.is_some_and(|it| it.offsets() == (range.first..=range.last));
+        let key = Key::Delivered(self.ledger, track, range.first);
+        if is_a_batch && stage.get::<Covered>(&key)?.is_none_or(|before| before.reason < range.reason) {
+            stage.put(&key, &range);
         }
         Ok(())
     }
@@ -274,11 +291,36 @@ impl GlobalLedger {
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(Vec::new()) };
         let claims = Claims::stored(&self.archive, ledger, &(first.base_offset..=last.base_offset), u64::MAX)?;
         let payloads = batches.iter().flat_map(|batch| {
-            let sent = batch.send.commitment;
-            let later = claims.of_batch(batch.offsets(), &batch.sender, sent).map(|claim| claim.batch.after);
-            [sent].into_iter().chain(later).map(|payload| (batch.sender.clone(), payload))
+            let payloads = claims.payloads(batch.offsets(), &batch.sender, batch.send.commitment);
+            payloads.map(|payload| (batch.sender.clone(), payload))
         });
         Ok(payloads.collect())
+    }
+
+    /// The first `count` batches among these offsets, each with the payload that it had after `revision` rewrites.
+    pub(super) fn batches_at_revision(
+        &self,
+        ledger: LedgerId,
+        offsets: RangeInclusive<Offset>,
+        BatchesRoot { revision, count, .. }: BatchesRoot,
+    ) -> Result<Vec<ReceivedBatch>, StoreError> {
+        let count = BatchesRoot::COUNT_MAX.min(count as usize);
+        let mut batches = self.row_sent_from(ledger, *offsets.start(), count)?;
+        batches.truncate(count);
+        batches.retain(|batch| offsets.contains(&batch.base_offset));
+        let claims = match batches.last() {
+            Some(last) if revision > 0 => {
+                Claims::stored(&self.archive, ledger, &(*offsets.start()..=last.base_offset), u64::MAX)?
+            }
+            _ => Claims::default(),
+        };
+        let received = |batch: &SentBatch| {
+            let commitment =
+                claims.payloads(batch.offsets(), &batch.sender, batch.send.commitment).nth(revision as usize)?;
+            let (first, last) = batch.offsets().into_inner();
+            Some(ReceivedBatch { sender: batch.sender.clone(), first, last, commitment })
+        };
+        Ok(batches.iter().map_while(received).collect())
     }
 
     /// The leaf of the valid rewrite that gave a batch this payload.

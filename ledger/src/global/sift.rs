@@ -12,6 +12,7 @@ use super::{GlobalLedger, StoreError};
 use crate::evidence::{About, Level, Report};
 use crate::partition::{BlockRow, Boundary, Excerpt};
 use crate::tiles::TILE_WIDTH;
+use crate::versions::Claim;
 use std::collections::{BTreeMap, BTreeSet};
 use strum::VariantArray;
 use waybill_types::{Codec, Digest, Leaf, LedgerEntry, LedgerId, Offset, OrgId, Outcome};
@@ -34,6 +35,7 @@ impl Sift<'_> {
         self.batches()?;
         self.envelopes()?;
         self.tracks()?;
+        self.rewrites()?;
         self.tiles()
     }
 
@@ -181,6 +183,19 @@ impl Sift<'_> {
                 }
             }
             end = track;
+        }
+        Ok(())
+    }
+
+    /// Drops the rewrites of others' batches. Those of our own say which commitments a receiver's root has.
+    fn rewrites(&self) -> Result<(), StoreError> {
+        let (archive, key) = (&self.global.archive, |offset| Key::Rewritten(self.ledger, offset, 0).encode());
+        for row in archive.range(key(self.from.next_offset)..key(self.to.next_offset)) {
+            let (key, row) = row?;
+            let Claim { batch, .. } = decode(&key, &row)?;
+            if !self.is_own(batch.first, batch.first)? {
+                archive.write([(key.to_vec(), None)]);
+            }
         }
         Ok(())
     }

@@ -11,7 +11,9 @@ use crate::keyring::Keyring;
 use crate::partition::{Excerpt, Proved, SignedLeaf};
 use crate::tiles::{inclusion_path, subtree_root};
 use crate::witness::Countersigned;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
+use waybill_types::card::SignedCard;
+use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{Certificate, Digest, Epoch, Height, LedgerId, Offset, OrgId, Rules};
 
 /// One ledger's certified blocks.
@@ -174,11 +176,19 @@ impl SystemSource for LedgerView<'_> {
     fn rules(&self) -> Rules {
         self.global.system().rules()
     }
+
+    fn card_at(&self, org: &OrgId, time_ms: u64) -> Option<SignedCard> {
+        self.global.system().card_at(org, time_ms).cloned()
+    }
 }
 
 impl Deliveries for LedgerView<'_> {
     fn deliveries(&self, offset: Offset) -> Result<Vec<(Level, OrgId, u64)>, SourceError> {
         Ok(self.spans(offset..=offset, 1)?.pop().map(|span| span.evidence).unwrap_or_default())
+    }
+
+    fn batches(&self, offsets: RangeInclusive<Offset>, signed: BatchesRoot) -> Result<Vec<ReceivedBatch>, SourceError> {
+        Ok(self.global.batches_at_revision(self.ledger, offsets, signed)?)
     }
 
     fn cut_before(&self) -> Offset {

@@ -1,8 +1,10 @@
-//! The changes of the network that go into a receipt: those that certify its signers, and no others. So a receipt does not grow with the
+//! The changes of the network and the cards that go into a receipt: those of its signers, and no others. So a receipt does not grow with the
 //! network.
 
+use super::SystemSource;
 use crate::keyring::Keyring;
 use std::collections::BTreeSet;
+use waybill_types::card::SignedCard;
 use waybill_types::{Leaf, LedgerEntry, Membership, NetworkChange, NodeId, OrgId, Rules};
 
 /// Collects the organisations whose signatures a receipt has.
@@ -10,12 +12,14 @@ pub(super) struct Carried {
     keyring: Keyring,
     rules: Rules,
     signers: BTreeSet<OrgId>,
+    /// Those of them that have signed an entry or a request.
+    parties: BTreeSet<OrgId>,
 }
 
 impl Carried {
     /// `rules` are those of the system ledger.
     pub fn new(keyring: Keyring, rules: Rules) -> Self {
-        Carried { keyring, rules, signers: BTreeSet::new() }
+        Carried { keyring, rules, signers: BTreeSet::new(), parties: BTreeSet::new() }
     }
 
     pub fn keyring(&self) -> &Keyring {
@@ -45,10 +49,17 @@ impl Carried {
 
     /// Adds whoever has signed an entry, and a request within it.
     pub fn add_entry(&mut self, origin: NodeId, entry: &LedgerEntry) {
-        self.signers.extend(self.keyring.keys_of(origin).next().map(|member| member.org.clone()));
-        if let LedgerEntry::Retrieve(retrieve) = entry {
-            self.add([&retrieve.receiver]);
+        let actor = self.keyring.keys_of(origin).next().map(|member| &member.org);
+        let requester = if let LedgerEntry::Retrieve(retrieve) = entry { Some(&retrieve.receiver) } else { None };
+        for org in actor.into_iter().chain(requester) {
+            self.signers.insert(org.clone());
+            self.parties.insert(org.clone());
         }
+    }
+
+    /// The cards that the parties had when the first batch was sent, in milliseconds since 1970.
+    pub fn cards(&self, system: &dyn SystemSource, sent_ms: u64) -> Vec<SignedCard> {
+        self.parties.iter().filter_map(|org| system.card_at(org, sent_ms)).collect()
     }
 
     /// Under older rules a partner may run a release that cannot read any.

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use waybill_types::codec::Reader;
 use waybill_types::digest::Hasher;
-use waybill_types::entry::{Rewritten, SendEntry};
-use waybill_types::{Codec, Commitment, DecodeError, LedgerEntry, Offset, OrgId, Salt};
+use waybill_types::entry::SendEntry;
+use waybill_types::{Codec, Commitment, DecodeError, Offset, OrgId, Salt};
 
 /// Reads all records of a Kafka batch, with offsets that count from 0. This crate knows no codecs, so its caller brings that.
 pub type ReadBatch = fn(&Bytes) -> Result<Vec<Record>, String>;
@@ -116,6 +116,13 @@ impl Opened {
         Ok(opened)
     }
 
+    /// Gives a story its content.
+    pub fn show_in(&self, story: &mut Story) -> Result<(), VerifyError> {
+        story.content = Some(self.content(story)?);
+        story.opened = Some(self.commitment);
+        Ok(())
+    }
+
     pub fn content(&self, story: &Story) -> Result<Content, VerifyError> {
         let before = |offset| self.records.partition_point(|record| record.offset < offset);
         let records = &self.records[before(story.offset)..before(story.last_offset + 1)];
@@ -136,13 +143,11 @@ impl Opened {
     /// Whether it matches the story's `Rewrite` instead of its `Send`. An error if it matches neither.
     fn is_rewritten(&self, story: &Story) -> Result<bool, VerifyError> {
         let send = story.send().ok_or(ParseError::NotCanonical)?;
-        let is_this = |batch: &Rewritten| (batch.first..=batch.last) == story.batch() && batch.after == self.commitment;
-        let names_it = |it: &LedgerEntry| matches!(it, LedgerEntry::Rewrite(it) if it.batches.iter().any(is_this));
         if send.sealing().is_some() != self.is_sealed {
             Err(error(story, "a batch comes with a key if and only if it is sealed"))
         } else if send.commitment == self.commitment {
             Ok(false)
-        } else if send.piece.is_none() && story.events.iter().any(|event| names_it(&event.leaf.entry)) {
+        } else if send.piece.is_none() && story.is_rewritten_to(self.commitment) {
             Ok(true)
         } else {
             Err(error(story, "it does not match the commitment that its sender signed"))

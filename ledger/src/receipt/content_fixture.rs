@@ -105,7 +105,7 @@ pub(crate) fn manifest() -> Manifest {
     }
 }
 
-fn batches() -> [Vec<Record>; 4] {
+pub(super) fn batches() -> [Vec<Record>; 4] {
     let record = |offset, key: &[u8], value: Option<&[u8]>| {
         let (key, value) = (Some(Bytes::copy_from_slice(key)), value.map(Bytes::copy_from_slice));
         Record { offset, timestamp_ms: START_MS as i64 + offset, key, value, headers: Vec::new() }
@@ -117,7 +117,7 @@ fn batches() -> [Vec<Record>; 4] {
 }
 
 /// An uncompressed Kafka batch.
-fn opening(records: &[Record]) -> Opening {
+pub(super) fn opening(records: &[Record]) -> Opening {
     fn number(out: &mut Vec<u8>, value: i64) {
         match (value << 1) ^ (value >> 63) {
             small @ ..128 => out.push(small as u8),
@@ -146,7 +146,7 @@ fn opening(records: &[Record]) -> Opening {
     Opening { salt: Salt([7; 32]), key: None, batch: [&start[..], &checked].concat().into() }
 }
 
-fn sent(opening: &Opening, records: u32, piece: Option<Piece>) -> LedgerEntry {
+pub(super) fn sent(opening: &Opening, records: u32, piece: Option<Piece>) -> LedgerEntry {
     let LedgerEntry::Send(send) = send(1, records) else { unreachable!("it is a batch") };
     let (attributes, extra) = opening.key.map_or((0, 0), |_| (SendEntry::SEALED, waybill_types::sealing::SEAL_BYTES));
     let (commitment, size_bytes) = (opening.commitment(), opening.batch.len() as u32 + extra);

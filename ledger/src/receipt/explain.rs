@@ -16,6 +16,8 @@ impl Story {
             events.iter().map(|event| format!("- By {}, {}", utc(event.time_ms), sentences(event).join("\n  "))),
         );
         lines.extend(self.show_content());
+        lines.extend(self.parties.iter().map(ToString::to_string));
+        lines.extend(self.on_two_signatures());
         if self.is_undecided() {
             lines.push("The batch is part of a transaction. This receipt does not show that it was committed.".into());
         }
@@ -39,7 +41,12 @@ fn sentences(event: &Event) -> Vec<String> {
         ],
         (LedgerEntry::Retrieve(_), _) => vec![format!("{org} had retrieved it from {actor}."), signers_word()],
         (LedgerEntry::Receive(_), _) => {
-            vec![format!("{org} had received it, and signed that the data is what was sent.")]
+            let received = format!("{org} had received it, and signed that the data is what was sent.");
+            let signed = event.received.map(|commitment| format!("{org} signed the commitment {commitment}."));
+            [received].into_iter().chain(signed).collect()
+        }
+        (LedgerEntry::ReceiveAgain(_), _) => {
+            vec![format!("{org} had compared the rewritten batch with its own copy, and signed for it.")]
         }
         (LedgerEntry::FilesChecked(_), _) => {
             vec![format!(

@@ -2,13 +2,14 @@
 
 use super::carried::Carried;
 use super::verify::{VerifyError, verify_with};
-use super::{Evidence, Level, Note, Proof, Receipt, Step};
-use crate::evidence::{Deliveries, LedgerSource, SignedLeaf, SourceError, SystemSource};
+use super::{Evidence, Level, Note, Proof, Receipt, Step, received};
+use crate::evidence::{Deliveries, Inclusion, LedgerSource, SignedLeaf, SourceError, SystemSource, signed_batches};
 use crate::genesis::Genesis;
 use crate::global::KnownTopic;
 use crate::state_machine::Topic;
 use crate::witness::Countersigned;
-use waybill_types::{Certificate, Codec, Leaf, LedgerEntry, LedgerId, Member, Membership, Offset};
+use std::collections::BTreeSet;
+use waybill_types::{Certificate, Codec, Leaf, LedgerEntry, LedgerId, Member, Membership, Offset, Outcome};
 
 /// Why no receipt can be made.
 #[derive(Debug, thiserror::Error)]
@@ -97,8 +98,8 @@ pub fn export(
         .first_membership(ledger.partition, &founders)
         .filter(|_| ledger.topic == created_topic.id)
         .ok_or_else(|| ExportError::UnknownPartition { topic: topic.to_owned(), partition: ledger.partition })?;
-    let (evidence, Countersigned { certificate: partition_certificate, countersignatures }) =
-        prove_deliveries(partition, offset, &mut carried)?;
+    let Delivered { evidence, inclusions, sent_ms, under } = prove_deliveries(partition, offset, &mut carried)?;
+    let Countersigned { certificate: partition_certificate, countersignatures } = under;
     let (partition_steps, membership) = steps(partition, membership, &partition_certificate, &mut nodes, &mut carried)?;
     carried.add(countersignatures.iter().map(|each| &each.org));
     let receipt = Receipt {
@@ -110,11 +111,13 @@ pub fn export(
         offset,
         owner: created_topic.owner.clone(),
         changes: carried.changes(),
+        cards: carried.cards(system, sent_ms),
         system_steps,
         created,
         system_note: note(&certificate, &system_membership, system)?,
         partition_steps,
         evidence,
+        inclusions,
         partition_note: note(&partition_certificate, &membership, partition)?,
         countersignatures,
     };
@@ -137,12 +140,20 @@ fn prove_created(
     Ok((proof, leaf, certificate))
 }
 
-/// The evidence that a certificate covers, and the certificate under which to show all of that.
+/// The evidence about one offset that a certificate covers.
+struct Delivered {
+    evidence: Vec<Evidence>,
+    inclusions: Vec<Inclusion>,
+    /// When its batch was sent, in milliseconds since 1970.
+    sent_ms: u64,
+    under: Countersigned,
+}
+
 fn prove_deliveries(
     partition: &dyn Deliveries,
     offset: Offset,
     carried: &mut Carried,
-) -> Result<(Vec<Evidence>, Countersigned), ExportError> {
+) -> Result<Delivered, ExportError> {
     let mut deliveries = partition.deliveries(offset)?;
     deliveries.sort();
     let unknown =
@@ -160,13 +171,23 @@ fn prove_deliveries(
     }
     let certificate = certificate.ok_or(ExportError::NotCertified(offset))?;
     let tree_size = certificate.certificate.checkpoint.tree_size;
-    let mut evidence = Vec::with_capacity(deliveries.len());
+    let mut delivered = Delivered { evidence: Vec::new(), inclusions: Vec::new(), sent_ms: 0, under: certificate };
+    let mut batch = BTreeSet::new();
     for (level, org, index) in deliveries.into_iter().filter(|(.., index)| *index < tree_size) {
         let (proof, leaf) = prove(partition, index, tree_size)?;
+        if let (Level::Sent, Outcome::Appended { base_offset }) = (level, leaf.outcome) {
+            batch.insert(base_offset);
+            delivered.sent_ms = leaf.time_ms;
+        }
+        if signed_batches(&leaf.entry).is_some() {
+            let Some(inclusion) = received::prove(partition, (index, &leaf.entry), &batch)? else { continue };
+            delivered.inclusions.push(inclusion);
+        }
         carried.add_leaf(&leaf);
-        evidence.push(Evidence { level, org, proof });
+        delivered.evidence.push(Evidence { level, org, proof });
     }
-    Ok((evidence, certificate))
+    delivered.inclusions.sort_by_key(|inclusion| inclusion.leaf_index);
+    Ok(delivered)
 }
 
 /// The steps from a ledger's first replicas to those that signed the certificate, and those replicas. Nodes that joined

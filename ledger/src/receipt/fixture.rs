@@ -12,13 +12,16 @@ use crate::witness::Countersignature;
 use bytes::Bytes;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use waybill_storage::archive::Archive;
+use waybill_types::card::SignedCard;
 use waybill_types::entry::{
     Advance, Commit, CreateTopic, Destroy, Erase, Producer, Receive, Refuse, Retrieve, SendEntry, SystemChange,
 };
 use waybill_types::merkle::{self, Frontier};
 use waybill_types::network::{NetworkChange, NodeEntry, OrgEntry, OrganisationNodes};
+use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::request::{PullRequest, Request};
 use waybill_types::txn::{Ending, Marker, TxnId};
 use waybill_types::vote::{Kind, preimage};
@@ -402,6 +405,11 @@ impl SystemSource for Chain {
     fn rules(&self) -> Rules {
         self.state_machine.rules()
     }
+    fn card_at(&self, org: &OrgId, time_ms: u64) -> Option<SignedCard> {
+        let mut state = None;
+        SystemState::replay(&mut state, &self.leaves);
+        state?.card_at(org, time_ms).cloned()
+    }
 }
 
 impl Deliveries for Chain {
@@ -446,6 +454,19 @@ impl Deliveries for Chain {
         }
         Ok(found.into_iter().map(|((level, org), index)| (level, org, index)).collect())
     }
+
+    /// Knows no rewrites.
+    fn batches(&self, offsets: RangeInclusive<Offset>, _: BatchesRoot) -> Result<Vec<ReceivedBatch>, SourceError> {
+        let batch = |leaf: &Leaf| {
+            let (LedgerEntry::Send(send), Outcome::Appended { base_offset }) = (&leaf.entry, leaf.outcome) else {
+                return None;
+            };
+            let sender = self.state_machine.org_of(leaf.origin?.0.origin)?.clone();
+            let last = base_offset + i64::from(send.record_count) - 1;
+            Some(ReceivedBatch { sender, first: base_offset, last, commitment: send.commitment })
+        };
+        Ok(self.leaves.iter().filter_map(batch).filter(|batch| offsets.contains(&batch.first)).collect())
+    }
 }
 
 /// A global ledger with all that is certified of these chains, the system ledger's first.
@@ -463,7 +484,7 @@ pub(crate) fn anchored(archive: Archive, chains: &[&Chain]) -> GlobalLedger {
 }
 
 /// The bundle of these offsets of all partitions of `orders`.
-pub(crate) fn bundle(global: &GlobalLedger, offsets: std::ops::RangeInclusive<Offset>) -> Vec<u8> {
+pub(crate) fn bundle(global: &GlobalLedger, offsets: RangeInclusive<Offset>) -> Vec<u8> {
     let mut file = Vec::new();
     let write = |piece| {
         file.extend(piece);
@@ -540,7 +561,7 @@ pub(crate) fn retrieve(receiver: &str, first: Offset, last: Offset) -> LedgerEnt
 }
 
 pub(crate) fn receive(first: Offset, last: Offset) -> LedgerEntry {
-    LedgerEntry::Receive(Receive { first, last, salts: Digest([2; 32]) })
+    LedgerEntry::Receive(Receive { first, last, salts: Digest([2; 32]), batches: None })
 }
 
 pub(crate) fn commit(offset: Offset) -> LedgerEntry {

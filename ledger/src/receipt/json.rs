@@ -1,6 +1,6 @@
 //! Renders a [`Story`] as JSON. `docs/concepts/receipts.md` lists the fields.
 
-use super::{Event, Orderers, Story};
+use super::{Event, Level, Orderers, Party, Story};
 use crate::witness::Countersignature;
 use serde_json::{Value, json};
 use waybill_types::conditions::Ruling;
@@ -31,7 +31,9 @@ impl Story {
             "founded_anew": foundings.into_iter().map(founding).collect::<Vec<_>>(),
             "time_set_back": set_back.into_iter().map(time_step).collect::<Vec<_>>(),
             "times_contradict": self.time_warning().is_some(),
-            "events": self.events.iter().map(event).collect::<Vec<_>>(),
+            "txn_end_missing": self.is_undecided(),
+            "parties": self.parties.iter().map(party).collect::<Vec<_>>(),
+            "events": self.events.iter().map(|it| event(self, it)).collect::<Vec<_>>(),
         });
         if let Some((name, content)) = self.content_json() {
             story[name] = content;
@@ -75,8 +77,19 @@ fn time_step(step: &Takeover) -> Value {
     })
 }
 
-fn event(event: &Event) -> Value {
+fn party(Party { org, root, card, .. }: &Party) -> Value {
+    let card = card.as_ref().map(|card| {
+        json!({ "legal_name": card.legal_name, "address": card.address, "register_number": card.register_number })
+    });
+    json!({ "organisation": org.as_str(), "root_fingerprint": root.fingerprint().0.to_string(), "card": card })
+}
+
+fn event(story: &Story, event: &Event) -> Value {
     let mut details = details(event);
+    if matches!(event.level, Level::Received | Level::Rechecked) {
+        details["signed_for"] = story.form_of(event).to_string().into();
+        details["commitment"] = event.received.map(|commitment| commitment.to_string()).into();
+    }
     if let Some(piece) = event.send().and_then(|send| send.piece.as_ref()) {
         let (kind, file) = (piece.kind, piece.file.unwrap_or(*event.offsets.start()));
         details["piece"] = json!({ "kind": kind.to_string(), "file": file, "in_place": kind.is_in_place() });

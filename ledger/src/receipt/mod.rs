@@ -13,12 +13,13 @@
 //! Genesis -> system ledger's certificate -> topic's creation -> partition's replicas and first body -> cluster ->
 //! (certificate -> the next epoch's replicas ->) partition's certificate -> leaf -> envelope's signature by the actor's
 //! own key. Each key must also lead back to its organisation's root ([`keyring`](crate::keyring)), whatever the ledgers say.
+//! A `Receive` with a root counts only with a path from the batch to it, so the content rests on the keys of sender and receiver alone.
 //! Checksums only distinguish a damaged file from a forged one. A verified receipt yields a [`Story`].
 //!
 //! # When a receipt changes
 //! Exporting twice gives the same bytes as long as the evidence is the same. New evidence for an offset adds an entry,
 //! and the receipt then uses the first checkpoint that covers it. For each organisation and level, the earliest
-//! evidence is always the one shown. If a node has cut its ledger after the newest entry, the receipt uses the cut's
+//! evidence is the one shown, except for `rechecked`. If a node has cut its ledger after the newest entry, the receipt uses the cut's
 //! checkpoint. A receipt also changes when its evidence is first countersigned, and when the root of one of its signers certifies a new key.
 
 mod bundle;
@@ -29,8 +30,10 @@ mod export;
 mod json;
 mod note;
 mod orderers;
+mod parties;
 mod proof;
 mod reader;
+mod received;
 mod show;
 mod signers;
 mod step;
@@ -40,7 +43,7 @@ mod text;
 mod times;
 mod verify;
 
-pub use crate::evidence::{Deliveries, LedgerSource, Level, Proof, SourceError, SystemSource};
+pub use crate::evidence::{Deliveries, Included, Inclusion, LedgerSource, Level, Proof, SourceError, SystemSource};
 pub use bundle::{
     ContentIo, Exported, Extent, ProvedFork, Selection, Stories, export_bundle, export_content, export_fork, stories,
     stories_with, verify_fork,
@@ -49,6 +52,8 @@ pub use content::{Content, Opening, ReadBatch, Record};
 pub use export::{ExportError, export};
 pub use note::{Cosignature, Note};
 pub use orderers::Orderers;
+pub use parties::{Party, RequiredRoots};
+pub use received::SignedFor;
 pub use step::Step;
 pub use story::{Event, Handover, Story};
 pub use summary::Summary;
@@ -62,6 +67,7 @@ pub use story::refusal;
 pub(crate) use times::reconcile;
 
 use crate::witness::Countersignature;
+use waybill_types::card::SignedCard;
 use waybill_types::{NetworkChange, NetworkId, Offset, OrgId, TopicId};
 
 /// The largest receipt of format 1 that is read, in bytes.
@@ -86,6 +92,8 @@ pub struct Receipt {
     pub owner: OrgId,
     /// The changes by which roots have certified keys since the genesis. None before rules 0.3.
     pub changes: Vec<NetworkChange>,
+    /// What the parties say of themselves, in the order of their names.
+    pub cards: Vec<SignedCard>,
     /// The system ledger's epoch changes up to its checkpoint: one step for each epoch after the first.
     pub system_steps: Vec<Step>,
     /// The entry that created the topic, or last added partitions to it.
@@ -96,6 +104,8 @@ pub struct Receipt {
     pub partition_steps: Vec<Step>,
     /// What happened to the offset, by level and organisation.
     pub evidence: Vec<Evidence>,
+    /// For each entry of `evidence` with a root of batches, the path from this batch. In the order of their leaves.
+    pub inclusions: Vec<Inclusion>,
     /// The partition's checkpoint that covers `evidence`.
     pub partition_note: Note,
     /// Other organisations' signatures on that checkpoint.

@@ -1,7 +1,10 @@
 //! A partition's own ledger as a source of receipts, on the nodes that have a replica.
 
 use super::{Deliveries, LedgerSource, Level, SourceError};
-use crate::partition::{Reader, SignedLeaf};
+use crate::partition::{ReadError, Reader, SignedLeaf};
+use std::ops::RangeInclusive;
+use waybill_types::entry::Receive;
+use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{Certificate, Digest, Epoch, LedgerId, Offset, OrgId};
 
 impl LedgerSource for Reader {
@@ -43,9 +46,37 @@ impl Deliveries for Reader {
         found.extend(self.commits(offset)?.into_iter().map(|(org, index)| (Level::Committed, org, index)));
         Ok(found)
     }
+
+    fn batches(&self, offsets: RangeInclusive<Offset>, signed: BatchesRoot) -> Result<Vec<ReceivedBatch>, SourceError> {
+        Ok(self.batches_at_revision(offsets, signed)?)
+    }
 }
 
 impl Reader {
+    /// Whether a `Receive` signs for the content of its offsets, as far as the rules demand that. `None` if the ledger is cut there.
+    pub fn signs_for_content(&self, receive: &Receive) -> Result<Option<bool>, ReadError> {
+        let Receive { first, last, batches, .. } = *receive;
+        let has = |offset| Ok::<_, ReadError>(self.entry_at(offset)?.filter(|entry| entry.base_offset <= offset));
+        let (Some(_), Some(newest), Some(config)) = (has(first)?, has(last)?, self.config()) else { return Ok(None) };
+        let Some(signed) = batches else {
+            // Whoever knows of a batch knows the rules under which it was sent.
+            return Ok(Some(!self.terms().rules_at(newest.height, config.rules).receivers_sign_for_content()));
+        };
+        let all = self.batches_at_revision(first..=last, signed)?;
+        let offsets = all.first().zip(all.last()).map(|(oldest, newest)| (oldest.first, newest.last));
+        Ok(Some(offsets == Some((first, last)) && BatchesRoot::new(signed.revision, &all) == signed))
+    }
+
+    fn batches_at_revision(
+        &self,
+        offsets: RangeInclusive<Offset>,
+        BatchesRoot { revision, count, .. }: BatchesRoot,
+    ) -> Result<Vec<ReceivedBatch>, ReadError> {
+        let entries = self.entries(*offsets.start(), BatchesRoot::COUNT_MAX.min(count as usize))?;
+        let batches = entries.iter().filter(|entry| offsets.contains(&entry.base_offset) && !entry.is_marker());
+        Ok(batches.map_while(|entry| entry.received(revision as usize)).collect())
+    }
+
     /// Whether a node of this organisation put the leaf on the ledger.
     fn said_by(&self, index: u64, org: &OrgId) -> Result<bool, SourceError> {
         let origin = self.leaf(index)?.and_then(|leaf| leaf.origin).map(|(header, _)| header.origin);

@@ -38,15 +38,12 @@ impl Story {
     /// What a reader must know beside the content.
     pub(super) fn content_warnings(&self) -> impl Iterator<Item = String> {
         let is_in_place = self.send().and_then(|send| send.piece.as_ref()).is_some_and(|it| it.kind.is_in_place());
+        let is_confirmed = self.events.iter().any(|it| it.level == Level::Rechecked && it.received == self.opened);
         let warnings = [
             (is_in_place, "SENT IN PLACE: erasure does not touch the sender's original of the file."),
             (
-                matches!(self.content, Some(Content::Rewritten(_))),
+                self.shows_rewrite() && !is_confirmed,
                 "REWRITTEN: that the records of a rewritten batch were in the original rests on its sender's word.",
-            ),
-            (
-                self.content.is_some() && self.lacks_countersignature(),
-                "Receivers sign for offsets. Without a countersignature, that these contained this content is the orderer's word.",
             ),
         ];
         warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning.to_owned())

@@ -1,6 +1,6 @@
 //! [`Story`]: what a verified receipt proves, and its rendering as text.
 
-use super::{Content, Level, Orderers};
+use super::{Content, Level, Orderers, Party};
 use crate::state_machine::RefuseReason;
 use crate::witness::Countersignature;
 use core::fmt;
@@ -12,8 +12,8 @@ use waybill_types::entry::SendEntry;
 use waybill_types::request::Request;
 use waybill_types::txn::TxnId;
 use waybill_types::{
-    Certificate, Checkpoint, Height, Leaf, LedgerEntry, LedgerId, Member, Membership, NetworkId, NodeId, Offset, OrgId,
-    Takeover, TopicId,
+    Certificate, Checkpoint, Commitment, Height, Leaf, LedgerEntry, LedgerId, Member, Membership, NetworkId, NodeId,
+    Offset, OrgId, Takeover, TopicId,
 };
 
 /// What a receipt proves. Only verification creates one.
@@ -40,6 +40,8 @@ pub struct Story {
     pub created_ms: u64,
     /// The events, starting with the send.
     pub events: Vec<Event>,
+    /// Who has signed them.
+    pub parties: Vec<Party>,
     /// The partition's checkpoint that covers all events.
     pub checkpoint: Checkpoint,
     /// Who signed that checkpoint.
@@ -56,6 +58,8 @@ pub struct Story {
     pub handovers: Vec<Handover>,
     /// What the offsets hold, if the receipt has their batch.
     pub content: Option<Content>,
+    /// The commitment that `content` matches.
+    pub(super) opened: Option<Commitment>,
 }
 
 /// A change of a ledger's replicas.
@@ -95,6 +99,10 @@ pub struct Event {
     pub offsets: RangeInclusive<Offset>,
     /// The ledger's entry.
     pub leaf: Leaf,
+    /// Its index in the ledger's tree.
+    pub leaf_index: u64,
+    /// The commitment that a receiver has signed for the batch, unless it signed only for offsets.
+    pub received: Option<Commitment>,
 }
 
 impl Event {
@@ -162,6 +170,8 @@ impl fmt::Display for Story {
         for event in &self.events {
             writeln!(f, "{:9}  {}  {event}", event.level, utc(event.time_ms))?;
         }
+        writeln!(f)?;
+        self.parties.iter().try_for_each(|party| writeln!(f, "{party}"))?;
         let checkpoint = &self.checkpoint;
         writeln!(f, "\n{}", self.who_ordered())?;
         writeln!(f, "Witnessed by {}", self.witnesses)?;
@@ -186,36 +196,36 @@ impl Story {
     }
 
     /// Whether the batch is part of a transaction whose end is not shown.
-    pub(super) fn is_undecided(&self) -> bool {
+    pub fn is_undecided(&self) -> bool {
         self.events.iter().any(|event| event.txn().is_some())
             && !self.events.iter().any(|event| event.level.is_of_txn())
     }
 
     /// All warnings.
-    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
         const KEYS: &str =
             "KEYS NOT CERTIFIED: the replicas have named keys for which the receipt has no root's signature.";
         let takeovers = self.handovers.iter().filter(|handover| handover.takeover.is_some()).map(Handover::to_string);
         let keys = (!self.keys_are_certified).then(|| KEYS.to_owned());
-        takeovers.chain(self.time_warning()).chain(self.trust_warnings()).chain(keys).chain(self.content_warnings())
+        let of_ledgers = takeovers.chain(self.time_warning()).chain(self.trust_warnings()).chain(keys);
+        of_ledgers.chain(self.receiver_warnings()).chain(self.content_warnings())
     }
 
     /// Warnings for cases where fewer independent parties were involved than a reader would assume.
     pub(super) fn trust_warnings(&self) -> impl Iterator<Item = String> {
+        const SCOPE: &str = "on which offsets, order and times rest";
         let before = self.handovers.iter().map(|handover| (handover.ledger_name(), &handover.witnesses));
         let now = [("partition", &self.witnesses), ("system ledger", &self.system_witnesses)];
         let all = now.into_iter().chain(before).filter_map(|(what, witnesses)| {
             let Witnesses { replicas, replica_organisations: orgs, .. } = *witnesses;
             if (replicas, orgs) == (3, 1) {
-                Some(format!("NOT FAULT TOLERANT: the {what} has 3 replicas of one organisation, which may lie."))
+                Some(format!("NOT FAULT TOLERANT: the {what} has 3 replicas of one organisation, {SCOPE}."))
             } else if witnesses.shared_trust() {
                 Some(format!(
                     "SHARED TRUST: the {replicas} replicas of the {what} belong to {orgs} organisation(s) only."
                 ))
             } else if replicas < 4 {
-                Some(format!(
-                    "NOT FAULT TOLERANT: the {what} has {replicas} replica(s); one dishonest signer is enough."
-                ))
+                Some(format!("NOT FAULT TOLERANT: the {what} has {replicas} replica(s), {SCOPE}."))
             } else {
                 None
             }
@@ -227,7 +237,7 @@ impl Story {
     fn meaning(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let has = |level| self.events.iter().any(|event| event.level == level);
         writeln!(f, "\nProved:")?;
-        writeln!(f, "  - who sent it: the batch with this commitment got these offsets, signed by the sender's node.")?;
+        writeln!(f, "  - who sent it: the sender's node signed the batch's commitment.")?;
         if self.content.is_some() {
             writeln!(f, "  - the content: what is shown above matches a commitment that the sender's node signed.")?;
         }
@@ -250,6 +260,13 @@ impl Story {
             writeln!(f, "  - received: the receiver's node signed that its connector verified the bytes against the")?;
             writeln!(f, "    commitment and stored them.")?;
         }
+        if has(Level::Rechecked) {
+            writeln!(
+                f,
+                "  - rechecked: the receiver's node compared the rewritten batch with its copy, and signed for it."
+            )?;
+        }
+        self.on_two_signatures().try_for_each(|sentence| writeln!(f, "  - {sentence}"))?;
         if has(Level::Committed) {
             writeln!(f, "  - committed: that organisation's node signed that a consumer group moved past the offset.")?;
         }
@@ -395,6 +412,9 @@ impl fmt::Display for Event {
             }
             LedgerEntry::Receive(receive) => {
                 write!(f, "by {org} (node {}): offsets {} to {}", actor.node, receive.first, receive.last)
+            }
+            LedgerEntry::ReceiveAgain(again) => {
+                write!(f, "by {org} (node {}): offsets {} to {}, as rewritten", actor.node, again.first, again.last)
             }
             LedgerEntry::Commit(commit) => {
                 let (node, next) = (actor.node, commit.offset);

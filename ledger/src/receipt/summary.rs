@@ -23,6 +23,9 @@ pub struct Summary {
     countersigned: BTreeMap<OrgId, (u64, u64)>,
     /// How many offsets only their lone orderer has signed for.
     not_countersigned: u64,
+    parties: BTreeSet<String>,
+    /// How many offsets each sentence on two signatures is about.
+    two_signatures: BTreeMap<String, u64>,
     witnesses: BTreeSet<String>,
     warnings: BTreeSet<String>,
 }
@@ -43,6 +46,10 @@ impl Summary {
         }
         if story.lacks_countersignature() {
             self.not_countersigned += count;
+        }
+        self.parties.extend(story.parties.iter().map(ToString::to_string));
+        for sentence in story.on_two_signatures() {
+            *self.two_signatures.entry(sentence).or_default() += count;
         }
         self.witnesses.insert(story.witnesses.to_string());
         self.warnings.extend(story.warnings());
@@ -83,6 +90,10 @@ impl fmt::Display for Summary {
         if self.shown > 0 {
             let all: u64 = self.partitions.values().map(|(.., proved)| proved).sum();
             writeln!(f, "The content of {} of {all} offsets is shown above, and matches what was signed.", self.shown)?;
+        }
+        self.parties.iter().try_for_each(|party| writeln!(f, "{party}"))?;
+        for (sentence, offsets) in &self.two_signatures {
+            writeln!(f, "{}: {offsets} offsets.", sentence.trim_end_matches('.'))?;
         }
         for (orderers, offsets) in &self.orderers {
             match self.orderers.len() {

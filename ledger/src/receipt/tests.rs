@@ -4,6 +4,7 @@ mod bundles;
 mod content;
 mod epochs;
 mod roots;
+mod signatures;
 mod vectors;
 
 use super::fixture::{self, Chain, START_MS, four, org, receive, retrieve, send, story};
@@ -351,6 +352,6 @@ fn golden_words() {
         words,
         "sent      |retrieved |received  |committed |refused   |erased    |destroyed |kept      |rewritten |\
          txn-committed|txn-aborted|txn-contradicted|disputed  |not-served|answered  |failed-check|released  |rejected  |\
-         checked   |dropped   |"
+         checked   |dropped   |rechecked |"
     );
 }

@@ -9,7 +9,7 @@ use core::fmt::{self, Write};
 use core::str::FromStr;
 use waybill_types::digest::Hasher;
 use waybill_types::hex;
-use waybill_types::{Codec, DecodeError, Digest, NetworkChange, NetworkId, OrgId, TopicId};
+use waybill_types::{Codec, DecodeError, Digest, NetworkId, OrgId, TopicId};
 
 const TITLE: &str = "waybill-receipt@v1";
 /// More than any honest receipt has. Bounds the work that a file can cause.
@@ -57,9 +57,8 @@ impl Receipt {
             "{TITLE}\nnetwork {} {}\ntopic {} {}\npartition {}\noffset {}\n\n",
             self.network_name, self.network.0, self.topic, self.topic_id, self.partition, self.offset
         );
-        for change in &self.changes {
-            line(&mut text, format_args!("change {}\n", STANDARD.encode(change.to_bytes())));
-        }
+        render_encoded(&mut text, "change", &self.changes);
+        render_encoded(&mut text, "card", &self.cards);
         self.system_steps.iter().for_each(|step| step.render(&mut text));
         section(&mut text, "created", &self.owner, &self.created);
         self.system_note.render(&mut text);
@@ -68,6 +67,7 @@ impl Receipt {
         for evidence in &self.evidence {
             section(&mut text, evidence.level.into(), &evidence.org, &evidence.proof);
         }
+        render_encoded(&mut text, "included", &self.inclusions);
         self.partition_note.render(&mut text);
         render_countersignatures(&self.countersignatures, &mut text);
         text.push('\n');
@@ -94,6 +94,23 @@ fn section(text: &mut String, label: &str, org: &OrgId, proof: &Proof) {
     text.push('\n');
 }
 
+/// A line and an empty one for each item.
+fn render_encoded(text: &mut String, name: &str, items: &[impl Codec]) {
+    for item in items {
+        line(text, format_args!("{name} {}\n", STANDARD.encode(item.to_bytes())));
+    }
+}
+
+fn parse_encoded<T: Codec>(lines: &mut Lines<'_>, name: &str, expected: &'static str) -> Result<Vec<T>, ParseError> {
+    let mut items = Vec::new();
+    while lines.is_at(name)? {
+        let bytes = STANDARD.decode(lines.field(name, expected)?).map_err(|_| lines.expected(expected))?;
+        items.push(T::from_bytes(&bytes.into()).map_err(|_| lines.expected(expected))?);
+        lines.empty()?;
+    }
+    Ok(items)
+}
+
 /// Appends a line; writing to a `String` cannot fail.
 pub(super) fn line(text: &mut String, content: fmt::Arguments<'_>) {
     let _ = text.write_fmt(content);
@@ -117,13 +134,8 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
     let partition = lines.number("partition", "partition and its index")?;
     let offset = lines.number("offset", "offset and its number")?;
     lines.empty()?;
-    let mut changes = Vec::new();
-    while lines.peek()?.starts_with("change ") {
-        let bytes = STANDARD.decode(lines.field("change", "change")?).ok();
-        let change = bytes.and_then(|bytes| NetworkChange::from_bytes(&bytes.into()).ok());
-        changes.push(change.ok_or_else(|| lines.expected("base64 of a change of the network"))?);
-        lines.empty()?;
-    }
+    let changes = parse_encoded(lines, "change", "base64 of a change of the network")?;
+    let cards = parse_encoded(lines, "card", "base64 of a card")?;
     let system_steps = Step::parse_all(lines)?;
     let (word, owner) = label(lines)?;
     if word != "created" {
@@ -134,7 +146,7 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
     lines.empty()?;
     let partition_steps = Step::parse_all(lines)?;
     let mut evidence = Vec::new();
-    while !lines.peek()?.starts_with("waybill/") {
+    while !lines.peek()?.starts_with("waybill/") && !lines.is_at("included")? {
         let (word, org) = label(lines)?;
         let level = word.parse::<Level>().ok();
         let level = level.ok_or_else(|| lines.expected("a level, such as sent or received"))?;
@@ -143,6 +155,7 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
         }
         evidence.push(Evidence { level, org, proof: Proof::parse(lines)? });
     }
+    let inclusions = parse_encoded(lines, "included", "base64 of a path to a receiver's root")?;
     let partition_note = Note::parse(lines)?;
     let countersignatures = parse_countersignatures(lines)?;
     lines.empty()?;
@@ -163,11 +176,13 @@ fn parse_lines(lines: &mut Lines<'_>) -> Result<Receipt, ParseError> {
         offset,
         owner,
         changes,
+        cards,
         system_steps,
         created,
         system_note,
         partition_steps,
         evidence,
+        inclusions,
         partition_note,
         countersignatures,
     })
@@ -206,6 +221,11 @@ impl<'a> Lines<'a> {
         let end = self.rest.find('\n');
         let end = end.ok_or(ParseError::Line { line: self.number + 1, expected: "a line ended by a newline" })?;
         Ok(&self.rest[..end])
+    }
+
+    /// Whether the next line is a field of this name.
+    fn is_at(&self, name: &str) -> Result<bool, ParseError> {
+        Ok(self.peek()?.split_once(' ').is_some_and(|(first, _)| first == name))
     }
 
     /// Takes the next line.

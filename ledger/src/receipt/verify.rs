@@ -1,5 +1,7 @@
 //! Verifies a receipt's text and returns its [`Story`], trusting only the genesis.
 
+use super::parties::{BAD_CARD, Cards};
+use super::received::{self, NOT_SIGNED_FOR};
 use super::signers::{Signers, UNCERTIFIED_KEY};
 use super::step::follow;
 use super::story::{Event, Handover, Story, Witnesses};
@@ -12,6 +14,7 @@ use crate::keyring::Keyring;
 use crate::state_machine::Topic;
 use crate::witness::{COUNTERSIGNATURES_MAX, Countersignature};
 use core::ops::RangeInclusive;
+use waybill_types::card::SignedCard;
 use waybill_types::checkpoint::CertificateError;
 use waybill_types::entry::{Founders, Retrieve, SendEntry};
 use waybill_types::{
@@ -64,6 +67,9 @@ pub enum VerifyError {
     /// The receipt is intact, but not that of the file with which it was compared.
     #[error("{0}")]
     OtherFile(String),
+    /// The receipt is intact, but an organisation in it lacks the root that was required.
+    #[error("{0}")]
+    OtherRoot(String),
     /// An entry's proof is invalid, or the entry does not match its section.
     #[error("{section}: {reason}")]
     Evidence {
@@ -83,6 +89,7 @@ impl VerifyError {
             VerifyError::OtherNetwork { .. } => "network",
             VerifyError::Content { .. } => "content",
             VerifyError::OtherFile(_) => "file",
+            VerifyError::OtherRoot(_) => "root",
             VerifyError::OtherLedger(_) => "ledger",
             VerifyError::Certificate { reason, .. } => match reason {
                 CertificateError::WrongEpoch => "epoch",
@@ -96,6 +103,8 @@ impl VerifyError {
             VerifyError::Evidence { reason: BAD_REQUEST, .. } => "request",
             VerifyError::Evidence { reason: UNCERTIFIED_KEY, .. } => "key",
             VerifyError::Evidence { reason: BAD_COUNTERSIGNATURE, .. } => "countersignature",
+            VerifyError::Evidence { reason: NOT_SIGNED_FOR, .. } => "commitment",
+            VerifyError::Evidence { reason: BAD_CARD, .. } => "card",
             VerifyError::Evidence { .. } => "statement",
         }
     }
@@ -124,7 +133,7 @@ pub(super) fn verify_with(text: &str, genesis: &Genesis, changes: &[NetworkChang
     let topic = Topic::from_leaf(&creator.org, &leaf).ok_or_else(|| created_error("the entry creates no topic"))?;
     check_topic(&receipt, &topic).map_err(created_error)?;
 
-    let created = Created::new(genesis, topic, system_trusted, &system);
+    let created = Created::new(genesis, topic, system_trusted, &system, &receipt.cards)?;
     let mut trusted = created.partition(receipt.partition)?;
     follow(&receipt.partition_steps, &mut trusted)?;
     let partition = trusted.certified(&receipt.partition_note)?;
@@ -140,13 +149,15 @@ pub(super) fn verify_with(text: &str, genesis: &Genesis, changes: &[NetworkChang
         let error = |reason| evidence_error(evidence.level.into(), &evidence.org, reason);
         let (leaf, actor) = trusted.proved(&evidence.proof, &partition).map_err(error)?;
         trusted.check_request(&leaf, &actor).map_err(error)?;
-        let event = event(leaf, actor, events.first(), &offsets).map_err(error)?;
+        let event = event((evidence.proof.index, leaf), actor, events.first(), &offsets).map_err(error)?;
         if (event.level, &event.org) != (evidence.level, &evidence.org) {
             return Err(error("the entry is of another kind, or about another organisation"));
         }
         events.push(event);
     }
-    created.story(&trusted, (&partition, &receipt.countersignatures), offsets, events)
+    let mut story = created.story(&trusted, (&partition, &receipt.countersignatures), offsets, events)?;
+    received::check(std::slice::from_mut(&mut story), &receipt.inclusions)?;
+    Ok(story)
 }
 
 /// A topic whose creation is proved.
@@ -157,12 +168,27 @@ pub(super) struct Created {
     founders: Founders,
     system: Trusted,
     witnesses: Witnesses,
+    cards: Cards,
 }
 
 impl Created {
-    pub(super) fn new(genesis: &Genesis, topic: Topic, system: Trusted, certificate: &Certificate) -> Self {
+    pub(super) fn new(
+        genesis: &Genesis,
+        topic: Topic,
+        system: Trusted,
+        certificate: &Certificate,
+        cards: &[SignedCard],
+    ) -> Result<Self, VerifyError> {
         let witnesses = Witnesses::new(certificate, &system.membership);
-        Created { topic, network_name: genesis.name.clone(), founders: genesis.founders(), system, witnesses }
+        let cards = Cards::verify(cards, system.signers.keyring())?;
+        Ok(Created {
+            topic,
+            network_name: genesis.name.clone(),
+            founders: genesis.founders(),
+            system,
+            witnesses,
+            cards,
+        })
     }
 
     /// One of its partitions in its first epoch.
@@ -209,6 +235,7 @@ impl Created {
             last_offset: *offsets.end(),
             owner: self.topic.owner.clone(),
             created_ms: self.topic.created_ms,
+            parties: self.cards.parties(&events, partition.signers.keyring()),
             events,
             checkpoint: certificate.checkpoint.clone(),
             witnesses: Witnesses::new(certificate, &partition.membership),
@@ -218,6 +245,7 @@ impl Created {
             system_witnesses: self.witnesses.clone(),
             handovers: partition.handovers.clone(),
             content: None,
+            opened: None,
         })
     }
 
@@ -328,7 +356,7 @@ fn check_topic(receipt: &Receipt, topic: &Topic) -> Result<(), &'static str> {
 
 /// The event that a verified entry proves for all of these offsets. The first event must be the send.
 pub(super) fn event(
-    leaf: Leaf,
+    (leaf_index, leaf): (u64, Leaf),
     actor: Member,
     sent: Option<&Event>,
     asked: &RangeInclusive<Offset>,
@@ -370,7 +398,17 @@ pub(super) fn event(
         return Err("the entry is not about this offset, or has the wrong signer");
     }
     let org = org.clone();
-    Ok(Event { level, org, actor, time_ms: leaf.time_ms, height: leaf.height, offsets, leaf })
+    Ok(Event {
+        level,
+        org,
+        actor,
+        time_ms: leaf.time_ms,
+        height: leaf.height,
+        offsets,
+        leaf,
+        leaf_index,
+        received: None,
+    })
 }
 
 /// The offsets that a batch took.

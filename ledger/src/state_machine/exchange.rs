@@ -17,9 +17,11 @@ use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
 use waybill_types::conditions::{Decide, Sealing};
 use waybill_types::digest::Hasher;
 use waybill_types::entry::{
-    Advance, ApplyRetention, Commit, Config, Destroy, Erase, Receive, Refuse, Retrieve, Rewrite, SendEntry,
+    Advance, ApplyRetention, Commit, Config, Destroy, Erase, Receive, ReceiveAgain, Refuse, Retrieve, Rewrite,
+    SendEntry,
 };
 use waybill_types::files::{DropFiles, FilesChecked, PIECE_BYTES_MAX, Piece, PieceKind};
+use waybill_types::receive::BatchesRoot;
 use waybill_types::txn::Marker;
 use waybill_types::{Digest, LedgerEntry, Member, NodeId, Offset, OrgId, Outcome, Rejection, Rules};
 
@@ -216,6 +218,7 @@ impl Exchange {
             LedgerEntry::Send(send) => self.send(call, &rights, send).unwrap_or_else(Outcome::Rejected),
             LedgerEntry::Retrieve(retrieve) => recorded(self.retrieve(call, &rights, retrieve)),
             LedgerEntry::Receive(receive) => recorded(self.receive(call, &rights, receive)),
+            LedgerEntry::ReceiveAgain(again) => recorded(self.receive_again(call, &rights, again)),
             LedgerEntry::Commit(commit) => recorded(self.commit(call, &rights, commit)),
             LedgerEntry::Refuse(refuse) => recorded(self.refuse(call, &rights, refuse)),
             LedgerEntry::Dispute(dispute) => recorded(self.dispute(call, &rights, dispute)),
@@ -481,6 +484,9 @@ impl Exchange {
             return Err(Rejection::NotAuthorised);
         }
         check_range(call, receive.first, receive.last)?;
+        if receive.batches.is_some_and(|batches| !(1..=BatchesRoot::COUNT_MAX).contains(&(batches.count as usize))) {
+            return Err(Rejection::Invalid);
+        }
         self.hooks(call, rights).deliver(receive.first, receive.last);
         // A `Receive` signed before the key is handed out does not rule out a claim, because the key may still be
         // withheld.
@@ -489,6 +495,14 @@ impl Exchange {
             self.demands.receive(&rights.org, receive.first, receive.last);
         }
         Ok(())
+    }
+
+    fn receive_again(&self, call: &Call, rights: &Rights, again: &ReceiveAgain) -> Result<(), Rejection> {
+        if !rights.reads && !self.could_read(&rights.org, again.last) {
+            return Err(Rejection::NotAuthorised);
+        }
+        check_range(call, again.first, again.last)?;
+        if again.batches.count == 1 && again.batches.revision > 0 { Ok(()) } else { Err(Rejection::Invalid) }
     }
 
     fn dispute(&self, call: &Call, rights: &Rights, dispute: &Dispute) -> Result<(), Rejection> {

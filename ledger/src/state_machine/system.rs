@@ -7,6 +7,7 @@
 
 use super::acceptance::Responses;
 use super::access::{Access, Request};
+use super::cards::Cards;
 use super::directory::Local;
 use super::member_limits::Account;
 use super::modules::Modules;
@@ -61,6 +62,8 @@ pub fn setting_bytes_max(rules: Rules) -> usize {
 const SEALING_KEYS_FOLLOW: u32 = 0x8000_0000;
 /// The same for members' accounts.
 const ACCOUNTS_FOLLOW: u32 = 0x4000_0000;
+/// The same for cards.
+const CARDS_FOLLOW: u32 = 0x2000_0000;
 
 /// What a block of the system ledger has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,6 +125,9 @@ pub struct SystemState {
     pub(super) local: Option<Arc<Local>>,
     /// What each member uses and is allowed.
     pub(super) accounts: Arc<BTreeMap<OrgId, Account>>,
+    pub(super) cards: Arc<Cards>,
+    /// Their cached digest.
+    cards_root: Option<Digest>,
     /// The cached digest of the state. Cleared by any change.
     pub(super) root: Option<Digest>,
 }
@@ -159,6 +165,8 @@ impl SystemState {
             numbers: Arc::default(),
             local: None,
             accounts: Arc::default(),
+            cards: Arc::default(),
+            cards_root: None,
             root: None,
         }
     }
@@ -413,6 +421,7 @@ impl SystemState {
             _ if !self.rules.know_owner_ordering() => Err(Rejection::Invalid),
             SystemChange::LimitMember(limit) => self.check_statement(org, &limit.member),
             SystemChange::MeasureMember(measured) => self.check_statement(org, &measured.member),
+            SystemChange::PublishCard(signed) => self.check_card(org, signed),
             SystemChange::PublishTopic(publish) => self.check_publish(org, publish),
             SystemChange::Consent(consent) => self.check_consent(org, *consent),
             SystemChange::Respond(respond) => self.check_response(org, respond),
@@ -529,6 +538,11 @@ impl SystemState {
         }
         if !self.accounts.is_empty() {
             root.update(&Hasher::digest(b"waybill-accounts-v1", &self.accounts.to_bytes()).0);
+        }
+        if !self.cards.is_empty() {
+            let cards_root =
+                self.cards_root.get_or_insert_with(|| Hasher::digest(b"waybill-cards-v1", &self.cards.to_bytes()));
+            root.update(&cards_root.0);
         }
         *self.root.insert(root.finish())
     }
@@ -777,6 +791,11 @@ impl SystemState {
                 self.note_measured(owner, measured);
                 None
             }
+            SystemChange::PublishCard(signed) => {
+                self.note_card(owner, signed, call.time_ms);
+                self.cards_root = None;
+                None
+            }
             SystemChange::OfferTopics(offer) => {
                 Arc::make_mut(&mut self.access).offer(&owner, offer);
                 Some(SystemEvent::AccessChanged)
@@ -872,6 +891,7 @@ impl PartialEq for SystemState {
             && self.topics == other.topics
             && self.modules == other.modules
             && self.accounts == other.accounts
+            && self.cards == other.cards
             && self.moves == other.moves
             && self.access == other.access
             && self.consents == other.consents
@@ -895,7 +915,11 @@ impl Codec for SystemState {
         self.roster.encode_changes(out);
         let mark = if self.sealing_keys.is_empty() { 0 } else { SEALING_KEYS_FOLLOW };
         let accounts_mark = if self.accounts.is_empty() { 0 } else { ACCOUNTS_FOLLOW };
-        (self.topics.by_id.len() as u32 | mark | accounts_mark).encode(out);
+        let cards_mark = if self.cards.is_empty() { 0 } else { CARDS_FOLLOW };
+        (self.topics.by_id.len() as u32 | mark | accounts_mark | cards_mark).encode(out);
+        if cards_mark != 0 {
+            self.cards.encode(out);
+        }
         if accounts_mark != 0 {
             self.accounts.encode(out);
         }
@@ -926,6 +950,12 @@ impl Codec for SystemState {
         let mut state = SystemState::new(Arc::new(Config::decode(input)?));
         state.roster = Arc::new(Roster::restore(&founding_of(&state.config), input)?);
         let length = u32::decode(input)?;
+        if length & CARDS_FOLLOW != 0 {
+            state.cards = Codec::decode(input)?;
+            if state.cards.is_empty() {
+                return Err(DecodeError::Invalid("an empty list of cards must be left out"));
+            }
+        }
         if length & ACCOUNTS_FOLLOW != 0 {
             state.accounts = Codec::decode(input)?;
             if state.accounts.is_empty() {
@@ -938,7 +968,8 @@ impl Codec for SystemState {
                 return Err(DecodeError::Invalid("an empty list of sealing keys must be left out"));
             }
         }
-        let topics = decode_items(input, length & !(SEALING_KEYS_FOLLOW | ACCOUNTS_FOLLOW), Topic::decode)?;
+        let topics =
+            decode_items(input, length & !(SEALING_KEYS_FOLLOW | ACCOUNTS_FOLLOW | CARDS_FOLLOW), Topic::decode)?;
         let deleted_count = u32::decode(input)?;
         let deleted: Vec<(TopicId, OrgId)> =
             decode_items(input, deleted_count & !(MODULES_FOLLOW | THIRD_FOLLOWS | RESPONSES_FOLLOW), Codec::decode)?;

@@ -274,7 +274,8 @@ macro_rules! codec_struct {
 
 /// Implements [`Codec`] for an enum: a tag byte, then the variant's fields in the order given.
 ///
-/// `Name as u8` takes the tags from the discriminants, and needs `#[derive(strum::FromRepr)]`.
+/// `Name as u8` takes the tags from the discriminants, and needs `#[derive(strum::FromRepr)]`. After `; ..Variant(Type)`, all other
+/// tags are left to that type's `encode_tagged` and `decode_tagged`.
 #[macro_export]
 macro_rules! codec_enum {
     ($name:ident as u8) => {
@@ -288,7 +289,8 @@ macro_rules! codec_enum {
             }
         }
     };
-    ($name:ident { $($tag:literal => $variant:ident $(($value:ident))? $({ $($field:ident),* })?),* $(,)? }) => {
+    ($name:ident { $($tag:literal => $variant:ident $(($value:ident))? $({ $($field:ident),* })?),* $(,)?
+        $(; ..$other:ident($tagged:ty))? }) => {
         impl $crate::codec::Codec for $name {
             fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
                 match self {
@@ -297,8 +299,10 @@ macro_rules! codec_enum {
                         $( $crate::codec::Codec::encode($value, out); )?
                         $($( $crate::codec::Codec::encode($field, out); )*)?
                     } )*
+                    $( $name::$other(value) => value.encode_tagged(out), )?
                 }
             }
+            #[allow(unreachable_patterns)]
             fn decode(input: &mut $crate::codec::Reader) -> Result<Self, $crate::codec::DecodeError> {
                 match <u8 as $crate::codec::Codec>::decode(input)? {
                     $( $tag => {
@@ -306,6 +310,7 @@ macro_rules! codec_enum {
                         $($( let $field = $crate::codec::Codec::decode(input)?; )*)?
                         Ok($name::$variant $(($value))? $({ $($field),* })?)
                     } )*
+                    $( tag => <$tagged>::decode_tagged(tag, input).map($name::$other), )?
                     tag => Err($crate::codec::DecodeError::UnknownTag(tag)),
                 }
             }

@@ -19,6 +19,7 @@ use crate::{codec_enum, codec_struct};
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 use bytes::Bytes;
 
+pub use crate::receive::{Receive, ReceiveAgain};
 pub use crate::request::Retrieve;
 pub use crate::system::{
     AddPartitions, Beginning, Consent, CreateTopic, Founders, MovePartitions, Numbered, Policy, PublishTopic,
@@ -83,11 +84,12 @@ pub enum LedgerEntry {
     FilesChecked(FilesChecked),
     /// Retention advances the log start offset.
     ApplyRetention(ApplyRetention),
+    /// A receiver has checked a batch that was rewritten after an erasure.
+    ReceiveAgain(ReceiveAgain),
 }
 codec_enum!(LedgerEntry {
     1 => Send(it),
     2 => Retrieve(it),
-    3 => Receive(it),
     4 => Commit(it),
     5 => Refuse(it),
     6 => Config(it),
@@ -111,6 +113,8 @@ codec_enum!(LedgerEntry {
     41 => DropFiles(it),
     42 => FilesChecked(it),
     43 => ApplyRetention(it),
+    45 => ReceiveAgain(it);
+    ..Receive(Receive)
 });
 
 impl LedgerEntry {
@@ -260,19 +264,6 @@ pub struct Producer {
     /// The [number](TxnId::number) of the batch's transaction, if it is part of one.
     pub txn_number: Option<u64>,
 }
-
-/// The origin's connector verified the payloads of offsets `first..=last`. One `Receive` covers batches of a single
-/// sending organisation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Receive {
-    /// The first offset received.
-    pub first: Offset,
-    /// The last offset received.
-    pub last: Offset,
-    /// A hash of the receiver and the salts of the range. Only a receiver that was served the payloads can compute it.
-    pub salts: Digest,
-}
-codec_struct!(Receive { first, last, salts });
 
 /// A consumer group committed an offset.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -327,6 +327,7 @@ pub fn sample_takeover() -> crate::Takeover {
 /// One entry of each kind.
 pub fn sample_entries() -> Vec<LedgerEntry> {
     let digest = Digest([7; 32]);
+    let batches = crate::receive::BatchesRoot { revision: 1, count: 1, root: digest };
     let send = SendEntry {
         connector: NodeId(1),
         commitment: Commitment(digest),
@@ -385,7 +386,7 @@ pub fn sample_entries() -> Vec<LedgerEntry> {
         LedgerEntry::Demand(Demand { first: 0, last: 2 }),
         LedgerEntry::NotServed(NotServed { first: 0, last: 2, demanded_ms: 9, deadline_ms: 1000 }),
         LedgerEntry::Answer(Answer { reader: org("globex"), first: 0, last: 2, text: String::from("a power cut") }),
-        LedgerEntry::Receive(Receive { first: 0, last: 2, salts: digest }),
+        LedgerEntry::Receive(Receive { first: 0, last: 2, salts: digest, batches: None }),
         LedgerEntry::Commit(Commit { group: digest, offset: 3 }),
         LedgerEntry::Refuse(Refuse { to: org("initech"), offset: 0, reason: 1 }),
         LedgerEntry::Config(sample_config()),
@@ -448,6 +449,19 @@ pub fn sample_entries() -> Vec<LedgerEntry> {
         LedgerEntry::TakeOver(Box::new(sample_takeover())),
         LedgerEntry::TakeOver(Box::new(crate::Takeover { skipped: 1, set_back_to_ms: Some(1), ..sample_takeover() })),
         LedgerEntry::ApplyRetention(crate::entry::ApplyRetention { log_start: 1, as_of_ms: 1 }),
+        LedgerEntry::Receive(Receive { first: 0, last: 2, salts: digest, batches: Some(batches) }),
+        LedgerEntry::ReceiveAgain(crate::entry::ReceiveAgain { first: 0, last: 2, salts: digest, batches }),
+        LedgerEntry::System(SystemChange::PublishCard(Box::new(crate::card::SignedCard {
+            card: crate::card::Card {
+                org: org("acme"),
+                revision: 1,
+                legal_name: String::from("Acme Ltd"),
+                address: String::from("1 High Street"),
+                register_number: String::new(),
+            },
+            root: PublicKey([1; 32]),
+            signature: Signature([2; 64]),
+        }))),
         LedgerEntry::Equivocation(Box::new(sample_equivocation())),
         LedgerEntry::Reconfigure(Reconfiguration {
             membership: Membership { epoch: 2, ..sample_membership() },

@@ -23,6 +23,7 @@
 //! | [`membership`] | the replicas of an epoch, and the quorum size |
 //! | [`takeover`] | the step to a successor of lost replicas, which their organisation's root signs |
 //! | [`network`] | the organisations and nodes of a network, and changes to them |
+//! | [`card`] | an organisation's legal name, and its root's fingerprint |
 //! | [`access`] | grants between organisations |
 //! | [`acceptance`] | accepting and declining what others grant |
 //! | [`conditions`] | contracts, sealing and deadlines of a topic |
@@ -35,6 +36,7 @@
 //! | [`txn`] | identifiers and markers of Kafka transactions |
 //! | [`files`] | the pieces of a file, dropping it, and signing for it |
 //! | [`sealing`] | the flags of encrypted batches |
+//! | [`receive`] | what a receiver signs for |
 //! | [`request`], [`claims`] | a receiver's signed request; demands, claims of non-delivery, disputes |
 //! | [`envelope`] | signed groups of entries, and their execution order |
 //! | [`block`], `header` | ordered bodies, derived headers, outcomes, Merkle leaves |
@@ -56,6 +58,7 @@ pub mod access;
 pub mod address;
 pub mod block;
 pub mod calendar;
+pub mod card;
 pub mod checkpoint;
 pub mod claims;
 pub mod codec;
@@ -77,6 +80,7 @@ pub mod membership;
 pub mod merkle;
 mod needs;
 pub mod network;
+pub mod receive;
 pub mod request;
 pub mod rules;
 pub mod sealing;

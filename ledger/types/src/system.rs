@@ -4,6 +4,7 @@ mod ordering;
 
 use crate::acceptance::Respond;
 use crate::access::{AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTopics};
+use crate::card::SignedCard;
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::conditions::InstallContract;
 use crate::holds::{EndPartnerHold, HoldPartner};
@@ -14,7 +15,7 @@ use crate::membership::Member;
 use crate::network::NetworkChange;
 use crate::rules::{Rules, decode_with_rules, encode_with_rules};
 use crate::{codec_enum, codec_struct};
-use alloc::{string::String, vec::Vec};
+use alloc::{boxed::Box, string::String, vec::Vec};
 
 pub use ordering::{Consent, Numbered, PublishTopic};
 
@@ -61,6 +62,8 @@ pub enum SystemChange {
     LimitMember(LimitMember),
     /// It says what it holds of a member's ledgers.
     MeasureMember(MeasureMember),
+    /// An organisation says which legal entity it is.
+    PublishCard(Box<SignedCard>),
 }
 codec_enum!(SystemChange {
     1 => CreateTopic(it),
@@ -83,6 +86,7 @@ codec_enum!(SystemChange {
     18 => Respond(it),
     20 => LimitMember(it),
     21 => MeasureMember(it),
+    22 => PublishCard(it),
 });
 
 /// A new topic: its name, settings and placement.

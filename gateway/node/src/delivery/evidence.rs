@@ -6,12 +6,13 @@ use crate::budgets;
 use crate::ledgers::submit_when_ready;
 use crate::siblings::{self, CopyRule};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use tracing::Span;
 use waybill_connector::store::Pending;
 use waybill_connector::{BatchCopy, Fate, NodeLedgers};
 use waybill_consensus::node::Node;
 use waybill_ledger::findings::Findings;
-use waybill_ledger::partition::Reader;
+use waybill_ledger::partition::{ReadError, Reader};
 use waybill_ledger::state_machine::RefuseReason;
 use waybill_types::files::DropReason;
 use waybill_types::sealing::SealingKey;
@@ -113,6 +114,18 @@ impl NodeLedgers for EvidenceLedgers {
         self.0.replica(ledger).is_some_and(|replica| retrieves::records_requests(&replica.reader))
     }
 
+    fn records_commitments(&self, ledger: LedgerId) -> bool {
+        self.0.replica(ledger).and_then(|replica| replica.reader.rules()).is_some_and(Rules::receivers_sign_for_content)
+    }
+
+    fn truly_received(&self, ledger: LedgerId, offset: Offset, receiver: &OrgId) -> Option<RangeInclusive<Offset>> {
+        let replica = self.0.replica(ledger)?;
+        truly_received(&replica.reader, offset, receiver).unwrap_or_else(|error| {
+            tracing::error!(parent: &replica.span(), %ledger, offset, %error, "the ledger cannot be read");
+            None
+        })
+    }
+
     fn sent_under_first_rules(&self, ledger: LedgerId, offset: Offset) -> Option<Commitment> {
         let reader = self.0.replica(ledger)?.reader;
         reader.config().filter(|config| config.rules == Rules::FIRST)?;
@@ -153,6 +166,19 @@ impl NodeLedgers for EvidenceLedgers {
             fate => fate,
         }
     }
+}
+
+/// A `Receive` that cannot be checked, because the ledger is cut there, counts as true.
+fn truly_received(
+    reader: &Reader,
+    offset: Offset,
+    receiver: &OrgId,
+) -> Result<Option<RangeInclusive<Offset>>, ReadError> {
+    let Some(index) = reader.receives(offset)?.remove(receiver) else { return Ok(None) };
+    let Some(LedgerEntry::Receive(receive)) = reader.leaf(index)?.map(|leaf| leaf.entry) else {
+        return Ok(Some(offset..=offset));
+    };
+    Ok((reader.signs_for_content(&receive)? != Some(false)).then_some(receive.first..=receive.last))
 }
 
 fn fate_on(reader: &Reader, copy: BatchCopy) -> Fate {

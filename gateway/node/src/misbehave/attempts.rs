@@ -10,6 +10,7 @@ use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::{ReadPermit, authorise};
 use waybill_types::claims::Demand;
 use waybill_types::entry::{Config, Producer, Receive, Retrieve, SendEntry};
+use waybill_types::receive::BatchesRoot;
 use waybill_types::request::{PullRequest, SignedPullRequest};
 use waybill_types::{Commitment, LedgerEntry, LedgerId, NodeId, Salt, Signature};
 
@@ -53,7 +54,16 @@ impl Liar<'_> {
                 order(&replica, LedgerEntry::Send(SendEntry { producer: Some(producer), ..announced_by_us })).await
             }
             ("false-receive", []) => {
-                order(&replica, LedgerEntry::Receive(Receive { first, last, salts: entry.send.commitment.0 })).await
+                order(
+                    &replica,
+                    LedgerEntry::Receive(Receive { first, last, salts: entry.send.commitment.0, batches: None }),
+                )
+                .await
+            }
+            ("false-root", []) => {
+                let batches = Some(BatchesRoot { revision: 0, count: 1, root: entry.send.commitment.0 });
+                order(&replica, LedgerEntry::Receive(Receive { first, last, salts: entry.send.commitment.0, batches }))
+                    .await
             }
             ("false-retrieve", [signer]) => {
                 let signer = NodeId(signer.parse().ok()?);

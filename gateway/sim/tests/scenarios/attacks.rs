@@ -87,6 +87,33 @@ fn a_receipt_can_be_neither_denied_nor_made_up() {
     });
 }
 
+/// Either would give initech the records, and leave acme without its signature for them.
+#[test]
+fn a_receipt_with_a_false_root_or_none_gets_no_key() {
+    attack(|sim| {
+        let attempts = ["false-root", "false-receive"];
+        sim.misbehave("acme", "refuse-pulls");
+        for topic in attempts {
+            publish(sim, "acme", topic, &[("waybill.sealing", "key-on-receipt")], "initech");
+            assert_eq!(attempt_with_new_right(sim, &format!("{topic} {topic}")), "Recorded");
+            sim.has_signed("notary", topic, 0, "disputed initech");
+        }
+        assert_lacks(&sim.has_signed("notary", "false-root", 0, "disputed initech"), &["\nreceived "]);
+        sim.receipt_says("notary", "false-receive", 0, "ONLY OFFSETS");
+
+        sim.misbehave("acme", "");
+        publish(sim, "acme", "honest", &[("waybill.sealing", "key-on-receipt")], "initech");
+        sim.reads("initech", "honest", "0:a=news");
+        for topic in attempts {
+            assert_ne!(sim.try_fetch("initech", topic, 0), Ok(1), "{topic}");
+            sim.has_signed("notary", topic, 0, "retrieved initech");
+            sim.sleep(SETTLING);
+            assert_ne!(sim.try_fetch("initech", topic, 0), Ok(1), "{topic}");
+        }
+        assert_eq!(sim.metric("initech", "waybill_connector_kept_keys_total"), 1.0);
+    });
+}
+
 #[test]
 fn revocations_and_holds_do_not_depend_on_the_partners_own_gateway() {
     attack(|sim| {

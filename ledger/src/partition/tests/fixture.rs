@@ -119,7 +119,7 @@ pub fn retrieve(receiver: &str, first: Offset, last: Offset) -> LedgerEntry {
 }
 
 pub fn receive(first: Offset, last: Offset) -> LedgerEntry {
-    LedgerEntry::Receive(Receive { first, last, salts: digest_of(2) })
+    LedgerEntry::Receive(Receive { first, last, salts: digest_of(2), batches: None })
 }
 
 pub fn commit(offset: Offset) -> LedgerEntry {

@@ -67,6 +67,13 @@ impl Certified {
         Certified { epoch, height, head, time_ms, tree_size, tree_root, state_root, signatures, extracts, path }
     }
 
+    /// The entries with their leaves' indices. They are not verified.
+    pub fn entries(&self) -> impl Iterator<Item = (u64, &LedgerEntry)> {
+        self.extracts.iter().flat_map(|extract| {
+            extract.entries.iter().map(move |it| (extract.first_leaf + u64::from(it.place), &it.entry))
+        })
+    }
+
     /// Checks the certificate, the paths and all signatures. Errors name `section`.
     pub(super) fn verify(&self, trusted: &Trusted, section: &str) -> Result<(Certificate, Leaves), VerifyError> {
         let Certified { epoch, height, head, time_ms, tree_size, tree_root, state_root, .. } = *self;

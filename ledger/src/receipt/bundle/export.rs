@@ -3,14 +3,15 @@
 use super::certified::Extract;
 use super::frames::{FRAME_BYTES_MAX, FrameWriter, TITLE};
 use super::verify::{CLAIMS_MAX, Verifier};
-use super::{Certified, Claim, Head, Section, Trailing};
+use super::{Certified, Claim, Head, Section};
+use crate::evidence::signed_batches;
 use crate::global::{GlobalLedger, KnownTopic, LedgerView, Span};
 use crate::receipt::carried::Carried;
 use crate::receipt::{
-    Deliveries, ExportError, LedgerSource, Level, ParseError, SourceError, Story, SystemSource, VerifyError,
+    Deliveries, ExportError, LedgerSource, Level, ParseError, SourceError, Story, SystemSource, VerifyError, received,
 };
 use crate::witness::Countersigned;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 use waybill_types::{Codec, Epoch, LedgerId, Offset, OrgId};
 
@@ -62,13 +63,16 @@ impl Writer {
         title: &[u8],
     ) -> Result<Self, ExportError> {
         let mut carried = carried_for(global, cursors.iter().map(|cursor| cursor.view.ledger()));
-        if carried.keyring().has_members() || cursors.iter().any(|cursor| cursor.is_of_file) {
+        let needs_signers = carried.keyring().has_members() || global.system().has_cards();
+        if needs_signers || cursors.iter().any(|cursor| cursor.is_of_file) {
             // The head comes first, and must certify whoever has signed anything after it.
             cursors.iter().try_for_each(|cursor| cursor.clone().add_signers(&mut carried))?;
         } else {
             carried.add_all();
         }
-        let head = head(global, known.leaf_index, &mut carried)?;
+        let mut head = head(global, known.leaf_index, &mut carried)?;
+        let sent_ms = cursors.iter().map(Cursor::first_sent_ms).collect::<Result<Vec<_>, _>>()?;
+        head.cards = carried.cards(&global.view(LedgerId::SYSTEM), sent_ms.into_iter().min().unwrap_or(u64::MAX));
         let verifier = Verifier::new(&head, global.genesis(), carried.expected())?;
         let mut frames = FrameWriter::titled(title);
         frames.push(&head.to_bytes());
@@ -77,7 +81,7 @@ impl Writer {
 
     pub fn section(&mut self, mut section: Section) -> Result<Vec<Story>, ExportError> {
         // A witness may have signed since.
-        section.countersignatures.0.retain(|each| self.carried.has(&each.org));
+        section.countersignatures.retain(|each| self.carried.has(&each.org));
         let stories = self.verifier.section(&section)?;
         self.frames.push(&section.to_bytes());
         self.is_empty = false;
@@ -111,8 +115,8 @@ pub(super) fn head(global: &GlobalLedger, leaf_index: u64, carried: &mut Carried
     let system = global.view(LedgerId::SYSTEM);
     let created = prove_leaf(&system, leaf_index)?;
     add_signers(&created, carried);
-    let (steps, changes) = (steps(&system, 1..created.epoch)?, Trailing(carried.changes()));
-    Ok(Head { network: global.genesis().network_id(), steps, created, changes })
+    let steps = steps(&system, 1..created.epoch)?;
+    Ok(Head { network: global.genesis().network_id(), steps, created, changes: carried.changes(), cards: Vec::new() })
 }
 
 fn add_signers(proved: &Certified, carried: &mut Carried) {
@@ -126,7 +130,7 @@ fn add_signers(proved: &Certified, carried: &mut Carried) {
 pub(super) struct Cursor<'a> {
     pub view: LedgerView<'a>,
     receiver: Option<&'a OrgId>,
-    /// Leaves out the delivery of the manifest alone, and drops, which can name a thousand other files.
+    /// Leaves out what says nothing of the file's content, and drops, which can name a thousand other files.
     pub is_of_file: bool,
     pub next: Offset,
     pub last: Offset,
@@ -175,9 +179,15 @@ impl<'a> Cursor<'a> {
     fn add_signers(mut self, carried: &mut Carried) -> Result<(), ExportError> {
         while let Some(section) = self.next_section()? {
             add_signers(&section.evidence, carried);
-            carried.add(section.countersignatures.0.iter().map(|each| &each.org));
+            carried.add(section.countersignatures.iter().map(|each| &each.org));
         }
         Ok(())
+    }
+
+    /// When its next batch was sent, in milliseconds since 1970. The largest number if there is none.
+    fn first_sent_ms(&self) -> Result<u64, ExportError> {
+        let spans = self.view.spans(self.next..=self.last, 1)?;
+        Ok(spans.first().map_or(u64::MAX, |span| span.batch.time_ms))
     }
 
     fn next_section(&mut self) -> Result<Option<Section>, ExportError> {
@@ -186,12 +196,12 @@ impl<'a> Cursor<'a> {
 
     /// The candidates for the next section.
     pub fn spans(&self) -> Result<Vec<Span>, ExportError> {
-        use Level::{Committed, Dropped, Received, Retrieved};
+        use Level::{Committed, Dropped, Retrieved};
         let mut spans = self.view.spans(self.next..=self.last, CLAIMS_MAX)?;
         for span in &mut spans {
             span.evidence.retain(|(level, org, leaf)| *leaf < self.tree_size && level.concerns(org, self.receiver));
             if self.is_of_file {
-                span.evidence.retain(|(level, ..)| !matches!(level, Retrieved | Received | Committed | Dropped));
+                span.evidence.retain(|(level, ..)| !matches!(level, Retrieved | Committed | Dropped));
             }
         }
         Ok(spans)
@@ -199,7 +209,12 @@ impl<'a> Cursor<'a> {
 
     /// Moves past as many of these spans as make one section.
     pub fn advance(&mut self, mut spans: Vec<Span>) -> Result<Option<Section>, ExportError> {
-        while let Some(section) = self.section(&spans)? {
+        while let Some(mut section) = self.section(&spans)? {
+            let unproved = self.include_batches(&mut section, &spans)?;
+            if !unproved.is_empty() {
+                spans.iter_mut().for_each(|span| span.evidence.retain(|(.., leaf)| !unproved.contains(leaf)));
+                continue;
+            }
             if section.to_bytes().len() <= FRAME_BYTES_MAX {
                 self.epoch = section.evidence.epoch;
                 self.next = section.claims.last().map_or(self.last, |claim| claim.last) + 1;
@@ -213,6 +228,26 @@ impl<'a> Cursor<'a> {
             spans.truncate(spans.len() / 2);
         }
         Ok(None)
+    }
+
+    /// Adds the paths from the section's batches to their receivers' roots. Returns the leaves that must be left out instead.
+    fn include_batches(&self, section: &mut Section, spans: &[Span]) -> Result<BTreeSet<u64>, ExportError> {
+        let mut batches: BTreeMap<u64, BTreeSet<Offset>> = BTreeMap::new();
+        for span in &spans[..section.claims.len()] {
+            let receipts =
+                span.evidence.iter().filter(|(level, ..)| matches!(level, Level::Received | Level::Rechecked));
+            receipts.for_each(|(.., leaf)| _ = batches.entry(*leaf).or_default().insert(span.batch.base_offset));
+        }
+        let mut unproved = BTreeSet::new();
+        for (leaf, entry) in section.evidence.entries() {
+            let Some(wanted) = batches.get(&leaf) else { continue };
+            match received::prove(&self.view, (leaf, entry), wanted)? {
+                Some(inclusion) => section.inclusions.push(inclusion),
+                None if signed_batches(entry).is_some() || self.is_of_file => _ = unproved.insert(leaf),
+                None => {}
+            }
+        }
+        Ok(unproved)
     }
 
     /// The part of these spans' evidence that is certified, if any is.
@@ -242,7 +277,8 @@ impl<'a> Cursor<'a> {
             steps,
             evidence,
             claims,
-            countersignatures: Trailing(countersignatures),
+            countersignatures,
+            inclusions: Vec::new(),
         }))
     }
 }

@@ -23,7 +23,9 @@ pub(crate) use frames::with_checksums;
 pub(super) use frames::{CONTENT_TITLE, FrameReader, FrameWriter, TITLE};
 pub use verify::{Stories, stories, stories_with};
 
+use crate::evidence::Inclusion;
 use crate::witness::Countersignature;
+use waybill_types::card::SignedCard;
 use waybill_types::codec::Reader;
 use waybill_types::{Codec, DecodeError, NetworkChange, NetworkId, Offset, codec_struct};
 
@@ -36,9 +38,24 @@ pub(super) struct Head {
     /// The entry that created the topic, or last added partitions to it.
     pub created: Certified,
     /// The changes by which roots have certified keys since the genesis.
-    pub changes: Trailing<NetworkChange>,
+    pub changes: Vec<NetworkChange>,
+    /// What the parties say of themselves, in the order of their names.
+    pub cards: Vec<SignedCard>,
 }
-codec_struct!(Head { network, steps, created, changes });
+
+impl Codec for Head {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.network.encode(out);
+        self.steps.encode(out);
+        self.created.encode(out);
+        encode_trailing(&self.changes, &self.cards, out);
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let ((network, steps), created) = Codec::decode(input)?;
+        let (changes, cards) = decode_trailing(input)?;
+        Ok(Head { network, steps, created, changes, cards })
+    }
+}
 
 /// Evidence of one partition under one checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,9 +67,25 @@ pub(super) struct Section {
     /// Sorted by partition and offset across the whole file, so that no offset is counted twice.
     pub claims: Vec<Claim>,
     /// On the checkpoint of `evidence`.
-    pub countersignatures: Trailing<Countersignature>,
+    pub countersignatures: Vec<Countersignature>,
+    /// For each leaf of `evidence` with a root of batches, in order.
+    pub inclusions: Vec<Inclusion>,
 }
-codec_struct!(Section { partition, steps, evidence, claims, countersignatures });
+
+impl Codec for Section {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.partition.encode(out);
+        self.steps.encode(out);
+        self.evidence.encode(out);
+        self.claims.encode(out);
+        encode_trailing(&self.countersignatures, &self.inclusions, out);
+    }
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let ((partition, steps), (evidence, claims)) = Codec::decode(input)?;
+        let (countersignatures, inclusions) = decode_trailing(input)?;
+        Ok(Section { partition, steps, evidence, claims, countersignatures, inclusions })
+    }
+}
 
 /// Offsets of one batch, and the leaves that are evidence about each of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,21 +97,25 @@ pub(super) struct Claim {
 }
 codec_struct!(Claim { first, last, leaves });
 
-/// A list at the end of a frame. It is left out if it is empty, which gives the frame that release 0.2 reads.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Trailing<T>(pub Vec<T>);
+/// Writes the two lists at the end of a frame: one that rules 0.3 add, and one that rules 0.4 add. Empty lists at the very end are left
+/// out, which gives the frame that earlier releases read.
+fn encode_trailing<A: Codec, B: Codec>(third: &Vec<A>, fourth: &Vec<B>, out: &mut Vec<u8>) {
+    if !third.is_empty() || !fourth.is_empty() {
+        third.encode(out);
+    }
+    if !fourth.is_empty() {
+        fourth.encode(out);
+    }
+}
 
-impl<T: Codec> Codec for Trailing<T> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        if !self.0.is_empty() {
-            self.0.encode(out);
-        }
+fn decode_trailing<A: Codec, B: Codec>(input: &mut Reader) -> Result<(Vec<A>, Vec<B>), DecodeError> {
+    Ok((decode_if_there(input)?, decode_if_there(input)?))
+}
+
+fn decode_if_there<T: Codec>(input: &mut Reader) -> Result<Vec<T>, DecodeError> {
+    if input.remaining() == 0 {
+        return Ok(Vec::new());
     }
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        if input.remaining() == 0 {
-            return Ok(Trailing(Vec::new()));
-        }
-        let items = Some(Vec::decode(input)?).filter(|items| !items.is_empty());
-        items.map(Trailing).ok_or(DecodeError::Invalid("an empty list at a frame's end must be left out"))
-    }
+    let items = Some(Vec::decode(input)?).filter(|items| !items.is_empty() || input.remaining() > 0);
+    items.ok_or(DecodeError::Invalid("an empty list at a frame's end must be left out"))
 }

@@ -7,7 +7,7 @@ use crate::genesis::Genesis;
 use crate::receipt::content::Opened;
 use crate::receipt::step::{hand_over, take_over};
 use crate::receipt::verify::{Created, Trusted, event, verify_with};
-use crate::receipt::{Event, ParseError, RECEIPT_BYTES_MAX, ReadBatch, Story, VerifyError};
+use crate::receipt::{Event, ParseError, RECEIPT_BYTES_MAX, ReadBatch, Story, VerifyError, received};
 use crate::state_machine::Topic;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -100,9 +100,7 @@ impl<R> Rest<R> {
         let mut stories: VecDeque<_> = self.waiting.drain(..count).collect();
         if let Some(opening) = decode(&std::mem::take(&mut self.next))? {
             let opened = Opened::new(&opening, &stories[0], read)?;
-            for story in &mut stories {
-                story.content = Some(opened.content(story)?);
-            }
+            stories.iter_mut().try_for_each(|story| opened.show_in(story))?;
         }
         Ok(stories)
     }
@@ -129,7 +127,7 @@ pub(super) struct Verifier {
 impl Verifier {
     pub fn new(head: &Head, genesis: &Genesis, changes: &[NetworkChange]) -> Result<Self, VerifyError> {
         const SECTION: &str = "the topic's creation";
-        let mut system = Trusted::system(genesis, changes.iter().chain(&head.changes.0));
+        let mut system = Trusted::system(genesis, changes.iter().chain(&head.changes));
         if head.network != system.network {
             let expected = format!("{} {}", genesis.name, system.network.0);
             return Err(VerifyError::OtherNetwork { expected, found: head.network.0.to_string() });
@@ -138,7 +136,8 @@ impl Verifier {
         let (certificate, leaf, creator) = only_leaf(&head.created, &system, SECTION)?;
         let topic =
             Topic::from_leaf(&creator.org, &leaf).ok_or_else(|| error(SECTION, "the entry creates no topic"))?;
-        Ok(Verifier { created: Created::new(genesis, topic, system, &certificate), partition: None, reached: None })
+        let created = Created::new(genesis, topic, system, &certificate, &head.cards)?;
+        Ok(Verifier { created, partition: None, reached: None })
     }
 
     /// Verifies a section, and returns at least one story.
@@ -151,7 +150,7 @@ impl Verifier {
         let mut trusted = current.map_or_else(|| self.created.partition(partition), Ok)?;
         follow(&section.steps, &mut trusted)?;
         let (certificate, proved) = section.evidence.verify(&trusted, &format!("partition {partition}"))?;
-        let countersignatures = &section.countersignatures.0[..];
+        let countersignatures = &section.countersignatures[..];
         trusted.check_countersignatures(&certificate.checkpoint, countersignatures)?;
         let mut stories = Vec::with_capacity(section.claims.len());
         for &Claim { first, last, ref leaves } in &section.claims {
@@ -162,7 +161,7 @@ impl Verifier {
             let mut events: Vec<Event> = Vec::new();
             for index in leaves {
                 let (leaf, actor) = proved.get(index).cloned().ok_or_else(|| error("an entry is missing"))?;
-                let event = event(leaf, actor, events.first(), &(first..=last)).map_err(error)?;
+                let event = event((*index, leaf), actor, events.first(), &(first..=last)).map_err(error)?;
                 if events.last().is_some_and(|before| (before.level, &before.org) >= (event.level, &event.org)) {
                     return Err(ParseError::NotCanonical.into());
                 }
@@ -170,6 +169,7 @@ impl Verifier {
             }
             stories.push(self.created.story(&trusted, (&certificate, countersignatures), first..=last, events)?);
         }
+        received::check(&mut stories, &section.inclusions)?;
         self.partition = Some(trusted);
         Ok(stories)
     }

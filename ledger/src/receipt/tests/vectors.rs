@@ -5,7 +5,7 @@ use super::bundles::{eventful, told};
 use super::*;
 use crate::evidence::path::shared_path;
 use crate::partition::SignedLeaf;
-use crate::receipt::bundle::{Certified, Claim, Extract, FrameWriter, Head, Section, Trailing};
+use crate::receipt::bundle::{Certified, Claim, Extract, FrameWriter, Head, Section};
 use crate::receipt::fixture::{four_upgraded, handed_over, member, sign};
 use std::path::Path;
 use strum::VariantArray;
@@ -86,6 +86,8 @@ pub(super) struct Draft {
     pub names: [&'static str; 4],
     pub changes: Vec<NetworkChange>,
     pub countersignatures: Vec<Countersignature>,
+    pub cards: Vec<SignedCard>,
+    pub inclusions: Vec<Inclusion>,
 }
 
 impl Draft {
@@ -109,7 +111,20 @@ impl Draft {
     pub fn of(genesis: Genesis, offset: Offset, created: Part, step: Part, evidence: Part) -> Self {
         let (names, changes, countersignatures) = (["acme", "globex", "globex", "globex"], Vec::new(), Vec::new());
         let (system_steps, steps) = (Vec::new(), vec![step]);
-        Draft { genesis, offset, system_steps, created, steps, evidence, names, changes, countersignatures }
+        let (cards, inclusions) = (Vec::new(), Vec::new());
+        Draft {
+            genesis,
+            offset,
+            system_steps,
+            created,
+            steps,
+            evidence,
+            names,
+            changes,
+            countersignatures,
+            cards,
+            inclusions,
+        }
     }
 
     pub fn text(&self) -> String {
@@ -130,6 +145,8 @@ impl Draft {
             offset: self.offset,
             owner: org("acme"),
             changes: self.changes.clone(),
+            cards: self.cards.clone(),
+            inclusions: self.inclusions.clone(),
             countersignatures: self.countersignatures.clone(),
             system_steps: steps(&self.system_steps),
             created: self.created.proof(0),
@@ -142,15 +159,25 @@ impl Draft {
     }
 
     pub fn bundle(&self) -> Vec<u8> {
-        let (changes, countersignatures) = (Trailing(self.changes.clone()), Trailing(self.countersignatures.clone()));
+        let (changes, countersignatures) = (self.changes.clone(), self.countersignatures.clone());
+        let (cards, inclusions) = (self.cards.clone(), self.inclusions.clone());
         let steps = self.system_steps.iter().map(Part::certified).collect();
-        let head = Head { network: self.genesis.network_id(), steps, created: self.created.certified(), changes };
+        let head =
+            Head { network: self.genesis.network_id(), steps, created: self.created.certified(), changes, cards };
         let claims = vec![Claim { first: self.offset, last: self.offset, leaves: self.evidence.indices() }];
         let steps = self.steps.iter().map(Part::certified).collect();
         let mut frames = FrameWriter::new();
         frames.push(&head.to_bytes());
         frames.push(
-            &Section { partition: 0, steps, evidence: self.evidence.certified(), claims, countersignatures }.to_bytes(),
+            &Section {
+                partition: 0,
+                steps,
+                evidence: self.evidence.certified(),
+                claims,
+                countersignatures,
+                inclusions,
+            }
+            .to_bytes(),
         );
         frames.finish()
     }

@@ -41,7 +41,7 @@ fn claim(first: Offset, last: Offset) -> LedgerEntry {
 }
 
 fn receive(first: Offset, last: Offset) -> LedgerEntry {
-    LedgerEntry::Receive(Receive { first, last, salts: Digest::ZERO })
+    LedgerEntry::Receive(Receive { first, last, salts: Digest::ZERO, batches: None })
 }
 
 fn answer(reader: &str, last: Offset, text: &str) -> LedgerEntry {

@@ -37,7 +37,7 @@ fn permissions() {
             request: Request::Digest(Digest::ZERO),
         })
     };
-    let receive = |_| LedgerEntry::Receive(Receive { first: 0, last: 1, salts: Digest::ZERO });
+    let receive = |_| LedgerEntry::Receive(Receive { first: 0, last: 1, salts: Digest::ZERO, batches: None });
     let commit = |_| LedgerEntry::Commit(Commit { group: Digest::ZERO, offset: 1 });
     let refuse = |_| LedgerEntry::Refuse(Refuse { to: org("witness"), offset: 0, reason: 1 });
     let config = |_| LedgerEntry::Config(Config { version: 2, ..config() });
@@ -138,7 +138,7 @@ fn at_the_end_of_time_and_of_offsets_nothing_overflows() {
     assert_eq!(exchange.execute(&at(i64::MAX), &send(1)), Outcome::Rejected(Invalid), "offsets are used up");
     let commit = LedgerEntry::Commit(Commit { group: Digest::ZERO, offset: i64::MAX });
     assert_eq!(exchange.execute(&at(i64::MAX), &commit), Outcome::Recorded);
-    let receive = |first, last| LedgerEntry::Receive(Receive { first, last, salts: Digest::ZERO });
+    let receive = |first, last| LedgerEntry::Receive(Receive { first, last, salts: Digest::ZERO, batches: None });
     assert_eq!(exchange.execute(&at(i64::MAX), &receive(0, i64::MAX - 1)), Outcome::Recorded);
     for (first, last) in [(i64::MIN, i64::MAX), (0, i64::MAX), (i64::MIN, i64::MIN)] {
         assert_eq!(exchange.execute(&at(i64::MAX), &receive(first, last)), Outcome::Rejected(OffsetOutOfRange));
@@ -177,7 +177,7 @@ fn ranges_lie_below_the_next_offset() {
     let table =
         [(0, 0, None), (0, 9, None), (9, 9, None), (0, 10, Some(OffsetOutOfRange)), (-1, 3, Some(OffsetOutOfRange))];
     for (first, last, expected) in table.into_iter().chain([(4, 3, Some(Invalid)), (11, 10, Some(OffsetOutOfRange))]) {
-        let receive = Receive { first, last, salts: Digest::ZERO };
+        let receive = Receive { first, last, salts: Digest::ZERO, batches: None };
         assert_eq!(outcome(READER, LedgerEntry::Receive(receive)), expected, "{first}..={last}");
         let retrieve = Retrieve { receiver: org("reader"), first, last, request: Request::Digest(Digest::ZERO) };
         assert_eq!(outcome(OWNER, LedgerEntry::Retrieve(retrieve)), expected, "{first}..={last}");
@@ -247,7 +247,7 @@ fn a_reader_that_is_shut_out_still_tells_what_it_got_before() {
         assert_eq!(exchange.execute(&call(OWNER, 2), &LedgerEntry::Config(revoke.clone())), Outcome::Recorded);
         let mut outcome =
             |node, offset, entry: fn(i64) -> LedgerEntry| exchange.execute(&call(node, 4), &entry(offset));
-        let receive = |last| LedgerEntry::Receive(Receive { first: 0, last, salts: Digest::ZERO });
+        let receive = |last| LedgerEntry::Receive(Receive { first: 0, last, salts: Digest::ZERO, batches: None });
         let commit = |offset| LedgerEntry::Commit(Commit { group: Digest::ZERO, offset });
         let retrieve = |last| {
             LedgerEntry::Retrieve(Retrieve {

@@ -8,20 +8,25 @@ use super::batches::{ENTRIES_AT_ONCE, TIMEOUT};
 use super::check::{Check, Verdict};
 use super::{CleanError, Log};
 use crate::holds;
+use crate::ledgers::is_executed;
 use crate::payloads::{at_once, canonical};
 use crate::retry::Retry;
+use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
+use waybill_connector::evidence::receive_digest;
 use waybill_connector::store::Disposal;
 use waybill_connector::{DeliverError, Holding, Lack, Removal};
 use waybill_ledger::findings::{self, Finding, Subject};
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_tasks::spawn_blocking;
-use waybill_types::{NodeId, Offset, codec_struct};
+use waybill_types::entry::ReceiveAgain;
+use waybill_types::receive::BatchesRoot;
+use waybill_types::{LedgerEntry, NodeId, Offset, Rules, Salt, codec_struct};
 
 /// The longest pause before postponed batches are tried again.
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -56,6 +61,8 @@ struct Replacing<'a> {
     check: Check,
     /// Connectors that did not answer in time: they are not asked again.
     away: HashSet<NodeId>,
+    /// The salts of the new payloads that the check has got so far, by their batches' first offsets.
+    salts: BTreeMap<Offset, Salt>,
     postponed: Vec<Offset>,
     refused: Vec<Offset>,
 }
@@ -108,6 +115,7 @@ impl Log<'_> {
             keeps_erased,
             check,
             away: HashSet::new(),
+            salts: BTreeMap::new(),
             postponed: Vec::new(),
             refused: Vec::new(),
         };
@@ -207,6 +215,7 @@ impl Replacing<'_> {
             let entry = permit.entry();
             match replacement {
                 Ok(Some(pair)) if pair.current.commitment() == entry.send.commitment => {
+                    self.salts.insert(entry.base_offset, pair.current.salt());
                     pairs.push((entry.clone(), place, pair))
                 }
                 // Our copy is damaged, or has just gone. The next attempt finds that there is none.
@@ -262,7 +271,32 @@ impl Replacing<'_> {
                 }
             }
         }
+        self.sign_again(&accepted).await;
         self.accept(accepted).await
+    }
+
+    /// Signs for those of these checked batches that were rewritten after an erasure, since what we signed before can no longer be
+    /// shown. That comes before their earlier copies go, so that a crash repeats it. An erasure does not wait for a ledger that is down.
+    async fn sign_again(&mut self, checked: &[Arc<BatchEntry>]) {
+        let Log { node, replica, .. } = self.log;
+        let salts = std::mem::take(&mut self.salts);
+        if !replica.reader.rules().is_some_and(Rules::receivers_sign_for_content) {
+            return;
+        }
+        let erasures = replica.reader.erasures();
+        let again = |entry: &Arc<BatchEntry>| {
+            let revision = entry.former().len();
+            let batches = BatchesRoot::new(revision as u32, [&entry.received(revision)?]);
+            let salts = receive_digest(node.org(), [salts.get(&entry.base_offset)?]);
+            Some(LedgerEntry::ReceiveAgain(ReceiveAgain {
+                first: entry.base_offset,
+                last: entry.last_offset(),
+                salts,
+                batches,
+            }))
+        };
+        let entries = checked.iter().filter(|entry| erasures.newest_in(entry) > 0).filter_map(again);
+        join_all(entries.map(|entry| is_executed(replica, "a repeated receipt", entry))).await;
     }
 
     /// Removes our earlier copies of these batches, each once its new payload is durable here.

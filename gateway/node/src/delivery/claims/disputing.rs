@@ -59,9 +59,13 @@ impl Watch {
     }
 
     async fn check(&self, receiver: &OrgId, receive: Receive) -> Result<(), WatchError> {
-        let Receive { first, last, salts } = receive;
+        let Receive { first, last, salts, .. } = receive;
         let Some(entries) = self.ours_among(first, last)? else { return Ok(()) };
-        let result = match self.is_true(receiver, &receive, &entries).await {
+        let is_true = match self.replica.reader.signs_for_content(&receive)? {
+            Some(false) => Some(false),
+            _ => self.is_true(receiver, &receive, &entries).await,
+        };
+        let result = match is_true {
             Some(true) => "true",
             None => "unknown",
             Some(false) => {
@@ -77,7 +81,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Whether a receipt is true. `None` if that can no longer be determined.
+    /// Whether a receipt has the right offsets and salts. `None` if that can no longer be determined.
     async fn is_true(&self, receiver: &OrgId, receive: &Receive, entries: &[Arc<BatchEntry>]) -> Option<bool> {
         let (reader, org) = (&self.replica.reader, self.node.org());
         // Checked after reading the entries, since they may have been deleted meanwhile.

@@ -1,0 +1,168 @@
+//! What a receiver has signed for: offsets, or the bytes.
+
+use super::{Deliveries, Event, Level, SourceError, Story, VerifyError};
+use crate::evidence::{Inclusion, signed_batches};
+use std::collections::{BTreeMap, BTreeSet};
+use waybill_types::receive::ReceivedBatch;
+use waybill_types::{Commitment, LedgerEntry, Offset, OrgId};
+
+pub(super) const NOT_SIGNED_FOR: &str = "the receiver has not signed for this batch, but for another at its offsets";
+
+/// Which form of a batch a receiver has signed for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "kebab-case")]
+pub enum SignedFor {
+    /// None: only for its offsets, as before rules 0.4.
+    Offsets,
+    /// The batch as it was sent.
+    Sent,
+    /// The rewritten batch that the story shows.
+    Rewritten,
+    /// A rewritten batch for which the story lacks its sender's signature.
+    OtherRewrite,
+}
+
+/// The inclusion of the batches at `wanted` in what a leaf signs for. `None` if the leaf has no root, or one that this ledger's batches
+/// do not have: then it is no evidence about their content.
+pub(super) fn prove(
+    source: &(impl Deliveries + ?Sized),
+    (leaf_index, entry): (u64, &LedgerEntry),
+    wanted: &BTreeSet<Offset>,
+) -> Result<Option<Inclusion>, SourceError> {
+    let Some((offsets, signed)) = signed_batches(entry) else { return Ok(None) };
+    let all = source.batches(offsets, signed)?;
+    let inclusion = Inclusion::new(leaf_index, signed, &all, |batch| wanted.contains(&batch.first));
+    Ok(inclusion.filter(|inclusion| inclusion.batches.len() == wanted.len()))
+}
+
+/// Checks that every root among these stories' events includes the story's batch, and notes in each event what it signs for.
+pub(super) fn check(stories: &mut [Story], inclusions: &[Inclusion]) -> Result<(), VerifyError> {
+    let mut wanted = BTreeMap::new();
+    for story in &*stories {
+        let Some(sent) = story.as_sent() else { continue };
+        for event in &story.events {
+            let Some((_, signed)) = signed_batches(&event.leaf.entry) else { continue };
+            let (.., batches) = wanted.entry(event.leaf_index).or_insert((&event.org, signed, BTreeMap::new()));
+            if *batches.entry(sent.first).or_insert_with(|| sent.clone()) != sent {
+                return Err(error(&event.org));
+            }
+        }
+    }
+    if inclusions.len() > wanted.len() {
+        return Err(super::ParseError::NotCanonical.into());
+    }
+    let (mut inclusions, mut commitments) = (inclusions.iter(), BTreeMap::new());
+    for (leaf_index, (receiver, signed, batches)) in wanted {
+        let inclusion = inclusions.next().filter(|inclusion| inclusion.leaf_index == leaf_index);
+        let proved = inclusion.and_then(|inclusion| inclusion.verify(signed, batches));
+        commitments.insert(leaf_index, proved.ok_or_else(|| error(receiver))?);
+    }
+    for event in stories.iter_mut().flat_map(|story| &mut story.events) {
+        event.received = commitments.get(&event.leaf_index).and_then(|all| all.get(event.offsets.start())).copied();
+    }
+    Ok(())
+}
+
+fn error(receiver: &OrgId) -> VerifyError {
+    VerifyError::Evidence { section: format!("received {receiver}"), reason: NOT_SIGNED_FOR }
+}
+
+impl Story {
+    /// What a receiver has signed for. If it has signed twice, that which the story shows. `None` if it has not signed.
+    pub fn signed_for(&self, receiver: &OrgId) -> Option<SignedFor> {
+        let mut forms = self.receipts().filter(|event| event.org == *receiver).map(|event| self.form_of(event));
+        let first = forms.next()?;
+        Some(forms.find(|later| self.shows_rewrite() && *later == SignedFor::Rewritten).unwrap_or(first))
+    }
+
+    /// The organisations that have signed for the batch, in the order of their names.
+    pub fn receivers(&self) -> impl Iterator<Item = &OrgId> {
+        self.receipts().map(|event| &event.org).collect::<BTreeSet<_>>().into_iter()
+    }
+
+    /// Whether the receiver has signed for the very bytes that the story shows or, without content, that its sender has signed.
+    pub fn has_both_signatures(&self, receiver: &OrgId) -> bool {
+        match self.signed_for(receiver) {
+            Some(SignedFor::Sent) => !self.shows_rewrite(),
+            Some(SignedFor::Rewritten) => self.shows_rewrite() || self.opened.is_none(),
+            _ => false,
+        }
+    }
+
+    /// Whether the receipt has the batch, and in another form than it was sent in.
+    pub(super) fn shows_rewrite(&self) -> bool {
+        self.opened.zip(self.send()).is_some_and(|(opened, send)| opened != send.commitment)
+    }
+
+    /// Whether the batch was encrypted, so that its commitment is to the ciphertext.
+    pub fn is_sealed(&self) -> bool {
+        self.send().is_some_and(|send| send.sealing().is_some())
+    }
+
+    /// What one `received` or `rechecked` signs for.
+    pub(super) fn form_of(&self, event: &Event) -> SignedFor {
+        let Some(commitment) = event.received else { return SignedFor::Offsets };
+        let is_shown =
+            if self.shows_rewrite() { self.opened == Some(commitment) } else { self.is_rewritten_to(commitment) };
+        if self.send().is_some_and(|send| send.commitment == commitment) {
+            SignedFor::Sent
+        } else if is_shown {
+            SignedFor::Rewritten
+        } else {
+            SignedFor::OtherRewrite
+        }
+    }
+
+    /// Whether the story has its sender's signature for a rewrite to this payload.
+    pub(super) fn is_rewritten_to(&self, payload: Commitment) -> bool {
+        self.events.iter().any(|event| {
+            let LedgerEntry::Rewrite(rewrite) = &event.leaf.entry else { return false };
+            rewrite.batches.iter().any(|batch| (batch.first..=batch.last) == self.batch() && batch.after == payload)
+        })
+    }
+
+    /// A sentence for each receiver that [has signed the same bytes](Self::has_both_signatures) as the sender.
+    pub(super) fn on_two_signatures(&self) -> impl Iterator<Item = String> {
+        let is_certified = |org: &OrgId| self.parties.iter().any(|party| party.org == *org);
+        let sender = self.events.first().map(|sent| &sent.org).filter(|sender| is_certified(sender));
+        let receivers = self.receivers().filter(move |org| is_certified(org) && self.has_both_signatures(org));
+        receivers.filter_map(move |receiver| {
+            Some(format!(
+                "Which bytes {} sent, and that {receiver} received them, rests on the keys of these two alone, whoever ordered.",
+                sender?
+            ))
+        })
+    }
+
+    /// A sentence for each way in which a receiver's signature says less than "I have read these bytes".
+    pub(super) fn receiver_warnings(&self) -> impl Iterator<Item = String> {
+        self.receivers().flat_map(|org| {
+            let form = match self.signed_for(org) {
+                _ if self.has_both_signatures(org) => None,
+                Some(SignedFor::Offsets) => Some(format!(
+                    "ONLY OFFSETS: {org} signed for offsets, as before rules 0.4. Which content they had rests on the replicas and witnesses."
+                )),
+                Some(SignedFor::Sent) => {
+                    Some(format!("ANOTHER FORM: {org} signed for the batch as it was sent, not for the rewritten one."))
+                }
+                _ => Some(format!("ANOTHER FORM: {org} signed for a rewritten batch that this receipt does not show.")),
+            };
+            // Whoever has checked a file has read it.
+            let has_read = self.checked_by().any(|checker| checker == org);
+            let sealed = (self.is_sealed() && !has_read).then(|| {
+                format!("ONLY CIPHERTEXT: the batch is sealed, and the signature of {org} does not prove that it had the key.")
+            });
+            form.into_iter().chain(sealed)
+        })
+    }
+
+    fn receipts(&self) -> impl Iterator<Item = &Event> {
+        self.events.iter().filter(|event| matches!(event.level, Level::Received | Level::Rechecked))
+    }
+
+    fn as_sent(&self) -> Option<ReceivedBatch> {
+        let sent = self.events.first()?;
+        let (first, last) = sent.offsets.clone().into_inner();
+        Some(ReceivedBatch { sender: sent.org.clone(), first, last, commitment: sent.send()?.commitment })
+    }
+}
