@@ -9,4 +9,5 @@ mod further_nodes;
 mod inspected;
 mod member_limits;
 mod names;
+mod signatures;
 mod two_companies;

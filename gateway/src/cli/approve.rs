@@ -35,7 +35,7 @@ pub(super) struct Signing {
     #[arg(long, value_name = "FILE")]
     genesis: Option<PathBuf>,
     #[command(flatten)]
-    node: NodeArguments,
+    pub node: NodeArguments,
 }
 
 #[derive(Debug, clap::Args)]
@@ -188,18 +188,18 @@ pub(super) fn address(AddressArguments { address, signing }: AddressArguments) -
 }
 
 /// A node, and its network as it is now.
-struct Desk {
+pub(super) struct Desk {
     /// `None` with a login, which may come from any machine.
     config: Option<ProcessConfig>,
-    address: Target,
-    org: OrgId,
+    pub address: Target,
+    pub org: OrgId,
     node: NodeId,
     agreement: Agreement,
-    runtime: Runtime,
+    pub runtime: Runtime,
 }
 
 impl Desk {
-    fn open(signing: &Signing) -> Result<Self, CliError> {
+    pub fn open(signing: &Signing) -> Result<Self, CliError> {
         let runtime = runtime()?;
         let (config, address) = match signing.node.login.is_given() {
             true => (None, signing.node.address(Preferred::Trader)?),
@@ -226,7 +226,7 @@ impl Desk {
         Ok(Desk { config, address, org, node, agreement, runtime })
     }
 
-    fn roster(&self) -> &Roster {
+    pub fn roster(&self) -> &Roster {
         self.agreement.roster()
     }
 
@@ -250,7 +250,7 @@ impl Desk {
         true
     }
 
-    fn root(&self, signing: &Signing) -> Result<Root, CliError> {
+    pub fn root(&self, signing: &Signing) -> Result<Root, CliError> {
         let offline = || {
             CliError::Usage(format!(
                 "this needs the root of {}, which is not here: name its directory with --root",

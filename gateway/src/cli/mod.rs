@@ -11,6 +11,7 @@ mod access;
 mod alerts;
 mod approve;
 mod backup;
+mod card;
 mod client;
 mod contract;
 mod delivery;
@@ -221,6 +222,8 @@ enum OrgCommand {
         #[arg(short, long, value_name = "FILE", default_value = "tls.crt.der")]
         output: PathBuf,
     },
+    /// State your organisation's legal name, address and register number for receipts, or list everybody's with their roots' fingerprints.
+    Card(card::Arguments),
     /// Remove a node from the organisation, because it was replaced or lost with its keys.
     Dismiss {
         /// The node's number.
@@ -496,6 +499,7 @@ fn execute(command: Command) -> ExitCode {
         Command::Node { .. } => Err(CliError::usage("node: name its configuration with --config FILE")),
         Command::Org(OrgCommand::Init { org, root }) => node::found(&org, &root),
         Command::Org(OrgCommand::Admit { request, root, output }) => node::admit(&request, &root, &output),
+        Command::Org(OrgCommand::Card(arguments)) => card::run(arguments),
         Command::Org(OrgCommand::Dismiss { node, root }) => node::dismiss(node, &root),
         Command::Network(NetworkCommand::Create(arguments)) => network::create(arguments),
         Command::Network(NetworkCommand::Show { genesis }) => network::show(&genesis),

@@ -13,9 +13,11 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use waybill_ledger::genesis::Genesis;
-use waybill_ledger::receipt::{self, Story, Summary, VerifyError};
+use waybill_ledger::genesis::{Agreement, Genesis};
+use waybill_ledger::receipt::{self, RequiredRoots, Story, Summary, VerifyError};
 use waybill_protocol::batch::read_for_receipt;
+use waybill_types::OrgId;
+use waybill_types::card::Fingerprint;
 
 /// How long an export waits for a certificate to cover the evidence.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,7 +55,7 @@ pub(super) struct ExportArguments {
     format: Option<String>,
     /// Show only the deliveries to this organisation, and leave out those to other readers.
     #[arg(long, value_name = "ORG", conflicts_with = "format", value_parser = super::node::organisation)]
-    receiver: Option<waybill_types::OrgId>,
+    receiver: Option<OrgId>,
     /// Include the records, with the proof that they are what was sent. This asks --bootstrap-server, as a user who may read them.
     #[arg(long, conflicts_with = "format")]
     with_content: bool,
@@ -80,6 +82,9 @@ pub(super) struct VerifyArguments {
     /// Also say whether this is the file that was sent, and fail if it is not.
     #[arg(long = "file", value_name = "FILE")]
     sent: Option<PathBuf>,
+    /// Fail unless this organisation has signed, and only with keys that go back to the root with this fingerprint. Can be repeated.
+    #[arg(long, value_name = "ORG=FINGERPRINT", value_parser = required_root)]
+    require_root: Vec<(OrgId, Fingerprint)>,
     /// Print one JSON object, for programs.
     #[arg(long)]
     json: bool,
@@ -103,9 +108,10 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), CliError> {
         (false, false) => print_summary,
     };
     let mut comparison = arguments.sent.as_deref().map(Comparison::read).transpose()?;
-    let verdict = match receipt::stories_with(file, &genesis, &changes) {
-        Ok(stories) => {
-            let mut stories = stories.reading(read_for_receipt);
+    let required = arguments.required_roots(&genesis)?;
+    let verdict = match required.and_then(|required| Ok((receipt::stories_with(file, &genesis, &changes)?, required))) {
+        Ok((stories, required)) => {
+            let mut stories = required.checking(stories.reading(read_for_receipt));
             let compared = || match (stories.next(), &mut comparison) {
                 (Some(story), Some(comparison)) => Some(story.inspect(|story| comparison.add(story))),
                 (None, Some(comparison)) => comparison.verdict().err().map(Err),
@@ -124,7 +130,21 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), CliError> {
     }
 }
 
+fn required_root(text: &str) -> Result<(OrgId, Fingerprint), String> {
+    let (org, fingerprint) = text.split_once('=').ok_or("write the organisation, `=` and its root's fingerprint")?;
+    Ok((OrgId::new(org.trim()).map_err(|error| error.to_string())?, fingerprint.parse()?))
+}
+
 impl VerifyArguments {
+    /// The founders' signatures are read only for this check: without it, the genesis is trusted as it is.
+    fn required_roots(&self, genesis: &Genesis) -> Result<Result<RequiredRoots, VerifyError>, CliError> {
+        let agreement = match self.require_root.is_empty() {
+            true => Agreement::new(genesis.clone()),
+            false => Agreement::load(&self.genesis()?)?,
+        };
+        Ok(RequiredRoots::new(&self.require_root, &agreement))
+    }
+
     fn genesis(&self) -> Result<PathBuf, CliError> {
         let Some(named) = &self.genesis else {
             let dir = find_dir(self.dir.as_deref())?

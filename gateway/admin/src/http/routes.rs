@@ -1,6 +1,7 @@
 //! The table of the operators' routes, and what a user needs for each.
 
 use super::call::Call;
+use super::cards::{self, Publishing};
 use super::member_limits::{self, Limiting};
 use super::{
     AccessChange, BACKUP_PATH, BackedUp, Confirming, Deciding, DeliveryCommand, Erasing, Expecting, Founding, GivingUp,
@@ -18,7 +19,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_tasks::BoxFuture;
 
 /// The body of a 404.
-pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/partners, /v1/network, /v1/proposals, /v1/rules, /v1/status, /v1/takeovers";
+pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/cards, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/partners, /v1/network, /v1/proposals, /v1/rules, /v1/status, /v1/takeovers";
 
 /// One method at one path.
 pub struct Route {
@@ -108,6 +109,8 @@ pub fn routes() -> Vec<Route> {
         get("/v1/detector", HttpPort, detector::tell),
         get(Limiting::PATH, Cluster, member_limits::tell),
         command::<Limiting>(Limiting::PATH),
+        get(Publishing::PATH, Cluster, cards::tell),
+        command::<Publishing>(Publishing::PATH),
         get("/v1/rules", Cluster, rules::tell),
         post("/v1/rules", SuperUser("leave nodes out of a vote"), rules::leave_out),
         get(Status::PATH, Cluster, health::status),

@@ -20,6 +20,8 @@ const TOPIC: &str = "orders-none";
 /// These take what only a root or a backup's destination can make. `invitations::from_afar` of the stories and `takeovers` of
 /// the simulator's scenarios look for their lines.
 const IN_STORIES: [&str; 3] = ["/v1/backup", "/v1/network", "/v1/takeovers"];
+/// The fields of a card, before its root and signature.
+const UNSIGNED_CARD: &str = "0000000461636d6500000000000000010000000141000000014200000000";
 /// These succeed, and disturb no other test.
 const HARMLESS: [&str; 2] = ["/v1/backed-up", "/v1/recovery"];
 
@@ -58,6 +60,7 @@ fn every_command_leaves_its_line() {
         ("/v1/backed-up", json!({"time_ms": 1, "destination": "nowhere"}), ("node", "note-backup")),
         ("/v1/restored", json!({}), ("node", "confirm-restore")),
         ("/v1/member-limits", json!({"member": "nobody", "measure": "partitions", "limit": 1}), ("network", "limit")),
+        ("/v1/cards", json!({"card": format!("{UNSIGNED_CARD}{}", "00".repeat(96))}), ("network", "card")),
         ("/v1/rules", json!(987), ("rules", "leave-out")),
         ("/v1/invitations", json!({"withdraw": {"organisation": "nobody"}}), ("invitation", "withdraw")),
         ("/v1/proposals", json!({"decline": {"id": "00".repeat(32)}}), ("network", "decline")),

@@ -57,6 +57,7 @@ fn queries_are_answered() {
         ("/v1/erasures/http-queries", 200, TEXT, "nothing is erased"),
         ("/v1/detector", 200, JSON, "series"),
         ("/v1/member-limits?format=json", 200, JSON, "["),
+        ("/v1/cards", 200, JSON, "root_fingerprint"),
         ("/v1/rules", 200, TEXT, "are in force"),
         ("/v1/network", 200, JSON, ""),
         ("/events?x=1", 400, TEXT, "x=1: unknown parameter"),

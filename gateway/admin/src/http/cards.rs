@@ -1,0 +1,134 @@
+//! Who the organisations are, for `waybill org card`: `GET /v1/cards` lists them, and `POST` publishes our own card.
+
+use super::call::Call;
+use crate::commands::{AdminCommand, Applying, Authorised};
+use crate::reply::{Reply, json};
+use crate::wire::Hex;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::broker::Broker;
+use waybill_ledger::state_machine::CARDS_PER_ORGANISATION_MAX;
+use waybill_node::ledgers::Ledgers;
+use waybill_node::registry;
+use waybill_protocol::error::Failure;
+use waybill_types::card::{CardError, SignedCard};
+use waybill_types::entry::SystemChange;
+use waybill_types::{OrganisationNodes, Outcome, Rejection};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// An organisation of the network.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Identified {
+    /// Its name in the network.
+    pub organisation: String,
+    /// That of its current root, in hexadecimal.
+    pub root_fingerprint: String,
+    /// Its newest card, if it has one.
+    pub card: Option<Stated>,
+}
+
+/// What an organisation says of itself.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Stated {
+    /// How many cards it has published.
+    pub revision: u64,
+    /// Its name in law.
+    pub legal_name: String,
+    /// Its postal address.
+    pub address: String,
+    /// Empty if it has none.
+    pub register_number: String,
+}
+
+/// Publishes a card that our root has signed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Publishing {
+    /// The card.
+    pub card: Hex<SignedCard>,
+}
+
+impl Publishing {
+    /// Where cards are listed, and taken.
+    pub const PATH: &str = "/v1/cards";
+}
+
+/// Why a card was not published.
+#[derive(Debug, thiserror::Error)]
+pub enum PublishingError {
+    /// The operator's mistake.
+    #[error(transparent)]
+    Invalid(#[from] CardError),
+    /// Some nodes have yet to be upgraded.
+    #[error("organisations have cards from rules 0.4 on: see `waybill network rules`")]
+    RulesTooOld,
+    /// The signature is not that of our current root, for this network.
+    #[error("the card is not signed by the root that the network knows for this organisation")]
+    OtherRoot,
+    /// The system ledger has no room for another.
+    #[error("an organisation can publish {CARDS_PER_ORGANISATION_MAX} cards, and this one has")]
+    TooMany,
+    /// The system ledger has rejected it.
+    #[error("another card was published at the same time: try again")]
+    Overtaken,
+    /// The system ledger did not take it, or did not answer. After a timeout it may still take effect.
+    #[error("{}", .0.reason.as_deref().unwrap_or_default())]
+    NotOrdered(Failure),
+    /// This node is behind.
+    #[error("the card is ordered, but not yet visible on this node")]
+    NotVisibleYet,
+}
+
+impl AdminCommand for Publishing {
+    type Error = PublishingError;
+
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.may_change_grants()
+    }
+
+    fn change(&self, _: &Broker) -> Change {
+        let card = &self.card.0.card;
+        Change::new("network", "card", card.org.as_str()).with("legal_name", card.legal_name.as_str())
+    }
+
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(async move { publish(&broker.ledgers, self.card.0).await })
+    }
+}
+
+async fn publish(ledgers: &Ledgers, signed: SignedCard) -> Result<String, PublishingError> {
+    signed.card.check()?;
+    if !ledgers.system().rules().know_cards() {
+        return Err(PublishingError::RulesTooOld);
+    }
+    let done = format!("Receipts of later deliveries say that {} is {}.", signed.card.org, signed.card);
+    let deadline = Instant::now() + TIMEOUT;
+    let ordering = registry::order(ledgers, SystemChange::PublishCard(signed.into()), deadline);
+    match ordering.await.map_err(PublishingError::NotOrdered)? {
+        Outcome::Recorded => {}
+        Outcome::Rejected(Rejection::NotAuthorised) => return Err(PublishingError::OtherRoot),
+        Outcome::Rejected(Rejection::Invalid) => return Err(PublishingError::TooMany),
+        _ => return Err(PublishingError::Overtaken),
+    }
+    ledgers.system_loaded(deadline).await.map_err(|_| PublishingError::NotVisibleYet)?;
+    Ok(done)
+}
+
+pub(super) async fn tell(call: Call) -> Reply {
+    let system = call.ledgers().system();
+    let identified = |OrganisationNodes { org, .. }: &OrganisationNodes| Identified {
+        organisation: org.id.to_string(),
+        root_fingerprint: org.root_key.fingerprint().0.to_string(),
+        card: system.card(&org.id).map(|SignedCard { card, .. }| Stated {
+            revision: card.revision,
+            legal_name: card.legal_name.clone(),
+            address: card.address.clone(),
+            register_number: card.register_number.clone(),
+        }),
+    };
+    json(&Vec::from_iter(system.roster().parts().map(identified)))
+}

@@ -1,0 +1,66 @@
+//! `waybill org card`: which legal entity an organisation is, and its root's fingerprint.
+
+use super::approve::{Desk, Signing};
+use super::client::{Preferred, get_json, post_json};
+use super::error::AskError;
+use super::{CliError, runtime, say};
+use waybill_admin::http::{Hex, Identified, Publishing, Stated};
+use waybill_types::card::{Card, Fingerprint, SignedCard};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// Your organisation's name in law. Without it: list every organisation's card and fingerprint.
+    #[arg(long, value_name = "TEXT", requires = "address")]
+    name: Option<String>,
+    /// Its postal address, in one line.
+    #[arg(long, value_name = "TEXT", requires = "name")]
+    address: Option<String>,
+    /// Its entry in a register of companies, with the register's name.
+    #[arg(long, value_name = "TEXT", requires = "name")]
+    register: Option<String>,
+    /// Print the list as JSON.
+    #[arg(long, conflicts_with = "name")]
+    json: bool,
+    #[command(flatten)]
+    signing: Signing,
+}
+
+pub(super) fn run(Arguments { name, address, register, json, signing }: Arguments) -> Result<(), CliError> {
+    let Some((legal_name, address)) = name.zip(address) else { return list(&signing, json) };
+    let desk = Desk::open(&signing)?;
+    let all: Vec<Identified> = desk.runtime.block_on(get_json(&desk.address, Publishing::PATH))?;
+    let ours = all.into_iter().find(|each| each.organisation == desk.org.as_str());
+    let card = Card {
+        org: desk.org.clone(),
+        revision: ours.and_then(|ours| ours.card).map_or(0, |card| card.revision).saturating_add(1),
+        legal_name: legal_name.trim().to_owned(),
+        address: address.trim().to_owned(),
+        register_number: register.unwrap_or_default().trim().to_owned(),
+    };
+    card.check().map_err(CliError::usage)?;
+
+    let root = desk.root(&signing)?;
+    let root_key = root.part().org.root_key;
+    let signature = root.sign(&card.signed(&desk.roster().founding_digest(), &root_key).0);
+    let command = Publishing { card: Hex(SignedCard { card, root: root_key, signature }) };
+    let done = desk.runtime.block_on(post_json(&desk.address, Publishing::PATH, &command))?;
+    say(format_args!("{}\nIts root's fingerprint, for your contracts: {}", done.trim_end(), root_key.fingerprint()))
+}
+
+fn list(signing: &Signing, json: bool) -> Result<(), CliError> {
+    let address = signing.node.address(Preferred::Trader)?;
+    let all: Vec<Identified> = runtime()?.block_on(get_json(&address, Publishing::PATH))?;
+    if json {
+        return say(format_args!("{}", serde_json::json!(all)));
+    }
+    for Identified { organisation, root_fingerprint, card } in all {
+        let invalid = |reason: &str| AskError::InvalidResponse(address.to_string(), reason.into());
+        let org = super::node::organisation(&organisation)?;
+        let fingerprint: Fingerprint = root_fingerprint.parse().map_err(invalid)?;
+        let stated = card.map_or("no card".into(), |Stated { revision, legal_name, address, register_number }| {
+            Card { org, revision, legal_name, address, register_number }.to_string()
+        });
+        say(format_args!("{organisation}: {stated}\n    fingerprint {fingerprint}"))?;
+    }
+    Ok(())
+}
