@@ -16,6 +16,7 @@
 //! | `network`, `partners`, `gateways` | follows the roster; derives from it whom a member links to, and which nodes serve and follow a ledger |
 //! | `replicas` | knows the running replicas |
 //! | `placement`, `following`, `starter` | decides which replicas run here, and which are beyond a partner's budget; starts one |
+//! | `stranded` | gets partners' ledgers from other nodes when their replicas give us no blocks |
 //! | `groups` | runs the two Raft groups |
 //! | `feed`, `anchor`, `sharing` | copies certified blocks into our copy of the global ledger; and from there to the core |
 //! | `succession`, `admission`, `rules` | votes for a ledger's next epoch, and on who may submit; decides when newer rules apply |
@@ -60,6 +61,7 @@ mod small_file;
 mod start;
 mod starter;
 mod storage;
+mod stranded;
 mod succession;
 mod survey;
 mod time;

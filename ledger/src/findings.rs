@@ -49,7 +49,7 @@ checks! {
     WrongPayload, "wrong-payload", "A connector served bytes that do not match the batch's commitment.";
     WrongKey, "wrong-key", "A connector served a key that does not open the sealed batch.";
     DamagedPayload, "damaged-payload", "A stored payload no longer matches its commitment.";
-    LostPayload, "lost-payload", "Batches that this organisation has sent are lost: no node and no partner has them.";
+    LostPayload, "lost-payload", "Batches that this organisation has sent or received are lost: no node and no partner has them.";
     BadRewrite, "bad-rewrite", "A rewritten batch differs in more than its replaced or erased records.";
     FalseReceipt, "false-receipt", "A partner signed a receipt that does not match what it was served.";
     BadRequest, "bad-request", "A pull request does not carry a valid signature of its caller.";

@@ -16,6 +16,7 @@ use super::starter::Starter;
 use crate::raft::StatusWatch;
 use crate::replica::{Placement, Progress, ReplicaHandle};
 use parking_lot::Mutex;
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +27,7 @@ use waybill_ledger::partition::applied_heights;
 use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::access::PartnerOperation;
-use waybill_types::{Body, ClusterId, LedgerId, Membership, NodeId, OrgId};
+use waybill_types::{Body, ClusterId, Height, LedgerId, Membership, NodeId, OrgId};
 
 /// How many replicas can be waiting for their first block at a time.
 const BEGINNING_MAX: usize = 64;
@@ -58,6 +59,9 @@ pub(super) struct Placer {
     has_former_writers: AtomicBool,
     /// The ledgers whose replicas are retiring.
     retiring: Mutex<Vec<LedgerId>>,
+    /// The ledgers that get a replica although we may be no party to them: only a replica says which received batches to copy and
+    /// to back up. Each is true until it has started, so that one that is retired stays so.
+    kept: Mutex<HashMap<LedgerId, bool>>,
 }
 
 impl Placer {
@@ -68,7 +72,9 @@ impl Placer {
         starter: Starter,
         tasks: Tasks,
     ) -> Self {
+        let kept = with_evidence(&network, &starter).into_iter().map(|ledger| (ledger, true)).collect();
         Placer {
+            kept: Mutex::new(kept),
             genesis,
             network,
             replicas,
@@ -76,6 +82,14 @@ impl Placer {
             tasks,
             has_former_writers: AtomicBool::new(false),
             retiring: Mutex::default(),
+        }
+    }
+
+    /// Has a replica started for a ledger on which our organisation has received batches, unless that was done before.
+    pub(super) fn keep(&self, ledger: LedgerId) {
+        if let Entry::Vacant(new) = self.kept.lock().entry(ledger) {
+            new.insert(true);
+            self.network.note_change();
         }
     }
 
@@ -224,7 +238,8 @@ impl Placer {
                 }
                 let must_archive = is_unwanted && self.starter.recovered.needs_journal(ledger);
                 let has_work = must_archive || self.has_uncopied_blocks(ledger) || self.may_have_written(topic, ledger);
-                if !placed(ledger, &membership, &learners) && !has_work {
+                let is_kept = !is_unwanted && self.kept.lock().get(&ledger) == Some(&true);
+                if !placed(ledger, &membership, &learners) && !has_work && !is_kept {
                     continue;
                 }
                 let (Some(body), Some(cluster)) =
@@ -238,6 +253,7 @@ impl Placer {
                 let Some(replica) = self.start(ledger, (cluster, membership, body), learners.clone())? else {
                     continue;
                 };
+                self.kept.lock().entry(ledger).and_modify(|is_due| *is_due = false);
                 tell(&replica, learners);
                 beginning.add(replica.progress());
             }
@@ -304,6 +320,19 @@ impl Placer {
     fn has_uncopied_blocks(&self, ledger: LedgerId) -> bool {
         self.starter.recovered.certified_height(ledger) > self.network.global().whole_height(ledger)
     }
+}
+
+/// The archive's ledgers on which our organisation has received batches, and those that a restore has put there.
+fn with_evidence(network: &Network, starter: &Starter) -> Vec<LedgerId> {
+    let global = network.global();
+    let archived = applied_heights(&starter.storage.archive).unwrap_or_else(|error| {
+        tracing::error!(%error, "the archive cannot be read, so topics that are no longer shared with us get no replicas");
+        Vec::new()
+    });
+    let has_evidence = |(ledger, height): &(LedgerId, Height)| {
+        *height > global.whole_height(*ledger) || !matches!(global.last_received(*ledger, network.org()), Ok(None))
+    };
+    archived.into_iter().filter(has_evidence).map(|(ledger, _)| ledger).collect()
 }
 
 /// See [`Node::has_unstarted`](super::Node::has_unstarted).

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use waybill_identity::Peer;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::state_machine::Visibility;
-use waybill_types::{Codec, LedgerId, NodeId};
+use waybill_types::{Codec, LedgerId, NodeId, OrgId};
 
-pub(super) fn register(services: &Services, replicas: &Arc<Replicas>, global: &Arc<GlobalLedger>) {
-    let serving = Serving { replicas: replicas.clone(), global: global.clone() };
+pub(super) fn register(services: &Services, org: &OrgId, replicas: &Arc<Replicas>, global: &Arc<GlobalLedger>) {
+    let serving = Serving { org: org.clone(), replicas: replicas.clone(), global: global.clone() };
     let [blocks, cut, snapshot, height] = std::array::from_fn(|_| serving.clone());
     services.register_blocking(Service::Blocks, move |from, request| blocks.blocks(&from, &request));
     services.register_blocking(Service::Cut, move |from, request| cut.cut(&from, &request));
@@ -23,6 +23,8 @@ pub(super) fn register(services: &Services, replicas: &Arc<Replicas>, global: &A
 
 #[derive(Clone)]
 struct Serving {
+    /// Its nodes may have all that this one has, whatever a topic's owner allows now.
+    org: OrgId,
     replicas: Arc<Replicas>,
     global: Arc<GlobalLedger>,
 }
@@ -33,7 +35,10 @@ impl Serving {
         let Some(replica) = self.replicas.get(request.ledger) else {
             return catch_up::serve_shared(&request, &self.global);
         };
-        if !replica.may_copy(from.node, request.from) && !replica.may_be_taken_over_by(&from.org) {
+        if from.org != self.org
+            && !replica.may_copy(from.node, request.from)
+            && !replica.may_be_taken_over_by(&from.org)
+        {
             return None;
         }
         let cut_height = replica.reader.skipped_height().max(self.global.cut_at(request.ledger).height);
@@ -45,8 +50,9 @@ impl Serving {
         let ledger = LedgerId::from_bytes(request).ok()?;
         let is_public =
             self.global.visibility(ledger) == Visibility::Network && !self.global.system().is_at_home(ledger.topic);
+        let is_open = is_public || from.org == self.org;
         match self.replicas.get(ledger) {
-            Some(replica) if is_public || replica.keeps_it(from.node) || replica.may_be_taken_over_by(&from.org) => {
+            Some(replica) if is_open || replica.keeps_it(from.node) || replica.may_be_taken_over_by(&from.org) => {
                 catch_up::serve_cut(&self.global, &replica.reader)
             }
             None if is_public => Some(self.global.cut_of(ledger).ok()??.to_bytes()),

@@ -20,6 +20,7 @@ use super::services::{Clearing, Services};
 use super::sharing::Sharing;
 use super::starter::{Starter, Unstarted};
 use super::storage::Storage;
+use super::stranded::Stranded;
 use super::succession::Succession;
 use super::time::{self, Time};
 use super::waits::Waits;
@@ -209,7 +210,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         std::future::pending().await
     });
     presence.register(&services);
-    serving::register(&services, &replicas, network.global());
+    serving::register(&services, &identity.org, &replicas, network.global());
     probes::register(&services, &network, &load);
     hand_over::register(&services, &replicas);
     reclaim::register(&services, &replicas);
@@ -276,6 +277,9 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         tracing::error!(%error, "a partition cannot be started");
         ending.restart("the archive is damaged, and is repaired at the start");
     }
+    let stranded =
+        Stranded { network: network.clone(), replicas: replicas.clone(), peers: peers.clone(), placer: placer.clone() };
+    stranded.register(&services);
     // Graceful, so that no replica starts after the journal has closed.
     work.graceful("placement", placer.drive(groups.organisation.watch()));
     let context = oversight::Context {
@@ -313,6 +317,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         };
         work.restarting("archive-scrub", repairer.clone(), Repairer::scrub);
         work.restarting("lost-blocks", repairer, Repairer::fetch_lost_blocks);
+        work.restarting("stranded-ledgers", stranded, Stranded::drive);
     }
     let reclaimer =
         Reclaimer { replicas: replicas.clone(), peers: peers.clone(), load: load.clone(), tasks: work.clone() };

@@ -102,6 +102,8 @@ pub enum Service {
     Branch = 48,
     /// What the node's sources and sinks have done with files, and writing one again, for others of its organisation.
     Folders = 49,
+    /// How far the node has the ledgers whose replicas give it no blocks, for others of its organisation.
+    Stranded = 53,
 }
 
 impl Service {
@@ -114,6 +116,7 @@ impl Service {
             | Service::Detector
             | Service::Proposals
             | Service::Folders
+            | Service::Stranded
             | Service::Holdings => true,
             Service::GlobalRaft
             | Service::Blocks
@@ -171,6 +174,7 @@ impl Service {
             | Service::NetworkChange
             | Service::Holdings
             | Service::Folders
+            | Service::Stranded
             | Service::OnlyCopies => Protocol::Second,
         }
     }

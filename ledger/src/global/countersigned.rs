@@ -11,6 +11,20 @@ use waybill_types::{Certificate, Header, Height, LedgerId};
 const TRIED_MAX: usize = 16;
 
 impl GlobalLedger {
+    /// Up to `limit` of the stored records for these heights, unverified and in order.
+    pub fn countersigned_within(
+        &self,
+        ledger: LedgerId,
+        heights: std::ops::RangeInclusive<Height>,
+        limit: usize,
+    ) -> Result<Vec<Countersigned>, StoreError> {
+        if heights.is_empty() {
+            return Ok(Vec::new());
+        }
+        let [first, last] = [heights.start(), heights.end()].map(|height| Key::Countersigned(ledger, *height));
+        stored(&self.archive, &first, &last).take(limit).map(|row| Ok(row?.1)).collect()
+    }
+
     /// Stores countersignatures for receipts, and returns all that their checkpoint has here. They are verified when used.
     pub fn keep_countersigned(&self, new: Countersigned) -> Result<Countersigned, StoreError> {
         let _one_at_a_time = self.countersigning.lock();

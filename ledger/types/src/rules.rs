@@ -233,6 +233,11 @@ impl Rules {
         self >= Rules::THIRD
     }
 
+    /// An organisation's nodes tell each other of the ledgers whose replicas give them no blocks.
+    pub fn know_stranded_ledgers(self) -> bool {
+        self >= Rules::FOURTH
+    }
+
     /// Organisations' ledgers record which files their sinks have yet to write.
     pub fn keep_files_for_sinks(self) -> bool {
         self >= Rules::FOURTH

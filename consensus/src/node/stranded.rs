@@ -1,0 +1,122 @@
+//! Gets blocks of the partitions whose replicas give us none: they are down, have left the network, or no longer share their topic
+//! with us. Such a ledger is *stranded*.
+//!
+//! A new or restored node needs it to serve what its organisation has received. Our other nodes may have the blocks, and so may the
+//! core. Each range comes with its certificate, so it does not matter who supplies it.
+
+use super::network::Network;
+use super::placement::Placer;
+use super::replicas::Replicas;
+use super::services::Services;
+use crate::peers::{Peers, Service};
+use crate::replica::ReplicaHandle;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use waybill_ledger::state_machine::SystemState;
+use waybill_types::{Codec, Height, LedgerId, NodeId};
+
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// A node that supplies no blocks for this long is not asked again until the next look.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub(super) struct Stranded {
+    pub network: Arc<Network>,
+    pub replicas: Arc<Replicas>,
+    pub peers: Peers,
+    pub placer: Arc<Placer>,
+}
+
+impl Stranded {
+    pub fn register(&self, services: &Services) {
+        let this = self.clone();
+        services.register_blocking(Service::Stranded, move |_, _| {
+            let height = |replica: ReplicaHandle| (replica.ledger, replica.progress.borrow().stable);
+            Some(Vec::from_iter(this.all().into_iter().map(height)).to_bytes())
+        });
+    }
+
+    pub async fn drive(self) {
+        for turn in 0.. {
+            waybill_tasks::tick(LOOK_EVERY).await;
+            let roster = self.network.roster();
+            let connected = self.peers.connected();
+            for sibling in connected.iter().filter(|node| roster.owner(**node) == Some(self.network.org())) {
+                self.follow_sibling(*sibling).await;
+            }
+
+            let is_core = |node: &NodeId| roster.owner(*node).is_some_and(|org| roster.is_core(org));
+            let core: Vec<_> = connected.into_iter().filter(is_core).collect();
+            let Some(source) = core.get(turn % core.len().max(1)) else { continue };
+            // Raft has told us of these blocks. A learner goes on fetching by itself.
+            for replica in self.all() {
+                let progress = *replica.progress.borrow();
+                if progress.learner && progress.executed < self.network.global().whole_height(replica.ledger) {
+                    replica.inbox.fetch_from(*source);
+                }
+            }
+        }
+    }
+
+    /// Our replicas of stranded ledgers. Of topics that are no longer shared with us, only those on which we have received something.
+    fn all(&self) -> Vec<ReplicaHandle> {
+        let system = self.network.system();
+        let connected = self.peers.connected();
+        let has_received =
+            |ledger| matches!(self.network.global().last_received(ledger, self.network.org()), Ok(Some(_)));
+        let mut replicas = Vec::new();
+        self.replicas.for_each(|replica| {
+            let Some(is_party) = self.is_party(&system, replica.ledger) else { return };
+            let has_source = || {
+                let members = replica.members.borrow();
+                members.current.members.iter().any(|member| connected.contains(&member.node))
+            };
+            let progress = *replica.progress.borrow();
+            if !progress.halted && !(is_party && (progress.member || has_source())) {
+                replicas.push((replica.clone(), is_party));
+            }
+        });
+        replicas.retain(|(replica, is_party)| *is_party || has_received(replica.ledger));
+        replicas.into_iter().map(|(replica, _)| replica).collect()
+    }
+
+    /// `None` unless the ledger is of a partner's topic.
+    fn is_party(&self, system: &SystemState, ledger: LedgerId) -> Option<bool> {
+        let org = self.network.org();
+        let topic = system.topic(ledger.topic).filter(|topic| topic.owner != *org)?;
+        Some(topic.parties().any(|party| party == org))
+    }
+
+    async fn follow_sibling(&self, sibling: NodeId) {
+        if !self.network.system().rules().know_stranded_ledgers() {
+            return;
+        }
+        let Ok(answer) = self.peers.call(sibling, Service::Stranded, true.to_bytes(), ANSWER_TIMEOUT).await else {
+            return;
+        };
+        for (ledger, height) in Vec::<(LedgerId, Height)>::from_bytes(&answer).unwrap_or_default() {
+            match self.replicas.get(ledger) {
+                Some(replica) => fetch(&replica, sibling, height).await,
+                None => self.placer.keep(ledger),
+            }
+        }
+    }
+}
+
+/// Returns when a replica without a vote has the blocks up to a height, or the source supplies no more.
+async fn fetch(replica: &ReplicaHandle, source: NodeId, height: Height) {
+    let mut progress = replica.progress();
+    loop {
+        let before = *progress.borrow();
+        if before.executed >= height || before.member || before.halted {
+            return;
+        }
+        replica.inbox.fetch_from(source);
+        let advanced = progress.wait_for(|now| now.executed > before.executed);
+        if !matches!(timeout(PATIENCE, advanced).await, Ok(Ok(_))) {
+            return;
+        }
+    }
+}
