@@ -281,6 +281,18 @@ impl Connector {
         Box::pin(self.delivery.obtain(permits.iter().map(|permit| self.delivery.batch_ref(permit)).collect()))
     }
 
+    /// Stores another of our nodes' copies of partners' batches, with their keys. They must be of one ledger, in ascending order, and
+    /// signed for. Without `takes_earlier`, a payload that was replaced since is [`Lack::Outdated`].
+    pub fn copy_from(
+        &self,
+        sibling: NodeId,
+        batches: &[Arc<BatchEntry>],
+        takes_earlier: bool,
+    ) -> BoxFuture<'_, Vec<Result<(), Lack>>> {
+        let batches = batches.iter().map(|entry| self.delivery.addressed((&**entry).into())).collect();
+        Box::pin(self.delivery.copy_from(sibling, batches, takes_earlier))
+    }
+
     /// Compares the payloads that are on our own disk with their commitments, which reads of it do not. Hands out and pulls nothing.
     pub fn examine(&self, batches: &[Arc<BatchEntry>]) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(
@@ -288,16 +300,16 @@ impl Connector {
         )
     }
 
-    /// The current payloads of batches of ours, verified and with their keys, for a backup. `None` for one that is not whole here.
-    /// They must fit into memory together.
+    /// One payload of each batch, verified and with its key, for a backup. `None` for one that is not whole here. They must fit into
+    /// memory together.
     pub fn export<'a>(
         &'a self,
-        batches: &'a [Arc<BatchEntry>],
+        payloads: &'a [(Arc<BatchEntry>, Commitment)],
     ) -> BoxFuture<'a, Result<Vec<Option<Exported>>, StoreError>> {
-        Box::pin(backup::export(&self.delivery, batches))
+        Box::pin(backup::export(&self.delivery, payloads))
     }
 
-    /// Batches of ours that could not be read or restored since the last call, by their first and last offsets, in ascending order.
+    /// Sent or received batches that could not be read or restored since the last call, by their first and last offsets, in ascending order.
     pub fn take_missed(&self) -> Vec<(LedgerId, Offset, Offset)> {
         std::mem::take(&mut *self.delivery.missed.lock()).into_iter().collect()
     }

@@ -6,12 +6,14 @@
 //! | `obtain` | getting batches before a consumer asks |
 //! | `divert` | pulling from another node of the sender when the holder is slow or down |
 //! | `restore` | getting our own payloads from our other nodes, or from their receivers |
+//! | `received` | getting what we have signed for from our other nodes |
 //! | `unseal`, `keys` | opening sealed batches, and fetching their keys |
 
 mod divert;
 mod flights;
 mod keys;
 mod obtain;
+mod received;
 mod restore;
 mod unseal;
 
@@ -59,7 +61,7 @@ pub(crate) struct Delivery {
     pub evidence: Evidence,
     pub ledgers: Arc<dyn NodeLedgers>,
     flights: Flights,
-    /// Batches of ours that somebody has asked for in vain, by their first and last offsets.
+    /// Batches that we have sent or signed for and that somebody has asked for in vain, by their first and last offsets.
     pub missed: parking_lot::Mutex<BTreeSet<(LedgerId, Offset, Offset)>>,
     /// Pulls and all else that a shutdown abandons. Nothing is acknowledged before it is durable, so that is safe at any point.
     pub tasks: Tasks,
@@ -163,6 +165,19 @@ impl Delivery {
     /// rewrite is checked. An earlier payload of our own is served if neither our nodes nor our partners have the current
     /// one, as after a restore.
     pub async fn payloads(
+        self: &Arc<Self>,
+        mut batches: Vec<BatchRef>,
+        deadline: Instant,
+    ) -> Vec<Result<Verified, DeliverError>> {
+        let checks: Vec<_> = batches.iter().map(|batch| self.check_not_withheld(batch)).collect();
+        let mut passed = checks.iter();
+        batches.retain(|_| passed.next().is_some_and(Result::is_ok));
+        let mut payloads = self.served_payloads(batches, deadline).await.into_iter();
+        let mut next = || payloads.next().unwrap_or(Err(DeliverError::ShuttingDown));
+        checks.into_iter().map(|check| check.and_then(|()| next())).collect()
+    }
+
+    async fn served_payloads(
         self: &Arc<Self>,
         batches: Vec<BatchRef>,
         deadline: Instant,
@@ -347,13 +362,17 @@ impl Delivery {
     }
 
     async fn pull(self: Arc<Self>, request: Vec<(BatchRef, FlightGuard)>, deadline: Instant, cause: Cause) {
-        let (wanted, landings): (Vec<_>, Vec<_>) = request.into_iter().unzip();
-        let mut landings: Vec<_> = landings.into_iter().map(Some).collect();
+        let absent = self.take_from_siblings(request).await;
+        if absent.is_empty() {
+            return;
+        }
+        let wanted: Vec<_> = absent.iter().map(|one| one.batch.clone()).collect();
+        let mut landings: Vec<_> = absent.into_iter().map(Some).collect();
         let hand_over = |index: usize, outcome: Result<Pulled, PullError>| {
-            let Some(flight) = landings.get_mut(index).and_then(Option::take) else { return };
+            let Some(one) = landings.get_mut(index).and_then(Option::take) else { return };
             match outcome {
-                Ok(pulled) => self.land(wanted[index].clone(), pulled, flight, cause),
-                Err(error) => flight.resolve(Err(error.into())),
+                Ok(pulled) => self.land(one.batch, pulled, one.flight, cause),
+                Err(error) => self.on_unsupplied(one, error),
             }
         };
         self.pull_from_best(&wanted, deadline, hand_over).await;

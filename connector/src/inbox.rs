@@ -19,7 +19,7 @@ const MARK: &[u8] = b"filed";
 /// The disk store tells keys apart by their first 16 bytes.
 const MARK_AT: std::ops::Range<usize> = 11..16;
 
-/// Stores received payloads. Losing one only costs another pull.
+/// Stores received payloads.
 #[derive(Debug)]
 pub struct Inbox {
     pub(crate) verified_store: VerifiedStore,

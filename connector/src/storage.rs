@@ -59,6 +59,11 @@ impl Holding {
     pub fn is_whole(&self) -> bool {
         self.has_current && self.has_key
     }
+
+    /// The same if an earlier payload will do, which has all the records of the current one.
+    pub fn is_readable(&self) -> bool {
+        self.is_whole() || self.can_read_former
+    }
 }
 
 impl Storage {
@@ -196,6 +201,18 @@ impl Storage {
             self.inbox.unstored.keep(inbox::key(&batch.sender, payload.commitment()), payload.clone());
         }
         is_admitted
+    }
+
+    /// Stores a payload of a partner's batch that another of our nodes has supplied.
+    pub async fn keep_copy(&self, batch: &BatchRef, payload: &Verified) -> Result<(), StoreError> {
+        if !self.tally_of(batch).is_none_or(|it| it.admit_copy(&batch.sender, batch.ledger, batch.size_bytes)) {
+            return Err(StoreError::Unavailable("the disk has no room for partners' batches".into()));
+        }
+        let kept = self.keep_ordered(batch, payload).await;
+        if kept != Ok(Fate::Kept) {
+            self.refund(batch);
+        }
+        kept.map(drop)
     }
 
     /// An admitted payload was not stored after all.

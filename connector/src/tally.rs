@@ -83,13 +83,22 @@ impl Tally {
     /// Counts a payload that is about to be stored. False if it must not be.
     pub(crate) fn admit(&self, sender: &OrgId, ledger: LedgerId, size_bytes: u32) -> bool {
         let has_room = self.has_room(sender, ledger);
-        let mut state = self.state.lock();
         if has_room {
-            *state.by_ledger.entry(ledger).or_default().entry(sender.clone()).or_default() += Self::cost(size_bytes);
-            *state.totals.entry(sender.clone()).or_default() += Self::cost(size_bytes);
-            state.unsaved.insert(ledger);
+            self.state.lock().add(sender, ledger, size_bytes);
         } else {
-            *state.unstored.entry(sender.clone()).or_default() += 1;
+            self.note_unstored(sender);
+        }
+        has_room
+    }
+
+    /// The same for a copy from another of our nodes. That one has admitted it within the budget, so only the disk can refuse it.
+    pub(crate) fn admit_copy(&self, sender: &OrgId, ledger: LedgerId, size_bytes: u32) -> bool {
+        let mut state = self.state.lock();
+        let has_room = self.inbox.room_for_copies(state.totals.get(sender).copied().unwrap_or(0)) > 0;
+        if has_room {
+            state.add(sender, ledger, size_bytes);
+        } else {
+            state.stopped.insert(sender.clone(), ledger);
         }
         has_room
     }
@@ -153,6 +162,12 @@ impl Tally {
 }
 
 impl State {
+    fn add(&mut self, sender: &OrgId, ledger: LedgerId, size_bytes: u32) {
+        *self.by_ledger.entry(ledger).or_default().entry(sender.clone()).or_default() += Tally::cost(size_bytes);
+        *self.totals.entry(sender.clone()).or_default() += Tally::cost(size_bytes);
+        self.unsaved.insert(ledger);
+    }
+
     fn set(&mut self, ledger: LedgerId, mut stored: BySender) {
         stored.retain(|_, bytes| *bytes > 0);
         let before = self.by_ledger.remove(&ledger).unwrap_or_default();

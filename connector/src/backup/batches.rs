@@ -1,6 +1,7 @@
 //! Payloads with their keys, on their way out of a node and into its successor.
 
 use crate::deliver::Delivery;
+use crate::inbox;
 use crate::model::{BatchRef, Label, Origin, OutboxError, StoreError};
 use crate::sealing::cipher;
 use crate::sealing::cipher::DataKey;
@@ -13,7 +14,7 @@ use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::receipt::Opening;
 use waybill_types::{Commitment, LedgerId, Offset, OrgId, Salt, codec_struct};
 
-/// One of our batches, with all that is needed to serve it. Its key is not encrypted, so it goes only into a
+/// A batch, with all that is needed to serve it. Its key is not encrypted, so it goes only into a
 /// [`RootLock`](super::RootLock).
 #[derive(Clone, derive_more::Debug)]
 #[debug("Exported({first}..={last})")]
@@ -49,15 +50,15 @@ impl Exported {
 /// See [`Connector::export`](crate::Connector::export).
 pub(crate) async fn export(
     delivery: &Delivery,
-    batches: &[Arc<BatchEntry>],
+    wanted: &[(Arc<BatchEntry>, Commitment)],
 ) -> Result<Vec<Option<Exported>>, StoreError> {
-    let batches: Vec<_> = batches.iter().map(|entry| BatchRef::from(&**entry)).collect();
-    let payloads = delivery.read_here(batches.iter().map(|batch| (batch, batch.commitment)).collect()).await;
-    let sealed = batches.iter().filter(|batch| batch.sealing.is_some());
-    let slots = sealed.map(|batch| Slot::new(&batch.sender, batch.commitment)).collect();
+    let wanted: Vec<_> = wanted.iter().map(|(entry, payload)| (BatchRef::from(&**entry), *payload)).collect();
+    let payloads = delivery.read_here(wanted.iter().map(|(batch, payload)| (batch, *payload)).collect()).await;
+    let sealed = wanted.iter().filter(|(batch, _)| batch.sealing.is_some());
+    let slots = sealed.map(|(batch, payload)| Slot::new(&batch.sender, *payload)).collect();
     let mut keys = delivery.storage.keyring.read(slots).await.into_iter();
-    let mut exported = Vec::with_capacity(batches.len());
-    for (BatchRef { first, last, commitment, sealing, .. }, payload) in batches.into_iter().zip(payloads) {
+    let mut exported = Vec::with_capacity(wanted.len());
+    for ((BatchRef { first, last, sealing, .. }, commitment), payload) in wanted.into_iter().zip(payloads) {
         let key = sealing.and_then(|_| keys.next()).transpose()?.flatten();
         exported.push(match payload {
             Err(OutboxError::StoreUnavailable(error)) => return Err(error),
@@ -76,43 +77,53 @@ pub(crate) async fn export(
 pub struct Importer {
     org: OrgId,
     outbox: Arc<dyn Store>,
+    inbox: Arc<dyn Store>,
     keys: Arc<dyn Store>,
     secret: Secret,
 }
 
 impl Importer {
-    pub(crate) fn new(identity: &Identity, outbox: Arc<dyn Store>, keys: Arc<dyn Store>) -> Result<Self, String> {
+    pub(crate) fn new(
+        identity: &Identity,
+        outbox: Arc<dyn Store>,
+        inbox: Arc<dyn Store>,
+        keys: Arc<dyn Store>,
+    ) -> Result<Self, String> {
         let secret = Secret::load(identity.dir().ok_or("the node has no key directory")?)?;
-        Ok(Importer { org: identity.org.clone(), outbox, keys, secret })
+        Ok(Importer { org: identity.org.clone(), outbox, inbox, keys, secret })
     }
 
-    /// Resolves when the batch is durable, with its key under this node's own secret.
-    pub async fn keep(&self, ledger: LedgerId, batch: Exported) -> Result<(), StoreError> {
+    /// Resolves when a sender's batch is durable, with its key under this node's own secret.
+    pub async fn keep(&self, ledger: LedgerId, sender: &OrgId, batch: Exported) -> Result<(), StoreError> {
         let Exported { first, last, commitment, salt, payload, key } = batch;
         let label = Some(Label { ledger, origin: Origin::Ordered { first, last } });
-        self.outbox.suspect(commitment).await?;
+        let (store, filed) = self.place(sender, commitment);
+        store.suspect(filed).await?;
         // The key first, so that a payload that is here needs nothing more when an interrupted restore goes on.
         if let Some(key) = key {
-            let record = self.secret.protect(Slot::new(&self.org, commitment), key);
+            let record = self.secret.protect(Slot::new(sender, commitment), key);
             let failed = || StoreError::Unavailable("the system's random number generator failed".into());
             self.keys.keep(Record { label, ..record.ok_or_else(failed)? }).await?;
         }
-        self.outbox.keep(Record { commitment, parts: vec![payload], salt, label }).await
+        store.keep(Record { commitment: filed, parts: vec![payload], salt, label }).await
     }
 
-    /// Whether the stores have each of these batches undamaged, and with its key.
-    pub async fn has_intact(&self, batches: &[Exported]) -> Result<Vec<bool>, StoreError> {
+    /// Whether the stores have each of these batches undamaged, and with its key. Each comes with its sender. Either all are ours or
+    /// none is.
+    pub async fn has_intact(&self, batches: &[(OrgId, Exported)]) -> Result<Vec<bool>, StoreError> {
         let unless_damaged = |reading| match reading {
             Err(StoreError::Corrupt(_)) => Ok(None),
             other => other,
         };
-        let payloads = self.outbox.read(batches.iter().map(|batch| batch.commitment).collect()).await;
+        let (stores, filed): (Vec<_>, Vec<_>) =
+            batches.iter().map(|(sender, batch)| self.place(sender, batch.commitment)).unzip();
+        let Some(store) = stores.first() else { return Ok(Vec::new()) };
         let mut intact = Vec::new();
-        for (batch, reading) in batches.iter().zip(payloads) {
+        for ((sender, batch), reading) in batches.iter().zip(store.read(filed).await) {
             let mut is_intact =
                 unless_damaged(reading)?.is_some_and(|kept| kept.salt == batch.salt && kept.batch == batch.payload);
             if is_intact && batch.key.is_some() {
-                let slot = Slot::new(&self.org, batch.commitment);
+                let slot = Slot::new(sender, batch.commitment);
                 let kept = self.keys.read(vec![slot.key()]).await.pop().map_or(Ok(None), unless_damaged)?;
                 is_intact = kept.is_some_and(|kept| self.secret.recover(slot, &kept).is_some());
             }
@@ -124,12 +135,22 @@ impl Importer {
     /// Whether the stores have each of these payloads of a batch, with its key if the batch is sealed. A bucket or a database may have
     /// payloads whose keys were lost with the disk.
     pub async fn has(&self, payloads: &[(&BatchEntry, Commitment)]) -> Result<Vec<bool>, StoreError> {
-        let stored = self.outbox.find(payloads.iter().map(|(_, payload)| *payload).collect()).await?;
-        let keys =
-            self.keys.find(payloads.iter().map(|(_, payload)| Slot::new(&self.org, *payload).key()).collect()).await?;
-        let found = payloads.iter().zip(stored).zip(keys).map(|(((batch, _), payload), key)| {
-            payload != Presence::Absent && (batch.send.sealing().is_none() || key != Presence::Absent)
-        });
-        Ok(found.collect())
+        let find = async |store: &dyn Store, key: fn(&OrgId, Commitment) -> Commitment| {
+            let keys = payloads.iter().map(|(batch, payload)| key(&batch.sender, *payload)).collect();
+            Ok::<_, StoreError>(Vec::from_iter(store.find(keys).await?.into_iter().map(|it| it != Presence::Absent)))
+        };
+        let sent = find(&*self.outbox, |_, payload| payload).await?;
+        let received = find(&*self.inbox, inbox::key).await?;
+        let keys = find(&*self.keys, |sender, payload| Slot::new(sender, payload).key()).await?;
+        let has = |(place, (batch, _)): (usize, &(&BatchEntry, Commitment))| {
+            let stored = if batch.sender == self.org { &sent } else { &received };
+            stored[place] && (batch.send.sealing().is_none() || keys[place])
+        };
+        Ok(payloads.iter().enumerate().map(has).collect())
+    }
+
+    /// The store of a sender's payload, and its key there.
+    fn place(&self, sender: &OrgId, payload: Commitment) -> (&dyn Store, Commitment) {
+        if *sender == self.org { (&*self.outbox, payload) } else { (&*self.inbox, inbox::key(sender, payload)) }
     }
 }

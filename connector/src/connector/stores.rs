@@ -77,7 +77,7 @@ impl Stores {
 
     /// Fills them from a backup. The error is a message about the node's sealing secret.
     pub fn importer(&self, identity: &Identity) -> Result<Importer, String> {
-        Importer::new(identity, self.outbox.clone(), self.keys.clone())
+        Importer::new(identity, self.outbox.clone(), self.inbox.clone(), self.keys.clone())
     }
 
     /// For stores that no connector has taken: resolves when all that they have accepted is durable.

@@ -1,5 +1,5 @@
-//! Fetches data keys: a partner's from the connector that holds the batch, and our own lost ones from nodes that have
-//! copies.
+//! Fetches data keys: a partner's from the connector that holds the batch, or from our other nodes once we have signed for it, and our
+//! own lost ones from nodes that have copies.
 //!
 //! One task runs per connector and ledger while there are keys to fetch. Keys queued during a request go into the next
 //! one.
@@ -77,6 +77,8 @@ struct Job {
     since: Instant,
     awaits_receipt: bool,
     in_keyring: bool,
+    /// Whether another of our nodes has supplied the key. That is no delivery.
+    is_copied: bool,
 }
 
 impl Job {
@@ -122,7 +124,14 @@ impl Delivery {
         let flight = queue.flights.entry(id).or_insert_with(|| {
             let (outcome, waiting) = watch::channel(None);
             let awaits_receipt = seal.batch.sealing == Some(Sealing::KeyOnReceipt) && seal.batch.sender != self.org;
-            queue.new.push(Job { seal, outcome, since: Instant::now(), awaits_receipt, in_keyring: false });
+            queue.new.push(Job {
+                seal,
+                outcome,
+                since: Instant::now(),
+                awaits_receipt,
+                in_keyring: false,
+                is_copied: false,
+            });
             Flight { outcome: waiting, in_inbox }
         });
         flight.in_inbox |= in_inbox;
@@ -156,6 +165,7 @@ impl Fetcher {
                 self.repeat_receipts().await;
                 receipts_at = Instant::now();
             }
+            self.ask_siblings().await;
             let has_asked = self.ask_for_next().await;
             let (node, wait_limit) = (self.node, self.delivery.pull_deadline);
             for job in self.jobs.iter().filter(|job| !job.is_done() && job.since.elapsed() >= wait_limit) {
@@ -221,6 +231,29 @@ impl Fetcher {
             }
         }
         ledgers.report(join(org, &overdue, &**ledgers)).await;
+    }
+
+    /// Asks our other nodes for the keys of the batches that we have signed for.
+    async fn ask_siblings(&mut self) {
+        let delivery = &self.delivery;
+        let mut jobs: Vec<_> = self.jobs.iter().filter(|job| !job.is_done()).take(KEYS_MAX).collect();
+        let siblings = jobs.first().map(|job| delivery.siblings(&job.seal.batch)).unwrap_or_default();
+        let Some(sibling) = siblings.first() else { return };
+        let mut are_received =
+            delivery.are_received(&Vec::from_iter(jobs.iter().map(|job| &job.seal.batch))).into_iter();
+        // A job for one of our own nodes asks it anyway.
+        jobs.retain(|_| are_received.next() == Some(true) && !delivery.is_sibling(self.node));
+        if jobs.is_empty() {
+            return;
+        }
+        let recipient = match delivery.ledgers.trusts_unpublished_key(self.ledger, *sibling) {
+            true => delivery.storage.keyring.recipient(),
+            false => delivery.storage.keyring.published().await,
+        };
+        let Some(recipient) = recipient else { return };
+        let asked: HashSet<_> = jobs.iter().map(|job| job.id()).collect();
+        self.ask_each(siblings.into_iter(), recipient, &mut jobs).await;
+        self.jobs.iter_mut().for_each(|job| job.is_copied |= job.is_done() && asked.contains(&job.id()));
     }
 
     /// False if there is nothing to ask for yet.
@@ -298,7 +331,7 @@ impl Fetcher {
                 match reply {
                     KeyReply::Key(key) => {
                         counter!("waybill_connector_restored_keys_total")
-                            .increment(u64::from(job.seal.batch.holder == self.node));
+                            .increment(u64::from(job.seal.batch.holder == self.delivery.node));
                         job.resolve(Ok(key));
                     }
                     KeyReply::NoKey(NoKey::NotYet) => _ = may_come.insert(job.id()),
@@ -350,6 +383,7 @@ impl Fetcher {
         let flight = (delivery.key_queues.queues.lock().get_mut(&(self.node, self.ledger)))
             .and_then(|queue| queue.flights.remove(&job.id()));
         if is_kept
+            && !job.is_copied
             && batch.sealing == Some(Sealing::KeyOnPull)
             && batch.sender != delivery.org
             && (flight.is_some_and(|flight| flight.in_inbox)

@@ -91,11 +91,18 @@ impl Delivery {
             one.sources = self.receivers(&one.batch);
         }
         for one in self.ask_sources(wanted).await {
-            let mut missed = self.missed.lock();
-            if missed.len() < MISSED_MAX && !one.error.is_retriable() && !one.batch.in_place {
-                missed.insert((one.batch.ledger, one.batch.first, one.batch.last));
+            if !one.error.is_retriable() && !one.batch.in_place {
+                self.note_missed(&one.batch);
             }
             one.flight.resolve(Err(one.error));
+        }
+    }
+
+    /// Has the node look for a batch that it should have, and report it if it is lost.
+    pub(super) fn note_missed(&self, batch: &BatchRef) {
+        let mut missed = self.missed.lock();
+        if missed.len() < MISSED_MAX {
+            missed.insert((batch.ledger, batch.first, batch.last));
         }
     }
 
@@ -130,7 +137,11 @@ impl Delivery {
     }
 
     /// `None` for a batch about which the node has said nothing.
-    async fn pull_while_it_delivers(&self, node: NodeId, asked: &[BatchRef]) -> Vec<Option<Result<Pulled, PullError>>> {
+    pub(super) async fn pull_while_it_delivers(
+        &self,
+        node: NodeId,
+        asked: &[BatchRef],
+    ) -> Vec<Option<Result<Pulled, PullError>>> {
         let answers = parking_lot::Mutex::new(Vec::with_capacity(asked.len()));
         let patience = PATIENCE + PATIENCE_PER_BYTE * asked.iter().map(|batch| batch.size_bytes).max().unwrap_or(0);
         let stalled = async {

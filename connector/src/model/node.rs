@@ -65,6 +65,16 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// The organisations that state on the ledger that they verified and stored the batch at this offset.
     fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId>;
 
+    /// The ranges among these offsets that our own organisation has signed for, in order. The newest may be missing.
+    fn received(&self, _ledger: LedgerId, _offsets: RangeInclusive<Offset>) -> Vec<RangeInclusive<Offset>> {
+        Vec::new()
+    }
+
+    /// Whether partners' batches of a ledger must not be handed out yet: they may be from a backup, and erased since. Must not block.
+    fn withholds_received(&self, _ledger: LedgerId) -> bool {
+        false
+    }
+
     /// Another node of the sender from which the batch at this offset comes sooner than from `holder`.
     fn better_source(&self, _ledger: LedgerId, _offset: Offset, _holder: NodeId) -> Option<NodeId> {
         None

@@ -130,11 +130,10 @@ fn signed_request(server: &Server, peer: &Peer, headers: &HeaderMap) -> Result<S
 }
 
 impl Server {
-    /// Whether the peer is a connector that asks for its own organisation's batch, or one of ours that asks for a batch in place
-    /// or of a dropped file.
+    /// Whether the peer is a connector that asks for its own organisation's batch, or one of ours that asks for any.
     /// It gets our copy, if we have one, and no evidence is recorded. We do not fetch one: two connectors could wait for each other.
     pub(super) fn is_restoring(&self, peer: &Peer, batch: &BatchRef) -> bool {
-        (batch.sender == peer.org || (batch.in_place || batch.is_dropped) && peer.org == self.identity.org)
+        (batch.sender == peer.org || peer.org == self.identity.org)
             && self.directory.connector_address(peer.node).is_some()
     }
 
@@ -275,6 +274,7 @@ impl Pull {
             Ordering::Greater => return Err(ErrorCode::Refused(Refusal::Rewritten)),
             Ordering::Equal => {}
         }
+        self.server.delivery.check_not_withheld(&batch).map_err(|_| ErrorCode::Unavailable)?;
         // For our own gateways we fetch what others hold.
         let ours = batch.connector == self.server.identity.node || *org == self.server.identity.org;
         if ours || self.was_sent_by_caller(&batch) { Ok(batch) } else { Err(ErrorCode::Elsewhere) }

@@ -34,6 +34,8 @@ pub struct Progress {
     pub awaited: Notes,
     /// From where on payloads may be missing here.
     pub filled: Notes,
+    /// From where on batches that the organisation has signed for may be missing here.
+    pub copied: Notes,
     /// Which rewritten batches are not replaced here yet.
     pub replaced: Notes,
     /// Below which heights the payloads that were proposed and never ordered are destroyed: a [`Decided`](crate::Decided).
@@ -101,6 +103,7 @@ impl Progress {
             checked: open("checked")?,
             awaited: open("awaited")?,
             filled: open("filled")?,
+            copied: open("copied")?,
             replaced: open("replaced")?,
             decided: open("decided")?,
             stored: open("stored")?,

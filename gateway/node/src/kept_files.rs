@@ -7,7 +7,7 @@ use waybill_ledger::organisation::Command;
 use waybill_ledger::organisation::sinks::Unwritten;
 use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
 use waybill_types::files::DropReason;
-use waybill_types::{Codec, Offset, TopicId};
+use waybill_types::{Codec, NodeId, Offset, TopicId};
 
 const LEDGER_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -77,6 +77,17 @@ pub fn left_by_predecessor(node: &Node, sink: u64, topic: TopicId) -> Option<Unw
     let earlier =
         sinks.iter().filter(|((at, id), unwritten)| *at != node.id() && *id == sink && unwritten.topic == topic);
     earlier.map(|(_, unwritten)| unwritten).max_by_key(|unwritten| unwritten.first()).cloned()
+}
+
+/// Makes the reports of a lost node's sinks this node's, so that the restored files stay until its own sinks have started. Those that
+/// it does not have are withdrawn then. False if that has failed.
+pub async fn inherit(node: &Node, predecessor: NodeId) -> bool {
+    let sinks = node.organisation().sinks();
+    let mut is_done = true;
+    for ((_, sink), unwritten) in sinks.iter().filter(|((at, _), _)| *at == predecessor) {
+        is_done &= report(node, *sink, Some(unwritten.clone())).await;
+    }
+    is_done
 }
 
 /// Records what one of this node's sinks has yet to write, or that it is gone. False if that must be repeated.

@@ -25,6 +25,7 @@
 //! | [`contracts`] | topics' own contracts, and the batches that they quarantine |
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
 //! | [`kept_files`] | dropped files that stay until sinks have written them |
+//! | [`received`] | which of its partners' batches the organisation should have |
 //! | [`controller`] | which partitions the node has, and the workers that run for each |
 //! | [`reconcile`] | making the stores hold what the ledgers say, and nothing else |
 //! | [`backup`] | taking backups, and what a restored node must catch up on |
@@ -67,6 +68,7 @@ mod newest;
 pub mod participation;
 pub mod payloads;
 pub mod policy;
+pub mod received;
 pub mod reconcile;
 pub mod registry;
 mod retry;

@@ -8,9 +8,12 @@ use std::ops::RangeInclusive;
 use waybill_connector::Stores;
 use waybill_connector::backup::{Exported, Importer};
 use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
-use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
-use waybill_types::{Commitment, Offset};
+use waybill_ledger::partition::BatchEntry;
+use waybill_node::received::Origin;
+use waybill_node::received::{self, Want, Wants};
+use waybill_types::{Commitment, LedgerId, Offset, OrgId};
 
 const AT_ONCE: usize = 1024;
 
@@ -21,12 +24,14 @@ pub(super) struct Imported {
     pub gone: u64,
     /// How many of the first kind were not here before.
     pub added: u64,
+    /// How many of the first kind are partners'.
+    pub received: u64,
 }
 
-/// Our batches on one partition that the backup did not have.
+/// The sent or the received batches on one partition that the backup did not have.
 #[derive(Default)]
 pub(super) struct Missing {
-    /// How many a partner has signed for. The node fetches those back.
+    /// How many a partner has signed for, or still shares with us. The node fetches those back.
     pub at_partners: u64,
     /// How many nobody has, and the offsets within which they are.
     pub lost: u64,
@@ -41,64 +46,88 @@ pub(super) async fn import(
     writes: bool,
 ) -> Result<Imported, Failure> {
     let mut imported = Imported::default();
-    for (ledger, kept) in source.index.ledgers.iter().filter(|(id, _)| !node.global().system().is_deleted(id.topic)) {
-        let replica = node.replica(*ledger);
-        for piece in kept.batches.iter().map(|batches| batches.piece) {
-            let batches: Vec<Exported> = source.read(piece).await?.unwrap_or_default();
-            for batches in batches.chunks(AT_ONCE) {
-                let (here, mut keeping) = (importer.has_intact(batches).await?, Vec::new());
-                for (batch, is_here) in batches.iter().zip(here) {
-                    if replica.as_ref().map_or(Ok(false), |replica| is_gone(&replica.reader, batch))? {
-                        imported.gone += 1;
-                        continue;
-                    }
-                    imported.stored += 1;
-                    // A disk that was not lost may have a later version, without records that were erased since.
-                    let entry =
-                        replica.as_ref().map(|replica| replica.reader.entry_at(batch.first)).transpose()?.flatten();
-                    let later = entry
-                        .as_deref()
-                        .map(|entry| (entry, entry.send.commitment))
-                        .filter(|(_, current)| *current != batch.commitment);
-                    if is_here || later.is_some() && importer.has(later.as_slice()).await?.contains(&true) {
-                        continue;
-                    }
-                    imported.added += 1;
-                    keeping.extend(writes.then(|| importer.keep(*ledger, batch.clone())));
+    for (ledger, origin, piece) in source.pieces_of_batches() {
+        if node.global().system().is_deleted(ledger.topic) {
+            continue;
+        }
+        let replica = node.replica(ledger);
+        for batches in source.batches(origin, piece).await?.chunks(AT_ONCE) {
+            let (here, mut keeping) = (importer.has_intact(batches).await?, Vec::new());
+            for ((sender, batch), is_here) in batches.iter().zip(here) {
+                if is_gone(node, ledger, sender, batch)? {
+                    imported.gone += 1;
+                    continue;
                 }
-                try_join_all(keeping).await?;
+                imported.stored += 1;
+                imported.received += u64::from(origin == Origin::Received);
+                // A disk that was not lost may have a later version, without records that were erased since.
+                let entry = replica.as_ref().map(|replica| replica.reader.entry_at(batch.first)).transpose()?.flatten();
+                let later = entry
+                    .as_deref()
+                    .map(|entry| (entry, entry.send.commitment))
+                    .filter(|(_, current)| *current != batch.commitment);
+                if is_here || later.is_some() && importer.has(later.as_slice()).await?.contains(&true) {
+                    continue;
+                }
+                imported.added += 1;
+                keeping.extend(writes.then(|| importer.keep(ledger, sender, batch.clone())));
             }
+            try_join_all(keeping).await?;
         }
     }
     Ok(imported)
 }
 
-/// A ledger that has not reached the batch says nothing about it. One that has replaced its payload still wants it: the node
-/// rewrites it again if no partner has the new one.
-fn is_gone(reader: &Reader, batch: &Exported) -> Result<bool, ReadError> {
-    let is_another = |entry: &BatchEntry| !payloads(entry).any(|payload| payload == batch.commitment);
-    Ok(batch.last < reader.log_start_offset()
-        || reader.entry_at(batch.first)?.is_some_and(|entry| !reader.is_live(&entry) || is_another(&entry)))
+/// A ledger that has not reached the batch says nothing about it. One that has replaced a payload of ours still wants it: the node
+/// rewrites it again if no partner has the new one. A partner's is left out if it has erased records.
+fn is_gone(node: &Node, ledger: LedgerId, sender: &OrgId, batch: &Exported) -> Result<bool, Failure> {
+    let is_ours = sender == node.org();
+    let Some(replica) = node.replica(ledger) else { return Ok(!is_ours && node.has_dropped(ledger.topic)) };
+    let reader = &replica.reader;
+    let Some(entry) = reader.entry_at(batch.first)? else { return Ok(batch.last < reader.log_start_offset()) };
+    if entry.sender != *sender || !payloads(&entry).any(|payload| payload == batch.commitment) {
+        return Ok(true);
+    }
+    if is_ours {
+        return Ok(!reader.is_live(&entry));
+    }
+    let replaced = entry.former().iter().find(|version| version.commitment == batch.commitment);
+    Ok(replaced.is_some_and(|version| version.erased_through < reader.erasures().newest_in(&entry))
+        || Wants::of(node, &replica, std::slice::from_ref(&entry))?.want(&entry) == Want::No)
 }
 
 fn payloads(entry: &BatchEntry) -> impl Iterator<Item = Commitment> {
     entry.former().iter().map(|version| version.commitment).chain([entry.send.commitment])
 }
 
-pub(super) async fn missing(node: &Node, reader: &Reader, importer: &Importer) -> Result<Missing, Failure> {
+pub(super) async fn missing(
+    node: &Node,
+    replica: &ReplicaHandle,
+    origin: Origin,
+    importer: &Importer,
+) -> Result<Missing, Failure> {
+    let reader = &replica.reader;
     let (mut missing, mut next) = (Missing::default(), reader.log_start_offset());
     loop {
         let mut entries = reader.entries(next, AT_ONCE)?;
         let Some(last) = entries.last() else { return Ok(missing) };
         next = last.last_offset() + 1;
-        entries.retain(|entry| entry.sender == *node.org() && reader.is_live(entry) && !entry.is_in_place());
+        let wants = Wants::of(node, replica, &entries)?;
+        entries.retain(|entry| match origin {
+            Origin::Sent => entry.sender == *node.org() && reader.is_live(entry) && !entry.is_in_place(),
+            Origin::Received => wants.want(entry) == Want::Yes,
+        });
         let versions = entries.iter().flat_map(|entry| payloads(entry).map(|payload| (&**entry, payload)));
         let mut here = importer.has(&Vec::from_iter(versions)).await?.into_iter();
         for entry in entries {
             if here.by_ref().take(payloads(&entry).count()).filter(|is_here| *is_here).count() > 0 {
                 continue;
             }
-            if reader.receives(entry.base_offset)?.keys().any(|org| org != node.org()) {
+            let is_at_partner = match origin {
+                Origin::Sent => reader.receives(entry.base_offset)?.keys().any(|org| org != node.org()),
+                Origin::Received => received::can_come_from(node, replica.ledger.topic, &entry.sender),
+            };
+            if is_at_partner {
                 missing.at_partners += 1;
             } else {
                 missing.lost += 1;

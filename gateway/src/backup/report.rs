@@ -7,6 +7,7 @@ use super::source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_consensus::node::{Node, Obstacle};
 use waybill_node::backup::{describe, takeovers_since};
+use waybill_node::received::Origin;
 use waybill_types::calendar::utc;
 use waybill_types::{LedgerId, Takeover};
 
@@ -17,7 +18,7 @@ pub(super) struct Report<'a> {
     pub node: &'a Node,
     pub source: &'a Source,
     pub imported: Imported,
-    pub missing: BTreeMap<LedgerId, Missing>,
+    pub missing: BTreeMap<(LedgerId, Origin), Missing>,
     pub obstacles: Vec<(LedgerId, Obstacle)>,
     /// The ledgers that end at a damaged piece.
     pub shortened: &'a [LedgerId],
@@ -30,7 +31,7 @@ impl Report<'_> {
         let &Report {
             node,
             source,
-            imported: Imported { stored, gone, added },
+            imported: Imported { stored, gone, added, received },
             ref missing,
             ref obstacles,
             shortened,
@@ -47,6 +48,9 @@ impl Report<'_> {
         say(format!(
             "Restored: {batches}, {private} private topic(s), {users} user(s), {acls} ACL(s), {groups} group(s)."
         ));
+        if received > 0 {
+            say(format!("{received} of the backup's batches were received from partners."));
+        }
         if gone > 0 {
             say(format!("Left out: {gone} batch(es) that were erased or deleted after the backup."));
         }
@@ -69,14 +73,20 @@ impl Report<'_> {
                     ),
                 });
             }
-            let Some(Missing { at_partners, lost, offsets }) = missing.get(&replica.ledger) else { continue };
-            if *at_partners > 0 {
-                lines.insert(format!("{name}: {at_partners} batch(es) are not {place}, and come back from partners."));
-            }
-            if let Some((first, last)) = offsets.clone().map(|offsets| offsets.into_inner()) {
-                lines.insert(format!(
-                    "{name}: {lost} batch(es) within offsets {first} to {last} are LOST. `waybill payload lost` lets consumers skip them."
+            for (origin, batches) in [(Origin::Sent, "batch(es)"), (Origin::Received, "received batch(es)")] {
+                let Some(Missing { at_partners, lost, offsets }) = missing.get(&(replica.ledger, origin)) else {
+                    continue;
+                };
+                if *at_partners > 0 {
+                    lines.insert(format!(
+                        "{name}: {at_partners} {batches} are not {place}, and come back from partners."
+                    ));
+                }
+                if let Some((first, last)) = offsets.clone().map(|offsets| offsets.into_inner()) {
+                    lines.insert(format!(
+                    "{name}: {lost} {batches} within offsets {first} to {last} are LOST. `waybill payload lost` lets consumers skip them."
                 ));
+                }
             }
         }
         for ledger in shortened {
@@ -102,7 +112,8 @@ impl Report<'_> {
 
         if withheld > 0 {
             say(format!(
-                "Partners get nothing from {withheld} partition(s) until the node has caught up there: see /readyz."
+                "Partners get nothing from {withheld} partition(s), and clients none of the partners' batches there, until the node has \
+                 caught up: see /readyz. If a partner is gone for good, run `waybill restore --confirm` once the node runs."
             ));
         }
         Ok(())

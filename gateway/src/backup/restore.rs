@@ -36,7 +36,8 @@ use waybill_ledger::organisation::{Answer, Inheritance};
 use waybill_ledger::partition::Reader;
 use waybill_ledger::roster::Roster;
 use waybill_node::backup::{LastBackup, RestoreCatchUp, RestoreState, may_have_sent};
-use waybill_node::data_dir;
+use waybill_node::received::Origin;
+use waybill_node::{data_dir, kept_files};
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
 use waybill_types::calendar::utc;
@@ -122,7 +123,8 @@ impl Restore {
             "A restore would lose what only the node knows after {}. Nothing was changed.",
             utc(source.index.time_ms)
         ));
-        match source.index.ledgers.values().flat_map(|kept| &kept.batches).map(|batches| batches.lacking).sum::<u64>() {
+        let kept = source.index.ledgers.values().chain(source.index.received.values());
+        match kept.flat_map(|kept| &kept.batches).map(|batches| batches.lacking).sum::<u64>() {
             0 => Ok(()),
             lacking => {
                 Err(format!("the backup lacks {lacking} batch(es) that the node could not read when it was taken")
@@ -339,13 +341,21 @@ async fn finish(
     let obstacles = running.take_over().await;
 
     let written = node.replicas().into_iter().filter(|replica| may_have_sent(&replica.reader, node.org()));
-    let backed_up = source.index.ledgers.iter().filter(|(_, kept)| !kept.batches.is_empty());
-    let behind = written.map(|replica| replica.ledger).chain(backed_up.map(|(ledger, _)| *ledger)).collect();
+    let backed_up = source.pieces_of_batches().into_iter().map(|(ledger, ..)| ledger);
+    let behind = written.map(|replica| replica.ledger).chain(backed_up).collect();
     let state = RestoreState { behind, ..state };
     state.save(data)?;
     let catch_up = RestoreCatchUp::new(data, state);
     // The node goes on with what is left.
     let _ = timeout_at(running.deadline(), catch_up.round(node)).await;
+
+    running.await_receipts().await;
+    source.restore_countersignatures(node.global()).await?;
+    if !kept_files::inherit(node, source.lost.id).await {
+        return Err(
+            "the organisation's ledger has not noted which files its sinks have yet to write: run this again".into()
+        );
+    }
 
     let (mut imported, mut missing) = (Imported::default(), BTreeMap::new());
     if successor.connector_address.is_some() {
@@ -357,7 +367,10 @@ async fn finish(
                 .into_iter()
                 .filter(|replica| replica.ledger != LedgerId::SYSTEM && source.kept.is_empty())
             {
-                missing.insert(replica.ledger, payloads::missing(node, &replica.reader, importer).await?);
+                for origin in [Origin::Sent, Origin::Received] {
+                    missing
+                        .insert((replica.ledger, origin), payloads::missing(node, &replica, origin, importer).await?);
+                }
             }
             Ok(())
         })

@@ -10,12 +10,15 @@ use waybill_connector::backup::Exported;
 use waybill_connector::backup::RootOpener;
 use waybill_consensus::node::Seeding;
 use waybill_ledger::genesis::Agreement;
+use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::keyring::Keyring;
+use waybill_ledger::witness::Countersigned;
 use waybill_node::backup::{Completed, Index, Piece, Signed, State};
+use waybill_node::received::Origin;
 use waybill_storage::text_file;
 use waybill_types::calendar::utc;
 use waybill_types::{Codec, NetworkChange, NodeEntry};
-use waybill_types::{LedgerId, Membership, NodeId, Rules};
+use waybill_types::{LedgerId, Membership, NodeId, OrgId, Rules};
 
 /// The state of a node of this root's organisation.
 pub(super) struct Source {
@@ -103,13 +106,55 @@ impl Source {
         }
     }
 
-    /// Reads and decrypts every batch. Returns how many there are.
+    /// Reads and decrypts every batch and countersignature. Returns how many batches there are.
     pub async fn check_batches(&self) -> Result<usize, Failure> {
         let mut count = 0;
-        for batches in self.index.ledgers.values().flat_map(|kept| &kept.batches) {
-            count += self.read::<Vec<Exported>>(batches.piece).await?.map_or(0, |batches| batches.len());
+        for (_, origin, piece) in self.pieces_of_batches() {
+            count += self.batches(origin, piece).await?.len();
+        }
+        for (_, piece) in self.pieces_of_countersignatures() {
+            self.read::<Vec<Countersigned>>(piece).await?;
         }
         Ok(count)
+    }
+
+    /// Each with its ledger.
+    pub fn pieces_of_batches(&self) -> Vec<(LedgerId, Origin, Piece)> {
+        let mut pieces = Vec::new();
+        for (origin, ledgers) in [(Origin::Sent, &self.index.ledgers), (Origin::Received, &self.index.received)] {
+            for (ledger, kept) in ledgers {
+                pieces.extend(kept.batches.iter().map(|batches| (*ledger, origin, batches.piece)));
+            }
+        }
+        pieces
+    }
+
+    /// The batches in one of those, each after its sender.
+    pub async fn batches(&self, origin: Origin, piece: Piece) -> Result<Vec<(OrgId, Exported)>, Failure> {
+        if origin == Origin::Received {
+            return Ok(self.read(piece).await?.unwrap_or_default());
+        }
+        let sent: Vec<Exported> = self.read(piece).await?.unwrap_or_default();
+        Ok(sent.into_iter().map(|batch| (self.index.org.clone(), batch)).collect())
+    }
+
+    /// Gives a node the countersignatures for its receipts. Each is verified when it is used.
+    pub async fn restore_countersignatures(&self, global: &GlobalLedger) -> Result<(), Failure> {
+        for (ledger, piece) in self.pieces_of_countersignatures() {
+            for record in self.read::<Vec<Countersigned>>(piece).await?.unwrap_or_default() {
+                let checkpoint = &record.certificate.checkpoint;
+                // That of a branch would replace the one that the node has.
+                if global.header(ledger, checkpoint.height)?.is_none_or(|header| header.hash() == checkpoint.head) {
+                    global.keep_countersigned(record)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn pieces_of_countersignatures(&self) -> Vec<(LedgerId, Piece)> {
+        let all = self.index.evidence.iter();
+        all.flat_map(|(ledger, it)| it.countersignatures.iter().map(|blocks| (*ledger, blocks.piece))).collect()
     }
 
     /// Executes the backup's ledgers into the archive in a data directory, those that are `wanted`.
@@ -121,9 +166,13 @@ impl Source {
             let height = seeded.reader().executed_height();
             for blocks in chain.pieces().filter(|blocks| wanted(ledger) && blocks.last > height) {
                 let Some(stretches) = self.read(blocks.piece).await? else { break };
-                seeded
-                    .extend(stretches)
-                    .map_err(|error| format!("the backup's ledger {ledger} does not execute: {error}"))?;
+                let is_ours = ledger == LedgerId::SYSTEM || seeded.reader().membership().is_only_of(&self.index.org);
+                match seeded.extend(stretches) {
+                    Ok(()) => {}
+                    // The disk has left a partner's branch since the backup, and fetches the rest.
+                    Err(_) if self.has_own_disk && !is_ours => break,
+                    Err(error) => return Err(format!("the backup's ledger {ledger} does not execute: {error}").into()),
+                }
             }
             shortened.extend(
                 (self.pieces.as_ref().is_some_and(|it| it.skips_damaged)

@@ -6,6 +6,7 @@
 use super::client::{Preferred, Target, get_json, get_text, post_json};
 use super::error::AskError;
 use super::node::organisation;
+use super::output::complain;
 use super::{CliError, NodeArguments, runtime};
 use crate::config::ProcessConfig;
 use crate::credentials::{CredentialsError, NodeKeys, Root};
@@ -13,7 +14,7 @@ use crate::setup::{Listening, node_address};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
-use waybill_admin::http::{Hex, InvitationCommand, Inviter, ProposalCommand, Proposed};
+use waybill_admin::http::{Hex, InvitationCommand, Inviter, ProposalCommand, Proposed, UNPULLED_PATH};
 use waybill_identity::proposal::{describe, words};
 use waybill_ledger::genesis::{Agreement, parse_changes};
 use waybill_ledger::roster::{ChangeError, Roster};
@@ -71,6 +72,9 @@ pub(super) struct RemoveArguments {
     /// Remove the node even if it has the only copy of some batches.
     #[arg(long, requires = "number")]
     force: bool,
+    /// Only say which batches between you and the organisation have not been pulled, and remove nothing.
+    #[arg(long, conflicts_with = "number")]
+    check: bool,
     #[command(flatten)]
     signing: Signing,
 }
@@ -119,6 +123,7 @@ pub(super) fn approve(
         println!("{what}: this needs no further signature of {}. It waits for {waits_for}.", desk.org);
         return Ok(());
     }
+    desk.warn_of_unpulled(&change.part);
     let approval = desk.root(&signing)?.approve(roster, &change, admission.as_ref().map(|it| &it.0));
     let Approval { consent, certificate } = approval?;
     let command = ProposalCommand::Approve { id, consent: Hex(consent), certificate: certificate.map(Hex) };
@@ -135,7 +140,7 @@ pub(super) fn role(RoleArguments { org, role, signing }: RoleArguments) -> Resul
 }
 
 /// Proposes that an organisation leaves, or one of our nodes.
-pub(super) fn remove(RemoveArguments { org, number, force, signing }: RemoveArguments) -> Result<(), CliError> {
+pub(super) fn remove(RemoveArguments { org, number, force, check, signing }: RemoveArguments) -> Result<(), CliError> {
     let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
     let mut part = desk.part(&org)?;
     match number.map(NodeId) {
@@ -154,6 +159,11 @@ pub(super) fn remove(RemoveArguments { org, number, force, signing }: RemoveArgu
     if part.nodes.is_empty() && desk.roster().organisations().count() == 1 {
         return Err(CliError::Usage(format!("{org} is the only organisation in the network: stop its nodes instead")));
     }
+    if check {
+        println!("{}", desk.unpulled(&org)?);
+        return Ok(());
+    }
+    desk.warn_of_unpulled(&part);
     desk.propose(&signing, desk.roster().change_to(part), force)
 }
 
@@ -235,6 +245,22 @@ impl Desk {
             .part(org)
             .cloned()
             .ok_or_else(|| CliError::Usage(format!("there is no organisation {org} in the network")))
+    }
+
+    /// What would never arrive if an organisation left now, in words.
+    fn unpulled(&self, org: &OrgId) -> Result<String, CliError> {
+        let said = self.runtime.block_on(get_text(&self.address, &format!("{UNPULLED_PATH}/{org}")))?;
+        Ok(said.trim_end().to_owned())
+    }
+
+    /// Says that, if a change removes an organisation. A node of an earlier release cannot tell, which must not stop the change.
+    fn warn_of_unpulled(&self, next: &OrganisationNodes) {
+        if next.nodes.is_empty() {
+            match self.unpulled(&next.org.id) {
+                Ok(said) => println!("{said}"),
+                Err(error) => complain(&format!("warning: the node does not say what has not been pulled: {error}")),
+            }
+        }
     }
 
     /// Waits until the genesis file gives this node the address. Returns false on timeout.

@@ -11,7 +11,7 @@ use crate::setup::{Listening, NodeDir};
 use bytes::BytesMut;
 use std::path::PathBuf;
 use std::time::Duration;
-use waybill_admin::http::{BACKUP_PATH, BackedUp, Confirming};
+use waybill_admin::http::{BACKUP_PATH, BackedUp, Confirming, WITHOUT_RECEIVED};
 use waybill_node::backup::Frame;
 use waybill_types::calendar::utc;
 use waybill_types::{Codec, NodeId};
@@ -27,6 +27,9 @@ pub(super) struct BackupArguments {
     /// Replace a backup whose index is damaged.
     #[arg(long)]
     anew: bool,
+    /// Leave out the batches that partners have sent, and remove those that DEST has. Their receipts stay.
+    #[arg(long)]
+    without_received: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
@@ -47,7 +50,7 @@ pub(super) struct RestoreArguments {
     /// A drill: check that the backup can be restored, and change nothing. The node may be running.
     #[arg(long, conflicts_with = "confirm")]
     check: bool,
-    /// Instead, let a running successor serve partners although it has not caught up on erasures and revocations.
+    /// Instead, let a running successor serve partners, and the batches that it has received, although it has not caught up on erasures and revocations.
     #[arg(long, conflicts_with_all = ["source", "root"])]
     confirm: bool,
     #[command(flatten)]
@@ -96,10 +99,12 @@ impl TakeoverArguments {
 pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
     let (backup_files, address) =
         (BackupFiles::new(&arguments.destination)?, arguments.node.address(Preferred::Trader)?);
+    let path =
+        if arguments.without_received { format!("{BACKUP_PATH}?{WITHOUT_RECEIVED}") } else { BACKUP_PATH.into() };
     super::runtime()?.block_on(async {
         let checked = backup_files.check(arguments.verify, arguments.anew).await?;
         // The node lets no other run begin for as long as this lives.
-        let mut answer = post_for_stream(&address, BACKUP_PATH, checked.request.to_bytes()).await?;
+        let mut answer = post_for_stream(&address, &path, checked.request.to_bytes()).await?;
         backup_files.check_unchanged(&checked).await?;
         let damaged = checked.request.unusable.len();
         if damaged > 0 {

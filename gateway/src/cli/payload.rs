@@ -13,19 +13,19 @@ pub(super) enum PayloadCommand {
     /// Erase records everywhere: those that this organisation sent, or batches of a topic that it owns. Consumers skip
     /// them from then on.
     Erase(EraseArguments),
-    /// List the batches that this organisation has sent and lost, or give them up so that consumers skip them.
+    /// List the batches that this organisation has sent or received, and lost, or give them up so that consumers skip them.
     Lost(LostArguments),
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct LostArguments {
-    /// Give up the lost batches of a topic. They are erased, so a backup that turns up later cannot bring them back.
+    /// Give up the lost batches of a topic. Your own are erased, so a backup that turns up later cannot bring them back.
     #[arg(long, requires = "topic")]
     skip: bool,
     /// The topic, for --skip.
     #[arg(long)]
     topic: Option<String>,
-    /// Also give up those that an offline partner may still have.
+    /// Also give up those that a partner may still have.
     #[arg(long, requires = "skip")]
     without_partners: bool,
     /// Print JSON instead of a table.

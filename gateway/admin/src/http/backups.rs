@@ -21,6 +21,8 @@ use waybill_types::Codec;
 
 /// Takes an encoded [`BackupRequest`], and answers with [`Frame`](waybill_node::backup::Frame)s. Only the organisation's root can read their pieces.
 pub const BACKUP_PATH: &str = "/v1/backup";
+/// The query that leaves partners' batches out of a backup.
+pub const WITHOUT_RECEIVED: &str = "without-received";
 
 /// What `waybill backup` tells the node once a run is complete.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -37,7 +39,7 @@ impl BackedUp {
     const BYTES_MAX: usize = 8 << 10;
 }
 
-/// The operator's word that a restored node may serve partners although it has not caught up.
+/// The operator's word that a restored node may serve partners, and what it has received, although it has not caught up.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Confirming {}
 
@@ -58,13 +60,18 @@ pub enum ConfirmingError {
 }
 
 pub(super) async fn send(mut call: Call) -> Reply {
+    let has_received = match call.query() {
+        "" => true,
+        WITHOUT_RECEIVED => false,
+        other => return Err(Refused::bad_request(format!("{other}: unknown parameter; use {WITHOUT_RECEIVED}"))),
+    };
     let request =
         BackupRequest::from_bytes(&call.read(REQUEST_BYTES_MAX, "the destination's index is too long").await?);
     let request =
         request.map_err(|error| Refused::bad_request(format!("not a request from `waybill backup`: {error}")))?;
     let (frames, mut body) = mpsc::channel(1);
     let begun = call.session.begin(Change::export("node", "backup", call.ledgers().node.to_string()));
-    let run = begun.end_with_result(call.port.broker.backups.begin(request, frames).await);
+    let run = begun.end_with_result(call.port.broker.backups.begin(request, has_received, frames).await);
     let run = run.map_err(Refused::conflict)?;
     let connection = call.connection;
     call.port.tasks.job("backup", async move {
@@ -114,5 +121,5 @@ async fn confirm(broker: Arc<Broker>) -> Result<String, ConfirmingError> {
         partitions = count,
         "an operator has confirmed that partners are served before this node has caught up"
     );
-    Ok(format!("partners are served from {count} more partition(s)"))
+    Ok(format!("partners are served from {count} more partition(s), and so are the batches received there"))
 }

@@ -12,6 +12,7 @@ use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::organisation::AclOperation;
 use waybill_node::lookup;
+use waybill_node::received::Origin;
 use waybill_node::reconcile::Reconciler;
 use waybill_node::reconcile::losses::{GiveUpError, Lack, Loss};
 use waybill_protocol::error::Failure;
@@ -52,6 +53,8 @@ struct Lost {
     first: i64,
     last: i64,
     batches: u64,
+    /// Whether they are a partner's.
+    received: bool,
     state: State,
 }
 
@@ -91,12 +94,14 @@ async fn apply(
     let topic = topic.ok_or_else(|| UnknownTopic(name.clone()))?;
     let batches = reconciler.give_up(&broker.ledgers, topic, without_partners).await?;
     let mut said = match batches {
-        0 => format!("nothing is given up: no batch that this organisation has sent to {name} is known to be lost"),
+        0 => format!(
+            "nothing is given up: no batch that this organisation has sent to {name}, or received there, is known to be lost"
+        ),
         _ => format!("{batches} lost batch(es) of {name} are given up: consumers skip them"),
     };
     let losses = reconciler.losses();
     for (lack, advice) in [
-        (Lack::AtPartners, "may come back from a partner that is offline: --without-partners gives those up too"),
+        (Lack::AtPartners, "may come back from a partner: --without-partners gives those up too"),
         (
             Lack::Unavailable,
             "wait for a store or another of our nodes: bring it back, or dismiss a node that is gone for good",
@@ -114,7 +119,7 @@ async fn apply(
 pub(super) async fn tell(call: Call) -> Reply {
     let is_json = only_format(call.query()).map_err(Refused::bad_request)?;
     let (system, org) = (call.ledgers().system(), &call.ledgers().org);
-    let describe = |Loss { ledger, offsets, batches, lack }| {
+    let describe = |Loss { ledger, origin, offsets, batches, lack }| {
         let topic = system.topic(ledger.topic)?;
         let topic = if topic.owner == *org { topic.name.clone() } else { format!("{}.{}", topic.owner, topic.name) };
         Some(Lost {
@@ -123,6 +128,7 @@ pub(super) async fn tell(call: Call) -> Reply {
             first: offsets.start,
             last: offsets.end - 1,
             batches,
+            received: origin == Origin::Received,
             state: match lack {
                 Lack::Lost => State::Lost,
                 Lack::AtPartners => State::AtPartners,
@@ -143,8 +149,10 @@ fn reconciler(broker: &Broker) -> Result<&Reconciler, GivingUpError> {
 fn table(lost: &[Lost]) -> String {
     let Some(width) = lost.iter().map(|lost| lost.topic.len().max(5)).max() else { return "nothing is lost\n".into() };
     let mut out = format!("{:<width$}  {:<9} {:<24} {:<8} STATE\n", "TOPIC", "PARTITION", "OFFSETS", "BATCHES");
-    for Lost { topic, partition, first, last, batches, state } in lost {
+    for Lost { topic, partition, first, last, batches, received, state } in lost {
         let state = match state {
+            State::AtPartners if *received => "received, and only their sender may have them",
+            State::Lost if *received => "received, and lost",
             State::AtPartners => "a partner that is offline may have them",
             State::Awaited => "they wait for a store, or for another of our nodes",
             State::Lost => "lost",

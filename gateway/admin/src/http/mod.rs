@@ -31,10 +31,11 @@ mod recovery;
 mod routes;
 mod rules;
 mod takeovers;
+mod unpulled;
 
 pub use crate::commands::{AccessChange, Deciding, Expecting, HoldCommand, InvitationCommand, Inviter};
 pub use crate::wire::Hex;
-pub use backups::{BACKUP_PATH, BackedUp, Confirming, ConfirmingError};
+pub use backups::{BACKUP_PATH, BackedUp, Confirming, ConfirmingError, WITHOUT_RECEIVED};
 pub use cards::{Identified, Publishing, PublishingError, Stated};
 pub use contracts::{ContractError, Installing, Unbinding};
 pub use delivery::{DeliveryCommand, DeliveryError};
@@ -46,6 +47,7 @@ pub use proposals::{ProposalCommand, Proposed};
 pub use recovery::{Recovering, RecoveringError};
 pub use routes::{Needs, Route, routes};
 pub use takeovers::{Founding, Planned, StepError};
+pub use unpulled::UNPULLED_PATH;
 
 use crate::reply::{Refused, Reply};
 use crate::server;

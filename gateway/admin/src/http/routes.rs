@@ -7,7 +7,7 @@ use super::{
     AccessChange, BACKUP_PATH, BackedUp, Confirming, Deciding, DeliveryCommand, Erasing, Expecting, Founding, GivingUp,
     HoldCommand, Installing, InvitationCommand, Planned, ProposalCommand, Recovering, Unbinding, access, alerts, audit,
     backups, contracts, delivery, detector, erasures, events, health, losses, metrics, network, partner_holds,
-    proposals, receipts, rules, takeovers,
+    proposals, receipts, rules, takeovers, unpulled,
 };
 use crate::commands::{AdminCommand, PartnerCommand};
 use crate::partners::Partner;
@@ -19,7 +19,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_tasks::BoxFuture;
 
 /// The body of a 404.
-pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/cards, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/partners, /v1/network, /v1/proposals, /v1/rules, /v1/status, /v1/takeovers";
+pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/cards, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/partners, /v1/network, /v1/proposals, /v1/rules, /v1/status, /v1/takeovers, /v1/unpulled/ORG";
 
 /// One method at one path.
 pub struct Route {
@@ -118,6 +118,7 @@ pub fn routes() -> Vec<Route> {
         command::<InvitationCommand>(InvitationCommand::PATH),
         get(ProposalCommand::PATH, Cluster, proposals::tell),
         command::<ProposalCommand>(ProposalCommand::PATH),
+        get("/v1/unpulled/{organisation}", Cluster, unpulled::tell),
         get("/v1/network", Cluster, network::tell),
         // The organisations' roots have signed these changes, so the HTTP port takes them from anywhere.
         Route { trusts_loopback: false, ..post("/v1/network", SuperUser("change the network"), network::take) },

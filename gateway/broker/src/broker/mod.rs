@@ -239,8 +239,8 @@ impl Broker {
         };
         let copy_rule = CopyRule::new(consensus.clone(), &dir);
         tasks.restarting("copy-rule", copy_rule.clone(), CopyRule::follow);
-        let (evidence, options) =
-            (Arc::new(EvidenceLedgers(consensus.clone(), copy_rule.clone())), settings.payloads.clone());
+        let evidence = Arc::new(EvidenceLedgers(consensus.clone(), copy_rule.clone(), restore_catch_up.clone()));
+        let options = settings.payloads.clone();
         let (mut embedded, startup) = (None, Startup::default());
         let payloads: Option<Arc<dyn Payloads>> = match (entrances, settings.connector) {
             (None, None) => None,

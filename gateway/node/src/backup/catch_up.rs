@@ -1,13 +1,15 @@
-//! What a restored node must catch up on before it serves partners.
+//! What a restored node must catch up on before it serves partners, and before it gives anybody the batches that it has received.
 //!
 //! Its payloads are older than the ledgers, which may have erased some since. So on each partition it orders an entry that
 //! changes nothing. Once it has executed that, it has executed every erasure, hold and change of readers before it. The system
 //! ledger needs no such step: a restore ends only when the node's copy has the change that admits it. A ledger that was taken over
-//! without some organisation may lack what only that one knows, so there only the operator can end the wait.
+//! without some organisation may lack what only that one knows, so there only the operator can end the wait. The same holds for a
+//! ledger that takes no entry of ours any more, because its owner has left or has ended our access.
 //!
 //! It then ends the Kafka transactions that the lost node has left open.
 
 use crate::ledgers::is_executed;
+use crate::participation;
 use futures_util::stream::{self, StreamExt};
 use parking_lot::RwLock;
 use std::collections::BTreeSet;
@@ -129,15 +131,22 @@ impl RestoreCatchUp {
         })
     }
 
-    /// Whether partners must not be served from this partition yet.
+    /// Whether partners must not be served from this partition yet, and nobody its received batches.
     pub fn withholds(&self, ledger: LedgerId) -> bool {
         self.0.as_ref().map(|it| it.state.read()).is_some_and(|it| !it.is_confirmed && it.behind.contains(&ledger))
     }
 
-    /// The partitions that this node follows, and [withholds](Self::withholds), in words.
+    /// The partitions that this node follows or has received batches of, and [withholds](Self::withholds), in words.
     pub fn withheld(&self, node: &Node) -> Vec<String> {
-        let withheld = self.behind(node).into_iter().filter(|replica| self.withholds(replica.ledger));
-        withheld.map(|replica| super::describe(&node.global().system(), replica.ledger)).collect()
+        let Some(shared) = &self.0 else { return Vec::new() };
+        let mut behind = shared.state.read().behind.clone();
+        behind.retain(|ledger| {
+            let has_received = || !matches!(node.global().last_received(*ledger, node.org()), Ok(None));
+            self.withholds(*ledger)
+                && !node.has_dropped(ledger.topic)
+                && (node.replica(*ledger).is_some_and(|replica| is_followed(&replica)) || has_received())
+        });
+        behind.into_iter().map(|ledger| super::describe(&node.global().system(), ledger)).collect()
     }
 
     /// Serves partners from now on, whatever has been erased or revoked.
@@ -158,7 +167,7 @@ impl RestoreCatchUp {
         }
     }
 
-    /// One attempt at everything. True if only partitions are left that this node does not follow.
+    /// One attempt at everything. True if only partitions are left that this node does not follow, or only reads.
     pub async fn round(&self, node: &Node) -> bool {
         let (Some(shared), roster, system) = (&self.0, node.roster(), node.global().system()) else { return true };
         let RestoreState { backup_ms, is_confirmed, .. } = *shared.state.read();
@@ -173,6 +182,10 @@ impl RestoreCatchUp {
             if roster.has_lost(&replica.reader.membership()) {
                 continue;
             }
+            // The others would take the entry of a former reader for an attack.
+            if !participation::reads(node, &replica) && !may_have_sent(&replica.reader, node.org()) {
+                continue;
+            }
             let barrier = LedgerEntry::Expired(TxnId::none_of(node.org().clone()));
             barriers.push(async move { is_executed(&replica, "a barrier", barrier).await.then_some(replica.ledger) });
         }
@@ -185,7 +198,11 @@ impl RestoreCatchUp {
             tracing::warn!(%error, dir = %shared.dir.display(), "cannot record that this node has caught up");
         }
         let state = shared.state.read().clone();
-        let is_current = !node.has_unstarted() && self.behind(node).is_empty();
+        // A partition that we only read knows nothing of our transactions.
+        let is_written = |replica: &ReplicaHandle| {
+            may_have_sent(&replica.reader, node.org()) || replica.reader.involved().senders.contains(node.org())
+        };
+        let is_current = !node.has_unstarted() && !self.behind(node).iter().any(is_written);
         end_txns(node, &state, is_current || state.is_confirmed).await && is_current
     }
 

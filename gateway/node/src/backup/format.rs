@@ -9,8 +9,8 @@ use waybill_consensus::node::Statement;
 use waybill_identity::Identity;
 use waybill_types::digest::Hasher;
 use waybill_types::{
-    ClusterId, Codec, Digest, Height, LedgerId, Member, Membership, NetworkChange, NetworkId, NodeId, Offset, OrgId,
-    PublicKey, Signature, codec_enum, codec_struct,
+    ClusterId, Codec, Digest, Epoch, Height, LedgerId, Member, Membership, NetworkChange, NetworkId, NodeId, Offset,
+    OrgId, PublicKey, Signature, codec_enum, codec_struct,
 };
 
 /// The largest [`BackupRequest`]: two indexes of a million pieces each.
@@ -58,26 +58,43 @@ pub struct Index {
     pub statement: Option<Statement>,
     /// How many entries of the organisation's ledger its state shows at most. 0 in version 1.
     pub organisation_entries: u64,
+    /// The partners' batches that the organisation has signed for. The chains of their ledgers are in `ledgers`. Empty in version 1.
+    pub received: BTreeMap<LedgerId, Kept>,
+    /// What belongs to each chain besides its blocks. Empty in version 1.
+    pub evidence: BTreeMap<LedgerId, Evidence>,
 }
-codec_struct!(Index { network, org, node, root, time_ms, state, ledgers, statement, organisation_entries });
+codec_struct!(Index {
+    network,
+    org,
+    node,
+    root,
+    time_ms,
+    state,
+    ledgers,
+    statement,
+    organisation_entries,
+    received,
+    evidence
+});
 
 /// What a backup has of one ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// In the order of their offsets. Between them are no batches of ours.
+    /// In the order of their offsets.
     pub batches: Vec<Batches>,
-    /// The offset up to which they are complete.
+    /// The offset up to which they are complete. Received ones may be added or replaced after it without any change of the ledger.
     pub end: Offset,
     /// They show the erasures up to this height,
     pub erased_through: Height,
     /// and the rewrites below this leaf.
     pub rewritten_below: u64,
-    /// The ledger itself, if it is the system ledger, or our organisation orders it alone.
+    /// The ledger itself, if it is the system ledger, or our organisation orders it alone or has sent or received on it.
     pub chain: Option<Chain>,
 }
 codec_struct!(Kept { batches, end, erased_through, rewritten_below, chain });
 
-/// A piece that holds a list of [`Exported`](waybill_connector::backup::Exported) batches: ours within some offsets.
+/// A piece that holds a list of [`Exported`](waybill_connector::backup::Exported) batches: ours within some offsets. Received
+/// ones each come after their sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batches {
     /// The piece.
@@ -125,7 +142,29 @@ impl Chain {
     }
 }
 
-/// A piece that holds a list of [`Stretch`](waybill_consensus::node::Stretch)es.
+/// What belongs to a [`Chain`] besides its blocks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Evidence {
+    /// Its last block, unless that is cut off.
+    pub last: Option<LastBlock>,
+    /// Pieces that each hold a list of [`Countersigned`](waybill_ledger::witness::Countersigned) checkpoints, in order.
+    pub countersignatures: Vec<Blocks>,
+}
+codec_struct!(Evidence { last, countersignatures });
+
+/// Tells whether a ledger still continues a chain. It does not once the node has left a branch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastBlock {
+    /// Its height.
+    pub height: Height,
+    /// Its epoch.
+    pub epoch: Epoch,
+    /// The hash of its header.
+    pub head: Digest,
+}
+codec_struct!(LastBlock { height, epoch, head });
+
+/// A piece that holds a list of [`Stretch`](waybill_consensus::node::Stretch)es, or of their countersignatures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Blocks {
     /// The piece.
@@ -150,11 +189,19 @@ codec_struct!(State { organisation, changes, files });
 impl Index {
     /// Every piece that it names.
     pub fn pieces(&self) -> impl Iterator<Item = Piece> {
-        let of_ledgers = self.ledgers.values().flat_map(|kept| {
+        let of_ledgers = self.ledgers.values().chain(self.received.values()).flat_map(|kept| {
             let blocks = kept.chain.iter().flat_map(Chain::pieces).map(|blocks| blocks.piece);
             kept.batches.iter().map(|batches| batches.piece).chain(blocks)
         });
-        self.state.into_iter().chain(of_ledgers)
+        let countersignatures = self.evidence.values().flat_map(|it| &it.countersignatures).map(|blocks| blocks.piece);
+        self.state.into_iter().chain(of_ledgers).chain(countersignatures)
+    }
+
+    /// Removes all that it has of the ledgers that are not to be kept.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(LedgerId) -> bool) {
+        self.ledgers.retain(|ledger, _| is_kept(*ledger));
+        self.received.retain(|ledger, _| is_kept(*ledger));
+        self.evidence.retain(|ledger, _| is_kept(*ledger));
     }
 
     /// Its file: `magic | version | key | index | signature`.
@@ -174,6 +221,12 @@ impl Index {
 
 fn preimage(content: &[u8]) -> Vec<u8> {
     [&b"waybill-backup-index-v1\0"[..], &Hasher::digest(b"waybill-backup-index-v1", content).0].concat()
+}
+
+/// The encoding of the fields that version 1 lacks, all empty.
+fn later_fields() -> Bytes {
+    let (received, evidence) = (BTreeMap::<LedgerId, Kept>::new(), BTreeMap::<LedgerId, Evidence>::new());
+    ((None::<Statement>, 0_u64), (received, evidence)).to_bytes()
 }
 
 /// An index, and the key that has signed it. The reader must check that the root has certified that key for this node.
@@ -208,7 +261,7 @@ impl Signed {
             return Err(IndexError::Damaged);
         }
         let index = match *version {
-            1 => [index, &(None::<Statement>, 0_u64).to_bytes()].concat().into(),
+            1 => [index, &later_fields()].concat().into(),
             VERSION => file.slice_ref(index),
             _ => return Err(IndexError::Later),
         };
@@ -296,6 +349,8 @@ mod tests {
             ledgers: [(LedgerId::SYSTEM, Kept { batches, end: 9, ..Kept::default() })].into(),
             statement: None,
             organisation_entries: 0,
+            received: BTreeMap::new(),
+            evidence: BTreeMap::new(),
         };
         let pair = Ed25519KeyPair::from_seed_unchecked(&[3; 32]).unwrap();
         let key = PublicKey(pair.public_key().as_ref().try_into().unwrap());
@@ -304,11 +359,12 @@ mod tests {
     }
 
     #[test]
-    fn an_index_of_version_1_lacks_only_the_last_two_fields() {
+    fn an_index_of_version_1_lacks_only_the_last_fields() {
         let (index, _) = signed();
         let pair = Ed25519KeyPair::from_seed_unchecked(&[3; 32]).unwrap();
         let encoded = index.to_bytes();
-        let content = [MAGIC, &[1], pair.public_key().as_ref(), &encoded[..encoded.len() - 9]].concat();
+        let content =
+            [MAGIC, &[1], pair.public_key().as_ref(), &encoded[..encoded.len() - later_fields().len()]].concat();
         let file = Bytes::from([&content, pair.sign(&preimage(&content)).as_ref()].concat());
         assert_eq!(
             Piece::of(&file).digest.to_string(),

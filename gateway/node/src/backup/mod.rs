@@ -8,19 +8,23 @@
 //! | `format` | the index, and what the command and the node say to each other |
 //! | `run` | one run: whose backup it continues, and the moment that it shows |
 //! | `partition` | which of a ledger's pieces stay, and the new ones |
+//! | `selection` | which batches a backup should have, and which of their payloads |
+//! | `chain` | the same for a ledger's blocks and countersignatures |
 //! | `last` | when and where the node was last backed up |
-//! | `catch_up` | what a successor must catch up on before it serves partners |
+//! | `catch_up` | what a successor must catch up on before it serves partners, and what it has received |
 
 mod catch_up;
+mod chain;
 mod format;
 mod last;
 mod partition;
 mod run;
+mod selection;
 
 pub use catch_up::{INHERITED_BACKUP_FILE, RestoreCatchUp, RestoreState, may_have_sent, takeovers_since};
 pub use format::{
-    BackupRequest, Batches, Blocks, Chain, Frame, Index, IndexError, Kept, Lacking, Piece, REQUEST_BYTES_MAX, Signed,
-    State,
+    BackupRequest, Batches, Blocks, Chain, Evidence, Frame, Index, IndexError, Kept, Lacking, LastBlock, Piece,
+    REQUEST_BYTES_MAX, Signed, State,
 };
 pub use last::{Completed, LastBackup};
 pub use run::{Backups, BeginError, OwnFile, Run, S3_KEY_FILE};

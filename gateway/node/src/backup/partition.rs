@@ -1,11 +1,13 @@
 //! Brings a backup's pieces of one ledger up to date.
 //!
 //! The node cannot read its earlier pieces. It compares their fingerprints with the ledger, and writes a piece again from its own
-//! stores if any batch in it has been erased, rewritten or deleted.
+//! stores if any batch in it has been erased, rewritten or deleted. Sent and received batches have separate pieces.
 
-use super::format::{Batches, Blocks, Chain, Kept};
+use super::format::{Batches, Kept};
 use super::run::{Failure, Output};
+use super::selection::{Page, Selection};
 use crate::payloads::at_once;
+use crate::received::Origin;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,19 +15,18 @@ use std::time::Duration;
 use tokio::time::timeout;
 use waybill_connector::Connector;
 use waybill_connector::backup::Exported;
-use waybill_consensus::node::{Node, Stretch};
+use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::BatchEntry;
 use waybill_types::digest::Hasher;
-use waybill_types::{Digest, Height, LedgerId, Offset};
+use waybill_types::{Commitment, Digest, Height, LedgerId, Offset, OrgId};
 
 /// A piece ends with the batch or the blocks that bring it to this size. It is what one erased record costs.
-const PIECE_BYTES: usize = 8 << 20;
+pub(super) const PIECE_BYTES: usize = 8 << 20;
 /// A ledger's last piece is written again with what is new while it is smaller, so that frequent runs leave few files.
-const SMALL_PIECE_BYTES: u64 = 1 << 20;
+pub(super) const SMALL_PIECE_BYTES: u64 = 1 << 20;
 /// What a batch takes in a piece besides its payload.
 const BATCH_BYTES: usize = 128;
-const ENTRIES_AT_ONCE: usize = 1024;
 /// How long a ledger may take to certify what it has executed. A node with many busy partitions waits for four seconds.
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(15);
 /// A younger batch that is not here may be on its way from another of our nodes.
@@ -34,8 +35,10 @@ const FINGERPRINT: &[u8] = b"waybill-backup-batches-v1";
 
 /// The state of a ledger that a backup is to show.
 pub(super) struct Point {
-    /// Whether the backup gets the blocks too. The point is then a certified one.
-    pub has_chain: bool,
+    /// Whether a successor may have only the backup to go on from. The point is then a certified one.
+    pub is_ours: bool,
+    /// Whether the backup gets the blocks too. Those of a ledger that others order are evidence, and may go beyond the point.
+    has_chain: bool,
     height: Height,
     tree_size: u64,
     offsets: Range<Offset>,
@@ -45,29 +48,39 @@ pub(super) struct Point {
 
 impl Point {
     pub async fn now(node: &Node, replica: &ReplicaHandle) -> Self {
-        let (reader, is_system) = (&replica.reader, replica.ledger == LedgerId::SYSTEM);
-        let has_chain = is_system || reader.membership().is_only_of(node.org());
+        let (reader, org) = (&replica.reader, node.org());
+        let is_ours = replica.ledger == LedgerId::SYSTEM || reader.membership().is_only_of(org);
+        let has_chain = is_ours
+            || reader.involved().senders.contains(org)
+            || !matches!(node.global().last_received(replica.ledger, org), Ok(None));
         let (height, tree_size) = (reader.executed_height(), reader.tree_size());
         let offsets = reader.log_start_offset()..reader.log_end_offset();
-        let log_end = offsets.end;
+        let executed = Point { is_ours, has_chain, log_end: offsets.end, height, tree_size, offsets: offsets.clone() };
         if !has_chain {
-            return Point { has_chain, log_end, height, tree_size, offsets };
+            return executed;
         }
-        let mut progress = replica.progress();
-        let _ = timeout(CERTIFIED_WITHIN, progress.wait_for(|it| it.stable >= height || it.halted)).await.map(drop);
-        let height = reader.latest_certificate().map_or(0, |certificate| certificate.checkpoint.height);
+        let height = certified(replica).await;
         match reader.header(height) {
-            Ok(Some(header)) => Point {
-                has_chain,
-                log_end,
-                height,
-                tree_size: header.tree_size,
-                offsets: offsets.start..header.next_offset,
-            },
+            _ if !is_ours => executed,
+            Ok(Some(header)) => {
+                Point { height, tree_size: header.tree_size, offsets: offsets.start..header.next_offset, ..executed }
+            }
             // It has no block yet, or none after its cut.
-            _ => Point { has_chain, log_end, height, tree_size, offsets: offsets.start..offsets.start },
+            _ => Point { height, offsets: offsets.start..offsets.start, ..executed },
         }
     }
+}
+
+/// Waits for a while until what a replica has executed is certified. Returns its last certified block.
+async fn certified(replica: &ReplicaHandle) -> Height {
+    let height = replica.reader.executed_height();
+    let mut progress = replica.progress();
+    let _ = timeout(CERTIFIED_WITHIN, progress.wait_for(|it| it.stable >= height || it.halted)).await.map(drop);
+    last_certified(replica)
+}
+
+fn last_certified(replica: &ReplicaHandle) -> Height {
+    replica.reader.latest_certificate().map_or(0, |certificate| certificate.checkpoint.height)
 }
 
 /// What a backup lacks of a ledger.
@@ -82,6 +95,7 @@ pub(super) struct Copier<'a> {
     pub node: &'a Node,
     pub connector: Option<&'a Connector>,
     pub replica: &'a ReplicaHandle,
+    pub has_received: bool,
     pub unusable: &'a BTreeSet<Digest>,
     pub out: &'a mut Output,
 }
@@ -89,7 +103,8 @@ pub(super) struct Copier<'a> {
 /// A piece of batches that is being filled.
 struct Open {
     offsets: Range<Offset>,
-    batches: Vec<Exported>,
+    /// Each with its sender.
+    batches: Vec<(OrgId, Exported)>,
     size_bytes: usize,
     lacking: u64,
     /// Whether one that it lacks will probably be here soon.
@@ -104,20 +119,26 @@ impl Open {
 
 impl Copier<'_> {
     pub async fn copy(&mut self, point: &Point) -> Result<Shortfall, Failure> {
-        let kept = self.kept();
+        self.forget_branch()?;
+        let replica = self.replica;
+        let kept = self.kept(Origin::Sent);
         if point.height < kept.erased_through {
             let what = "this node has less of it than the backup, which keeps what it had";
             return Ok(Shortfall { what: Some(what.into()), may_pass: false });
         }
-        let awaits = self.copy_batches(point).await?;
-        match point.has_chain {
-            true => self.copy_chain(point.height).await?,
-            false => self.kept().chain = None,
+        let mut awaits = self.copy_batches(point, Origin::Sent).await?;
+        if self.has_received && !replica.reader.involved().senders.iter().all(|sender| sender == self.node.org()) {
+            awaits |= self.copy_batches(point, Origin::Received).await?;
         }
-        let reader = &self.replica.reader;
-        if point.has_chain
-            && (self.has_changed(point.height, point.tree_size) || reader.log_start_offset() > point.offsets.start)
-        {
+        let has_changed = self.has_changed(point.height, point.tree_size);
+        match (point.has_chain, point.is_ours) {
+            (false, _) => self.forget_chain(),
+            (true, true) => self.copy_chain(point.height).await?,
+            // A restore takes only payloads that the chain names.
+            (true, false) if has_changed => self.copy_chain(certified(replica).await).await?,
+            (true, false) => self.copy_chain(last_certified(replica)).await?,
+        }
+        if point.is_ours && (has_changed || replica.reader.log_start_offset() > point.offsets.start) {
             let what = "its batches were rewritten faster than they could be copied, and some do not match its ledger";
             return Ok(Shortfall { what: Some(what.into()), may_pass: true });
         }
@@ -125,14 +146,20 @@ impl Copier<'_> {
             let what = format!("the records from offset {} on are not certified yet: see /readyz", point.offsets.end);
             return Ok(Shortfall { what: Some(what), may_pass: false });
         }
-        let lacking: u64 = self.kept().batches.iter().map(|batches| batches.lacking).sum();
+        let index = &self.out.index;
+        let kept = [&index.ledgers, &index.received].into_iter().filter_map(|all| all.get(&replica.ledger));
+        let lacking: u64 = kept.flat_map(|kept| &kept.batches).map(|batches| batches.lacking).sum();
         let why =
             if awaits { "are being rewritten or copied" } else { "are not on this node: see `waybill payload lost`" };
         Ok(Shortfall { what: (lacking > 0).then(|| format!("{lacking} batch(es) {why}")), may_pass: awaits })
     }
 
-    fn kept(&mut self) -> &mut Kept {
-        self.out.index.ledgers.entry(self.replica.ledger).or_default()
+    fn kept(&mut self, origin: Origin) -> &mut Kept {
+        let all = match origin {
+            Origin::Sent => &mut self.out.index.ledgers,
+            Origin::Received => &mut self.out.index.received,
+        };
+        all.entry(self.replica.ledger).or_default()
     }
 
     /// Whether anything was erased, dropped or rewritten after this block, which has this many leaves.
@@ -141,77 +168,104 @@ impl Copier<'_> {
         reader.erasures().newest().max(reader.uploads().newest_drop()) > height || reader.rewritten_below() > tree_size
     }
 
-    /// A replica that no longer follows its ledger hears of no erasure. The stores do, from the global ledger.
-    fn is_followed(&self) -> bool {
-        let progress = *self.replica.progress().borrow();
-        progress.takes_part() && !progress.halted
-    }
-
     /// Returns whether it lacks batches that will probably be here soon.
-    async fn copy_batches(&mut self, point: &Point) -> Result<bool, Failure> {
-        let Kept { batches: earlier, end, erased_through, rewritten_below, .. } = self.kept().clone();
-        let may_differ = self.has_changed(erased_through, rewritten_below) || !self.is_followed();
-        // Neighbours are written again together, so that what compaction has shrunk is joined.
-        let mut outdated: Vec<Range<Offset>> = Vec::new();
-        let mut follows = false;
-        for batches in &earlier {
-            let is_outdated = batches.lacking > 0
-                || self.unusable.contains(&batches.piece.digest)
-                || (may_differ || batches.first < self.replica.reader.log_start_offset())
-                    && self.fingerprint(batches.offsets()).await? != batches.fingerprint;
-            match outdated.last_mut() {
-                _ if !is_outdated => {}
-                Some(last) if follows => last.end = batches.end,
-                _ => outdated.push(batches.offsets()),
+    async fn copy_batches(&mut self, point: &Point, origin: Origin) -> Result<bool, Failure> {
+        let (mut awaits, mut settled) = (false, point.offsets.end);
+        if let Some(connector) = self.connector {
+            let selection = Selection { node: self.node, connector, replica: self.replica, origin };
+            let Kept { end, erased_through, rewritten_below, .. } = *self.kept(origin);
+            let may_differ = self.has_changed(erased_through, rewritten_below) || !selection.is_followed();
+            // First, so that the next run looks again at whatever changes during this one.
+            let first = if may_differ && origin == Origin::Received { 0 } else { end };
+            settled = selection.settled_until(first..point.offsets.end.max(end)).await?;
+            for offsets in self.outdated(selection, may_differ).await? {
+                awaits |= self.replace(selection, Open::at(offsets.start), offsets.end).await?;
             }
-            follows = is_outdated;
+            awaits |= self.append(selection, point.offsets.end).await?;
         }
-        let mut awaits = false;
-        for offsets in outdated {
-            awaits |= self.replace(Open::at(offsets.start), offsets.end).await?;
-        }
-        if let Some(first) = self.first_wanted(end..point.offsets.end).await? {
-            let mut open = Open::at(first);
-            if let Some(last) = self.kept().batches.last().filter(|it| it.piece.size_bytes < SMALL_PIECE_BYTES).cloned()
-            {
-                let mut again = Open::at(last.first);
-                self.fill(&mut again, last.end).await?;
-                // Otherwise the piece may have the only copy of a batch.
-                if again.lacking == 0 {
-                    open = again;
-                }
-            }
-            awaits |= self.replace(open, point.offsets.end).await?;
-        }
-        let kept = self.kept();
-        kept.end = kept.end.max(point.offsets.end);
-        (kept.erased_through, kept.rewritten_below) = (point.height, point.tree_size);
+        let kept = self.kept(origin);
+        (kept.end, kept.erased_through, kept.rewritten_below) = (settled, point.height, point.tree_size);
         Ok(awaits)
     }
 
+    /// The offsets to write again, up to the end of the last piece. Neighbours are written together, so that what compaction has
+    /// shrunk is joined.
+    async fn outdated(&mut self, selection: Selection<'_>, may_differ: bool) -> Result<Vec<Range<Offset>>, Failure> {
+        let Kept { batches: earlier, end: settled, .. } = self.kept(selection.origin).clone();
+        let mut outdated: Vec<Range<Offset>> = Vec::new();
+        let mut follows = false;
+        let mut note = |offsets: Range<Offset>, is_outdated: bool| {
+            match outdated.last_mut() {
+                _ if !is_outdated => {}
+                Some(last) if follows => last.end = offsets.end,
+                _ => outdated.push(offsets),
+            }
+            follows = is_outdated;
+        };
+        let mut covered = settled;
+        for batches in &earlier {
+            // We may have signed for earlier batches after later ones.
+            if let Some(first) = selection.first(covered..batches.first).await? {
+                note(first..batches.first, true);
+            }
+            covered = covered.max(batches.end);
+            let is_doubtful =
+                may_differ || batches.end > settled || batches.first < self.replica.reader.log_start_offset();
+            let is_outdated = batches.lacking > 0
+                || self.unusable.contains(&batches.piece.digest)
+                || is_doubtful && self.fingerprint(selection, batches.offsets()).await? != batches.fingerprint;
+            note(batches.offsets(), is_outdated);
+        }
+        Ok(outdated)
+    }
+
+    /// Adds the batches after the last piece, up to an offset.
+    async fn append(&mut self, selection: Selection<'_>, end: Offset) -> Result<bool, Failure> {
+        let kept = self.kept(selection.origin);
+        let last = kept.batches.last().cloned();
+        let covered = last.as_ref().map_or(kept.end, |last| last.end.max(kept.end));
+        let Some(first) = selection.first(covered..end).await? else { return Ok(false) };
+        let mut open = Open::at(first);
+        if let Some(last) = last.filter(|it| it.piece.size_bytes < SMALL_PIECE_BYTES) {
+            let mut again = Open::at(last.first);
+            self.fill(selection, &mut again, last.end).await?;
+            // Otherwise the piece may have the only copy of a batch.
+            if again.lacking == 0 {
+                open = again;
+            }
+        }
+        self.replace(selection, open, end).await
+    }
+
     /// Sends pieces from the beginning of this one up to an offset, in place of those that the index has there.
-    async fn replace(&mut self, mut open: Open, end: Offset) -> Result<bool, Failure> {
+    async fn replace(&mut self, selection: Selection<'_>, mut open: Open, end: Offset) -> Result<bool, Failure> {
         let mut awaits = false;
         loop {
-            self.fill(&mut open, end).await?;
+            self.fill(selection, &mut open, end).await?;
             let next = Open::at(open.offsets.end);
             let Open { offsets, batches, lacking, awaits: awaits_more, .. } = std::mem::replace(&mut open, next);
             awaits |= awaits_more;
             let mut new = None;
             if !batches.is_empty() || lacking > 0 {
                 let mut fingerprint = Hasher::new(FINGERPRINT);
-                batches.iter().for_each(|batch| fingerprint.update(&batch.commitment.0.0));
-                let (piece, fingerprint) = (self.out.piece(batches).await?, fingerprint.finish());
+                batches.iter().for_each(|(_, batch)| fingerprint.update(&batch.commitment.0.0));
+                let fingerprint = fingerprint.finish();
+                let piece = match selection.origin {
+                    Origin::Sent => self.out.piece(Vec::from_iter(batches.into_iter().map(|(_, batch)| batch))).await?,
+                    Origin::Received => self.out.piece(batches).await?,
+                };
                 new = Some(Batches { piece, first: offsets.start, end: offsets.end, fingerprint, lacking });
             }
-            let kept = self.kept();
+            let kept = self.kept(selection.origin);
             let from = kept.batches.partition_point(|it| it.end <= offsets.start);
             let to = kept.batches.partition_point(|it| it.first < offsets.end).max(from);
             // What is left of a piece stays as a place to be written again, should the run end here.
             let overlapped = kept.batches[from..to].last().filter(|it| it.end > offsets.end);
             let rest = overlapped.map(|it| Batches { first: offsets.end, lacking: 1, ..it.clone() });
             kept.batches.splice(from..to, new.into_iter().chain(rest));
-            kept.end = kept.end.max(offsets.end);
+            if selection.origin == Origin::Sent {
+                kept.end = kept.end.max(offsets.end);
+            }
             self.out.note_progress().await?;
             if offsets.end >= end {
                 return Ok(awaits);
@@ -220,9 +274,11 @@ impl Copier<'_> {
     }
 
     /// Adds batches until the piece is full, or has all before this offset.
-    async fn fill(&self, open: &mut Open, end: Offset) -> Result<(), Failure> {
+    async fn fill(&self, selection: Selection<'_>, open: &mut Open, end: Offset) -> Result<(), Failure> {
+        let reader = &self.replica.reader;
         while open.offsets.end < end && open.size_bytes < PIECE_BYTES {
-            let (mut entries, mut next) = self.wanted(open.offsets.end..end).await?;
+            let Page { mut wanted, mut next, .. } = selection.page(open.offsets.end..end).await?;
+            let entries: Vec<_> = wanted.iter().map(|(entry, _)| entry.clone()).collect();
             let mut size_bytes = open.size_bytes;
             let has_room = |entry: &&Arc<BatchEntry>| {
                 let before = size_bytes;
@@ -230,106 +286,44 @@ impl Copier<'_> {
                 before < PIECE_BYTES
             };
             let count = entries.iter().take_while(has_room).count().min(at_once(&entries));
-            next = entries.split_off(count).first().map_or(next, |later| later.base_offset);
-            let exported = match self.connector {
-                Some(connector) if !entries.is_empty() => connector.export(&entries).await?,
-                _ => Vec::new(),
-            };
-            let (erasures, now_ms) = (self.replica.reader.erasures(), self.node.clock().now_ms());
-            for (entry, batch) in entries.iter().zip(exported) {
+            next = wanted.split_off(count).first().map_or(next, |(later, _)| later.base_offset);
+            selection.complete(&wanted).await?;
+            let exported = selection.connector.export(&wanted).await?;
+            let (erasures, now_ms) = (reader.erasures(), self.node.clock().now_ms());
+            for ((entry, _), batch) in wanted.iter().zip(exported) {
                 // Its payload still holds the erased records.
                 let awaits_rewrite = erasures.await_rewrite(entry);
                 if let Some(batch) = batch.filter(|_| !awaits_rewrite) {
                     open.size_bytes += batch.size_bytes() + BATCH_BYTES;
-                    open.batches.push(batch);
-                } else {
-                    let now = self.replica.reader.entry_at(entry.base_offset)?;
-                    let is_replaced = now.is_none_or(|now| now.send.commitment != entry.send.commitment);
-                    open.lacking += 1;
-                    open.awaits |= awaits_rewrite || is_replaced || now_ms < entry.time_ms + ARRIVES_WITHIN_MS;
+                    open.batches.push((entry.sender.clone(), batch));
+                    continue;
                 }
+                let now = reader.entry_at(entry.base_offset)?;
+                let is_replaced =
+                    now.is_none_or(|now| now.send.commitment != entry.send.commitment || !reader.is_live(&now));
+                // A receiver pulls a rewrite some time after it is ordered, and a copy's key comes after its payload.
+                let is_arriving = selection.origin == Origin::Received
+                    && selection.connector.holdings(std::slice::from_ref(entry)).await?.iter().any(|holding| {
+                        holding.former.is_some() || holding.has_current && entry.send.sealing().is_some()
+                    });
+                open.lacking += 1;
+                open.awaits |=
+                    awaits_rewrite || is_replaced || is_arriving || now_ms < entry.time_ms + ARRIVES_WITHIN_MS;
             }
             open.offsets.end = next;
         }
         Ok(())
     }
 
-    /// The first of the batches within these offsets that a backup should have, and the offset up to which that list is complete.
-    async fn wanted(&self, offsets: Range<Offset>) -> Result<(Vec<Arc<BatchEntry>>, Offset), Failure> {
-        let (reader, Some(connector)) = (&self.replica.reader, self.connector) else {
-            return Ok((Vec::new(), offsets.end));
-        };
-        tokio::task::yield_now().await;
-        let mut entries = reader.entries(offsets.start.max(reader.log_start_offset()), ENTRIES_AT_ONCE)?;
-        let next = entries.last().map_or(offsets.end, |last| offsets.end.min(last.last_offset() + 1));
-        entries.retain(|it| offsets.contains(&it.base_offset) && it.sender == *self.node.org() && reader.is_live(it));
-        entries.retain(|entry| !entry.is_in_place());
-        if !self.is_followed() && !entries.is_empty() {
-            let mut holdings = connector.holdings(&entries).await?.into_iter();
-            entries.retain(|_| holdings.next().is_some_and(|holding| holding.is_whole()));
-        }
-        Ok((entries, next))
-    }
-
-    async fn first_wanted(&self, mut offsets: Range<Offset>) -> Result<Option<Offset>, Failure> {
-        while !offsets.is_empty() {
-            let (entries, next) = self.wanted(offsets.clone()).await?;
-            if let Some(first) = entries.first() {
-                return Ok(Some(first.base_offset));
-            }
-            offsets.start = next;
-        }
-        Ok(None)
-    }
-
     /// The fingerprint that a piece of these offsets should have now.
-    async fn fingerprint(&self, mut offsets: Range<Offset>) -> Result<Digest, Failure> {
+    async fn fingerprint(&self, selection: Selection<'_>, mut offsets: Range<Offset>) -> Result<Digest, Failure> {
         let (mut fingerprint, erasures) = (Hasher::new(FINGERPRINT), self.replica.reader.erasures());
         while !offsets.is_empty() {
-            let (entries, next) = self.wanted(offsets.clone()).await?;
-            let clean = entries.iter().filter(|entry| !erasures.await_rewrite(entry));
-            clean.for_each(|entry| fingerprint.update(&entry.send.commitment.0.0));
+            let Page { wanted, next, .. } = selection.page(offsets.clone()).await?;
+            let clean = wanted.iter().filter(|(entry, _)| !erasures.await_rewrite(entry));
+            clean.for_each(|(_, Commitment(payload))| fingerprint.update(&payload.0));
             offsets.start = next;
         }
         Ok(fingerprint.finish())
-    }
-
-    /// Brings the blocks up to a certified height.
-    async fn copy_chain(&mut self, certified: Height) -> Result<(), Failure> {
-        let (reader, unusable) = (&self.replica.reader, self.unusable);
-        let is_usable = |blocks: &Blocks| !unusable.contains(&blocks.piece.digest);
-        let first = reader.membership_at(1).as_ref().clone();
-        let empty = Chain { cluster: reader.cluster(), first, cut: None, blocks: Vec::new() };
-        let mut chain = self.kept().chain.clone().unwrap_or(empty);
-        chain.blocks.truncate(chain.blocks.iter().take_while(|blocks| is_usable(blocks)).count());
-        if chain.cut.take_if(|cut| !is_usable(cut)).is_some() {
-            chain.blocks.clear();
-        }
-        if let Some((last, cut)) = Stretch::cut(self.node.global(), reader)?
-            && chain.cut.is_none_or(|known| known.last < last)
-        {
-            chain.cut = Some(Blocks { piece: self.out.piece(vec![cut]).await?, last });
-            chain.blocks.retain(|blocks| blocks.last > last);
-        }
-        if chain.height() < certified {
-            chain.blocks.pop_if(|last| last.piece.size_bytes < SMALL_PIECE_BYTES);
-        }
-        loop {
-            let (mut last, mut stretches, mut size_bytes) = (chain.height(), Vec::new(), 0);
-            while last < certified && size_bytes < PIECE_BYTES {
-                let (end, stretch) = Stretch::blocks(reader, last, certified)?;
-                (last, size_bytes) = (end, size_bytes + stretch.size_bytes());
-                stretches.push(stretch);
-                tokio::task::yield_now().await;
-            }
-            if !stretches.is_empty() {
-                chain.blocks.push(Blocks { piece: self.out.piece(stretches).await?, last });
-            }
-            self.kept().chain = Some(chain.clone());
-            self.out.note_progress().await?;
-            if last >= certified {
-                return Ok(());
-            }
-        }
     }
 }

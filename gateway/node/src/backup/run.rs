@@ -4,7 +4,7 @@
 //! offset and no decided transaction is ahead of the records, however long the copying takes.
 
 use super::catch_up::RestoreCatchUp;
-use super::format::{BackupRequest, Frame, Index, IndexError, Lacking, Piece, Signed, State};
+use super::format::{BackupRequest, Batches, Frame, Index, IndexError, Lacking, Piece, Signed, State};
 use super::partition::{Copier, Point};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -21,7 +21,7 @@ use waybill_consensus::node::{Node, ShownBy};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
 use waybill_tasks::spawn_blocking;
-use waybill_types::{Codec, Digest, LedgerId, NodeId, OrgId};
+use waybill_types::{Codec, Digest, LedgerId, NodeId, Offset, OrgId};
 
 /// How long a run waits for the one before it, whose command may be about to hang up.
 const TURN_WITHIN: Duration = Duration::from_secs(5);
@@ -63,6 +63,8 @@ pub struct Backups {
 pub struct Run {
     of: Backups,
     out: Output,
+    /// Whether the backup is to have partners' batches.
+    has_received: bool,
     /// Pieces that must be written again.
     unusable: BTreeSet<Digest>,
     _turn: OwnedMutexGuard<()>,
@@ -142,10 +144,12 @@ impl Backups {
         Backups { node, identity, connector, restore_catch_up, files, turn: Arc::default() }
     }
 
-    /// Checks a request, and waits for its turn. The run will send its [`Frame`]s to `frames`.
+    /// Checks a request, and waits for its turn. The run will send its [`Frame`]s to `frames`. Without `has_received`, it leaves out
+    /// partners' batches.
     pub async fn begin(
         &self,
         BackupRequest { indexes, unusable }: BackupRequest,
+        has_received: bool,
         frames: mpsc::Sender<Bytes>,
     ) -> Result<Run, BeginError> {
         let (node, system) = (&self.node, self.node.global().system());
@@ -173,18 +177,20 @@ impl Backups {
             ledgers: BTreeMap::new(),
             statement: None,
             organisation_entries: 0,
+            received: BTreeMap::new(),
+            evidence: BTreeMap::new(),
         };
         for file in &indexes {
             let earlier = self.check(file)?;
             if (earlier.node, earlier.root) == (index.node, index.root) {
-                index.ledgers = earlier.ledgers;
+                (index.ledgers, index.received, index.evidence) = (earlier.ledgers, earlier.received, earlier.evidence);
             }
         }
         let lock = RootLock::new(&root).ok_or(BeginError::UnusableRoot)?;
         let turn = timeout(TURN_WITHIN, self.turn.clone().lock_owned()).await;
         let _turn = turn.map_err(|_| BeginError::UnderWay)?;
         let out = Output { index, identity: self.identity.clone(), lock, frames, progress_at: Instant::now() };
-        Ok(Run { of: self.clone(), out, unusable, _turn })
+        Ok(Run { of: self.clone(), out, has_received, unusable, _turn })
     }
 
     /// The index in this file, if a backup of this node may replace it. A successor may replace that of a node which the root has dismissed.
@@ -245,13 +251,17 @@ impl Run {
         let state = self.state(organisation).await?;
 
         // As everywhere, only evidence removes anything: a replica may be absent because it has not started yet.
-        self.out.index.ledgers.retain(|ledger, _| !system.is_deleted(ledger.topic));
+        self.out.index.retain(|ledger| !system.is_deleted(ledger.topic));
+        self.out.index.received.retain(|ledger, _| self.has_received && !node.has_dropped(ledger.topic));
+        self.remove_erased_without(&replicas)?;
         let mut pauses_left = SETTLING_MAX.div_duration_f32(SETTLING_PAUSE) as u32;
         for (replica, point) in replicas.iter().zip(points) {
             let what = self.copy_ledger(replica, point, &mut pauses_left).await?;
             lacking.extend(what.map(|what| Lacking { partition: super::describe(&system, replica.ledger), what }));
         }
-        self.out.index.ledgers.retain(|_, kept| !kept.batches.is_empty() || kept.chain.is_some() || kept.end > 0);
+        for all in [&mut self.out.index.ledgers, &mut self.out.index.received] {
+            all.retain(|_, kept| !kept.batches.is_empty() || kept.chain.is_some() || kept.end > 0);
+        }
         if self.out.index.pieces().any(|piece| self.unusable.contains(&piece.digest)) {
             return Err("this node lacks the ledgers to write the damaged files again: see /readyz, or choose another destination".into());
         }
@@ -263,6 +273,24 @@ impl Run {
         Ok(Frame::Done { index: self.out.index.sign(&self.out.identity), lacking })
     }
 
+    /// Of the ledgers that have none of these replicas, removes the pieces of received batches that the global ledger shows to have
+    /// erased or deleted ones. Without a replica they cannot be written again.
+    fn remove_erased_without(&mut self, replicas: &[ReplicaHandle]) -> Result<(), Failure> {
+        let global = self.of.node.global();
+        let running: BTreeSet<_> = replicas.iter().map(|replica| replica.ledger).collect();
+        for (ledger, kept) in self.out.index.received.iter_mut().filter(|(ledger, _)| !running.contains(ledger)) {
+            let mut erasures = global.erasures(*ledger, 0..=Offset::MAX - 1)?;
+            erasures.retain(|erasure| erasure.height > kept.erased_through);
+            let is_gone = |batches: &mut Batches| {
+                batches.end <= global.deleted_before(*ledger)
+                    || erasures.iter().any(|erasure| erasure.first < batches.end && erasure.last >= batches.first)
+            };
+            let first_removed = kept.batches.extract_if(.., is_gone).map(|batches| batches.first).min();
+            kept.end = first_removed.map_or(kept.end, |first| first.min(kept.end));
+        }
+        Ok(())
+    }
+
     /// Returns what the backup lacks of it.
     async fn copy_ledger(
         &mut self,
@@ -270,13 +298,14 @@ impl Run {
         mut point: Point,
         pauses_left: &mut u32,
     ) -> Result<Option<String>, Failure> {
-        let Run { of: Backups { node, connector, .. }, out, unusable, .. } = self;
+        let Run { of: Backups { node, connector, .. }, out, has_received, unusable, .. } = self;
         if replica.lost_blocks().is_some() {
             return Ok(Some(
                 "this node lacks blocks of it, so the backup keeps what it had: see `waybill status`".into(),
             ));
         }
-        let mut copier = Copier { node, connector: connector.as_deref(), replica, unusable, out };
+        let mut copier =
+            Copier { node, connector: connector.as_deref(), replica, has_received: *has_received, unusable, out };
         let mut attempts = 0;
         loop {
             let shortfall = copier.copy(&point).await?;
@@ -289,7 +318,7 @@ impl Run {
                 *pauses_left -= 1;
                 sleep(SETTLING_PAUSE).await;
             }
-            if point.has_chain {
+            if point.is_ours {
                 point = Point::now(node, replica).await;
             }
         }

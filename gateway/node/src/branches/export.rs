@@ -82,7 +82,8 @@ pub(super) async fn write(
         };
         entries.retain(|entry| reader.is_live(entry) && !reader.erasures().await_rewrite(entry));
         let mut openings = BTreeMap::new();
-        for batch in connector.export(&entries).await?.into_iter().flatten() {
+        let payloads: Vec<_> = entries.iter().map(|entry| (entry.clone(), entry.send.commitment)).collect();
+        for batch in connector.export(&payloads).await?.into_iter().flatten() {
             let first = batch.first;
             openings.extend(batch.opening().await.map(|opening| (first, opening)));
         }

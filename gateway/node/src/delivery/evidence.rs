@@ -2,6 +2,7 @@
 
 use super::denials::{self, Denial};
 use super::{Deleted, awaiting, retrieves};
+use crate::backup::RestoreCatchUp;
 use crate::budgets;
 use crate::ledgers::submit_when_ready;
 use crate::siblings::{self, CopyRule};
@@ -22,7 +23,7 @@ use waybill_types::{Commitment, Height, LedgerEntry, LedgerId, NodeId, Offset, O
 const COPIED_AFTER_MS: u64 = 2_000;
 
 /// Writes the connector's evidence to the node's ledgers, and looks it up there.
-pub struct EvidenceLedgers(pub Node, pub CopyRule);
+pub struct EvidenceLedgers(pub Node, pub CopyRule, pub RestoreCatchUp);
 
 impl NodeLedgers for EvidenceLedgers {
     fn report(&self, entries: Vec<(LedgerId, LedgerEntry)>) -> Pending<'_, ()> {
@@ -141,6 +142,18 @@ impl NodeLedgers for EvidenceLedgers {
             Default::default()
         });
         receives.into_keys().collect()
+    }
+
+    fn received(&self, ledger: LedgerId, offsets: RangeInclusive<Offset>) -> Vec<RangeInclusive<Offset>> {
+        let receipts = self.0.global().received(ledger, self.0.org(), offsets).unwrap_or_else(|error| {
+            tracing::error!(parent: &self.0.span_of(ledger), %ledger, %error, "the global ledger cannot be read");
+            Vec::new()
+        });
+        receipts.into_iter().map(|receipt| receipt.first..=receipt.last).collect()
+    }
+
+    fn withholds_received(&self, ledger: LedgerId) -> bool {
+        self.2.withholds(ledger)
     }
 
     fn sealing_key(&self, node: NodeId) -> Option<SealingKey> {

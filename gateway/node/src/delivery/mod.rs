@@ -6,6 +6,7 @@
 //! | [`evidence`], `retrieves` | put what was served and received on the ledgers |
 //! | [`awaiting`] | decides which pulls are kept open for a consumer |
 //! | `unsigned` | finds what was stored just before a crash, and not signed for |
+//! | [`unpulled`] | counts what would never arrive if a partner were removed |
 //! | `denials` | raises alerts about pulls that were not allowed |
 //! | [`claims`] | demands missing batches, and disputes false receipts |
 
@@ -16,6 +17,7 @@ pub mod dial_back;
 pub mod evidence;
 pub mod permissions;
 mod retrieves;
+pub mod unpulled;
 pub(crate) mod unsigned;
 
 use waybill_ledger::partition::Reader;

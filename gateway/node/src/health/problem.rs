@@ -208,19 +208,19 @@ impl Problem {
     pub(super) fn payloads_missing(Shortfall { awaited, at_partners, .. }: Shortfall) -> Self {
         let parts = [
             (awaited, "wait for another of its nodes or a store"),
-            (at_partners, "are only at partners that do not answer"),
+            (at_partners, "are only at partners, who have not supplied them"),
         ];
         let parts: Vec<_> =
             parts.iter().filter(|(count, _)| *count > 0).map(|(count, why)| format!("{count} {why}")).collect();
         Self::new(
             Kind::PayloadsMissing,
-            format!("this node lacks batches that its organisation has sent: {}", parts.join(", and ")),
+            format!("this node lacks batches that its organisation has sent or received: {}", parts.join(", and ")),
         )
     }
 
     pub(super) fn payloads_lost(batches: u64) -> Self {
         let text = format!(
-            "{batches} batch(es) that this organisation has sent are lost, and consumers stop at them: `waybill recover` takes \
+            "{batches} batch(es) that this organisation has sent or received are lost, and consumers stop at them: `waybill recover` takes \
              them from a backup. Otherwise `waybill payload lost` lists them, and lets consumers skip them"
         );
         Self::new(Kind::PayloadsLost, text)
@@ -229,8 +229,9 @@ impl Problem {
     pub(super) fn restored(withheld: &[String]) -> Self {
         let more = if withheld.len() > TOPICS_NAMED_MAX { "; and more" } else { "" };
         let text = format!(
-            "this node was restored from a backup, and serves partners nothing of {} partition(s) until it has caught up on erasures \
-             and revocations ({}{more}): bring back their replicas, or serve them as they are with `waybill restore --confirm`",
+            "this node was restored from a backup, and serves partners nothing of {} partition(s), and its clients none of the \
+             partners' batches there, until it has caught up on erasures and revocations ({}{more}): bring back their replicas, or \
+             serve them as they are with `waybill restore --confirm`",
             withheld.len(),
             withheld[..withheld.len().min(TOPICS_NAMED_MAX)].join("; ")
         );

@@ -2,6 +2,7 @@
 //!
 //! Our own batches there stay, since other readers may need them. So do the ledger's blocks, which are the evidence.
 
+use super::copies::Copies;
 use super::fill::Cursor;
 use super::removal::LISTED_AT_ONCE;
 use super::source::Source;
@@ -50,7 +51,7 @@ impl Work<'_> {
         Ok(true)
     }
 
-    /// Makes [`fill`](super::fill) begin anew once the topic is accepted again, and pull what we have signed for too.
+    /// Makes [`fill`](super::fill) and [`copies`](super::copies) begin anew once the topic is accepted again, and pull what we have signed for too.
     fn forget_pulls(self) -> Result<(), StepError> {
         let notes = self.connector.progress();
         let filled = notes.filled.read::<Cursor>(self.ledger)?.map_or(0, |(next, _)| next);
@@ -59,6 +60,8 @@ impl Work<'_> {
         let end: Offset = filled.max(self.partition.filling.lock().next).max(signed).max(earlier);
         notes.declined.write(self.ledger, &end)?;
         notes.filled.write(self.ledger, &Cursor::default())?;
+        notes.copied.write(self.ledger, &Offset::default())?;
+        *self.partition.copies.lock() = Copies::default();
         self.partition.fills_anew.store(true, Ordering::Relaxed);
         self.partition.wake.send_replace(());
         Ok(())

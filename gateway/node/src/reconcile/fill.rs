@@ -1,13 +1,15 @@
 //! Gets what this node must hold and lacks. Every node with a connector holds all of its organisation's batches. One of them pulls
-//! partners' batches ahead, until the organisation's receipt is on the ledger, and as far as their budgets allow.
+//! partners' batches ahead, until the organisation's receipt is on the ledger, and as far as their budgets allow. From there on they are
+//! left to [`copies`](super::copies).
 //!
 //! Each sender has its own [lane](super::lane), so one that is away does not delay the others.
 
 use super::lane::{Attempt, Kind, Lane, Open, Outcome};
 use super::source::{AT_ONCE, Source};
-use super::{Filling, Shortfall, StepError, Work};
+use super::{Filling, Reconciler, Shortfall, StepError, Work};
 use crate::delivery::unsigned;
 use crate::payloads::at_once;
+use crate::received::Origin;
 use crate::{holds, participation, siblings};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -75,7 +77,7 @@ impl Work<'_> {
                 sleep(RETRY_PAUSE).await;
                 continue;
             }
-            self.all.note_shortfall(self.ledger, Shortfall::default());
+            self.all.note_shortfall(self.ledger, Origin::Sent, Shortfall::default());
             // The sender is the partition's, which outlives this.
             let _ = wake.changed().await;
         }
@@ -148,6 +150,7 @@ impl Work<'_> {
                 }
                 self.all.note_shortfall(
                     self.ledger,
+                    Origin::Sent,
                     filling.lanes.get(self.node.org()).map(Shortfall::of).unwrap_or_default(),
                 );
                 (due_at, filling.cursor())
@@ -205,7 +208,7 @@ impl Work<'_> {
         let (is_ours, end) = (sender == self.node.org(), outcome.end);
         let lacking = |lack| outcome.open.iter().filter(move |it| it.1 == Open::Lacking(lack)).map(|it| it.0.start);
         self.all.outdated.add(self.ledger, lacking(Lack::Outdated));
-        let first_lost = lacking(Lack::Lost).next();
+        let first_lost = outcome.first(Open::Lacking(Lack::Lost));
         let mut filling = self.partition.filling.lock();
         let lane = filling.lanes.entry(sender.clone()).or_default();
         lane.note(attempt, outcome, Instant::now());
@@ -218,6 +221,11 @@ impl Work<'_> {
             let pause = if is_ours { self.stretch(VERIFY_EVERY) } else { PULL_EVERY };
             (pace.fresh_at, pace.fresh_bytes) = (if has_backlog { began } else { began + pause }, 0);
         }
+        self.report_loss(lane, first_lost);
+    }
+
+    /// Raises the alert for the first batch that an attempt has found lost, once the lane has noted that.
+    pub(super) fn report_loss(self, lane: &Lane, first_lost: Option<Offset>) {
         // Once could be a batch that its holder has just rewritten, or a node that has just joined.
         let is_news = |offset| lane.runs().any(|run| run.offsets.contains(&offset) && run.attempts == 2);
         // The payloads of a branch are destroyed while its replica is halted.
@@ -339,13 +347,7 @@ impl Work<'_> {
     /// See [`Connector::obtain`](waybill_connector::Connector::obtain).
     pub(super) async fn obtain(self, reader: &Reader, entries: &[Arc<BatchEntry>]) -> Vec<Result<(), Lack>> {
         let Some(first) = entries.first() else { return Vec::new() };
-        let turns = self
-            .all
-            .pulling
-            .lock()
-            .entry(first.sender.clone())
-            .or_insert_with(|| Arc::new(Semaphore::new(PAGES_PER_SENDER)))
-            .clone();
+        let turns = self.all.turns_at(&first.sender);
         let _turn = turns.acquire().await;
         // A hold or a revocation may have come during the wait, or other partitions have used up the budget.
         let is_allowed = first.sender == *self.node.org()
@@ -381,6 +383,13 @@ impl Work<'_> {
             let mut held = self.all.held_by(sibling, self.ledger, &lost).await.into_iter();
             outcomes.into_iter().filter(|_| held.next() != Some(false)).for_each(|got| *got = Err(Lack::Unavailable));
         }
+    }
+}
+
+impl Reconciler {
+    /// Limits the pages that are under way from an organisation's nodes.
+    pub(super) fn turns_at(&self, org: &OrgId) -> Arc<Semaphore> {
+        self.pulling.lock().entry(org.clone()).or_insert_with(|| Arc::new(Semaphore::new(PAGES_PER_SENDER))).clone()
     }
 }
 

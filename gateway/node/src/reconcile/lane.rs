@@ -21,6 +21,8 @@ pub(super) enum Open {
     Reserved,
     /// It is a partner's, and our receipt is not on the ledger yet.
     Unsigned,
+    /// It is a partner's, and we have signed only for later ones. It is due when it is [resumed](Lane::resume).
+    PassedOver,
     /// An attempt has failed.
     Lacking(Lack),
 }
@@ -30,7 +32,7 @@ impl Open {
     fn pause(self, attempts: u32) -> Duration {
         let (first_ms, max_ms) = match self {
             Open::Arriving => (500, 500),
-            Open::Reserved => (u32::MAX.into(), u64::MAX),
+            Open::Reserved | Open::PassedOver => (u32::MAX.into(), u64::MAX),
             Open::Unsigned => (5_000, 30_000),
             Open::Lacking(Lack::Unavailable) => (500, 15_000),
             Open::Lacking(Lack::Refused | Lack::AtPartners | Lack::Outdated | Lack::Lost) => (1_000, 600_000),
@@ -76,6 +78,13 @@ pub(super) struct Outcome {
     pub end: Offset,
     /// Those that stay open, ascending. Each says whether the attempt's batch before it is in this list too.
     pub open: Vec<(Range<Offset>, Open, bool)>,
+}
+
+impl Outcome {
+    /// The first offset that stays open for this reason.
+    pub fn first(&self, reason: Open) -> Option<Offset> {
+        self.open.iter().find(|(_, open, _)| *open == reason).map(|(offsets, ..)| offsets.start)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -133,6 +142,13 @@ impl Lane {
     pub fn hurry(&mut self, now: Instant) {
         let failed = self.runs.values_mut().filter(|run| matches!(run.open, Open::Lacking(_)));
         failed.for_each(|run| run.due = run.due.min(now));
+    }
+
+    /// Makes the runs due that begin at these offsets.
+    pub fn resume(&mut self, starts: &[Offset], now: Instant) {
+        for start in starts {
+            self.runs.entry(*start).and_modify(|run| run.due = now);
+        }
     }
 
     /// When there is next something to do, if fresh offsets may be looked at from `fresh_at` on.

@@ -1,30 +1,36 @@
-//! Our own batches that are lost, and giving them up so that consumers go on behind them.
+//! The sent and received batches that are lost, and giving them up so that consumers go on behind them.
 //!
-//! Giving up is an erasure. So every organisation's consumers skip the batches, and the ledger says who gave them up and when.
+//! Giving up our own is an erasure. So every organisation's consumers skip the batches, and the ledger says who gave them up and when.
+//! Giving up [received ones](crate::received) concerns only our consumers.
 
 use super::fill::page;
-use super::lane::{Attempt, Kind, Open};
+use super::lane::{Attempt, Kind, Lane, Open};
 use super::{Reconciler, StepError, Work};
 use crate::deletion::erase::{EraseError, erase};
 use crate::ledgers::{Ledgers, Partition};
 use crate::payloads::at_once;
+use crate::received;
+use crate::received::Origin;
 use std::error::Error;
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 use tokio::time::Instant;
 pub use waybill_connector::Lack;
 use waybill_ledger::partition::Reader;
+use waybill_protocol::error::Refusal;
 use waybill_types::{LedgerId, Offset, OrgId, TopicId};
 
 /// What the ledger and its readers are told.
 const REASON: &str = "the sender has lost these records";
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Consecutive batches of ours that this node cannot get.
+/// Consecutive batches that this node should have, and cannot get.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
     /// The partition.
     pub ledger: LedgerId,
+    /// Whether we have sent or received them.
+    pub origin: Origin,
     /// Their offsets. Other senders' batches may lie in between.
     pub offsets: Range<Offset>,
     /// How many they are.
@@ -45,6 +51,9 @@ pub enum GiveUpError {
     /// Their erasure has failed.
     #[error(transparent)]
     NotErased(#[from] EraseError),
+    /// The organisation's ledger has not taken the offsets of received ones.
+    #[error("our nodes cannot note that received batches are given up ({0:?}): try again")]
+    NotNoted(Refusal),
 }
 
 impl Reconciler {
@@ -52,25 +61,16 @@ impl Reconciler {
     pub fn losses(&self) -> Vec<Loss> {
         let mut losses: Vec<Loss> = Vec::new();
         for partition in self.partitions() {
-            let (ledger, filling) = (partition.ledger, partition.filling.lock());
-            for run in filling.lanes.get(self.node.org()).into_iter().flat_map(|lane| lane.runs()) {
-                let lack = match run.open {
-                    Open::Lacking(lack @ (Lack::Lost | Lack::AtPartners)) => lack,
-                    Open::Lacking(Lack::Unavailable) if run.attempts > 1 => Lack::Unavailable,
-                    _ => continue,
-                };
-                match losses.last_mut() {
-                    Some(last) if (last.ledger, last.offsets.end, last.lack) == (ledger, run.offsets.start, lack) => {
-                        (last.offsets.end, last.batches) = (run.offsets.end, last.batches + run.batches);
-                    }
-                    _ => losses.push(Loss { ledger, offsets: run.offsets.clone(), batches: run.batches, lack }),
-                }
+            if let Some(lane) = partition.filling.lock().lanes.get(self.node.org()) {
+                losses.extend(losses_in(lane, partition.ledger, Origin::Sent));
             }
+            losses.extend(losses_in(&partition.copies.lock().lane, partition.ledger, Origin::Received));
         }
+        losses.sort_by_key(|loss| (loss.ledger, loss.offsets.start));
         losses
     }
 
-    /// Erases a topic's lost batches, after looking for each once more. `without_partners` includes those that an absent partner may
+    /// Gives up a topic's lost batches, after looking for each once more. `without_partners` includes those that an absent partner may
     /// have. Returns how many there were.
     pub async fn give_up(&self, ledgers: &Ledgers, topic: TopicId, without_partners: bool) -> Result<u64, GiveUpError> {
         let (Some(topic), mut count) = (ledgers.system().topic(topic).cloned(), 0) else { return Ok(0) };
@@ -81,6 +81,17 @@ impl Reconciler {
             let index = loss.ledger.partition as i32;
             let partition = ledgers.partition(&topic, index).map_err(|_| GiveUpError::PartitionNotServed(index))?;
             let Some(shared) = self.partition(loss.ledger) else { continue };
+            if loss.origin == Origin::Received {
+                let lost = self.work(&shared).confirm_received(&partition.replica, loss.offsets, is_lost).await;
+                let lost = lost.map_err(|error| GiveUpError::SearchFailed(error.into()))?;
+                if !lost.is_empty() {
+                    let ranges = lost.iter().map(|(offsets, _)| offsets.start..=offsets.end - 1).collect::<Vec<_>>();
+                    received::give_up(ledgers, &partition.replica, ranges).await.map_err(GiveUpError::NotNoted)?;
+                    shared.wake.send_replace(());
+                }
+                count += lost.iter().map(|(_, batches)| batches).sum::<u64>();
+                continue;
+            }
             let lost = self.work(&shared).confirm(&partition.replica.reader, loss.offsets, is_lost).await;
             for (offsets, batches) in lost.map_err(|error| GiveUpError::SearchFailed(error.into()))? {
                 for offsets in not_erased(&partition, &ledgers.org, offsets) {
@@ -122,6 +133,24 @@ impl Work<'_> {
             }
         }
     }
+}
+
+fn losses_in(lane: &Lane, ledger: LedgerId, origin: Origin) -> Vec<Loss> {
+    let mut losses: Vec<Loss> = Vec::new();
+    for run in lane.runs() {
+        let lack = match run.open {
+            Open::Lacking(lack @ (Lack::Lost | Lack::AtPartners)) => lack,
+            Open::Lacking(Lack::Unavailable) if run.attempts > 1 => Lack::Unavailable,
+            _ => continue,
+        };
+        match losses.last_mut() {
+            Some(last) if (last.offsets.end, last.lack) == (run.offsets.start, lack) => {
+                (last.offsets.end, last.batches) = (run.offsets.end, last.batches + run.batches);
+            }
+            _ => losses.push(Loss { ledger, origin, offsets: run.offsets.clone(), batches: run.batches, lack }),
+        }
+    }
+    losses
 }
 
 /// The parts of a range that a new erasure may name.

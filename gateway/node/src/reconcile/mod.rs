@@ -6,6 +6,7 @@
 //! | module | makes the stores |
 //! |---|---|
 //! | `fill`, `lane` | hold our organisation's batches, and the partners' that we pull ahead |
+//! | `copies` | hold the partners' batches that our organisation has signed for |
 //! | [`cleaner::replace`](crate::deletion::cleaner) | hold rewritten batches in place of the old ones |
 //! | `removal` | lose what is before the log start, or of a deleted topic |
 //! | `drops` | lose the files that are dropped |
@@ -27,6 +28,7 @@
 //! Something is destroyed only on evidence. That no entry names a payload is none: it may be about to be ordered, or this copy of the
 //! ledger may be behind or cut.
 
+mod copies;
 mod counting;
 mod declined;
 mod drops;
@@ -46,6 +48,7 @@ mod status;
 pub use status::{Copying, Refusing, Shortfall, Status, mark_if_new};
 
 use crate::deletion::cleaner::{self, CleanError, Outdated};
+use crate::received::Origin;
 use crate::retry::Retry;
 use lane::Lane;
 use parking_lot::Mutex;
@@ -134,6 +137,8 @@ struct Partition {
     filling: Mutex<Filling>,
     /// Set when that no longer holds, because copies were dropped.
     fills_anew: AtomicBool,
+    /// What may be missing of the batches that we have signed for.
+    copies: Mutex<copies::Copies>,
     /// Whether payloads have been proposed since the last search for orphans. A late copy comes without any change of the ledger.
     has_proposed: AtomicBool,
     /// The erasures that this node has carried out.
@@ -146,9 +151,9 @@ struct Partition {
 
 impl Partition {
     fn new(ledger: LedgerId) -> Arc<Self> {
-        let (wake, filling, fills_anew, has_proposed, erased, heard) = Default::default();
+        let (wake, filling, fills_anew, copies, has_proposed, erased, heard) = Default::default();
         let fence = Arc::new(Semaphore::new(1));
-        Arc::new(Partition { ledger, wake, filling, fills_anew, has_proposed, erased, heard, fence })
+        Arc::new(Partition { ledger, wake, filling, fills_anew, copies, has_proposed, erased, heard, fence })
     }
 }
 
@@ -268,10 +273,13 @@ impl Reconciler {
 
     fn reopen_missed(&self) {
         for missed in self.connector.take_missed().chunk_by(|left, right| left.0 == right.0) {
-            let failed = missed.iter().map(|(_, first, last)| (*first..last + 1, Lack::Unavailable)).collect();
-            if let Some(partition) = self.partition(missed[0].0) {
-                self.work(&partition).reopen(failed);
-            }
+            let ledger = missed[0].0;
+            let Some((partition, replica)) = self.partition(ledger).zip(self.node.replica(ledger)) else { continue };
+            let is_received = |offsets: &std::ops::Range<Offset>| matches!(replica.reader.entry_at(offsets.start), Ok(Some(entry)) if entry.sender != *self.node.org());
+            let (received, sent): (Vec<_>, Vec<_>) =
+                missed.iter().map(|(_, first, last)| *first..last + 1).partition(is_received);
+            self.work(&partition).reopen(sent.into_iter().map(|offsets| (offsets, Lack::Unavailable)).collect());
+            self.work(&partition).reopen_received(received);
         }
     }
 
@@ -323,9 +331,12 @@ impl PartitionWorker {
         let work = all.work(&partition);
         tokio::select! {
             () = work.keep_filling() => {}
+            () = work.keep_copying() => {}
             () = work.keep_disposing() => {}
         }
-        all.note_shortfall(partition.ledger, Shortfall::default());
+        for origin in [Origin::Sent, Origin::Received] {
+            all.note_shortfall(partition.ledger, origin, Shortfall::default());
+        }
         all.connector.forget(partition.ledger);
         all.partitions.lock().remove(&partition.ledger);
     }

@@ -1,4 +1,4 @@
-//! Counts the batches that an organisation would lose with some of its nodes, before a change of the network dismisses them.
+//! Counts the sent and received batches that an organisation would lose with some of its nodes, before a change of the network dismisses them.
 //!
 //! Each of its nodes counts by what it knows. One that stays starts from the batches that it lacks, and one that leaves from those
 //! that it has. Partners' copies do not count: partners may drop them at any time.
@@ -6,16 +6,19 @@
 use super::fill::page;
 use super::lane::{Attempt, Kind, Lane, Open};
 use super::{Partition, Reconciler, Source, StepError};
+use crate::received::Want;
 use crate::siblings;
 use futures_util::future::join_all;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
-use waybill_connector::Lack;
+use waybill_connector::{Holding, Lack};
 use waybill_consensus::node::Node;
 use waybill_consensus::peers::Service;
-use waybill_ledger::partition::BatchEntry;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_types::network::OrganisationNodes;
 use waybill_types::{Codec, LedgerId, NodeId, Offset, codec_struct};
 
@@ -25,6 +28,8 @@ const SIBLING_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between noting where the logs end and counting, in which copies that are under way arrive.
 const COPIED_AFTER: Duration = Duration::from_millis(500);
+/// Our other nodes copy received batches within about this time of learning of the receipt.
+const RECEIVED_COPIED_AFTER: Duration = Duration::from_secs(2);
 
 /// How many batches only the leaving nodes have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -99,9 +104,49 @@ pub(super) fn answer_others(reconciler: &Arc<Reconciler>) {
     });
 }
 
+/// One node's count.
+struct Counting<'a> {
+    all: &'a Reconciler,
+    /// The other nodes that stay, and respond.
+    others: Vec<NodeId>,
+    is_leaving: bool,
+    until: Instant,
+}
+
+impl Counting<'_> {
+    /// Counts those batches within the ranges that `select` keeps, and that no node has which stays.
+    async fn add(
+        &self,
+        count: &mut OnlyCopies,
+        reader: &Reader,
+        mut ranges: Vec<Range<Offset>>,
+        select: impl Fn(Vec<Arc<BatchEntry>>) -> Result<Vec<Arc<BatchEntry>>, StepError>,
+    ) -> Result<(), StepError> {
+        while let Some(next) = ranges.first().map(|range| range.start) {
+            if Instant::now() >= self.until {
+                count.is_exact = false;
+                break;
+            }
+            let (entries, end) = page(reader, &Attempt { ranges: ranges.clone(), kind: Kind::Repeated }, Offset::MAX)?;
+            ranges.iter_mut().for_each(|range| range.start = range.start.max(end));
+            ranges.retain(|range| !range.is_empty() && end > next);
+            let mut entries = select(entries)?;
+            let mut here = self.all.has_each(&entries).await?.into_iter();
+            entries.retain(|_| here.next() == Some(self.is_leaving));
+            for other in &self.others {
+                let mut there = self.all.held_by(*other, reader.ledger(), &entries).await.into_iter();
+                entries.retain(|_| there.next() != Some(true));
+            }
+            count.batches += entries.len() as u64;
+        }
+        Ok(())
+    }
+}
+
 impl Reconciler {
     async fn only_copies(&self, leaving: &[NodeId]) -> Result<OnlyCopies, StepError> {
-        let (node, until, mut batches) = (&self.node, Instant::now() + COUNT_FOR, 0);
+        let (node, until) = (&self.node, Instant::now() + COUNT_FOR);
+        let mut count = OnlyCopies { batches: 0, is_exact: true };
         let is_leaving = leaving.contains(&node.id());
         let mut others = siblings::connectors(node);
         others.retain(|other| !leaving.contains(other) && node.responds(*other));
@@ -110,7 +155,14 @@ impl Reconciler {
             Some((partition, reader.log_end_offset(), reader))
         };
         let partitions: Vec<_> = self.partitions().into_iter().filter_map(with_end).collect();
-        sleep(COPIED_AFTER).await;
+        let mut received = Vec::new();
+        for partition in self.partitions() {
+            let last = node.global().last_received(partition.ledger, node.org())?;
+            received
+                .extend(node.replica(partition.ledger).zip(last).map(|(replica, last)| (partition, replica, last + 1)));
+        }
+        sleep(if is_leaving && !received.is_empty() { RECEIVED_COPIED_AFTER } else { COPIED_AFTER }).await;
+        let counting = Counting { all: self, others, is_leaving, until };
         for (partition, log_end, reader) in partitions {
             let mut ranges = Vec::new();
             {
@@ -129,30 +181,42 @@ impl Reconciler {
                 ranges.push(unseen..log_end);
                 ranges.retain(|range| range.start < log_end);
             }
-            while let Some(next) = ranges.first().map(|range| range.start) {
-                if Instant::now() >= until {
-                    return Ok(OnlyCopies { batches, is_exact: false });
-                }
-                let (mut entries, end) =
-                    page(&reader, &Attempt { ranges: ranges.clone(), kind: Kind::Repeated }, Offset::MAX)?;
-                ranges.iter_mut().for_each(|range| range.start = range.start.max(end));
-                ranges.retain(|range| !range.is_empty() && end > next);
+            let sent = |mut entries: Vec<Arc<BatchEntry>>| {
                 entries.retain(|entry| entry.sender == *node.org() && reader.is_live(entry) && !entry.is_in_place());
-                let mut here = self.has_each(&entries).await?.into_iter();
-                entries.retain(|_| here.next() == Some(is_leaving));
-                for other in &others {
-                    let mut there = self.held_by(*other, partition.ledger, &entries).await.into_iter();
-                    entries.retain(|_| there.next() != Some(true));
-                }
-                batches += entries.len() as u64;
-            }
+                Ok(entries)
+            };
+            counting.add(&mut count, &reader, ranges, sent).await?;
         }
-        Ok(OnlyCopies { batches, is_exact: true })
+        for (partition, replica, end) in received {
+            let ranges = match is_leaving {
+                true => std::iter::once(0..end).collect(),
+                false => {
+                    let copies = partition.copies.lock();
+                    let awaited = copies.lane.runs().filter(|run| run.open == Open::Lacking(Lack::Unavailable));
+                    awaited.map(|run| run.offsets.clone()).collect()
+                }
+            };
+            counting
+                .add(&mut count, &replica.reader, ranges, |entries| self.signed(&partition, &replica, entries))
+                .await?;
+        }
+        Ok(count)
     }
 
-    /// Whether each batch can be read here. An earlier payload has all the records of the current one.
+    /// Those of the entries that we have signed for, and still want.
+    fn signed(
+        &self,
+        partition: &Partition,
+        replica: &ReplicaHandle,
+        entries: Vec<Arc<BatchEntry>>,
+    ) -> Result<Vec<Arc<BatchEntry>>, StepError> {
+        let wanted = self.work(partition).wanted_copies(replica, entries)?;
+        Ok(wanted.into_iter().filter(|(_, want)| *want > Want::Unsigned).map(|(entry, _)| entry).collect())
+    }
+
+    /// Whether each batch can be read here.
     pub(super) async fn has_each(&self, entries: &[Arc<BatchEntry>]) -> Result<Vec<bool>, StepError> {
-        Ok(self.connector.holdings(entries).await?.iter().map(|held| held.is_whole() || held.can_read_former).collect())
+        Ok(self.connector.holdings(entries).await?.iter().map(Holding::is_readable).collect())
     }
 
     /// The same for another node, as far as it says. Releases up to 0.2 say nothing, and are taken to have their copies.

@@ -4,6 +4,7 @@
 use super::source::{AT_ONCE, Source};
 use super::{Partition, Reconciler, StepError, Work};
 use crate::payloads::at_once;
+use crate::received::Want;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -123,7 +124,7 @@ impl Work<'_> {
         Ok(named)
     }
 
-    /// Destroys stale payloads at these offsets, and reads our own batches there, which restores those that are damaged or missing.
+    /// Destroys stale payloads at these offsets, and has the sent and received ones restored that are damaged or missing.
     async fn verify(
         self,
         replica: &ReplicaHandle,
@@ -145,6 +146,13 @@ impl Work<'_> {
             self.connector.examine(&here.drain(..at_once(&here)).collect::<Vec<_>>()).await?;
             pace.rest().await;
         }
+        let mut received = self.wanted_copies(replica, held.iter().map(|(entry, _)| entry.clone()).collect())?;
+        received.retain(|(_, want)| *want > Want::Unsigned);
+        let received: Vec<_> = received.into_iter().map(|(entry, _)| entry).collect();
+        // Looked up again, since a damaged copy has just been removed.
+        let missing = received.iter().zip(self.all.has_each(&received).await?).filter(|(_, is_here)| !is_here);
+        self.reopen_received(missing.map(|(entry, _)| entry.base_offset..entry.last_offset() + 1).collect());
+
         held.retain(|(entry, holding)| entry.sender == *org && reader.is_live(entry) && (reads || !holding.is_whole()));
         let mut left: Vec<_> = held.into_iter().map(|(entry, _)| entry).filter(|it| !it.is_in_place()).collect();
         while !left.is_empty() && Source::of(self.node, self.ledger).replica().is_some() {

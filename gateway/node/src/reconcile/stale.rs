@@ -3,6 +3,7 @@
 
 use super::source::Source;
 use super::{StepError, Work};
+use crate::received;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -35,7 +36,11 @@ impl Work<'_> {
                 dropped.extend(holding.has_current.then(|| entry.clone()));
             } else if holding.former.is_some() && !(keeps_erased && erasures.newest_in(entry) > 0) {
                 if entry.sender != *self.node.org() {
-                    partners.push(entry.clone());
+                    // Nothing will replace an earlier payload that another of our nodes has passed on.
+                    let is_last = !holding.is_whole()
+                        && erasures.newest_in(entry) == 0
+                        && !received::can_come_from(self.node, self.ledger.topic, &entry.sender);
+                    partners.extend((!is_last).then(|| entry.clone()));
                 } else if holding.is_whole() {
                     stale.extend(Removal::former_of(entry));
                 }

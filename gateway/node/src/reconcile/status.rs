@@ -4,6 +4,7 @@ use super::Reconciler;
 use super::lane::{Lane, Open};
 use crate::newest;
 use crate::policy::settings::min_insync;
+use crate::received::Origin;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +18,7 @@ use waybill_consensus::replica::ReplicaHandle;
 use waybill_storage::files::{self, Readers};
 use waybill_storage::journal::Journal;
 use waybill_types::access::PartnerOperation;
-use waybill_types::{LedgerId, Membership, Offset};
+use waybill_types::{Height, LedgerId, Membership, Offset};
 
 /// In the data directory of a node that has never had all of its organisation's payloads.
 const NEW_FILE: &str = "new";
@@ -59,12 +60,12 @@ pub struct Copying {
     pub offsets_left: Option<u64>,
 }
 
-/// How many of its organisation's batches a node lacks, by who may still have them.
+/// How many of its organisation's sent and received batches a node lacks, by who may still have them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Shortfall {
     /// Another of our nodes may have them, and does not answer, or our own store fails.
     pub awaited: u64,
-    /// None of our nodes has them. A partner that does not answer may.
+    /// None of our nodes has them. A partner may, and has not supplied them.
     pub at_partners: u64,
     /// Nobody has them.
     pub lost: u64,
@@ -73,7 +74,7 @@ pub struct Shortfall {
 #[derive(Default)]
 pub(super) struct Known {
     copying: Option<Copying>,
-    shortfalls: BTreeMap<LedgerId, Shortfall>,
+    shortfalls: BTreeMap<(LedgerId, Origin), Shortfall>,
     failing: Vec<(&'static str, String)>,
 }
 
@@ -144,12 +145,12 @@ impl Reconciler {
         (count > 0).then_some(Refusing::Topics(count))
     }
 
-    pub(super) fn note_shortfall(&self, ledger: LedgerId, shortfall: Shortfall) {
+    pub(super) fn note_shortfall(&self, ledger: LedgerId, origin: Origin, shortfall: Shortfall) {
         let shortfalls = &mut self.status.lock().shortfalls;
         _ = if shortfall == Shortfall::default() {
-            shortfalls.remove(&ledger)
+            shortfalls.remove(&(ledger, origin))
         } else {
-            shortfalls.insert(ledger, shortfall)
+            shortfalls.insert((ledger, origin), shortfall)
         };
     }
 
@@ -157,8 +158,8 @@ impl Reconciler {
         self.status.lock().copying.iter_mut().for_each(|copying| copying.batches += batches);
     }
 
-    /// Where each log ends that may have batches of ours. `None` until this node has all that the network had at the time of the call.
-    async fn log_ends(&self) -> Option<Vec<(LedgerId, Offset)>> {
+    /// Where each log ends that may have batches of ours, and its last certified block. `None` until this node has all that the network had at the time of the call.
+    async fn log_ends(&self) -> Option<Vec<(LedgerId, Offset, Height)>> {
         let (node, global) = (&self.node, self.node.global());
         newest::await_global(node, LEADER_TIMEOUT).await?;
         let system = global.system();
@@ -168,50 +169,71 @@ impl Reconciler {
         let following = node.following();
         for ledger in ours.flat_map(|topic| topic.ledgers()).filter(|it| !following.is_dormant(*it)).collect::<Vec<_>>()
         {
-            // Raft brings nothing of a private topic.
+            let is_at_home = system.is_at_home(ledger.topic);
+            let is_lost = |replicas: Arc<Membership>| system.roster().has_lost(&replicas);
+            let is_orphan = !is_at_home && global.membership_of(ledger).is_some_and(is_lost);
+            // The blocks of lost replicas come with the takeover, which should not wait for itself. A removed owner makes none.
+            let has_owner = system.owner_of(ledger.topic).is_some_and(|owner| system.roster().part(owner).is_some());
+            if is_orphan && (has_owner || !system.rules().know_stranded_ledgers()) {
+                continue;
+            }
+            // Raft brings nothing of a private topic, and only our other nodes may be left to supply an orphan.
             let others = system.roster().nodes_of(node.org()).iter().map(|other| other.id);
             let asked =
-                others.filter(|other| system.is_at_home(ledger.topic) && *other != node.id() && node.responds(*other));
+                others.filter(|other| (is_at_home || is_orphan) && *other != node.id() && node.responds(*other));
             let told = join_all(asked.map(|other| node.height_at(other, ledger, LEADER_TIMEOUT))).await;
-            let height = told.into_iter().flatten().fold(newest::height(node, ledger, LEADER_TIMEOUT).await, Ord::max);
-            // The blocks of lost replicas come with the takeover, which should not wait for itself.
-            let is_lost = |replicas: Arc<Membership>| system.roster().has_lost(&replicas);
-            if height <= 1 || !system.is_at_home(ledger.topic) && global.membership_of(ledger).is_some_and(is_lost) {
+            let newest = if is_orphan { 0 } else { newest::height(node, ledger, LEADER_TIMEOUT).await };
+            let height = told.into_iter().flatten().fold(newest, Ord::max);
+            if height <= 1 {
                 continue;
             }
             timeout(LEADER_TIMEOUT, node.replica(ledger)?.progress().wait_for(|it| it.executed >= height || it.halted))
                 .await
                 .ok()?
                 .ok()?;
-            ends.push((ledger, node.replica(ledger)?.reader.log_end_offset()));
+            let replica = node.replica(ledger)?;
+            let certified = replica.progress().borrow().stable;
+            ends.push((ledger, replica.reader.log_end_offset(), certified));
         }
         Some(ends)
     }
 
     /// How many offsets before `end` may have batches that another of our nodes can still give us.
-    fn offsets_left(&self, ledger: LedgerId, end: Offset) -> u64 {
+    fn offsets_left(&self, ledger: LedgerId, end: Offset, certified: Height) -> u64 {
         if super::Source::of(&self.node, ledger).replica().is_none() {
             return 0;
         }
         let Some(partition) = self.partition(ledger) else { return end.unsigned_abs() };
-        let filling = partition.filling.lock();
-        let lane = filling.lanes.get(self.node.org());
-        let is_awaited = |open, attempts| match open {
-            Open::Lacking(Lack::Lost) => attempts < 2,
-            // The cleaner replaces the batch within seconds, if it can.
-            Open::Lacking(Lack::Outdated) => attempts < 5,
-            open => matches!(open, Open::Arriving | Open::Lacking(Lack::Unavailable)),
+        let global = self.node.global();
+        // Our receipts are read from the global ledger.
+        let received_end = match global.last_received(ledger, self.node.org()) {
+            Ok(last) if global.whole_height(ledger) >= certified => last.map_or(0, |last| end.min(last + 1)),
+            _ => return end.unsigned_abs(),
         };
-        let runs = lane.into_iter().flat_map(Lane::runs).filter(|run| is_awaited(run.open, run.attempts));
-        let ranges = runs
-            .map(|run| run.offsets.clone())
-            .chain(lane.and_then(Lane::fresh))
-            .chain(std::iter::once(filling.next..end));
-        ranges.map(|range| (range.end.min(end) - range.start).max(0).unsigned_abs()).sum()
+        let received = {
+            let copies = partition.copies.lock();
+            awaited_before(received_end, Some(&copies.lane), copies.next)
+        };
+        let filling = partition.filling.lock();
+        awaited_before(end, filling.lanes.get(self.node.org()), filling.next).max(received)
     }
 }
 
-/// Returns when a new node has all that its organisation had sent at its start, as far as that can be had from its other nodes.
+/// How many offsets before `end` a lane has yet to see, or may still get from another of our nodes. `next` is where it ends.
+fn awaited_before(end: Offset, lane: Option<&Lane>, next: Offset) -> u64 {
+    let is_awaited = |open, attempts| match open {
+        Open::Lacking(Lack::Lost) => attempts < 2,
+        // The cleaner replaces the batch within seconds, if it can.
+        Open::Lacking(Lack::Outdated) => attempts < 5,
+        open => matches!(open, Open::Arriving | Open::Lacking(Lack::Unavailable)),
+    };
+    let runs = lane.into_iter().flat_map(Lane::runs).filter(|run| is_awaited(run.open, run.attempts));
+    let ranges =
+        runs.map(|run| run.offsets.clone()).chain(lane.and_then(Lane::fresh)).chain(std::iter::once(next..end));
+    ranges.map(|range| (range.end.min(end) - range.start).max(0).unsigned_abs()).sum()
+}
+
+/// Returns when a new node has all that its organisation had sent and received at its start, as far as that can be had from its other nodes.
 pub(super) async fn await_payloads(all: Arc<Reconciler>) {
     if all.status.lock().copying.is_none() {
         return;
@@ -236,8 +258,9 @@ async fn await_copies(all: &Reconciler) {
         if ends.is_none() {
             ends = all.log_ends().await;
         }
-        let offsets_left =
-            ends.as_ref().map(|ends| ends.iter().map(|(ledger, end)| all.offsets_left(*ledger, *end)).sum());
+        let offsets_left = ends
+            .as_ref()
+            .map(|ends| ends.iter().map(|(ledger, end, certified)| all.offsets_left(*ledger, *end, *certified)).sum());
         if offsets_left == Some(0) {
             return;
         }

@@ -15,7 +15,7 @@ use waybill_connector::{Connector, NetworkContext, Stores};
 use waybill_consensus::node::{Node, Seeding};
 use waybill_consensus::wall_ms;
 use waybill_ledger::genesis::Agreement;
-use waybill_node::backup::{INHERITED_BACKUP_FILE, Index, LastBackup, RestoreState, State};
+use waybill_node::backup::{INHERITED_BACKUP_FILE, Index, LastBackup, RestoreCatchUp, RestoreState, State};
 use waybill_node::branches::{self, Branch, Branches};
 use waybill_node::data_dir;
 use waybill_node::delivery::evidence::EvidenceLedgers;
@@ -138,7 +138,8 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
             network: node.network(),
             tasks: node.tasks().clone(),
         };
-        let evidence = Arc::new(EvidenceLedgers(node.clone(), CopyRule::new(node.clone(), &case.scratch())));
+        let copy_rule = CopyRule::new(node.clone(), &case.scratch());
+        let evidence = Arc::new(EvidenceLedgers(node.clone(), copy_rule, RestoreCatchUp::default()));
         connector = match Connector::open(data, context, evidence, case.directory.settings().payloads).await {
             // The node has met the same error since its reset, so it has taken no batches.
             Err(OpenError::Outdated { .. }) => None,
@@ -251,7 +252,9 @@ impl Handover {
             .ok_or("the backup is that of a successor: this node was replaced already")?
             .clone();
         let root = agreement.roster().part(&lost.org).ok_or("the organisation has left the network")?.org.root_key;
-        let (mut ledgers, pieces) = backup.map(|backup| (backup.index.ledgers, backup.pieces)).unwrap_or_default();
+        let (index, pieces) = backup.map(|backup| (backup.index, backup.pieces)).unzip();
+        let (mut ledgers, received, evidence) =
+            index.map(|index| (index.ledgers, index.received, index.evidence)).unwrap_or_default();
         ledgers.iter_mut().filter(|(ledger, _)| self.unusable.contains(ledger)).for_each(|(_, kept)| kept.chain = None);
         let network = agreement.genesis.network_id();
         let index = Index {
@@ -264,6 +267,8 @@ impl Handover {
             ledgers,
             statement: None,
             organisation_entries: 0,
+            received,
+            evidence,
         };
         Ok(Source {
             index,
@@ -272,7 +277,7 @@ impl Handover {
             lost,
             kept: self.kept.clone(),
             has_own_disk: true,
-            pieces,
+            pieces: pieces.flatten(),
         })
     }
 

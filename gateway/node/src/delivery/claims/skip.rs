@@ -1,10 +1,12 @@
-//! Decides which missing batches our consumers skip: those of an organisation that has left and, if our organisation
-//! chose so for the topic, those that it has claimed as not served.
+//! Decides which missing batches our consumers skip: those that have left with their sender before we had them, those that we have lost
+//! and given up and, if our organisation chose so for the topic, those that it has claimed as not served.
 
 use crate::ledgers::Ledgers;
+use crate::received::{self, Want, Wants};
+use std::sync::Arc;
 use waybill_connector::DeliverError;
 use waybill_connector::pull::PullError;
-use waybill_ledger::organisation::{Answer, Command, Configure, Configured};
+use waybill_ledger::organisation::Configured;
 use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_ledger::state_machine::SystemState;
 use waybill_protocol::error::Refusal;
@@ -22,39 +24,39 @@ pub fn is_chosen(ledgers: &Ledgers, topic: TopicId) -> bool {
 
 /// Makes that choice for all our nodes.
 pub async fn choose(ledgers: &Ledgers, topic: TopicId, skip: bool) -> Result<(), Refusal> {
-    let settings = skip.then(|| (SKIP.0.into(), SKIP.1.into())).into_iter().collect();
-    match ledgers
-        .write_organisation(Command::Configure(Configure { resource: Configured::Reading(topic), settings }))
-        .await?
-    {
-        Answer::Refused(_) => Err(Refusal::LimitReached),
-        _ => Ok(()),
-    }
+    received::choose(ledgers, topic, SKIP.0, skip.then(|| SKIP.1.into())).await
 }
 
 /// Whether consumers skip a batch that has just failed with this error.
-pub fn passes(ledgers: &Ledgers, reader: &Reader, entry: &BatchEntry, error: &DeliverError) -> bool {
+pub fn passes(ledgers: &Ledgers, reader: &Reader, entry: &Arc<BatchEntry>, error: &DeliverError) -> bool {
     let (org, offset, system) = (&ledgers.org, entry.last_offset(), ledgers.system());
     let is_unserved =
         || !is_served_once_received(entry) || reader.receives(offset).is_ok_and(|orgs| !orgs.contains_key(org));
-    let has_one_connector =
-        || system.roster().nodes_of(org).iter().filter(|node| node.connector_address.is_some()).count() == 1;
-    // A time-out may only mean that our inbox is slow. With a receipt, another of our connectors may have the batch.
+    let node = &ledgers.consensus;
+    let is_no_loss = || {
+        let Some(replica) = node.replica(entry.ledger) else { return false };
+        Wants::of(node, &replica, std::slice::from_ref(entry)).is_ok_and(|wants| wants.want(entry) == Want::IfAny)
+    };
+    // A time-out may only mean that our inbox is slow. What we have lost may be in a backup, so consumers wait for the operator.
     let is_orphaned = matches!(error, DeliverError::Pull(PullError::NoConnector { .. } | PullError::PeerLost { .. }))
         && has_left(&system, &entry.sender)
-        && (has_one_connector() || is_unserved());
+        && (is_unserved() || is_no_loss());
+    let is_lost = super::is_senders_fault(error)
+        && received::given_up(node, entry.ledger).iter().any(|range| range.contains(&entry.base_offset));
     let is_given_up = || {
         super::is_senders_fault(error)
             && is_chosen(ledgers, entry.ledger.topic)
             && reader.claims(offset).is_ok_and(|orgs| orgs.contains_key(org))
             && is_unserved()
     };
-    let passes = is_orphaned || is_given_up();
-    if passes {
-        let reason = if is_orphaned { "left" } else { "not-served" };
-        metrics::counter!("waybill_skipped_batches_total", "reason" => reason).increment(1);
-    }
-    passes
+    let reason = match (is_lost, is_orphaned) {
+        (true, _) => "lost",
+        (false, true) => "left",
+        (false, false) if is_given_up() => "not-served",
+        (false, false) => return false,
+    };
+    metrics::counter!("waybill_skipped_batches_total", "reason" => reason).increment(1);
+    true
 }
 
 /// An organisation that our copy of the system ledger has never heard of has just joined.

@@ -1,0 +1,105 @@
+//! Brings a backup's blocks of one ledger up to date, and the countersignatures that receipts show with them.
+
+use super::format::{Blocks, Chain, Evidence, LastBlock};
+use super::partition::{Copier, PIECE_BYTES, SMALL_PIECE_BYTES};
+use super::run::Failure;
+use waybill_consensus::node::Stretch;
+use waybill_types::Height;
+
+/// How many countersigned checkpoints go into one piece. Each takes a few hundred bytes.
+const COUNTERSIGNED_PER_PIECE: usize = 16_384;
+
+impl Copier<'_> {
+    /// Makes the backup begin the ledger anew if its chain is a branch that this node has left.
+    pub(super) fn forget_branch(&mut self) -> Result<(), Failure> {
+        let (reader, ledger) = (&self.replica.reader, self.replica.ledger);
+        let Some(last) = self.out.index.evidence.get(&ledger).and_then(|evidence| evidence.last) else { return Ok(()) };
+        let is_branch = match reader.header(last.height)? {
+            Some(header) => header.hash() != last.head,
+            None => reader.executed_height() < last.height && reader.membership().epoch > last.epoch,
+        };
+        if is_branch {
+            self.out.index.retain(|other| other != ledger);
+        }
+        Ok(())
+    }
+
+    pub(super) fn forget_chain(&mut self) {
+        self.out.index.ledgers.entry(self.replica.ledger).or_default().chain = None;
+        self.out.index.evidence.remove(&self.replica.ledger);
+    }
+
+    /// Brings the blocks up to a certified height.
+    pub(super) async fn copy_chain(&mut self, certified: Height) -> Result<(), Failure> {
+        let (reader, unusable) = (&self.replica.reader, self.unusable);
+        let is_usable = |blocks: &Blocks| !unusable.contains(&blocks.piece.digest);
+        let first = reader.membership_at(1).as_ref().clone();
+        let empty = Chain { cluster: reader.cluster(), first, cut: None, blocks: Vec::new() };
+        let earlier = self.out.index.ledgers.get(&self.replica.ledger).and_then(|kept| kept.chain.clone());
+        let mut chain = earlier.unwrap_or(empty);
+        chain.blocks.truncate(chain.blocks.iter().take_while(|blocks| is_usable(blocks)).count());
+        if chain.cut.take_if(|cut| !is_usable(cut)).is_some() {
+            chain.blocks.clear();
+        }
+        if let Some((last, cut)) = Stretch::cut(self.node.global(), reader)?
+            && chain.cut.is_none_or(|known| known.last < last)
+        {
+            chain.cut = Some(Blocks { piece: self.out.piece(vec![cut]).await?, last });
+            chain.blocks.retain(|blocks| blocks.last > last);
+        }
+        if chain.height() < certified {
+            chain.blocks.pop_if(|last| last.piece.size_bytes < SMALL_PIECE_BYTES);
+        }
+        loop {
+            let (mut last, mut stretches, mut size_bytes) = (chain.height(), Vec::new(), 0);
+            while last < certified && size_bytes < PIECE_BYTES {
+                let (end, stretch) = Stretch::blocks(reader, last, certified)?;
+                (last, size_bytes) = (end, size_bytes + stretch.size_bytes());
+                stretches.push(stretch);
+                tokio::task::yield_now().await;
+            }
+            if !stretches.is_empty() {
+                chain.blocks.push(Blocks { piece: self.out.piece(stretches).await?, last });
+            }
+            self.note_chain(&chain)?;
+            self.out.note_progress().await?;
+            if last >= certified {
+                return self.copy_countersignatures(&chain).await;
+            }
+        }
+    }
+
+    fn note_chain(&mut self, chain: &Chain) -> Result<(), Failure> {
+        let (reader, height) = (&self.replica.reader, chain.height());
+        self.out.index.ledgers.entry(self.replica.ledger).or_default().chain = Some(chain.clone());
+        if let Some(header) = reader.header(height)? {
+            let epoch = reader.membership_at(height).epoch;
+            self.evidence().last = Some(LastBlock { height, epoch, head: header.hash() });
+        }
+        Ok(())
+    }
+
+    /// They arrive after their blocks, so they have pieces of their own.
+    async fn copy_countersignatures(&mut self, chain: &Chain) -> Result<(), Failure> {
+        let (global, ledger) = (self.node.global(), self.replica.ledger);
+        let cut = chain.cut.map_or(0, |cut| cut.last);
+        let mut pieces = self.evidence().countersignatures.clone();
+        pieces.truncate(pieces.iter().take_while(|it| !self.unusable.contains(&it.piece.digest)).count());
+        pieces.retain(|it| it.last > cut);
+        let after = |pieces: &[Blocks]| pieces.last().map_or(cut, |it| it.last) + 1..=chain.height();
+        if !global.countersigned_within(ledger, after(&pieces), 1)?.is_empty() {
+            pieces.pop_if(|last| last.piece.size_bytes < SMALL_PIECE_BYTES);
+        }
+        loop {
+            let records = global.countersigned_within(ledger, after(&pieces), COUNTERSIGNED_PER_PIECE)?;
+            let Some(last) = records.last().map(|record| record.certificate.checkpoint.height) else { break };
+            pieces.push(Blocks { piece: self.out.piece(records).await?, last });
+        }
+        self.evidence().countersignatures = pieces;
+        Ok(())
+    }
+
+    fn evidence(&mut self) -> &mut Evidence {
+        self.out.index.evidence.entry(self.replica.ledger).or_default()
+    }
+}

@@ -1,0 +1,152 @@
+//! Which of a partition's batches a backup should have, and which of their payloads.
+
+use super::run::Failure;
+use crate::received::Origin;
+use crate::received::{Want, Wants};
+use crate::{kept_files, siblings};
+use std::ops::Range;
+use std::sync::Arc;
+use waybill_connector::{Connector, Holding};
+use waybill_consensus::node::Node;
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::partition::BatchEntry;
+use waybill_types::conditions::Sealing;
+use waybill_types::{Commitment, Offset};
+
+const ENTRIES_AT_ONCE: usize = 1024;
+
+/// The sent or the received batches of one partition.
+#[derive(Clone, Copy)]
+pub(super) struct Selection<'a> {
+    pub node: &'a Node,
+    pub connector: &'a Connector,
+    pub replica: &'a ReplicaHandle,
+    pub origin: Origin,
+}
+
+/// What a backup should have of some offsets.
+#[derive(Default)]
+pub(super) struct Page {
+    /// Each batch with the payload to take.
+    pub wanted: Vec<(Arc<BatchEntry>, Commitment)>,
+    /// The offset up to which that list is complete.
+    pub next: Offset,
+    /// The first batch for which the list may change although the ledger does not rewrite, erase or delete it.
+    first_unsettled: Option<Offset>,
+}
+
+impl Selection<'_> {
+    /// The first offset that may have such a batch. Expired files stay for sinks.
+    pub fn start(self) -> Result<Offset, Failure> {
+        let reader = &self.replica.reader;
+        Ok(match self.origin {
+            Origin::Received if reader.has_files() => kept_files::first_readable(self.node, reader)?,
+            _ => reader.log_start_offset(),
+        })
+    }
+
+    /// A replica that no longer follows its ledger hears of no erasure. The stores do, from the global ledger.
+    pub fn is_followed(self) -> bool {
+        let progress = *self.replica.progress().borrow();
+        progress.takes_part() && !progress.halted
+    }
+
+    /// The first of the batches within these offsets.
+    pub async fn page(self, offsets: Range<Offset>) -> Result<Page, Failure> {
+        tokio::task::yield_now().await;
+        let mut entries = self.replica.reader.entries(offsets.start.max(self.start()?), ENTRIES_AT_ONCE)?;
+        let next = entries.last().map_or(offsets.end, |last| offsets.end.min(last.last_offset() + 1));
+        let is_sent = self.origin == Origin::Sent;
+        entries.retain(|entry| offsets.contains(&entry.base_offset) && (entry.sender == *self.node.org()) == is_sent);
+        let page = match self.origin {
+            _ if entries.is_empty() => Page::default(),
+            Origin::Sent => self.sent(entries).await?,
+            Origin::Received => self.received(entries).await?,
+        };
+        Ok(Page { next, ..page })
+    }
+
+    /// The first offset within these that has such a batch.
+    pub async fn first(self, offsets: Range<Offset>) -> Result<Option<Offset>, Failure> {
+        self.search(offsets, |page| Some(page.wanted.first()?.0.base_offset)).await
+    }
+
+    /// The offset up to which these will keep their batches and payloads until the ledger changes them.
+    pub async fn settled_until(self, offsets: Range<Offset>) -> Result<Offset, Failure> {
+        if self.origin == Origin::Sent {
+            return Ok(offsets.end);
+        }
+        Ok(self.search(offsets.clone(), |page| page.first_unsettled).await?.unwrap_or(offsets.end))
+    }
+
+    /// Has our other nodes supply the received batches that one of them has only just signed for.
+    pub async fn complete(self, wanted: &[(Arc<BatchEntry>, Commitment)]) -> Result<(), Failure> {
+        let mut absent: Vec<_> = wanted.iter().map(|(entry, _)| entry.clone()).collect();
+        for sibling in siblings::connectors(self.node) {
+            if self.origin == Origin::Sent || !self.node.responds(sibling) {
+                continue;
+            }
+            let mut holdings = self.connector.holdings(&absent).await?.into_iter();
+            absent.retain(|_| holdings.next().is_some_and(|holding| !holding.is_readable()));
+            // The export shows the outcome.
+            self.connector.copy_from(sibling, &absent, false).await;
+        }
+        Ok(())
+    }
+
+    async fn search(
+        self,
+        mut offsets: Range<Offset>,
+        find: impl Fn(&Page) -> Option<Offset>,
+    ) -> Result<Option<Offset>, Failure> {
+        while !offsets.is_empty() {
+            let page = self.page(offsets.clone()).await?;
+            if let Some(found) = find(&page) {
+                return Ok(Some(found));
+            }
+            offsets.start = page.next;
+        }
+        Ok(None)
+    }
+
+    async fn sent(self, mut entries: Vec<Arc<BatchEntry>>) -> Result<Page, Failure> {
+        entries.retain(|entry| self.replica.reader.is_live(entry) && !entry.is_in_place());
+        if !self.is_followed() {
+            let mut holdings = self.connector.holdings(&entries).await?.into_iter();
+            entries.retain(|_| holdings.next().is_some_and(|holding| holding.is_whole()));
+        }
+        let wanted = entries.iter().map(|entry| (entry.clone(), entry.send.commitment)).collect();
+        Ok(Page { wanted, ..Page::default() })
+    }
+
+    async fn received(self, mut entries: Vec<Arc<BatchEntry>>) -> Result<Page, Failure> {
+        let wants = Wants::of(self.node, self.replica, &entries)?;
+        let mut page = Page::default();
+        let mut unsettled = |entry: &BatchEntry| {
+            page.first_unsettled = Some(page.first_unsettled.map_or(entry.base_offset, |it| it.min(entry.base_offset)));
+        };
+        entries.iter().filter(|entry| wants.want(entry) == Want::Unsigned).take(1).for_each(|entry| unsettled(entry));
+        entries.retain(|entry| wants.want(entry) > Want::Unsigned);
+
+        let holdings = self.connector.holdings(&entries).await?;
+        let mut wanted = Vec::new();
+        for (entry, holding) in entries.into_iter().zip(holdings) {
+            let earlier = self.earlier_payload(&entry, holding);
+            if earlier.is_some() || !holding.is_whole() || !self.replica.reader.is_live(&entry) {
+                unsettled(&entry);
+            }
+            // We may never have had that key.
+            let lacks_only_key = holding.has_current && entry.send.sealing() == Some(Sealing::KeyOnReceipt);
+            let is_owed = wants.want(&entry) == Want::Yes && !lacks_only_key;
+            let payload = earlier.or((holding.is_whole() || is_owed).then_some(entry.send.commitment));
+            wanted.extend(payload.map(|payload| (entry, payload)));
+        }
+        Ok(Page { wanted, ..page })
+    }
+
+    /// The replaced payload that our consumers get until its rewrite has passed the check, unless it has erased records.
+    fn earlier_payload(self, entry: &BatchEntry, holding: Holding) -> Option<Commitment> {
+        let version = entry.former().get(holding.former.filter(|_| holding.can_read_former)?)?;
+        (version.erased_through >= self.replica.reader.erasures().newest_in(entry)).then_some(version.commitment)
+    }
+}

@@ -1,0 +1,345 @@
+//! Gives this node every partner's batch that its organisation [should have](crate::received): from another of our nodes or, where we
+//! pull ahead, from its sender again. Nothing is pulled that we have not signed for.
+//!
+//! One [lane](super::lane) follows our receipts. A batch that they have passed over waits there until one covers it.
+
+use super::fill::page;
+use super::lane::{Attempt, Kind, Lane, Open, Outcome};
+use super::{Shortfall, StepError, Work};
+use crate::payloads::at_once;
+use crate::received::Origin;
+use crate::received::{self, Want, Wants};
+use crate::{holds, siblings};
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+use waybill_connector::store::Disposal;
+use waybill_connector::{Holding, Lack, Removal};
+use waybill_consensus::replica::ReplicaHandle;
+use waybill_ledger::partition::BatchEntry;
+use waybill_types::Offset;
+use waybill_types::conditions::Sealing;
+
+/// The pause after a failure, and while no event would tell of a change.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(2);
+/// A batch in this state is tried again, and is not reported as missing.
+const QUIETLY: Open = Open::Lacking(Lack::Refused);
+
+/// The batches before `next` that we have signed for are here, or in the lane.
+#[derive(Default)]
+pub(super) struct Copies {
+    pub next: Offset,
+    pub lane: Lane,
+    /// What the cursor says. `None` until it is read.
+    noted: Option<Offset>,
+    /// At the last look.
+    given_up: Vec<RangeInclusive<Offset>>,
+}
+
+/// A batch that this node lacks, and what our other nodes have said of it.
+struct Absent {
+    entry: Arc<BatchEntry>,
+    want: Want,
+    /// Whether the payload is here, and only its key is not.
+    has_payload: bool,
+    /// One of our nodes may have it, and has not supplied it.
+    is_awaited: bool,
+    /// One has an earlier payload, which is not copied while the sender may supply the current one.
+    has_earlier: bool,
+}
+
+impl Work<'_> {
+    /// Never returns.
+    pub(super) async fn keep_copying(self) {
+        let mut wake = self.partition.wake.subscribe();
+        let mut hurry = self.all.hurry.subscribe();
+        loop {
+            wake.mark_unchanged();
+            // Boxed, since a node has thousands of idle partitions.
+            let due_at = Box::pin(self.copy_next()).await.unwrap_or_else(|error| {
+                tracing::debug!(ledger = %self.ledger, %error, "cannot look for received batches now");
+                Some(Instant::now() + LOOK_AGAIN_AFTER)
+            });
+            tokio::select! {
+                _ = wake.changed() => {}
+                _ = hurry.changed() => self.partition.copies.lock().lane.hurry(Instant::now()),
+                () = sleep_until(due_at.unwrap_or_else(Instant::now)), if due_at.is_some() => tokio::task::yield_now().await,
+            }
+        }
+    }
+
+    /// Looks again for received batches that were here once, in ascending order.
+    pub(super) fn reopen_received(self, mut missing: Vec<Range<Offset>>) {
+        let mut copies = self.partition.copies.lock();
+        missing.retain(|offsets| offsets.end <= copies.next);
+        if !missing.is_empty() {
+            copies
+                .lane
+                .reopen(missing.into_iter().map(|offsets| (offsets, Lack::Unavailable)).collect(), Instant::now());
+            self.partition.wake.send_replace(());
+        }
+    }
+
+    /// Makes one attempt, if one is due. Returns when the next is.
+    async fn copy_next(self) -> Result<Option<Instant>, StepError> {
+        let (global, notes) = (self.node.global(), &self.connector.progress().copied);
+        let is_wanted = !global.system().is_deleted(self.ledger.topic) && !self.node.has_dropped(self.ledger.topic);
+        let replica = self.node.replica(self.ledger).filter(|_| is_wanted);
+        let last = if replica.is_some() { global.last_received(self.ledger, self.node.org())? } else { None };
+        let (Some(replica), Some(last)) = (replica, last) else {
+            *self.partition.copies.lock() = Copies::default();
+            self.all.note_shortfall(self.ledger, Origin::Received, Shortfall::default());
+            return Ok(None);
+        };
+
+        let began = Instant::now();
+        if let Some(attempt) = self.next_attempt(&replica, last + 1, began)? {
+            let outcome = self.copy_page(&replica, &attempt).await?;
+            let first_lost = outcome.first(Open::Lacking(Lack::Lost));
+            let lane = &mut self.partition.copies.lock().lane;
+            lane.note(&attempt, outcome, Instant::now());
+            self.report_loss(lane, first_lost);
+        }
+
+        let mut copies = self.partition.copies.lock();
+        let start = copies.lane.start().unwrap_or(copies.next);
+        if copies.noted.is_some_and(|noted| noted != start) {
+            notes.write(self.ledger, &start)?;
+            copies.noted = Some(start);
+        }
+        let shortfall = Shortfall::of(&copies.lane);
+        self.all.note_shortfall(self.ledger, Origin::Received, shortfall);
+        // Nothing tells us when the replica has caught up with the global ledger, or another node has given batches up.
+        let must_look = copies.next <= last || shortfall != Shortfall::default();
+        Ok(copies.lane.due_at(began).into_iter().chain(must_look.then(|| began + LOOK_AGAIN_AFTER)).min())
+    }
+
+    /// Brings the lane up to date with our receipts, which end before `end`.
+    fn next_attempt(self, replica: &ReplicaHandle, end: Offset, now: Instant) -> Result<Option<Attempt>, StepError> {
+        let reader = &replica.reader;
+        let given_up = received::given_up(self.node, self.ledger);
+        let copies = &mut *self.partition.copies.lock();
+        if copies.noted.is_none() {
+            copies.next = self.connector.progress().copied.read(self.ledger)?.unwrap_or(0);
+            copies.noted = Some(copies.next);
+        }
+        let end = end.min(reader.log_end_offset());
+        if copies.next < end {
+            copies.lane.extend(copies.next..end);
+            copies.next = end;
+        }
+        copies.lane.cut(reader.log_start_offset());
+        if std::mem::replace(&mut copies.given_up, given_up) != copies.given_up {
+            copies.lane.hurry(now);
+        }
+        let mut signed = Vec::new();
+        for run in copies.lane.runs().filter(|run| run.open == Open::PassedOver) {
+            let offsets = run.offsets.start..=run.offsets.end - 1;
+            if !self.node.global().received(self.ledger, self.node.org(), offsets)?.is_empty() {
+                signed.push(run.offsets.start);
+            }
+        }
+        copies.lane.resume(&signed, now);
+        Ok(copies.lane.attempt(now, now))
+    }
+
+    /// Gets the first batches of an attempt, as many as fit into memory together.
+    pub(super) async fn copy_page(self, replica: &ReplicaHandle, attempt: &Attempt) -> Result<Outcome, StepError> {
+        let (entries, mut end) = page(&replica.reader, attempt, Offset::MAX)?;
+        let mut wanted = self.wanted_copies(replica, entries)?;
+        let mut absent = self.absent(&wanted).await?;
+        let fitting = at_once(&Vec::from_iter(absent.iter().map(|one| one.entry.clone())));
+        if let Some(next) = absent.split_off(fitting).first() {
+            end = next.entry.base_offset;
+            wanted.retain(|(entry, _)| entry.base_offset < end);
+        }
+        let mut states = Vec::new();
+        if !absent.is_empty() {
+            states = Box::pin(self.get_absent(replica, absent)).await?;
+        }
+
+        let (mut open, mut follows) = (Vec::new(), false);
+        for (entry, want) in wanted {
+            let found = states.binary_search_by_key(&entry.base_offset, |(offset, _)| *offset);
+            let state = if want == Want::Unsigned { Some(Open::PassedOver) } else { found.ok().map(|at| states[at].1) };
+            open.extend(state.map(|state| (entry.base_offset..entry.last_offset() + 1, state, follows)));
+            follows = state.is_some();
+        }
+        Ok(Outcome { end, open })
+    }
+
+    /// Those of the entries that are partners' batches and still wanted. A file that stays for a sink is not copied.
+    pub(super) fn wanted_copies(
+        self,
+        replica: &ReplicaHandle,
+        mut entries: Vec<Arc<BatchEntry>>,
+    ) -> Result<Vec<(Arc<BatchEntry>, Want)>, StepError> {
+        let heard = self.partition.heard.lock().clone();
+        entries.retain(|entry| {
+            let is_erased = || heard.erasures.iter().any(|erasure| received::touches(erasure, entry));
+            entry.sender != *self.node.org()
+                && replica.reader.is_live(entry)
+                && entry.last_offset() >= heard.log_start
+                && (replica.progress().borrow().takes_part() || !is_erased())
+        });
+        if entries.is_empty() {
+            return Ok(Vec::new());
+        }
+        let wants = Wants::of(self.node, replica, &entries)?;
+        let all = entries.iter().map(|entry| (entry.clone(), wants.want(entry)));
+        Ok(all.filter(|(_, want)| *want != Want::No).collect())
+    }
+
+    /// Those that we have signed for, and cannot read here.
+    async fn absent(self, wanted: &[(Arc<BatchEntry>, Want)]) -> Result<Vec<Absent>, StepError> {
+        let (entries, wants): (Vec<_>, Vec<_>) =
+            wanted.iter().filter(|(_, want)| *want > Want::Unsigned).cloned().unzip();
+        let holdings = self.connector.holdings(&entries).await?;
+        let lacking = entries.into_iter().zip(wants).zip(holdings).filter(|(_, holding)| !holding.is_readable());
+        let absent = |((entry, want), holding): (_, Holding)| Absent {
+            entry,
+            want,
+            has_payload: holding.has_current,
+            is_awaited: false,
+            has_earlier: false,
+        };
+        Ok(lacking.map(absent).collect())
+    }
+
+    /// Returns those that stay in the lane, by their first offsets.
+    async fn get_absent(
+        self,
+        replica: &ReplicaHandle,
+        mut absent: Vec<Absent>,
+    ) -> Result<Vec<(Offset, Open)>, StepError> {
+        let asked: Vec<_> = absent.iter().map(|one| one.entry.clone()).collect();
+        let mut arriving = self.copy_from_siblings(&mut absent).await;
+        self.pull_again(replica, &absent).await;
+
+        // They may have gone meanwhile. Without a replica that follows, the stores would not have refused them.
+        let wanted = self.wanted_copies(replica, asked.clone())?;
+        let is_wanted =
+            |entry: &BatchEntry| wanted.binary_search_by_key(&entry.base_offset, |it| it.0.base_offset).is_ok();
+        if !replica.progress().borrow().takes_part() {
+            let gone = asked.iter().filter(|entry| !is_wanted(entry)).flat_map(|entry| Removal::all_of(entry));
+            self.discard(&Vec::from_iter(gone), &[], Disposal::Destroy).await?;
+        }
+        let left = self.absent(&wanted).await?;
+        self.all.note_copied((wanted.len() - left.len()) as u64);
+
+        arriving.sort_unstable();
+        let state = |now: &Absent| {
+            let offset = now.entry.base_offset;
+            // Its key is being stored.
+            if arriving.binary_search(&offset).is_ok() {
+                return Some((offset, Open::Arriving));
+            }
+            let before = &absent[absent.binary_search_by_key(&offset, |one| one.entry.base_offset).ok()?];
+            Some((offset, self.why_absent(replica, &Absent { entry: now.entry.clone(), want: now.want, ..*before })?))
+        };
+        Ok(left.iter().filter_map(state).collect())
+    }
+
+    /// Takes the batches that a node supplies out of `absent`, and returns their first offsets.
+    async fn copy_from_siblings(self, absent: &mut Vec<Absent>) -> Vec<Offset> {
+        let turns = self.all.turns_at(self.node.org());
+        let _turn = turns.acquire().await;
+        let mut copied = Vec::new();
+        for sibling in siblings::connectors(self.node) {
+            let entries: Vec<_> = absent.iter().map(|one| one.entry.clone()).collect();
+            let mut held = Vec::new();
+            if self.node.responds(sibling) {
+                held = self.all.held_by(sibling, self.ledger, &entries).await;
+            }
+            absent.iter_mut().skip(held.len()).for_each(|one| one.is_awaited = true);
+            let mut held = held.into_iter();
+            let mut theirs: Vec<_> = absent.iter_mut().filter(|_| held.next() == Some(true)).collect();
+            for run in theirs.chunk_by_mut(|left, right| left.entry.sender == right.entry.sender) {
+                let entries: Vec<_> = run.iter().map(|one| one.entry.clone()).collect();
+                let takes_earlier = !received::can_come_from(self.node, self.ledger.topic, &entries[0].sender);
+                for (one, got) in run.iter_mut().zip(self.connector.copy_from(sibling, &entries, takes_earlier).await) {
+                    match got {
+                        Ok(()) => copied.push(one.entry.base_offset),
+                        Err(Lack::Outdated) => one.has_earlier = true,
+                        Err(_) => one.is_awaited = true,
+                    }
+                }
+            }
+            copied.sort_unstable();
+            absent.retain(|one| copied.binary_search(&one.entry.base_offset).is_err());
+        }
+        copied
+    }
+
+    /// Asks the senders that are up, where we pull ahead and they have room.
+    async fn pull_again(self, replica: &ReplicaHandle, absent: &[Absent]) {
+        if !holds::pulls_ahead(self.node, replica) {
+            return;
+        }
+        let roster = self.node.roster();
+        let now_ms = self.node.clock().now_ms();
+        let may_pull = |one: &&Absent| {
+            one.want == Want::Yes
+                && roster.nodes_of(&one.entry.sender).iter().any(|node| self.node.responds(node.id))
+                && replica.reader.may_fetch(self.node.org(), &one.entry, now_ms).is_ok()
+        };
+        let mut entries: Vec<_> = absent.iter().filter(may_pull).map(|one| one.entry.clone()).collect();
+        entries.sort_by(|left, right| left.sender.cmp(&right.sender));
+        for of_sender in entries.chunk_by(|left, right| left.sender == right.sender) {
+            // The stores show the outcome.
+            self.obtain(&replica.reader, of_sender).await;
+        }
+    }
+
+    /// `None` for a batch that is not looked for again.
+    fn why_absent(self, replica: &ReplicaHandle, one: &Absent) -> Option<Open> {
+        let progress = *replica.progress().borrow();
+        // A later block may erase it.
+        let is_behind = progress.behind || progress.executed < self.node.global().whole_height(self.ledger);
+        let has_room = self.connector.tally().room(&one.entry.sender) > 0;
+        let lack = match one.want {
+            Want::Yes if one.has_earlier => return Some(QUIETLY),
+            // We never had the key if its sender withholds it.
+            Want::Yes if one.has_payload && one.entry.send.sealing() == Some(Sealing::KeyOnReceipt) => {
+                return Some(QUIETLY);
+            }
+            // A full disk has its own alert, and must not keep a new node from becoming ready.
+            Want::Yes if one.is_awaited && !has_room => return Some(QUIETLY),
+            Want::Yes if one.is_awaited => Lack::Unavailable,
+            Want::Yes if received::can_come_from(self.node, self.ledger.topic, &one.entry.sender) => Lack::AtPartners,
+            Want::Yes if is_behind => return Some(Open::Arriving),
+            Want::Yes => Lack::Lost,
+            _ => return one.is_awaited.then_some(QUIETLY),
+        };
+        Some(Open::Lacking(lack))
+    }
+
+    /// The ranges of the received batches within these offsets that are still lost, each with its number of batches.
+    pub(super) async fn confirm_received(
+        self,
+        replica: &ReplicaHandle,
+        mut offsets: Range<Offset>,
+        is_lost: impl Fn(Lack) -> bool,
+    ) -> Result<Vec<(Range<Offset>, u64)>, StepError> {
+        let mut lost: Vec<(Range<Offset>, u64)> = Vec::new();
+        let mut was_lost = false;
+        while !offsets.is_empty() {
+            let attempt = Attempt { ranges: vec![offsets.clone()], kind: Kind::Repeated };
+            let Outcome { end, open } = self.copy_page(replica, &attempt).await?;
+            for (batch, open, follows) in open {
+                let joins = was_lost && follows;
+                was_lost = matches!(open, Open::Lacking(lack) if is_lost(lack));
+                match lost.last_mut() {
+                    _ if !was_lost => {}
+                    Some((last, batches)) if joins || last.end == batch.start => {
+                        (last.end, *batches) = (batch.end, *batches + 1);
+                    }
+                    _ => lost.push((batch, 1)),
+                }
+            }
+            offsets.start = if end > offsets.start { end } else { offsets.end };
+        }
+        Ok(lost)
+    }
+}
