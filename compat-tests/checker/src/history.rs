@@ -21,6 +21,8 @@ pub enum Kind {
     Lost,
     /// A consumer cannot get to the end of a partition.
     Unreadable,
+    /// Of a reader's several nodes, only one has a received record.
+    Uncopied,
     /// A record is there twice, out of order, or not at its acknowledged offset.
     Misplaced,
     /// A record was never sent or was aborted, or only a part of its transaction is there.
@@ -204,6 +206,17 @@ impl Log {
         self.markers(|_| self.topic.sealing != "none")
     }
 
+    /// Whether only one of a reader's nodes has a record that is meant to stay. `stores` has the markers of each such node.
+    pub fn uncopied(&self, reader: &str, stores: &[BTreeSet<String>]) -> Option<Finding> {
+        let is_lasting = !self.is_deleted && !self.topic.is_compacted && self.topic.deletion == Deletion::Never;
+        if !is_lasting || stores.len() < 2 {
+            return None;
+        }
+        let mut alone = self.markers(|write| write.outcome == Outcome::Kept && write.erasure == Erasure::None);
+        alone.retain(|marker| stores.iter().filter(|store| store.contains(marker)).count() == 1);
+        Some(Kind::Uncopied.at(format!("{} records at {reader}, first {}", alone.len(), alone.first()?)))
+    }
+
     /// What is wrong with the records that a consumer has got at a node. `seen` is the whole topic, and `log_start` its first offset.
     pub fn findings(&self, seen: &[Seen], log_start: i64, node: &str) -> Vec<Finding> {
         let describe = |(kind, numbers): (Kind, BTreeSet<usize>)| {
@@ -311,5 +324,28 @@ fn each_broken_promise_is_found_and_nothing_else() {
             expected,
             "{numbers:?}"
         );
+    }
+}
+
+#[test]
+fn a_lasting_record_on_one_of_several_nodes_is_uncopied() {
+    use crate::topics::Writer;
+    let write = |erasure| Write {
+        partition: 0,
+        key: "a".into(),
+        is_tombstone: false,
+        transaction: None,
+        outcome: Outcome::Kept,
+        offset: None,
+        erasure,
+    };
+    let writes = vec![write(Erasure::None), write(Erasure::Tried)];
+    let log = Log { topic: Topic::plain("t", 0, Writer::Steady), writes, is_deleted: false, is_stuck: false };
+    for (stores, is_uncopied) in
+        [(&[&[0][..]][..], false), (&[&[0], &[], &[]], true), (&[&[0, 1], &[0], &[]], false), (&[&[], &[]], false)]
+    {
+        let markers = |numbers: &&[usize]| numbers.iter().map(|number| marker("t", *number)).collect();
+        let found = log.uncopied("globex", &Vec::from_iter(stores.iter().map(markers)));
+        assert_eq!(found.is_some(), is_uncopied, "{stores:?}");
     }
 }

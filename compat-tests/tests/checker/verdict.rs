@@ -10,7 +10,7 @@ use waybill_checker::history::{Confirmations, Finding, History, Kind, Log};
 use waybill_compat_tests::wait::LIMIT;
 use waybill_compat_tests::{alerts, http};
 
-use super::cluster::{Cluster, markers_below};
+use super::cluster::{Cluster, Server, markers_below};
 use super::files::Folder;
 use super::plan::Fault;
 use super::reading::read;
@@ -21,6 +21,7 @@ pub fn judge(cluster: &Cluster<'_>, history: &History, folders: &[Folder], findi
     // Before the consumers, whose reads could make up for what a node has not done by itself.
     let signed = confirmations(cluster, history, findings);
     search_stores(cluster, history, folders, &signed, findings);
+    findings.extend(patiently(|| count_copies(cluster, history)));
     // Side by side, since a node sends consumers to a partition's leader for a while before it serves them itself.
     thread::scope(|scope| {
         let mut consumers = Vec::new();
@@ -123,6 +124,23 @@ fn search_stores(
         let found = (0..2).flat_map(|site| cluster.markers(site)).chain(at_witnesses).collect();
         among(Kind::ErasedButStored, &found, &|marker| erased.contains(marker)).into_iter().collect()
     }));
+}
+
+/// Finds received records that only one of a site's nodes has. A bucket or a database keeps its own copies.
+fn count_copies(cluster: &Cluster<'_>, history: &History) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (site, nodes) in cluster.nodes.iter().enumerate() {
+        if !matches!(cluster.servers[site], Server::None) {
+            continue;
+        }
+        let store = |node: &&str| {
+            markers_below(&cluster.organisations.path().join(node)).into_iter().map(|(marker, _)| marker).collect()
+        };
+        let stores: Vec<_> = nodes.iter().map(store).collect();
+        let read = history.0.iter().filter(|log| log.topic.site != site);
+        findings.extend(read.filter_map(|log| log.uncopied(cluster.plan.sites[site].name, &stores)));
+    }
+    findings
 }
 
 fn read_alerts_and_logs(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {

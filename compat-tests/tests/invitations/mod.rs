@@ -9,5 +9,6 @@ mod further_nodes;
 mod inspected;
 mod member_limits;
 mod names;
+mod received;
 mod signatures;
 mod two_companies;

@@ -157,7 +157,7 @@ fn a_separate_connector_keeps_a_file_for_its_gateways_sink() {
 }
 
 #[test]
-fn a_restored_sink_has_an_alert_for_each_file_that_only_the_lost_node_had() {
+fn a_restored_sink_writes_the_files_of_its_backup_and_has_an_alert_for_a_later_one() {
     let (_turn, organisations) = (turn::take(), Organisations::with_nodes(&TWO));
     let mut story = Story::new(&organisations);
     story.sink("globex", "bills", "in");
@@ -184,7 +184,7 @@ fn a_restored_sink_has_an_alert_for_each_file_that_only_the_lost_node_had() {
     story.start(&["globex"]);
     story.deliver("bills", "new", "acme's");
     story.has("in/new", "acme's");
-    eventually("three files are missed", LIMIT, || {
-        (alerts::expect(&organisations.http("globex"), "file-missed", Some("globex"))["count"] == 3).then_some(())
-    });
+    story.has("in/cleared", "acme's");
+    story.has("in/deleted", "acme's");
+    assert_eq!(alerts::expect(&organisations.http("globex"), "file-missed", Some("globex"))["count"], 1);
 }

@@ -47,7 +47,9 @@ impl Sim {
         self.note("the writers end");
         self.run(self.workload.clone().finish());
         let all = self.hosts.iter().map(|host| host.machine).collect();
-        let findings = self.run(verdict::judge(self.workload.clone(), all));
+        let storeless = self.settings.iter().filter(|(_, setting, _)| setting == "connector.node");
+        let storeless = storeless.map(|(name, ..)| name.clone()).collect();
+        let findings = self.run(verdict::judge(self.workload.clone(), all, storeless));
         for Finding { kind, detail } in &findings {
             self.note(format_args!("{kind:?}: {detail}"));
         }

@@ -16,7 +16,8 @@ use waybill_checker::history::{Confirmations, Finding, Kind, Outcome, Seen, mark
 const LIMIT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_secs(2);
 
-pub async fn judge(workload: Arc<Workload>, machines: Vec<&'static Machine>) -> Vec<Finding> {
+/// `storeless` are the gateways that keep their payloads at another machine.
+pub async fn judge(workload: Arc<Workload>, machines: Vec<&'static Machine>, storeless: Vec<String>) -> Vec<Finding> {
     let flows = workload.flows();
     let stuck = flows.iter().filter(|flow| flow.log.lock().is_stuck);
     let mut findings: Vec<_> =
@@ -26,6 +27,9 @@ pub async fn judge(workload: Arc<Workload>, machines: Vec<&'static Machine>) -> 
     let Confirmations { signed, owed } = confirmations(&kept).await;
     findings.extend(owed);
     findings.extend(search_disks(&flows, &machines, &signed).await);
+    let mut storing = machines.clone();
+    storing.retain(|machine| !storeless.iter().any(|name| name == machine.name));
+    findings.extend(count_copies(&kept, &storing).await);
     // Side by side, since a node sends consumers to a partition's leader for a while before it serves them itself.
     let mut consumers = Vec::new();
     for flow in &kept {
@@ -86,6 +90,26 @@ async fn search_disks(flows: &[Arc<Flow>], machines: &[&Machine], signed: &BTree
         }
         if in_time.is_empty() || Instant::now() >= deadline {
             return in_time;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Waits until no reader with several nodes has a received record on only one.
+async fn count_copies(flows: &[Arc<Flow>], machines: &[&Machine]) -> Vec<Finding> {
+    let organisations: BTreeSet<_> = machines.iter().map(|machine| organisation_of(machine.name)).collect();
+    let deadline = Instant::now() + LIMIT;
+    loop {
+        let mut findings = Vec::new();
+        for reader in &organisations {
+            let is_its = |machine: &Machine| organisation_of(machine.name) == *reader;
+            let store = |machine: &&Machine| markers_on(machine).into_iter().map(|(marker, _)| marker).collect();
+            let stores: Vec<_> = machines.iter().filter(|machine| is_its(machine)).map(store).collect();
+            let read = flows.iter().filter(|flow| flow.readers.iter().any(|machine| is_its(machine)));
+            findings.extend(read.filter_map(|flow| flow.log.lock().uncopied(reader, &stores)));
+        }
+        if findings.is_empty() || Instant::now() >= deadline {
+            return findings;
         }
         sleep(PAUSE).await;
     }

@@ -19,6 +19,7 @@ mod old_copies;
 mod ordering;
 mod payloads;
 mod power;
+mod received;
 mod renewals;
 mod restores;
 mod sealing;

@@ -1,0 +1,366 @@
+//! What an organisation has received is on its other nodes and in its backups, and outlives its sender.
+
+use crate::common::{BY_OWNER, COMPACTED_AT_ONCE, LAZY, SEALED};
+use crate::common::{assert_has, assert_lacks, forgets, holds, is_healthy, trade};
+use std::time::Duration;
+use waybill_sim::{Sim, scenario};
+
+const ON_RECEIPT: (&str, &str) = ("waybill.sealing", "key-on-receipt");
+const SIBLINGS: [&str; 2] = ["acme-2", "acme-3"];
+/// Longer than a node takes to copy or pull anything that it is going to.
+const A_WHILE: Duration = Duration::from_secs(30);
+
+#[test]
+fn a_removed_suppliers_records_and_receipts_come_back_from_the_backup() {
+    scenario(|sim| {
+        sim.two_companies();
+        let topics = [("invoices", &[][..]), ("sealed", &[SEALED]), ("on-receipt", &[ON_RECEIPT]), ("lazy", &[LAZY])];
+        for (topic, settings) in topics {
+            supply(sim, topic, settings, "a=amount-due");
+        }
+        sim.create("acme", "inbound", &[]);
+        sim.waybill("acme", "access grant globex inbound --write");
+        sim.send("globex", "inbound", "a=amount-due");
+        sim.has_signed("acme", "inbound", 0, "received acme");
+        sim.receipt_says("acme", "invoices", 0, "Countersigned by acme");
+        remove_globex(sim);
+        sim.back_up("acme");
+        assert!(!sim.is_on_disk("acme.backup", "amount-due"));
+
+        let said = sim.restore("acme");
+        assert_has(&said, &["5 of the backup's batches were received from partners", "restore --confirm"]);
+        assert_lacks(&said, &["LOST"]);
+        sim.shows("acme", "/readyz", "its clients none of the partners' batches");
+        assert_eq!(sim.try_fetch("acme", "globex.invoices", 0).unwrap_or_default(), 0);
+        assert!(sim.try_waybill("acme", &export("globex.invoices")).result().is_err());
+        sim.reads("acme", "inbound", "0:a=amount-due");
+
+        sim.waybill("acme", "restore --confirm");
+        for (topic, _) in topics {
+            sim.reads("acme", &format!("globex.{topic}"), "0:a=amount-due");
+        }
+        sim.waybill("acme", &export("globex.invoices"));
+        let verified = sim.offline("receipt verify r.receipt --genesis genesis.json");
+        assert_has(&verified, &["by globex", "Countersigned by acme"]);
+        assert_has(&std::fs::read_to_string("r.receipt").expect("a receipt"), &["content"]);
+        assert_has(&sim.waybill("acme", "payload lost"), &["nothing is lost"]);
+
+        // The successor's own backup is as good.
+        sim.kill_and_restart(&["acme"]);
+        sim.back_up("acme");
+        sim.restore("acme");
+        sim.waybill("acme", "restore --confirm");
+        sim.reads("acme", "globex.sealed", "0:a=amount-due");
+    });
+}
+
+#[test]
+fn restored_batches_wait_for_their_ledger_and_those_erased_meanwhile_are_never_served() {
+    scenario(|sim| {
+        sim.two_companies();
+        supply(sim, "invoices", &[BY_OWNER], "a=erased-later");
+        sim.send("globex", "invoices", "b=kept");
+        sim.has_signed("acme", "invoices", 1, "received acme");
+        sim.back_up("acme");
+        sim.erase("globex", "invoices", 0);
+        sim.has_signed("globex", "invoices", 0, "destroyed acme");
+        sim.stop("globex");
+        sim.delete("globex", "data/outbox");
+
+        sim.lose_disk("acme");
+        sim.try_restore("acme", "--without globex --wait 5").result().expect("the restore");
+        sim.start(&["acme"]);
+        sim.shows("acme", "/readyz", "invoices, partition 0");
+        sim.sleep(A_WHILE);
+        assert_eq!(sim.try_fetch("acme", "globex.invoices", 0).unwrap_or_default(), 0);
+
+        sim.start(&["globex"]);
+        sim.eventually("acme has caught up", |sim| {
+            let read = sim.read("acme", "globex.invoices").unwrap_or_default();
+            assert_lacks(&read, &["erased-later"]);
+            holds(read == "1:b=kept", read)
+        });
+        forgets(sim, "acme", "erased-later");
+    });
+}
+
+#[test]
+fn an_absent_suppliers_records_are_served_after_a_confirmation_unless_a_backup_run_has_removed_them() {
+    scenario(|sim| {
+        sim.configure("*", "log.cleaner.backoff.ms", "200");
+        sim.two_companies();
+        supply(sim, "invoices", &[BY_OWNER], "a=erased-whole");
+        supply(sim, "prices", &COMPACTED_AT_ONCE, "tea=1 rye=2");
+        sim.send("globex", "invoices", "b=erased-alone c=kept");
+        sim.has_signed("acme", "invoices", 1, "received acme");
+        sim.back_up("acme");
+        sim.send("globex", "prices", "tea=3");
+        sim.reads("acme", "globex.prices", "1:rye=2 2:tea=3");
+        sim.has_signed("acme", "globex.prices", 2, "received acme");
+        for offset in [0, 1] {
+            sim.erase("globex", "invoices", offset);
+            sim.has_signed("acme", "invoices", offset, "destroyed acme");
+        }
+        sim.back_up("acme");
+        sim.kill("globex");
+
+        sim.lose_disk("acme");
+        let said = sim.try_restore("acme", "--without globex --wait 5").result().expect("the restore");
+        assert_has(&said, &["3 of the backup's batches were received"]);
+        assert_lacks(&said, &["Left out", "LOST"]);
+        assert!(!sim.is_on_disk("acme", "erased-"));
+        sim.start(&["acme"]);
+        sim.waybill("acme", "restore --confirm");
+        sim.reads("acme", "globex.invoices", "2:c=kept");
+        sim.reads("acme", "globex.prices", "1:rye=2 2:tea=3");
+    });
+}
+
+#[test]
+fn a_former_readers_backup_keeps_what_it_has_received_and_loses_what_is_erased() {
+    scenario(|sim| {
+        sim.two_companies();
+        supply(sim, "invoices", &[], "a=erased-later");
+        sim.send("globex", "invoices", "b=still-ours");
+        sim.has_signed("acme", "invoices", 1, "received acme");
+        sim.back_up("acme");
+        sim.revoke("globex", "acme", "invoices");
+        sim.erase("globex", "invoices", 0);
+        forgets(sim, "acme", "erased-later");
+        sim.back_up("acme");
+        sim.kill("globex");
+
+        sim.lose_disk("acme");
+        let said = sim.try_restore("acme", "--without globex --wait 5").result().expect("the restore");
+        assert_has(&said, &["1 of the backup's batches were received"]);
+        assert!(sim.is_on_disk("acme", "still-ours") && !sim.is_on_disk("acme", "erased-later"));
+    });
+}
+
+#[test]
+fn what_a_backup_leaves_out_is_reported_as_lost_and_can_be_given_up() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.create("acme", "inbound", &[]);
+        sim.waybill("acme", "access grant globex inbound --write");
+        sim.send("globex", "inbound", "a=theirs");
+        sim.send("acme", "inbound", "b=ours");
+        sim.has_signed("acme", "inbound", 0, "received acme");
+        remove_globex(sim);
+        sim.back_up("acme");
+        sim.waybill("acme", "backup acme.backup --without-received");
+
+        assert_has(
+            &sim.restore("acme"),
+            &["inbound, partition 0: 1 received batch(es) within offsets 0 to 0 are LOST"],
+        );
+        assert!(!sim.is_on_disk("acme", "theirs"));
+        sim.says("acme", "payload lost", "received, and lost");
+        sim.shows("acme", "/readyz", "1 batch(es) that this organisation has sent or received are lost");
+        assert_eq!(sim.alert("acme", "lost-payload")["topic"], "inbound");
+        assert_eq!(sim.try_fetch("acme", "inbound", 0).unwrap_or_default(), 0, "a consumer skips it unasked");
+
+        assert_has(&sim.waybill("acme", "payload lost --skip --topic inbound"), &["1 lost batch(es)"]);
+        sim.reads("acme", "inbound", "1:b=ours");
+        sim.kill_and_restart(&["acme"]);
+        sim.reads("acme", "inbound", "1:b=ours");
+        assert_has(&sim.waybill("acme", "payload lost"), &["nothing is lost"]);
+    });
+}
+
+#[test]
+fn a_lost_inbox_is_reported_until_the_sender_has_filled_it_again() {
+    scenario(|sim| {
+        sim.two_companies();
+        supply(sim, "invoices", &[], "a=amount-due");
+        sim.stop_all();
+        sim.delete("acme", "data/inbox");
+        sim.start(&["acme"]);
+        sim.says("acme", "payload lost", "received, and only their sender may have them");
+        sim.start(&["globex"]);
+        sim.says("acme", "payload lost", "nothing is lost");
+        assert!(sim.is_on_disk("acme", "amount-due"));
+    });
+}
+
+#[test]
+fn nodes_that_join_after_a_suppliers_removal_fill_up_from_the_first() {
+    scenario(|sim| {
+        sim.two_companies();
+        let topics = [("invoices", &[][..]), ("sealed", &[SEALED]), ("on-receipt", &[ON_RECEIPT]), ("lazy", &[LAZY])];
+        for (topic, settings) in topics {
+            supply(sim, topic, settings, &format!("a=due-{topic}"));
+        }
+        remove_globex(sim);
+        sim.grow_to_three("acme");
+        for name in SIBLINGS {
+            sim.eventually("all are copied", |sim| {
+                let copied = sim.metric(name, "waybill_connector_copied_payloads_total");
+                holds(copied == topics.len() as f64, copied)
+            });
+        }
+        sim.wait_for_system_replicas("acme", 3);
+        sim.sleep(A_WHILE);
+        sim.replace("acme");
+        sim.kill("acme-2");
+        for name in ["acme", "acme-3"] {
+            for (topic, _) in topics {
+                sim.reads(name, &format!("globex.{topic}"), &format!("0:a=due-{topic}"));
+            }
+            assert!(!sim.is_on_disk(name, "due-sealed"));
+        }
+        sim.eventually("a receipt is exported", |sim| sim.try_waybill("acme", &export("globex.invoices")).result());
+    });
+}
+
+#[test]
+fn siblings_copy_what_one_node_has_read_of_a_lazy_topic_and_nothing_else() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.grow_to_three("acme");
+        supply(sim, "offers", &[LAZY], "a=was-read");
+        sim.send("globex", "offers", "b=never-read");
+        for name in sim.machines_of("acme") {
+            stores(sim, name, "was-read");
+        }
+        sim.sleep(A_WHILE);
+        assert!(sim.machines_of("acme").iter().all(|name| !sim.is_on_disk(name, "never-read")));
+        assert_lacks(&sim.get("globex", "/v1/receipts/offers/0/1"), &["\nreceived acme\n"]);
+
+        sim.erase("globex", "offers", 0);
+        sim.has_signed("globex", "offers", 0, "destroyed acme");
+        assert!(sim.machines_of("acme").iter().all(|name| !sim.is_on_disk(name, "was-read")));
+    });
+}
+
+#[test]
+fn a_new_node_copies_what_was_received_whatever_the_budget_and_signs_for_no_more() {
+    scenario(|sim| {
+        sim.two_companies();
+        supply(sim, "invoices", &[], "a=within-budget");
+        sim.waybill("acme", "partner limit globex --bytes 1");
+        sim.sleep(A_WHILE);
+        sim.send("globex", "invoices", "b=beyond-budget");
+        sim.alert("acme", "over-budget");
+        sim.grow_to_three("acme");
+        SIBLINGS.iter().for_each(|name| stores(sim, name, "within-budget"));
+        sim.sleep(A_WHILE);
+        assert!(!sim.is_on_disk("acme", "beyond-budget"));
+    });
+}
+
+#[test]
+fn siblings_copy_without_a_grant() {
+    scenario(|sim| {
+        sim.two_companies();
+        supply(sim, "invoices", &[], "a=erased-later");
+        sim.send("globex", "invoices", "b=still-ours");
+        sim.has_signed("acme", "invoices", 1, "received acme");
+        sim.revoke("globex", "acme", "invoices");
+        sim.grow_to_three("acme");
+        SIBLINGS.iter().for_each(|name| stores(sim, name, "still-ours"));
+
+        sim.erase("globex", "invoices", 0);
+        sim.machines_of("acme").iter().for_each(|name| forgets(sim, name, "erased-later"));
+        sim.sleep(A_WHILE);
+        assert!(sim.machines_of("acme").iter().all(|name| !sim.is_on_disk(name, "erased-later")), "it is copied back");
+    });
+}
+
+#[test]
+fn a_node_that_was_away_during_a_compaction_gets_the_rewritten_batch_from_a_sibling() {
+    scenario(|sim| {
+        sim.configure("*", "log.cleaner.backoff.ms", "200");
+        sim.two_companies();
+        sim.grow_to_three("acme");
+        supply(sim, "prices", &COMPACTED_AT_ONCE, "tea=1 rye=2");
+        stores(sim, "acme-3", "rye");
+        sim.stop("acme-3");
+        sim.send("globex", "prices", "tea=3");
+        for name in ["acme", "acme-2"] {
+            sim.reads(name, "globex.prices", "1:rye=2 2:tea=3");
+        }
+        sim.has_signed("acme", "globex.prices", 2, "received acme");
+        sim.sleep(A_WHILE);
+        sim.kill("globex");
+        sim.start(&["acme-3"]);
+        sim.reads("acme-3", "globex.prices", "1:rye=2 2:tea=3");
+    });
+}
+
+#[test]
+fn a_node_with_the_only_copy_of_a_received_batch_is_not_removed() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.add_node("acme-2");
+        sim.stop("acme-2");
+        supply(sim, "invoices", &[], "a=amount-due");
+        sim.refuses("acme", "remove acme 1", "1 batch(es) of the organisation");
+    });
+}
+
+#[test]
+fn a_separate_connector_serves_and_backs_up_what_was_received() {
+    scenario(|sim| {
+        sim.core_of_four();
+        sim.separate_connector("acme");
+        sim.share("globex", "invoices", &[SEALED], &["acme"]);
+        sim.send("globex", "invoices", "a=amount-due");
+        sim.has_signed("globex", "invoices", 0, "received acme");
+        sim.reads("acme-2", "invoices", "0:a=amount-due");
+        sim.stop("globex");
+        sim.kill_and_restart(&["acme", "acme-2"]);
+        sim.reads("acme-2", "invoices", "0:a=amount-due");
+        sim.back_up("acme");
+        assert_has(&sim.offline("restore acme.backup --root acme.root --check"), &["1 batch(es)"]);
+    });
+}
+
+#[test]
+fn remove_says_what_has_not_been_pulled_in_either_direction() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        supply(sim, "offers", &[LAZY], "a=read");
+        sim.says("acme", "remove globex --check", "No batch between acme and globex is known to wait for a pull.");
+        ["b=2", "c=3"].iter().for_each(|record| sim.send("globex", "offers", record));
+        sim.says("acme", "remove globex --check", "2 from globex to acme");
+        sim.stop("globex");
+        sim.send("acme", "orders", "b=2");
+
+        let unpulled = [
+            "offers, partition 0: 2 from globex to acme, within offsets 1 to 2",
+            "orders, partition 0: 1 from acme to globex, within offsets 1 to 1",
+        ];
+        assert_has(&sim.waybill("acme", "remove globex --check"), &unpulled);
+        assert_has(&sim.waybill("acme", "remove globex"), &unpulled);
+        sim.refuses("acme", "remove globex --check", "there is no organisation globex");
+        is_healthy(sim, "acme");
+    });
+}
+
+/// globex sends a first batch to a new topic of its own. acme reads it, and signs for it.
+#[track_caller]
+fn supply(sim: &mut Sim, topic: &str, settings: &[(&str, &str)], records: &str) {
+    sim.share("globex", topic, settings, &["acme"]);
+    sim.send("globex", topic, records);
+    let expected = records.split(' ').enumerate().map(|(offset, record)| format!("{offset}:{record}"));
+    sim.reads("acme", &format!("globex.{topic}"), &Vec::from_iter(expected).join(" "));
+    sim.has_signed("acme", &format!("globex.{topic}"), 0, "received acme");
+}
+
+#[track_caller]
+fn remove_globex(sim: &mut Sim) {
+    sim.stop("globex");
+    sim.waybill("acme", "remove globex");
+    sim.retire("globex");
+}
+
+#[track_caller]
+fn stores(sim: &mut Sim, name: &str, text: &str) {
+    sim.eventually(&format!("{name} has a copy of {text}"), |sim| holds(sim.is_on_disk(name, text), "it has none"));
+}
+
+fn export(topic: &str) -> String {
+    format!("receipt export --topic {topic} --with-content -o r.receipt")
+}
