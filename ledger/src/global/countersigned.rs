@@ -31,6 +31,10 @@ impl GlobalLedger {
         let checkpoint = &new.certificate.checkpoint;
         let (key, mut stage) = (Key::Countersigned(checkpoint.ledger, checkpoint.height), Stage::new(&self.archive));
         let known = stage.get::<Countersigned>(&key)?.filter(|known| known.certificate.checkpoint == *checkpoint);
+        // No block is left that could show it to be false, and it would replace the record that our evidence needs.
+        if checkpoint.height <= self.cut_at(checkpoint.ledger).height && known.is_none() {
+            return Ok(new);
+        }
         let mut all = known.unwrap_or_else(|| new.certificate.into());
         new.countersignatures.into_iter().for_each(|countersignature| all.add(countersignature));
         stage.put(&key, &all);
@@ -48,40 +52,58 @@ impl GlobalLedger {
             .max())
     }
 
-    /// The first checkpoint from a height on that has valid countersignatures, and whose blocks are here. It is of the same
-    /// epoch, since a later one may be ordered by fewer organisations.
+    /// The first checkpoint from a leaf's block on that has valid countersignatures, and to which there is a path from that leaf. It is of
+    /// the same epoch, since a later one may be ordered by fewer organisations.
     pub(super) fn countersigned_from(
         &self,
         ledger: LedgerId,
         height: Height,
+        leaf: u64,
     ) -> Result<Option<Countersigned>, StoreError> {
         let whole = self.whole_height(ledger);
-        let Some((row, terms)) = self.known(ledger).filter(|_| height <= whole) else { return Ok(None) };
+        let Some(terms) = self.terms_of(ledger).filter(|_| height <= whole) else { return Ok(None) };
         let last = terms.end_of(height).map_or(whole, |end| end.min(whole));
+        let leaves_end = self.view(ledger).gap_after(leaf)?.map_or(u64::MAX, |gap| gap.tree.size() - 1);
         let records = stored(&self.archive, &Key::Countersigned(ledger, height), &Key::Countersigned(ledger, last));
         for record in records.take(TRIED_MAX) {
-            let (height, Countersigned { certificate, mut countersignatures }) = record?;
-            let (checkpoint, orderers) = (&certificate.checkpoint, &terms.at(height).membership);
-            let is_ours = |header: Header| {
-                (header.hash(), header.tree_size, header.tree_root, row.tip.cluster, self.network)
-                    == (
-                        checkpoint.head,
-                        checkpoint.tree_size,
-                        checkpoint.tree_root,
-                        checkpoint.cluster,
-                        checkpoint.network,
-                    )
-            };
-            if self.header(ledger, height)?.is_some_and(is_ours)
-                && certificate.verify_by(orderers, crate::signatures::verify).is_ok()
+            if let Some(valid) = self.valid_part(ledger, record?.1)?
+                && (leaf + 1..=leaves_end).contains(&valid.certificate.checkpoint.tree_size)
             {
-                countersignatures.retain(|each| each.verifies(checkpoint, orderers, &self.scrutiny.keyring()));
-                if !countersignatures.is_empty() {
-                    return Ok(Some(Countersigned { certificate, countersignatures }));
-                }
+                return Ok(Some(valid));
             }
         }
         Ok(None)
+    }
+
+    /// A record with its valid countersignatures, if it has any, and its checkpoint is of the history that is here.
+    pub(super) fn valid_part(
+        &self,
+        ledger: LedgerId,
+        record: Countersigned,
+    ) -> Result<Option<Countersigned>, StoreError> {
+        let Countersigned { certificate, mut countersignatures } = record;
+        let Some((row, terms)) = self.known(ledger) else { return Ok(None) };
+        let checkpoint = &certificate.checkpoint;
+        let orderers = &terms.at(checkpoint.height).membership;
+        let is_ours = match self.header(ledger, checkpoint.height)? {
+            Some(header) => {
+                (header.hash(), header.tree_size, header.tree_root)
+                    == (checkpoint.head, checkpoint.tree_size, checkpoint.tree_root)
+            }
+            // Its block is cut off. Receipts rest on the tree alone.
+            None => {
+                (1..=row.cut.tree_size).contains(&checkpoint.tree_size)
+                    && self.view(ledger).root_at(checkpoint.tree_size)? == Some(checkpoint.tree_root)
+            }
+        };
+        if !is_ours
+            || (checkpoint.cluster, checkpoint.network) != (row.tip.cluster, self.network)
+            || certificate.verify_by(orderers, crate::signatures::verify).is_err()
+        {
+            return Ok(None);
+        }
+        countersignatures.retain(|each| each.verifies(checkpoint, orderers, &self.scrutiny.keyring()));
+        Ok((!countersignatures.is_empty()).then_some(Countersigned { certificate, countersignatures }))
     }
 }
 

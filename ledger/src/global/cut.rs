@@ -246,7 +246,6 @@ impl GlobalLedger {
         remove(Key::Block(ledger, 0), Key::Block(ledger, cut.height + 1))?;
         remove(Key::Excess(ledger, 0), Key::Excess(ledger, cut.height + 1))?;
         remove(writers_key(ledger, 0), writers_key(ledger, cut.tree_size))?;
-        remove(Key::Countersigned(ledger, 0), Key::Countersigned(ledger, cut.height))?;
         remove(Key::BlockOfLeaf(ledger, 0), Key::BlockOfLeaf(ledger, cut.tree_size))?;
         // Outsiders must not see the cut of a parties-only ledger, so snapshots need all its headers and certificates.
         if self.visibility(ledger) == Visibility::Network {

@@ -2,7 +2,7 @@
 //!
 //! A batch is *our own* if we sent it, or if evidence about it names us. Its index rows are kept, the envelopes with
 //! its leaves become [`Excerpt`]s, and the bottom tiles of the Merkle tree are kept where they contain such leaves. The
-//! tree's upper levels are kept whole.
+//! tree's upper levels are kept whole. So is the first countersigned checkpoint after each excerpt, with the tile in which it ends.
 
 use super::deliveries::{Covered, SentBatch, SentRun};
 use super::keys::{Key, Track, tracks_prefix, txn_ends_prefix};
@@ -13,6 +13,7 @@ use crate::evidence::{About, Level, Report};
 use crate::partition::{BlockRow, Boundary, Excerpt};
 use crate::tiles::TILE_WIDTH;
 use crate::versions::Claim;
+use crate::witness::Countersigned;
 use std::collections::{BTreeMap, BTreeSet};
 use strum::VariantArray;
 use waybill_types::{Codec, Digest, Leaf, LedgerEntry, LedgerId, Offset, OrgId, Outcome};
@@ -35,6 +36,7 @@ impl Sift<'_> {
         self.batches()?;
         self.envelopes()?;
         self.tracks()?;
+        self.countersignatures()?;
         self.rewrites()?;
         self.tiles()
     }
@@ -187,6 +189,27 @@ impl Sift<'_> {
         Ok(())
     }
 
+    /// Drops the countersigned checkpoints that are not the first after any excerpt. That of the cut itself waits for the next cut.
+    fn countersignatures(&self) -> Result<(), StoreError> {
+        let (archive, key) = (&self.global.archive, |height| Key::Countersigned(self.ledger, height));
+        let stage = Stage::new(archive);
+        let before = self.from.height.checked_sub(1).map(|height| stage.at_or_before::<Countersigned>(&key(height)));
+        let mut covered = before.transpose()?.flatten().map_or(0, |(_, kept)| kept.certificate.checkpoint.tree_size);
+        for row in stored::<Countersigned>(archive, &key(self.from.height), &key(self.to.height.saturating_sub(1))) {
+            let (height, record) = row?;
+            let tree_size = record.certificate.checkpoint.tree_size;
+            let newest = stage.at_or_before::<Excerpt>(&Key::Excerpt(self.ledger, tree_size.saturating_sub(1)))?;
+            if newest.is_some_and(|(_, excerpt)| excerpt.indices().end > covered)
+                && self.global.valid_part(self.ledger, record)?.is_some()
+            {
+                covered = tree_size;
+            } else {
+                archive.write([(key(height).encode(), None)]);
+            }
+        }
+        Ok(())
+    }
+
     /// Drops the rewrites of others' batches. Those of our own say which commitments a receiver's root has.
     fn rewrites(&self) -> Result<(), StoreError> {
         let (archive, key) = (&self.global.archive, |offset| Key::Rewritten(self.ledger, offset, 0).encode());
@@ -200,11 +223,27 @@ impl Sift<'_> {
         Ok(())
     }
 
+    /// The sizes of the tree at the countersigned checkpoints up to the cut, as far as they exceed this one.
+    fn countersigned_sizes(&self, tree_size: u64) -> Result<BTreeSet<u64>, StoreError> {
+        let key = |height| Key::Countersigned(self.ledger, height).encode();
+        let mut sizes = BTreeSet::new();
+        for row in self.global.archive.range(key(0)..=key(self.to.height)).rev() {
+            let (key, row) = row?;
+            let checkpoint = decode::<Countersigned>(&key, &row)?.certificate.checkpoint;
+            if checkpoint.tree_size <= tree_size {
+                break;
+            }
+            sizes.insert(checkpoint.tree_size);
+        }
+        Ok(sizes)
+    }
+
     /// Drops the leaf hashes of full tiles that no inclusion path needs any more.
     fn tiles(&self) -> Result<(), StoreError> {
         let (archive, key) = (&self.global.archive, |leaf| Key::Hashes(self.ledger, 0, leaf));
         let stage = Stage::new(archive);
         let mut next = self.from.tree_size / TILE_WIDTH * TILE_WIDTH;
+        let countersigned = self.countersigned_sizes(next)?;
         while let Some((leaf, _)) = stage.at_or_after::<Vec<Digest>>(&key(next))? {
             let first = leaf / TILE_WIDTH * TILE_WIDTH;
             next = first + TILE_WIDTH;
@@ -213,6 +252,7 @@ impl Sift<'_> {
             }
             let excerpt = stage.at_or_before::<Excerpt>(&Key::Excerpt(self.ledger, next - 1))?;
             let mut is_needed = excerpt.is_some_and(|(_, excerpt)| excerpt.indices().end > first);
+            is_needed |= countersigned.range(first + 1..next).next().is_some();
             // The leaves before a gap are proved by a tree that may end within this tile.
             for gap in stored::<Gap>(archive, &Key::Gap(self.ledger, first), &Key::Gap(self.ledger, u64::MAX)) {
                 is_needed |= gap?.1.before.is_some_and(|before| (first..next).contains(&before.checkpoint.tree_size));

@@ -79,6 +79,28 @@ impl<'a> LedgerView<'a> {
         Ok(StoredTiles { stage, ledger: self.ledger, base: gap.map(|(_, gap)| gap.tree).unwrap_or_default() })
     }
 
+    /// The root of the tree when it had so many leaves, at least one. `None` if a cut has taken a hash that this needs.
+    pub(super) fn root_at(&self, tree_size: u64) -> Result<Option<Digest>, StoreError> {
+        let stage = Stage::new(&self.global.archive);
+        match subtree_root(&self.tiles(&stage, tree_size - 1)?, 0, tree_size) {
+            Err(StoreError::Corrupt { .. }) => Ok(None),
+            root => root.map(Some),
+        }
+    }
+
+    /// The block of a leaf that is here, whole or as an excerpt.
+    fn height_of(&self, index: u64) -> Result<Option<Height>, StoreError> {
+        if !self.is_cut_off(index) {
+            return Ok(self.block_of_leaf(index)?.map(|(_, height)| height));
+        }
+        let kept = Stage::new(&self.global.archive).at_or_before::<Excerpt>(&Key::Excerpt(self.ledger, index))?;
+        match kept.filter(|(_, excerpt)| excerpt.indices().contains(&index)) {
+            Some((_, excerpt)) => Ok(Some(excerpt.height)),
+            // The cut has not been sifted yet.
+            None => Ok(self.block_of_leaf(index)?.map(|(_, height)| height)),
+        }
+    }
+
     fn is_cut_off(&self, index: u64) -> bool {
         index < self.global.cut_at(self.ledger).tree_size
     }
@@ -149,10 +171,9 @@ impl LedgerSource for LedgerView<'_> {
     }
 
     fn best_covering(&self, index: u64) -> Result<Option<Countersigned>, SourceError> {
-        if !self.is_cut_off(index)
-            && let Some((_, height)) = self.block_of_leaf(index)?
-            && let Some(found) = self.global.countersigned_from(self.ledger, height)?
-            && found.certificate.checkpoint.tree_size > index
+        if self.epoch_end(index)?.is_none()
+            && let Some(height) = self.height_of(index)?
+            && let Some(found) = self.global.countersigned_from(self.ledger, height, index)?
         {
             return Ok(Some(found));
         }

@@ -1,12 +1,13 @@
 //! A partition that acme orders alone: what others refuse of it, its countersignatures, and its forks.
 
+use super::cut::{ALL, cut};
 use super::*;
 use crate::findings::Findings;
 use crate::fork::Fork;
 use crate::receipt::fixture::{self, anchored, change, countersign, member, root, rooted};
 use crate::receipt::{export_fork, stories, verify, verify_fork};
 use crate::witness::Countersigned;
-use waybill_types::{Membership, Reconfiguration};
+use waybill_types::{Membership, Offset, Reconfiguration};
 
 /// The system ledger, and the partition with so many batches of one record, each in a certified block.
 fn by_acme(batches: u64) -> (Chain, Chain) {
@@ -101,6 +102,47 @@ fn a_receipt_uses_the_first_checkpoint_with_valid_countersignatures() {
         (story.checkpoint.height, story.countersignatures.iter().map(|each| each.node.0).collect::<Vec<_>>())
     };
     assert_eq!([0, 2, 3].map(shown), [(4, vec![2, 3]), (4, vec![2, 3]), (5, vec![])]);
+}
+
+#[test]
+fn kept_evidence_stays_countersigned_as_it_was_through_every_cut() {
+    let (system, mut orders) = by_acme(0);
+    let mut block = |node, entries| {
+        orders.execute(fixture::START_MS, vec![(node, entries)]);
+        orders.certify(&[0]);
+    };
+    // Two hundred leaves lie between a batch that globex signs for and the next checkpoint that it countersigns.
+    for round in 0..12 {
+        block(1, vec![fixture::send(1, 1); 100]);
+        if round % 6 == 0 {
+            block(2, vec![fixture::receive(100 * round, 100 * round)]);
+        }
+    }
+    block(1, vec![fixture::advance(1200)]);
+    let is_chosen =
+        |it: &&Certificate| (it.checkpoint.tree_size / 100).is_multiple_of(3) && it.checkpoint.tree_size > 100;
+    let chosen: Vec<_> = orders.certificates.iter().filter(is_chosen).collect();
+
+    for (name, offsets) in [("globex", &[0, 600][..]), ("acme", &[0, 299, 300, 600, 1199])] {
+        let global = anchored(Archive::temporary(), &[&system, &orders]);
+        for certificate in chosen.iter().copied().cloned() {
+            let countersignatures = vec![countersign(&certificate.checkpoint, &member(2, "globex"))];
+            global.keep_countersigned(Countersigned { certificate, countersignatures }).unwrap();
+        }
+        let shown = |offset: &Offset| {
+            let receipt = export(&rooted(), &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", *offset);
+            let story = verify(&receipt.unwrap().to_text(), &rooted()).unwrap();
+            let file = fixture::bundle(&global, *offset..=*offset);
+            assert_eq!(stories(&file[..], &rooted()).unwrap().next().unwrap().unwrap(), story);
+            assert_eq!(story.countersignatures.len(), 1, "{name} {offset}");
+            (story.checkpoint, story.countersignatures)
+        };
+        let uncut: Vec<_> = offsets.iter().map(shown).collect();
+        for offset in [200, 300, 800, 1200] {
+            assert_eq!(cut(&global, name, CutLimits { offset, ..ALL }), offset);
+            assert_eq!(offsets.iter().map(shown).collect::<Vec<_>>(), uncut, "{name}, cut at {offset}");
+        }
+    }
 }
 
 #[test]
