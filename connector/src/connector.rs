@@ -243,6 +243,15 @@ impl Connector {
         Box::pin(self.delivery.permitted(permits, deadline))
     }
 
+    /// The copies that our own nodes have of batches of one ledger, in ascending order. Never asks a partner, and signs for nothing.
+    pub fn own_copies<'a>(
+        &'a self,
+        permits: &'a [ReadPermit],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Vec<crate::OwnCopy>> {
+        Box::pin(self.delivery.own_copies(permits, deadline))
+    }
+
     /// Starts to read batches that will probably be asked for next. Never blocks, and never pulls: a pull is a delivery.
     pub fn read_ahead(&self, permits: &[ReadPermit]) {
         self.delivery.read_ahead(permits.iter().map(|permit| self.delivery.batch_ref(permit)).collect());

@@ -7,17 +7,20 @@
 //! | `divert` | pulling from another node of the sender when the holder is slow or down |
 //! | `restore` | getting our own payloads from our other nodes, or from their receivers |
 //! | `received` | getting what we have signed for from our other nodes |
+//! | `own_copies` | reading what our own nodes have, without asking a partner |
 //! | `unseal`, `keys` | opening sealed batches, and fetching their keys |
 
 mod divert;
 mod flights;
 mod keys;
 mod obtain;
+mod own_copies;
 mod received;
 mod restore;
 mod unseal;
 
 pub use obtain::Lack;
+pub use own_copies::OwnCopy;
 pub(crate) use unseal::Seal;
 
 use crate::evidence::{Event, Evidence, Receipt};

@@ -208,6 +208,15 @@ impl SeparateConnector {
         })
     }
 
+    /// Like [`Connector::own_copies`](crate::Connector::own_copies), from our connector.
+    pub fn own_copies<'a>(
+        &'a self,
+        permits: &'a [ReadPermit],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Vec<crate::OwnCopy>> {
+        Box::pin(self.delivery.own_copies_at(self.connector, permits, deadline))
+    }
+
     /// Abandons all work in progress.
     pub async fn shutdown(&self) {
         self.delivery.tasks.shutdown().await;

@@ -406,10 +406,15 @@ impl Node {
     }
 
     /// Whether news of the network reach this node: the global ledger has a leader or, at a member, a node of the core responds.
+    /// After our organisation's removal there are none to miss.
     pub fn is_in_touch(&self) -> bool {
         let roster = self.roster();
         let is_core = |contact: &Contact| roster.owner(contact.node).is_some_and(|org| roster.is_core(org));
-        if self.is_member() { self.contacts().iter().any(is_core) } else { self.global_leader().is_some() }
+        if self.is_member() {
+            roster.is_alone() || self.contacts().iter().any(is_core)
+        } else {
+            self.global_leader().is_some()
+        }
     }
 
     /// This node, and those that it should have a link to: all, or at a member those of the core and of its partners.

@@ -25,7 +25,6 @@ use waybill_broker::security::tls::Keystore;
 use waybill_broker::server::{self, BoundListener, NoCertificate};
 use waybill_broker::settings::Settings;
 use waybill_folders::Folders;
-use waybill_ledger::genesis::Agreement;
 use waybill_node::listener::{Address, Listener};
 use waybill_s3::S3Listener;
 use waybill_schemas::SchemaListener;
@@ -209,7 +208,8 @@ impl Node {
             tls,
         ));
         let is_successor = broker.restore_catch_up.predecessor().is_some();
-        crate::backup::start(broker.ledgers.clone(), identity.clone(), is_successor, &port, serving).await;
+        let removal = crate::backup::Removal::new(&agreement, &config.data_dir);
+        crate::backup::start(broker.ledgers.clone(), identity.clone(), (is_successor, removal), &port, serving).await;
         if let Some(reason) = broker.ledgers.consensus.superseded() {
             node.shutdown().await;
             return Err(BrokerError::Node(reason.into()).into());
@@ -317,7 +317,7 @@ async fn bind_for_clients(config: &NodeConfig, tls: Option<&Keystore>) -> Result
 
 /// Whatever else is wrong with the files, the checks that follow report it.
 fn renew_if_expired(config: &ProcessConfig) {
-    if let (Some(root), Ok(agreement)) = (&config.root, Agreement::load(&config.genesis))
+    if let (Some(root), Ok(agreement)) = (&config.root, config.own_agreement())
         && let Ok(current) = Current::find(&config.keys, agreement.roster())
         && current.has_expired()
     {

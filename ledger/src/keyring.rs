@@ -69,6 +69,12 @@ impl Keyring {
         }
     }
 
+    /// Takes in the nodes that our own root has given our organisation after its removal. No receipt carries them.
+    pub(crate) fn learn_own(&mut self, part: &OrganisationNodes) {
+        let last_root = self.roots.get(&part.org.id).map_or(0, |roots| roots.len() - 1);
+        self.certify(part, last_root);
+    }
+
     /// Whether the root of this member's organisation has certified its key.
     pub fn certifies(&self, member: &Member) -> bool {
         self.keys_of(member.node).any(|known| known == member)

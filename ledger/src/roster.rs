@@ -15,8 +15,12 @@
 //! The same roster is maintained by the system ledger's state machine, by every reader of that ledger, and in the file that
 //! a new node starts from ([`Agreement`](crate::genesis::Agreement)).
 
+mod departure;
 mod roles;
 
+pub use departure::Departure;
+
+use departure::Former;
 use roles::Roles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -104,6 +108,9 @@ pub struct Roster {
     members: Vec<Member>,
     /// Derived: the core, in ascending order.
     core: Vec<OrgId>,
+    former: Former,
+    /// Where this is the network as a removed organisation [sees](Self::alone) it: its nodes then, and after each change since.
+    since_removal: Vec<Arc<OrganisationNodes>>,
 }
 
 impl Roster {
@@ -121,6 +128,8 @@ impl Roster {
             roles: Roles::default(),
             members: Vec::new(),
             core: Vec::new(),
+            former: Former::default(),
+            since_removal: Vec::new(),
         };
         roster.derive();
         roster
@@ -357,7 +366,11 @@ impl Roster {
             None => self.approved = change.revision,
         }
         self.roles.follow(&change.part, role);
-        self.parts.insert(change.part.org.id.clone(), Arc::new(change.part.clone()));
+        let before = self.parts.insert(org.clone(), Arc::new(change.part.clone()));
+        self.former.note(org, before.filter(|_| change.part.nodes.is_empty()));
+        if self.is_alone() {
+            self.since_removal.push(Arc::new(change.part.clone()));
+        }
         self.derive();
     }
 
@@ -451,7 +464,7 @@ impl Roster {
         self.core = self.organisations().filter(|org| self.roles.of(org) == Role::Core).cloned().collect();
         let core = self.members.iter().filter(|member| self.roles.of(&member.org) == Role::Core);
         let nodes: Vec<NodeId> = core.map(|member| member.node).collect();
-        if self.generations.last() != Some(&nodes) {
+        if !self.is_alone() && self.generations.last() != Some(&nodes) {
             self.generations.push(nodes);
         }
     }

@@ -105,6 +105,11 @@ impl Scrutiny {
         }
     }
 
+    /// See [`Keyring::learn_own`].
+    pub(crate) fn learn_own(&self, part: &waybill_types::OrganisationNodes) {
+        self.shared.keyring.write().learn_own(part);
+    }
+
     /// The checks begin with the network's rules, since all nodes must accept the same blocks.
     pub(crate) fn follow(&self, rules: Rules) {
         self.shared.is_in_force.store(rules.keys_need_roots(), Ordering::Relaxed);

@@ -34,6 +34,8 @@ pub(crate) struct BatchRef {
     pub in_place: bool,
     /// Whether its file is dropped, so that it may be left only at nodes that keep it for a sink.
     pub is_dropped: bool,
+    /// Whether it is permitted only as [our own copy](ReadPermit::is_for_own_copy), so that no partner may be asked for it.
+    pub is_own_copy: bool,
     /// The payloads that its sender has replaced, oldest first. A connector that has not replaced its copy yet serves one of these.
     pub former: Vec<Version>,
 }
@@ -73,7 +75,7 @@ impl BatchRef {
 
 impl From<&ReadPermit> for BatchRef {
     fn from(permit: &ReadPermit) -> Self {
-        BatchRef::from(&**permit.entry())
+        BatchRef { is_own_copy: permit.is_for_own_copy(), ..BatchRef::from(&**permit.entry()) }
     }
 }
 
@@ -91,6 +93,7 @@ impl From<&BatchEntry> for BatchRef {
             sealing: entry.send.sealing(),
             in_place: entry.is_in_place(),
             is_dropped: entry.dropped.is_some(),
+            is_own_copy: false,
             former: entry.former().to_vec(),
         }
     }

@@ -124,6 +124,7 @@ fn wanted() -> Vec<BatchRef> {
         sealing: None,
         in_place: false,
         is_dropped: false,
+        is_own_copy: false,
         former: Vec::new(),
     };
     BATCHES.map(batch_ref).to_vec()

@@ -152,6 +152,7 @@ mod tests {
             sealing: None,
             in_place: false,
             is_dropped: false,
+            is_own_copy: false,
             former: Vec::new(),
         }
     }

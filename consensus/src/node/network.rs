@@ -72,6 +72,7 @@ impl Network {
         } else {
             roster
         };
+        global.stand_for(identity.org.clone(), identity.node, roster.clone());
         let network = Network {
             id: genesis.network_id(),
             linked: Mutex::default(),
@@ -191,7 +192,12 @@ impl Network {
     /// From now on, each change of the system ledger is an event and one of [`changes`](Self::changes).
     pub(super) fn announce_changes(&self, events: EventSender) {
         let changed = self.changed.clone();
+        // The global ledger owns the watcher.
+        let (global, replicas) = (Arc::downgrade(&self.global), Arc::downgrade(&self.replicas));
         self.global.subscribe(Box::new(move |_| {
+            if let (Some(global), Some(replicas)) = (global.upgrade(), replicas.upgrade()) {
+                replicas.erase_own(&global.own_erasures());
+            }
             // The order matters: a task woken by the second call may query a `Selection`.
             events.system_changed();
             changed.send_modify(|version| *version += 1);
@@ -237,19 +243,21 @@ impl Network {
     /// newly joined node.
     pub(super) fn roster(&self) -> Arc<Roster> {
         let (ledgered, told) = (self.global.system().roster().clone(), self.told.lock().clone());
-        if ledgered.revision() >= told.revision() { ledgered } else { told }
+        if ledgered.is_alone() || ledgered.revision() >= told.revision() { ledgered } else { told }
     }
 
     pub(super) fn adopt_roster(&self, roster: Roster) {
         {
             let mut told = self.told.lock();
-            if roster.revision() <= told.revision()
+            if (roster.is_alone(), roster.revision()) <= (told.is_alone(), told.revision())
                 || only_dismisses_siblings(self.system().roster(), &roster, &self.identity)
             {
                 return;
             }
             *told = Arc::new(roster);
         }
+        let told = self.told.lock().clone();
+        self.global.stand_for(self.org().clone(), self.me(), told);
         self.follow_partners();
         self.follow_roster();
         // New nodes may learn the ledgers.
@@ -301,6 +309,10 @@ impl Network {
     fn log_own_standing(&self, roster: &Roster) {
         let (node, revision) = (self.me(), roster.revision());
         match roster.member(node) {
+            Some(_) if roster.is_alone() => tracing::warn!(
+                revision,
+                "this organisation has been removed from the network: the node runs on alone, with its private topics and receipts"
+            ),
             Some(member) if member.key == self.identity.public_key() => {
                 tracing::info!(revision, nodes = roster.members().len(), "the network's organisations and nodes");
             }

@@ -156,7 +156,11 @@ impl Placer {
         let tasks = self.tasks.group_in_span(self.network.span_of(self.tasks.span(), ledger));
         let started = tasks.span().in_scope(|| self.starter.start(ledger, origin, learners, tasks.clone()));
         let Some(replica) = started? else { return Ok(None) };
+        let erase_own = || replica.reader.erase_own(self.network.global().own_erasures().ranges(ledger));
+        erase_own();
         self.replicas.add(replica.clone(), tasks);
+        // One that was made in between has not found the replica.
+        erase_own();
         // Blocks that were stable before the restart may not be in the global ledger yet.
         let _ = self.starter.stable.send(ledger);
         Ok(Some(replica))

@@ -6,6 +6,7 @@ use crate::replica::ReplicaHandle;
 use bytes::Bytes;
 use dashmap::DashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use waybill_ledger::organisation::own_erasures::OwnErasures;
 use waybill_tasks::{Tasks, preemption_point};
 use waybill_types::{ClusterId, LedgerId, NodeId};
 
@@ -54,6 +55,15 @@ impl Replicas {
         let earlier = self.by_ledger.insert(ledger, Running { handle, tasks, has_been_level: AtomicBool::new(false) });
         debug_assert!(earlier.is_none(), "two tasks own the state of {ledger}");
         self.events.replica_changed(ledger);
+    }
+
+    /// Has the readers of the running replicas count these batches as erased.
+    pub(super) fn erase_own(&self, erasures: &OwnErasures) {
+        for ledger in erasures.ledgers() {
+            if let Some(running) = self.by_ledger.get(&ledger) {
+                running.handle.reader.erase_own(erasures.ranges(ledger));
+            }
+        }
     }
 
     /// Stops a replica, and forgets it.

@@ -92,7 +92,7 @@ impl Succession {
     /// The replicas of ledgers that may need a new epoch. If the roster has never changed, these are only the system
     /// ledger, the moved ledgers and those on older rules.
     fn unsettled(&self, system: &SystemState) -> Vec<ReplicaHandle> {
-        let all = self.replicas.all().into_iter();
+        let all = self.replicas.all().into_iter().filter(|replica| !system.is_frozen(replica.ledger.topic));
         if system.roster().revision() > 0 {
             return all.collect();
         }

@@ -105,6 +105,7 @@ impl Machine for OrganisationMachine {
     fn apply(&self, meta: Bytes, command: Option<&Bytes>) -> io::Result<Bytes> {
         let mut applied = self.applied.lock();
         let answer = command.map(|command| self.ledger.apply(command)).unwrap_or_default();
+        self.directory.follow_own_erasures(self.ledger.own_erasures());
         self.directory.follow_home(self.ledger.home());
         *applied = Some(meta);
         Ok(answer)
@@ -129,6 +130,7 @@ impl Machine for OrganisationMachine {
         let snapshot = read(input)?;
         let mut applied = self.applied.lock();
         self.ledger.install(&snapshot).map_err(io::Error::other)?;
+        self.directory.follow_own_erasures(self.ledger.own_erasures());
         self.directory.follow_home(self.ledger.home());
         *applied = Some(meta);
         Ok(())

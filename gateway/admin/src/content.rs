@@ -1,17 +1,24 @@
 //! What commands and the web page share of exporting receipts with content.
 
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_broker::exchange::disclose::openings;
-use waybill_broker::files::{File, FileError};
+use waybill_broker::exchange::disclose::{self, openings_in, own_openings};
+use waybill_broker::files::FileError;
+use waybill_broker::observe::detector::Signal;
+use waybill_ledger::organisation::{AclOperation, QuotaKey};
+use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::receipt::{
     ContentIo, ExportError, Exported, Extent, Opening, Selection, SourceError, export_content,
 };
+use waybill_node::lookup;
 use waybill_protocol::batch::read_for_receipt;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::blocking;
-use waybill_types::{Offset, OrgId};
+use waybill_types::{LedgerId, Offset, OrgId};
 
 /// How long reading a few batches may take, and how long a new file may take to be certified.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
@@ -19,28 +26,105 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 const COUNTERSIGNED_WITHIN: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The receipt of a file. Finding the file has authorised the user.
-pub async fn export_file(
-    broker: &Broker,
-    file: &File,
-    receiver: Option<OrgId>,
-) -> Result<(Vec<u8>, Exported), FileError> {
-    let (begun, exported) = (file.begin_export(), Box::pin(prove_file(broker, file, receiver)).await);
-    begun.into_iter().for_each(|begun| begun.end_with(exported.as_ref().err().map(ToString::to_string)));
-    exported
+/// Which file of a topic a user means.
+#[derive(Clone, Copy)]
+pub enum WhichFile<'a> {
+    /// The last that had this name.
+    Latest(&'a str),
+    /// The one whose manifest is at this offset. If a name is given, it must have that.
+    Version(Option<&'a str>, Offset),
 }
 
-async fn prove_file(broker: &Broker, file: &File, receiver: Option<OrgId>) -> Result<(Vec<u8>, Exported), FileError> {
-    let (id, offset, began) = (file.entry.ledger.topic, file.entry.base_offset, Instant::now());
-    let partition = broker.ledgers.partition(broker.ledgers.system().topic(id).ok_or(FileError::NoFile)?, 0)?;
-    let selection =
-        Selection { topic: partition.topic.name.clone(), partition: Some(0), offsets: offset..=offset, receiver };
+/// The receipt of a file.
+pub struct FileReceipt {
+    /// Its bytes.
+    pub receipt: Vec<u8>,
+    /// What it has.
+    pub exported: Exported,
+    /// The file's manifest.
+    pub entry: Arc<BatchEntry>,
+}
+
+/// Exports the receipt of a file that the organisation may read, has sent or has signed for. The user needs `Read`, or `Write` for the
+/// organisation's own files.
+pub async fn export_file(
+    broker: &Broker,
+    session: &Session,
+    (topic, which): (&str, WhichFile<'_>),
+    receiver: Option<OrgId>,
+) -> Result<FileReceipt, FileError> {
+    let entry = Box::pin(find_file(broker, session, topic, which)).await?;
+    let begun = session.begin(Change::export("file", "receipt", topic).with("offset", entry.base_offset));
+    let proved = Box::pin(prove_file(broker, &entry, topic, receiver)).await;
+    begun.end_with(proved.as_ref().err().map(ToString::to_string));
+    proved.map(|(receipt, exported)| FileReceipt { receipt, exported, entry })
+}
+
+/// A topic that is in use knows its newest files, and can pull their manifests. Otherwise only our own copies are searched.
+async fn find_file(
+    broker: &Broker,
+    session: &Session,
+    topic: &str,
+    which: WhichFile<'_>,
+) -> Result<Arc<BatchEntry>, FileError> {
+    let (name, version) = match which {
+        WhichFile::Latest(name) => (Some(name), None),
+        WhichFile::Version(name, offset) => (name, Some(offset)),
+    };
+    let in_use = async {
+        let files = broker.files.look_at(Some(session), topic).await?;
+        match (name, version) {
+            (Some(name), Some(offset)) => Box::pin(files.version_of(name, offset)).await,
+            (None, Some(offset)) => Box::pin(files.version(offset)).await,
+            (name, None) => Box::pin(files.latest(name.unwrap_or_default())).await,
+        }
+    };
+    let known = lookup::ever(&broker.naming, topic);
+    let may = |operation| known.as_ref().is_some_and(|known| session.may_on_known(&known.topic, operation));
+    // A user who may only read must not be charged with a denial because the organisation may only write.
+    let is_tried = |named| {
+        !may(AclOperation::Read)
+            || [AclOperation::Read, AclOperation::Write].iter().any(|it| session.may_use(&named, *it))
+    };
+    let failure = match lookup::current(&broker.naming, topic).is_some_and(is_tried) {
+        true => match in_use.await {
+            Ok(file) => return Ok(file.entry),
+            Err(failure) => failure,
+        },
+        false => FileError::NoFile,
+    };
+
+    let is_senders = !may(AclOperation::Read) && may(AclOperation::Write);
+    if !may(AclOperation::Read) && !is_senders && failure != FileError::NoFile {
+        return Err(failure);
+    }
+    let operation = if is_senders { AclOperation::Write } else { AclOperation::Read };
+    let found = session.evidence_topic(topic, operation).map_err(|failure| match failure.refusal {
+        Refusal::UnknownTopicOrPartition => FileError::NoTopic(topic.to_owned()),
+        _ => failure.into(),
+    })?;
+    if !found.topic.has_files() {
+        return Err(FileError::NotOfFiles(topic.to_owned()));
+    }
+    let ledger = LedgerId::new(found.topic.id, 0);
+    let own = disclose::own_file(&broker.exchange, ledger, (name, version), is_senders, TIMEOUT).await;
+    own.map_err(unread)?.ok_or(failure)
+}
+
+async fn prove_file(
+    broker: &Broker,
+    entry: &BatchEntry,
+    topic: &str,
+    receiver: Option<OrgId>,
+) -> Result<(Vec<u8>, Exported), FileError> {
+    let (id, offset, began) = (entry.ledger.topic, entry.base_offset, Instant::now());
+    let selection = Selection { topic: topic.to_owned(), partition: Some(0), offsets: offset..=offset, receiver };
     loop {
         let manifest =
-            Box::pin(openings(&broker.exchange, &partition, &[offset], began + TIMEOUT)).await.map_err(unread)?;
+            Box::pin(openings_in(&broker.exchange, entry.ledger, &[offset], began + TIMEOUT)).await.map_err(unread)?;
         let (global, selection) = (broker.ledgers.consensus.global().clone(), selection.clone());
         let exporting = move || {
-            let mut io = InMemory { manifest, receipt: Vec::new() };
+            let mut io = InMemory { openings: manifest, receipt: Vec::new() };
             export_content(&global, (id, &selection), Extent::File, read_for_receipt, &mut io)
                 .map(|it| (io.receipt, it))
         };
@@ -53,14 +137,49 @@ async fn prove_file(broker: &Broker, file: &File, receiver: Option<OrgId>) -> Re
     }
 }
 
+/// The receipt of the batch that has an offset, with all its records, if the organisation has sent or signed for it. It pulls nothing.
+pub async fn export_own_batch(
+    broker: &Broker,
+    session: &Session,
+    (topic, partition, offset): (&str, u32, Offset),
+) -> Result<Vec<u8>, FileError> {
+    let found = session.evidence_topic(topic, AclOperation::Read).map_err(unread)?;
+    let (global, ledger) = (broker.ledgers.consensus.global().clone(), LedgerId::new(found.topic.id, partition));
+    let batch = global.sent_at(ledger, offset).map_err(|error| FileError::Unavailable(error.to_string()))?;
+    let batch = batch.ok_or_else(|| unexported(ExportError::UnknownOffset(offset)))?;
+    let first = [batch.base_offset];
+    let openings =
+        Box::pin(own_openings(&broker.exchange, ledger, &first, Instant::now() + TIMEOUT)).await.map_err(unread)?;
+    let Some(bytes) = openings.iter().flatten().map(|opening| opening.batch.len()).next() else {
+        let org = &broker.ledgers.org;
+        return Err(FileError::Invalid(format!(
+            "{org} has neither sent nor signed for this batch, or it is deleted or erased"
+        )));
+    };
+    let change = Change::export("topic", "receipt", &found.name).with("partition", partition).with("first", offset);
+    session.begin(change.with("last", offset).with("whole_batches", true)).end_with(None);
+    session.count(Some(ledger.topic), Signal::ReadBytes, bytes as u64);
+    sleep(broker.quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes)).await;
+
+    let selection =
+        Selection { topic: found.name.clone(), partition: Some(partition), offsets: batch.offsets(), receiver: None };
+    let exporting = move || {
+        let mut io = InMemory { openings, receipt: Vec::new() };
+        export_content(&global, (ledger.topic, &selection), Extent::Exact, read_for_receipt, &mut io)
+            .map(|_| io.receipt)
+    };
+    blocking(exporting).await.map_err(unexported)
+}
+
 struct InMemory {
-    manifest: Vec<Option<Opening>>,
+    /// The one batch of the receipt.
+    openings: Vec<Option<Opening>>,
     receipt: Vec<u8>,
 }
 
 impl ContentIo for InMemory {
     fn open(&mut self, _: u32, _: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError> {
-        Ok(self.manifest.clone())
+        Ok(self.openings.clone())
     }
     fn write(&mut self, bytes: Vec<u8>) -> Result<(), SourceError> {
         self.receipt.extend(bytes);

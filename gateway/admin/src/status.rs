@@ -183,7 +183,11 @@ impl Status {
         let (ledgers, health) = (&broker.ledgers, broker.health.check());
         let (node, system, roster) = (&ledgers.consensus, ledgers.system(), ledgers.consensus.roster());
         let link = |peer: Peer| Link {
-            role: roster.role(&peer.org).map(|role| role.to_string()).unwrap_or_default(),
+            role: roster
+                .role(&peer.org)
+                .filter(|_| !roster.is_alone())
+                .map(|role| role.to_string())
+                .unwrap_or_default(),
             reason: node.why_unlinked(peer.node).filter(|_| !peer.connected).map(|reason| plain(&reason)),
             needed: peer.org == ledgers.org || roster.role(&peer.org) != Some(Role::Member),
             organisation: peer.org.to_string(),
@@ -211,7 +215,7 @@ impl Status {
         Status {
             organisation: ledgers.org.to_string(),
             node: ledgers.node.0,
-            role: roster.role(&ledgers.org).map(|role| role.to_string()),
+            role: roster.role(&ledgers.org).filter(|_| !roster.is_alone()).map(|role| role.to_string()),
             network: node.global().genesis().name.clone(),
             organisations: roster.organisations().count(),
             ready: health.is_ready(),

@@ -19,6 +19,7 @@
 //! | [`registry`] | which ledger a change of topics or access goes to |
 //! | [`joining`] | invitations, and changes of the network that wait for signatures |
 //! | [`participation`] | whether we read a partition, and whether this node still follows it |
+//! | [`own_batches`] | what we have sent or signed for, which stays ours without a grant |
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
 //! | [`budgets`] | how much each partner can make our nodes hold |
 //! | [`delivery`] | permission checks, evidence and claims |
@@ -65,6 +66,7 @@ pub mod lookup;
 pub mod misbehave;
 pub mod names;
 mod newest;
+pub mod own_batches;
 pub mod participation;
 pub mod payloads;
 pub mod policy;

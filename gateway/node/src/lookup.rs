@@ -4,6 +4,8 @@ use crate::names::{NamedTopic, Names, Naming};
 use std::sync::Arc;
 use waybill_ledger::global::KnownTopic;
 use waybill_ledger::organisation::NameTarget;
+use waybill_ledger::state_machine::{Topic, described_by};
+use waybill_types::TopicId;
 
 /// The topic with ledgers that our clients know by this name. One of ours may also have our name before it, as lists print it.
 pub fn current(naming: &Naming, name: &str) -> Option<NamedTopic> {
@@ -17,12 +19,46 @@ pub fn current(naming: &Naming, name: &str) -> Option<NamedTopic> {
 }
 
 /// The same, or else a topic that is deleted, no longer shared, or only witnessed. The name may be an id.
+///
+/// Nobody can hide our evidence behind a later topic of the same name in which we have none.
 pub fn ever(naming: &Naming, name: &str) -> Option<Arc<KnownTopic>> {
-    let ledgers = &naming.ledgers;
-    let global = ledgers.consensus.global();
+    let global = naming.ledgers.consensus.global();
     if let Some(found) = current(naming, name) {
         return global.topic_by_id(found.topic.id);
     }
+    let last = last_named(naming, name)?;
+    if last.topic.owner == naming.ledgers.org || last.topic.id.to_string() == name {
+        return Some(last);
+    }
+    let is_of_one_owner =
+        global.split_full_name(name).is_some() || naming.ledgers.organisation().meaning(name).is_some();
+    let namesakes =
+        global.topics_ever(|it| it.name == last.topic.name && (!is_of_one_owner || it.owner == last.topic.owner));
+    if namesakes.len() < 2 {
+        return Some(last);
+    }
+    let mut namesakes = namesakes.into_iter().filter_map(|id| global.topic_by_id(id));
+    namesakes.find(|known| has_evidence(naming, &known.topic)).or(Some(last))
+}
+
+/// The topics that our clients cannot use any more, in which we have sent or signed for something. The newest comes first.
+pub fn former(naming: &Naming) -> impl Iterator<Item = Arc<KnownTopic>> {
+    let (global, names) = (naming.ledgers.consensus.global(), naming.names());
+    let all = global.topics_ever(|topic| described_by(&topic.name).is_none()).into_iter();
+    let is_usable = move |id: TopicId| global.system().topic(id).is_some() && names.find_by_id(id).is_some();
+    let gone = all.filter(move |id| !is_usable(*id)).filter_map(|id| global.topic_by_id(id));
+    gone.filter(|known| !known.topic.is_at_home() && has_evidence(naming, &known.topic))
+}
+
+/// A ledger that cannot be read counts, so that the export says what is wrong with it.
+fn has_evidence(naming: &Naming, topic: &Topic) -> bool {
+    let (global, org) = (naming.ledgers.consensus.global(), &naming.ledgers.org);
+    topic.ledgers().any(|ledger| global.has_evidence_of(ledger, org).unwrap_or(true))
+}
+
+fn last_named(naming: &Naming, name: &str) -> Option<Arc<KnownTopic>> {
+    let ledgers = &naming.ledgers;
+    let global = ledgers.consensus.global();
     let own = || global.topic_of(&ledgers.org, name);
     if global.split_full_name(name).is_some() {
         return global.topic(name).or_else(own);

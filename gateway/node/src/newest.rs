@@ -14,6 +14,9 @@ pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 /// Waits until this node has all that the network had of the system ledger at the time of the call, and in the core of every other.
 /// `None` if nobody tells within `timeout`, or the rest does not come.
 pub(crate) async fn await_global(node: &Node, timeout: Duration) -> Option<()> {
+    if node.roster().is_alone() {
+        return Some(());
+    }
     let is_member = node.is_member();
     let wanted =
         if is_member { told(node, LedgerId::SYSTEM, timeout).await? } else { node.global_committed(timeout).await? };

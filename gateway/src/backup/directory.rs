@@ -18,7 +18,7 @@ use waybill_broker::settings::Settings;
 use waybill_consensus::node::NodeParts;
 use waybill_identity::key_file;
 use waybill_ledger::genesis::{Agreement, Genesis};
-use waybill_node::backup::{RestoreState, S3_KEY_FILE};
+use waybill_node::backup::{REMOVAL_FILE, RestoreState, S3_KEY_FILE};
 use waybill_node::data_dir;
 use waybill_storage::files::{self, Readers};
 use waybill_storage::text_file;
@@ -46,6 +46,7 @@ impl Directory {
         let (dir, mut files) = (restore.dir.path(), source.state.files.clone());
         files.remove("genesis");
         files.remove(S3_KEY_FILE);
+        files.remove(REMOVAL_FILE);
         let found = ["node.toml", "connector.toml"].into_iter().find_map(|name| files.remove_entry(name));
         let (name, text) = found.ok_or("the backup has no configuration")?;
         let file = dir.join(&name);
@@ -183,7 +184,7 @@ impl Directory {
 
     /// Writes the genesis, and loads all that the configuration names.
     pub fn prepare(&self, agreement: &Agreement) -> Result<Prepared, Failure> {
-        agreement.save(&self.process().genesis)?;
+        self.process().save_agreement(agreement)?;
         self.load()
     }
 

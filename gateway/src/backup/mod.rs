@@ -23,6 +23,7 @@ mod source;
 
 pub use backup_files::{BackupError, BackupFiles, Checked, Updated};
 pub use recover::{Plan, Recover};
+pub(crate) use rejoin::removal::Removal;
 pub(crate) use rejoin::server::start;
 pub use restore::{Restore, Say, gap_advice};
 

@@ -184,6 +184,7 @@ impl Restore {
             rejoin.append(source.noted_changes().iter().take_while(|change| !admits(change, &successor)));
         }
         if !has_run
+            && !rejoin.is_alone()
             && !rejoin.must_found_anew(&successor)
             && rejoin.agreement().roster().count_among(&seed.system) < seed.system.quorum()
         {
@@ -343,7 +344,11 @@ async fn finish(
     let written = node.replicas().into_iter().filter(|replica| may_have_sent(&replica.reader, node.org()));
     let backed_up = source.pieces_of_batches().into_iter().map(|(ledger, ..)| ledger);
     let behind = written.map(|replica| replica.ledger).chain(backed_up).collect();
-    let state = RestoreState { behind, ..state };
+    let mut state = RestoreState { behind, ..state };
+    // A backup from after the removal has every erasure that partners could still tell us of.
+    if source.agreement.roster().is_alone() {
+        state.behind.retain(|ledger| !node.global().system().is_frozen(ledger.topic));
+    }
     state.save(data)?;
     let catch_up = RestoreCatchUp::new(data, state);
     // The node goes on with what is left.

@@ -50,7 +50,8 @@ impl Running<'_> {
         let is_admitted = || {
             let system = node.global().system();
             let nodes = system.roster().nodes_of(node.org());
-            nodes.contains(successor) && nodes.iter().all(|other| rejoin.stays(other.id, successor))
+            let has_ledger = node.global().height(LedgerId::SYSTEM) > 0;
+            has_ledger && nodes.contains(successor) && nodes.iter().all(|other| rejoin.stays(other.id, successor))
         };
         let admitted = async {
             while !is_admitted() {
@@ -85,8 +86,12 @@ impl Running<'_> {
             failed = trying => failed?,
         }
         let mut agreement = rejoin.agreement();
+        if rejoin.is_alone() {
+            // No ledger tells the nodes that stay.
+            rejoin.call_others(successor, port.route(false)).await;
+        }
         agreement.catch_up(&node.global().network_changes()?)?;
-        agreement.save(&self.directory.process().genesis)?;
+        self.directory.process().save_agreement(&agreement)?;
         let part = agreement.roster().part(node.org()).ok_or("the organisation has left the network")?;
         if let Err(error) = Root::load(&self.restore.root).and_then(|mut root| root.adopt(part.clone())) {
             (self.say)(format!(

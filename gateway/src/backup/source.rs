@@ -13,7 +13,7 @@ use waybill_ledger::genesis::Agreement;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::keyring::Keyring;
 use waybill_ledger::witness::Countersigned;
-use waybill_node::backup::{Completed, Index, Piece, Signed, State};
+use waybill_node::backup::{Completed, Index, Piece, REMOVAL_FILE, Signed, State};
 use waybill_node::received::Origin;
 use waybill_storage::text_file;
 use waybill_types::calendar::utc;
@@ -80,11 +80,14 @@ impl Source {
             keyring.learn(change);
             agreement.propose(change.clone())?;
         }
+        let noted = state.files.get(REMOVAL_FILE).map(Vec::<NetworkChange>::from_bytes).transpose()?;
+        let agreement = agreement.seen_by(&ours.id, &noted.unwrap_or_default());
+        let is_successor = agreement.roster().is_alone() && agreement.roster().member(index.node) == Some(&signer);
         // Anybody can encrypt to a root. Only a node that it has admitted can sign.
         let is_ours = agreement.missing().is_empty()
             && agreement.genesis.network_id() == index.network
             && agreement.roster().has_root(&ours.id, ours.root_key)
-            && keyring.certifies(&signer);
+            && (keyring.certifies(&signer) || is_successor);
         let lost = agreement.roster().node(index.node).filter(|_| is_ours).cloned();
         let lost =
             lost.ok_or_else(|| format!("{backup_files} was not written by a node of {}: do not trust it", ours.id))?;

@@ -11,7 +11,7 @@ const PATH: &str = "/v1/erasures";
 #[derive(Debug, Subcommand)]
 pub(super) enum PayloadCommand {
     /// Erase records everywhere: those that this organisation sent, or batches of a topic that it owns. Consumers skip
-    /// them from then on.
+    /// them from then on. After its own or the partner's removal, erase this organisation's copies alone.
     Erase(EraseArguments),
     /// List the batches that this organisation has sent or received, and lost, or give them up so that consumers skip them.
     Lost(LostArguments),

@@ -92,9 +92,12 @@ impl Report {
         };
         let (ready, clients) = (if status.ready { "ready" } else { "NOT READY" }, status.listeners.join(", "));
         let page = if let Target::Port(port) = address { format!(" Web page: http://{port}/") } else { String::new() };
+        let standing = match status.problems.iter().any(|problem| problem.kind == "removed") {
+            true => format!("{we} has been REMOVED from the network {network}, and this node runs on alone."),
+            false => format!("It is {place} of the network {network}, which has {organisations} organisation(s)."),
+        };
         let mut report = Report(format!(
-            "{we}, node {node}: {ready}. It is {place} of the network {network}, which has {organisations} organisation(s).\n\
-             Kafka clients: {}.{page}\n",
+            "{we}, node {node}: {ready}. {standing}\nKafka clients: {}.{page}\n",
             if clients.is_empty() { "none" } else { &clients }
         ));
         report.section("Links", links(&status.links, flags));

@@ -281,7 +281,7 @@ impl NodeConfig {
             [("default.readers", &self.default_readers[..]), ("plain.names.of.partners", plain_names)]
         {
             // Not a mistake: it may be about to join, or have joined since the file was last synced.
-            for org in named.iter().filter(|org| !members.contains(&org.as_str())) {
+            for org in named.iter().filter(|org| !members.contains(&org.as_str()) && !prepared.roster.is_alone()) {
                 let (genesis, members) = (process.genesis(), members.join(", "));
                 let what = format!(
                     "{setting} names {org}, which is not in the network of {genesis} ({members}). It has no effect until \

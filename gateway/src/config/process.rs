@@ -11,11 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use waybill_broker::security::tls::Keystore;
 use waybill_connector::store::choice::Choice;
+use waybill_consensus::node::SmallFile;
 use waybill_identity::{Directory, Identity, IdentityError};
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
 use waybill_ledger::roster::Roster;
-use waybill_node::backup::{OwnFile, RestoreState};
+use waybill_node::backup::{OwnFile, REMOVAL_FILE, RestoreState};
 use waybill_node::listener::Address;
+use waybill_types::{Codec, NetworkChange, OrgId};
 
 /// The remedy for a genesis that does not know a node's key.
 const ADD_NODE: &str =
@@ -181,6 +183,7 @@ impl ProcessConfig {
 
     fn find_keys_and_network(&self) -> Result<Prepared, Mistakes> {
         let (agreement, identity) = both(self.agreement(), self.check_keys_open().and_then(|()| self.identity()))?;
+        let agreement = self.seen_by(agreement, &identity.org).map_err(|error| self.wrong("data.dir", error))?;
         let (genesis, roster) = (agreement.genesis.clone(), agreement.roster().clone());
         self.check_network(&genesis)?;
         let (org, id) = (identity.org.clone(), identity.node);
@@ -213,6 +216,28 @@ impl ProcessConfig {
         let ports = Ports::of(node, self.uses_proxy);
         let warnings = self.warnings(has_connector, ports);
         Ok(Prepared { identity, tls: None, has_connector, ports, directory, genesis, agreement, roster, warnings })
+    }
+
+    /// An agreement as an organisation that may have been removed [sees](Agreement::seen_by) it, with what the data directory has
+    /// noted of that.
+    pub(crate) fn seen_by(&self, agreement: Agreement, org: &OrgId) -> std::io::Result<Agreement> {
+        let file = self.data_dir.join(REMOVAL_FILE);
+        let unreadable = |error| std::io::Error::other(format!("{}: {error}", file.display()));
+        let noted: Option<Vec<NetworkChange>> = SmallFile::new(file.clone()).try_load().map_err(unreadable)?;
+        Ok(agreement.seen_by(org, &noted.unwrap_or_default()))
+    }
+
+    /// The genesis file as the node whose keys are here sees it.
+    pub(crate) fn own_agreement(&self) -> Result<Agreement, Box<dyn std::error::Error + Send + Sync>> {
+        Ok(self.seen_by(Agreement::load(&self.genesis)?, &NodeKeys::owner(&self.keys)?.0)?)
+    }
+
+    /// Writes the genesis file, and beside the node's data what only a removed organisation knows.
+    pub(crate) fn save_agreement(&self, agreement: &Agreement) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        if agreement.roster().is_alone() {
+            waybill_storage::files::store(&self.data_dir.join(REMOVAL_FILE), &agreement.changes().to_vec().to_bytes())?;
+        }
+        Ok(agreement.save(&self.genesis)?)
     }
 
     /// What all organisations have signed.

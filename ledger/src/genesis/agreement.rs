@@ -11,7 +11,7 @@ use super::{
     ChangeJson, Genesis, GenesisError, GenesisJson, NodeJson, OrgJson, load, org_id, parse, read, render, write,
 };
 use crate::placement::{BFT_FACTOR_MIN, REPLICATION_FACTORS, shared_factor_max, spread};
-use crate::roster::{ChangeError, Roster};
+use crate::roster::{ChangeError, Departure, Roster};
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -133,13 +133,22 @@ pub struct Agreement {
     roster: Roster,
     /// The next change, which still lacks required signatures.
     proposed: Option<NetworkChange>,
+    /// How many of the changes are the network's, if this is [a removed organisation's view](Self::seen_by).
+    network_changes: Option<usize>,
 }
 
 impl Agreement {
     /// Starts with an unsigned genesis.
     pub fn new(genesis: Genesis) -> Self {
         let roster = genesis.roster();
-        Agreement { genesis, consents: BTreeMap::new(), changes: Vec::new(), roster, proposed: None }
+        Agreement {
+            genesis,
+            consents: BTreeMap::new(),
+            changes: Vec::new(),
+            roster,
+            proposed: None,
+            network_changes: None,
+        }
     }
 
     /// Reads a genesis file with its signatures and changes. A signature of the genesis that does not verify counts as missing.
@@ -183,10 +192,37 @@ impl Agreement {
         Agreement { consents: self.consents.clone(), ..Agreement::new(self.genesis.clone()) }
     }
 
+    /// The same, unless it has removed `org` or the changes in `noted` have. Then its roster [is alone](Roster::alone), and it
+    /// has the organisation's own later changes too. Those are never saved with it.
+    pub fn seen_by(self, org: &OrgId, noted: &[NetworkChange]) -> Self {
+        let departure = |changes: &[NetworkChange]| Departure::find(self.genesis.roster(), org, changes);
+        let is_admitted_again = |noted: &Departure| {
+            !self.roster.is_alone() && self.changes.len() > noted.network_changes && self.is_back(org, noted)
+        };
+        match departure(noted).filter(|noted| !is_admitted_again(noted)).or_else(|| departure(&self.changes)) {
+            Some(Departure { changes, network_changes, roster }) => {
+                Agreement { changes, roster, proposed: None, network_changes: Some(network_changes), ..self }
+            }
+            None => self,
+        }
+    }
+
+    /// Whether the changes here go on from this removal, and leave the organisation in the network.
+    fn is_back(&self, org: &OrgId, departure: &Departure) -> bool {
+        let removal = departure.network_changes - 1;
+        self.roster.part(org).is_some() && is_same_change(&self.changes[removal], &departure.changes[removal])
+    }
+
     fn json(&self) -> GenesisJson {
         let signatures =
             self.consents.iter().map(|(org, signature)| (org.to_string(), hex::encode(&signature.0))).collect();
-        let changes = self.changes.iter().chain(&self.proposed).map(ChangeJson::from).collect();
+        let changes = self
+            .changes
+            .iter()
+            .take(self.network_changes.unwrap_or(usize::MAX))
+            .chain(&self.proposed)
+            .map(ChangeJson::from)
+            .collect();
         GenesisJson { signatures, changes, ..GenesisJson::from(&self.genesis) }
     }
 
@@ -227,8 +263,11 @@ impl Agreement {
     }
 
     /// Adopts the changes that the network has recorded. Our own changes that the network lacks are kept after those if
-    /// they are still valid. The others are returned, and must be made again.
+    /// they are still valid. The others are returned, and must be made again. A removed organisation's view stays as it is.
     pub fn catch_up(&mut self, known: &[NetworkChange]) -> Result<Vec<NetworkChange>, GenesisError> {
+        if self.roster.is_alone() {
+            return Ok(Vec::new());
+        }
         let same = self.changes.iter().zip(known).take_while(|(own, known)| is_same_change(own, known)).count();
         let own: Vec<NetworkChange> = self.changes.drain(..).skip(same).chain(self.proposed.take()).collect();
         self.roster = self.genesis.roster();

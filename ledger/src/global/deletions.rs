@@ -4,10 +4,13 @@
 //! single leaves, with their proofs.
 
 use super::cut::ordered_by;
+use super::keys::Key;
+use super::stage::Stage;
 use super::{CutError, GlobalLedger};
 use crate::evidence::SourceError;
 use crate::partition::{Proved, SnapshotError};
 use crate::state_machine::Erasure;
+use std::collections::HashSet;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Digest, LedgerEntry, LedgerId, Offset, Outcome, codec_struct};
 
@@ -76,7 +79,7 @@ impl GlobalLedger {
         Ok(Deletions { epoch_ends, leaves: prove(indices)? })
     }
 
-    /// Verifies an answer, and returns what has been heard with it.
+    /// Verifies an answer, and returns what has been heard with it. From then on [`erasures`](Self::erasures) has those too.
     pub fn hear(&self, ledger: LedgerId, deletions: &Deletions, before: &Heard) -> Result<Heard, CutError> {
         let (Deletions { epoch_ends, leaves }, mut heard) = (deletions, before.clone());
         if leaves.is_empty() {
@@ -105,6 +108,14 @@ impl GlobalLedger {
                     heard.erasures.push(erasure);
                 }
             }
+        }
+        let mut stage = Stage::new(&self.archive);
+        let mut kept: Vec<Erasure> = stage.get(&Key::Heard(ledger))?.unwrap_or_default();
+        let known: HashSet<_> = kept.iter().cloned().collect();
+        kept.extend(heard.erasures.iter().filter(|erasure| !known.contains(erasure)).cloned());
+        if kept.len() > known.len() {
+            stage.put(&Key::Heard(ledger), &kept);
+            stage.commit();
         }
         heard.digest = digest_of(&leaves.iter().map(|proved| proved.index).collect());
         Ok(heard)

@@ -447,9 +447,15 @@ impl GlobalLedger {
         Ok(leaves)
     }
 
-    /// The erasures that touch these offsets, without their leaves.
+    /// All erasures that this node knows of and that touch these offsets: on its copy of the ledger, [heard](Self::hear) of since,
+    /// or [our own](Erasure::is_own).
     pub fn erasures(&self, ledger: LedgerId, offsets: RangeInclusive<Offset>) -> Result<Vec<Erasure>, SourceError> {
-        Ok(self.erasures_with_leaves(ledger, offsets)?.into_iter().map(|(erasure, _)| erasure).collect())
+        let mut all: Vec<Erasure> = Stage::new(&self.archive).get(&Key::Heard(ledger))?.unwrap_or_default();
+        let own = self.own_erasures().ranges(ledger).into_iter();
+        all.extend(own.map(|(first, last)| Erasure { sender: None, first, last, height: 0 }));
+        all.retain(|erasure| erasure.first <= *offsets.end() && erasure.last >= *offsets.start());
+        all.extend(self.erasures_with_leaves(ledger, offsets)?.into_iter().map(|(erasure, _)| erasure));
+        Ok(all)
     }
 
     /// The highest offset that an organisation has signed for.

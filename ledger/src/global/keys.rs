@@ -30,6 +30,7 @@ pub(crate) const HOME_TOPIC: u8 = GLOBAL + 22;
 pub(crate) const COUNTERSIGNED: u8 = GLOBAL + 27;
 pub(super) const EXCESS: u8 = GLOBAL + 28;
 pub(super) const WRITERS: u8 = GLOBAL + 29;
+const HEARD: u8 = GLOBAL + 30;
 
 /// A key of the global ledger. Except for the first four kinds, a row is written once and stays unchanged until its
 /// ledger is cut.
@@ -89,6 +90,8 @@ pub(super) enum Key<'a> {
     /// What the batches of other organisations than the owner [take](super::sizes) in a range of leaves, by its number. Rewritten
     /// until the range is full.
     Writers(LedgerId, u64),
+    /// The erasures that others have [proved](super::deletions) after the last block here. Rewritten when more are.
+    Heard(LedgerId),
 }
 
 /// One organisation's evidence of one level on a ledger.
@@ -113,6 +116,7 @@ impl Key<'_> {
             | Key::Topic(_)
             | Key::HomeTopic(_)
             | Key::Cut(_)
+            | Key::Heard(_)
             | Key::OwnTxn(..) => {}
             Key::Gap(_, leaf) | Key::Excerpt(_, leaf) | Key::TxnEnd(_, _, leaf) => leaf.encode(&mut key),
             Key::Block(_, number) | Key::Certificate(_, number) | Key::Countersigned(_, number) => {
@@ -160,6 +164,7 @@ impl Key<'_> {
             Key::Header(ledger, _) => of(HEADER, ledger),
             Key::Succession(ledger, _) => of(SUCCESSION, ledger),
             Key::Rewritten(ledger, offset, _) => keys::rewritten_batch(*ledger, *offset),
+            Key::Heard(ledger) => of(HEARD, ledger),
             Key::Cut(ledger) => of(CUT, ledger),
             Key::Gap(ledger, _) => of(GAP, ledger),
             Key::Own(ledger, _) => of(OWN, ledger),

@@ -4,13 +4,15 @@
 
 use super::epochs::KnownEpoch;
 use super::keys::{self, Key};
+use super::own::Standpoint;
 use super::rows::{KnownTopic, LedgerRow};
 use super::stage::{Stage, stored};
 use super::{GlobalLedger, StoreError};
+use crate::organisation::own_erasures::OwnErasures;
 use crate::state_machine::home::Home;
 use crate::state_machine::{SystemState, Topic};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::{Epoch, LedgerId, OrgId, TopicId, hex};
 
@@ -28,6 +30,10 @@ pub(super) struct Memory {
     pub shared: Arc<SystemState>,
     /// Told anew after each start, since the organisation's ledger keeps it.
     pub home: Arc<Home>,
+    /// Likewise.
+    pub own_erasures: Arc<OwnErasures>,
+    /// `None` until the node has said whose copy this is.
+    pub standpoint: Option<Standpoint>,
     /// The directory: `ledgered` with `home`.
     pub system: Arc<SystemState>,
     /// Counts the changes of ledgers' rows.
@@ -57,7 +63,10 @@ impl Memory {
 
     /// Follows a change of the system ledger or the home, and forgets the topics that it has deleted.
     pub fn renew_directory(&mut self) {
-        let system = self.ledgered.with_home(&self.home);
+        let mut system = self.ledgered.with_home(&self.home);
+        if let Some(roster) = self.standpoint.as_ref().and_then(|it| it.alone(self.ledgered.roster())) {
+            system = system.alone(roster);
+        }
         for id in system.deleted_since(Some(&self.system)) {
             let known = [self.topics.remove(&id), self.home_topics.remove(&id)];
             for ledger in known.iter().flatten().flat_map(|known| known.topic.ledgers()) {
@@ -97,17 +106,24 @@ impl GlobalLedger {
         Some((owner.clone(), plain))
     }
 
-    /// Searches all topics that there ever were.
     fn latest(&self, fits: impl Fn(&Topic) -> bool) -> Option<TopicId> {
-        let mut latest = None;
+        self.topics_ever(fits).first().copied()
+    }
+
+    /// Searches all topics that there ever were. The newest comes first.
+    pub fn topics_ever(&self, fits: impl Fn(&Topic) -> bool) -> Vec<TopicId> {
+        let mut found = Vec::new();
         let stage = Stage::new(&self.archive);
         for known in stage.each::<KnownTopic>(keys::TOPIC).chain(stage.each(keys::HOME_TOPIC)) {
-            let known = self.readable(known)?;
+            let Some(known) = self.readable(known) else { return Vec::new() };
             if fits(&known.topic) {
-                latest = latest.max(Some((known.leaf_index, known.topic.created_ms, known.topic.id)));
+                found.push((known.leaf_index, known.topic.created_ms, known.topic.id));
             }
         }
-        latest.map(|(.., id)| id)
+        found.sort_unstable();
+        // A published topic has both rows.
+        let mut seen = BTreeSet::new();
+        found.into_iter().rev().map(|(.., id)| id).filter(|id| seen.insert(*id)).collect()
     }
 
     /// Looks up a topic, even if it has been deleted.

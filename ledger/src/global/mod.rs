@@ -32,6 +32,7 @@ mod feed;
 mod hashes;
 pub(crate) mod keys;
 mod memory;
+mod own;
 mod parties;
 mod rows;
 mod sharing;
@@ -171,6 +172,8 @@ impl GlobalLedger {
             ledgered: system.clone(),
             shared: system.clone(),
             home: Arc::default(),
+            own_erasures: Arc::default(),
+            standpoint: None,
             system,
             revision: 0,
             epochs: BTreeMap::new(),

@@ -8,6 +8,7 @@ use super::gateways::Registration;
 use super::group_topics::NoteTopics;
 use super::leaders::LeaderChange;
 use super::names::NameChange;
+use super::own_erasures::OwnErasure;
 use super::partners::PartnerChange;
 use super::quotas::QuotaChange;
 use super::restoring::RestorePart;
@@ -76,6 +77,8 @@ pub enum Command {
     Partners(PartnerChange),
     /// A sink reports what it has yet to write, or has been removed. Needs rules 0.4.
     Sink((SinkId, Option<Unwritten>)),
+    /// Erases the organisation's own copies of some batches. Needs rules 0.4, or that the organisation has been removed.
+    EraseOwn(OwnErasure),
 }
 codec_enum!(Command {
     1 => CommitOffsets(it),
@@ -105,6 +108,7 @@ codec_enum!(Command {
     42 => NoteTopics(it),
     43 => SkipProducerIds(it),
     44 => Sink(it),
+    50 => EraseOwn(it),
 });
 
 /// A coordinator's command.
@@ -246,6 +250,8 @@ pub enum Answer {
     Partners,
     /// The sink's report is in force.
     Sink,
+    /// Whether the erasure is recorded. It is not if the partition has too many.
+    ErasedOwn(bool),
 }
 codec_enum!(Answer {
     1 => OffsetsCommitted(it),
@@ -272,6 +278,7 @@ codec_enum!(Answer {
     31 => AccessKeys(it),
     40 => Partners,
     44 => Sink,
+    50 => ErasedOwn(it),
 });
 
 /// A contiguous range of producer ids.

@@ -15,6 +15,7 @@ mod gateways;
 mod group_topics;
 mod leaders;
 mod names;
+pub mod own_erasures;
 pub mod partners;
 mod quotas;
 mod restoring;
@@ -194,6 +195,11 @@ impl Organisation {
     /// The private topics, and the changes of access on their way to the system ledger.
     pub fn home(&self) -> Arc<Home> {
         self.state.read().home.clone()
+    }
+
+    /// The batches of which the organisation has erased its own copies.
+    pub fn own_erasures(&self) -> Arc<own_erasures::OwnErasures> {
+        self.state.read().own_erasures.clone()
     }
 
     /// The group coordinator, or `None` before the first appointment.

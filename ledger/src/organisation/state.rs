@@ -12,6 +12,7 @@ use super::gateways::{Gateways, StoredGateways};
 use super::group_topics::{GroupTopics, NoteTopics};
 use super::leaders::Leaders;
 use super::names::Names;
+use super::own_erasures::OwnErasures;
 use super::partners::Partners;
 use super::quotas::Quotas;
 use super::sinks::Sinks;
@@ -46,6 +47,7 @@ const WITH_ACCESS_KEYS: u8 = 12;
 const WITH_PARTNERS: u8 = 13;
 const WITH_GROUP_TOPICS: u8 = 14;
 const WITH_SINKS: u8 = 15;
+const WITH_OWN_ERASURES: u8 = 16;
 
 /// Limits on an organisation's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +106,7 @@ pub(super) struct State {
     pub(super) access_keys: Arc<KeyList>,
     pub(super) partners: Arc<Partners>,
     pub(super) sinks: Arc<Sinks>,
+    pub(super) own_erasures: Arc<OwnErasures>,
     pub(super) gateways: Gateways,
     pub(super) leaders: Leaders,
     pub(super) quotas: Quotas,
@@ -131,6 +134,7 @@ impl State {
             access_keys: Arc::default(),
             partners: Arc::default(),
             sinks: Arc::default(),
+            own_erasures: Arc::default(),
             gateways: Gateways::default(),
             leaders: Leaders::default(),
             quotas: Quotas::default(),
@@ -146,7 +150,9 @@ impl State {
     }
 
     fn snapshot_version(&self) -> u8 {
-        if !self.sinks.is_empty() {
+        if !self.own_erasures.is_empty() {
+            WITH_OWN_ERASURES
+        } else if !self.sinks.is_empty() {
             WITH_SINKS
         } else if self.groups.values().any(|group| !group.topics.is_empty()) {
             WITH_GROUP_TOPICS
@@ -212,6 +218,7 @@ impl State {
                 allocate_producer_ids(self.prefix, &mut self.producer_ids_used, count).map(Answer::ProducerIds)
             }
             Command::Leaders(changes) => Ok(Answer::Leaders(self.leaders.apply(changes))),
+            Command::EraseOwn(erasure) => Ok(Answer::ErasedOwn(Arc::make_mut(&mut self.own_erasures).add(erasure))),
             Command::Home(command) => {
                 let mut home = (*self.home).clone();
                 let answer = home.apply(command);
@@ -474,12 +481,15 @@ impl Codec for State {
         if version >= WITH_SINKS {
             self.sinks.encode(out);
         }
+        if version >= WITH_OWN_ERASURES {
+            self.own_erasures.encode(out);
+        }
     }
 
     /// Snapshots do not include the limits. The node that installs one keeps its own.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_SINKS).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_OWN_ERASURES).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or an unsupported version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -538,6 +548,9 @@ impl Codec for State {
         }
         if version >= WITH_SINKS {
             state.sinks = Codec::decode(input)?;
+        }
+        if version >= WITH_OWN_ERASURES {
+            state.own_erasures = Codec::decode(input)?;
         }
         Ok(state)
     }

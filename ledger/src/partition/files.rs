@@ -134,12 +134,17 @@ impl Reader {
                 }
             }
         }
+        let erasures = self.erasures();
         for entry in &mut entries {
             let Some(file) = entry.file() else { continue };
             let valid = drops[&file].iter().filter(|dropped| dropped.counts_for(&entry.sender));
             let first = valid.min_by_key(|dropped| (dropped.reason != DropReason::Erased, dropped.leaf_index));
             if let Some(reason) = first.map(|it| it.reason).or((file < log_start).then_some(DropReason::Expired)) {
                 Arc::make_mut(entry).dropped = Some(reason);
+            }
+            if erasures.overlapping(None, entry.base_offset, entry.last_offset()).iter().any(|erasure| erasure.is_own())
+            {
+                Arc::make_mut(entry).dropped = Some(DropReason::Erased);
             }
             let withheld = match uploads.get(file).map(|upload| upload.stage) {
                 _ if entry.is_discarded() => Withheld::Rejected,

@@ -168,6 +168,7 @@ impl Partition {
             rewritten,
             saved,
             runs: Default::default(),
+            own_erasures: Default::default(),
         });
         let reader = Reader { shared: shared.clone() };
         check_tree(&reader, &tip)?;

@@ -51,6 +51,21 @@ pub(super) struct Shared {
     pub rewritten: AtomicU64,
     pub saved: Mutex<Saved>,
     pub runs: RecentRuns,
+    pub own_erasures: RwLock<Option<OwnErasures>>,
+}
+
+/// The organisation's own erasures on a partition that has any.
+pub(super) struct OwnErasures {
+    ranges: Vec<(Offset, Offset)>,
+    /// The ledger's erasures when they were last looked at, and those together with ours.
+    combined: (Erasures, Erasures),
+}
+
+impl OwnErasures {
+    fn new(ranges: Vec<(Offset, Offset)>, of_ledger: Erasures) -> Self {
+        let all = of_ledger.with_own(ranges.clone());
+        OwnErasures { ranges, combined: (of_ledger, all) }
+    }
 }
 
 /// The ledger's current state.
@@ -111,9 +126,27 @@ impl Reader {
         self.shared.overlay.read().log_start
     }
 
-    /// The erased offsets.
+    /// The erased offsets, with those of which we have erased [our own copies](Erasure::is_own).
     pub fn erasures(&self) -> Erasures {
-        self.shared.overlay.read().erasures.clone()
+        let of_ledger = self.shared.overlay.read().erasures.clone();
+        match &*self.shared.own_erasures.read() {
+            None => return of_ledger,
+            Some(OwnErasures { combined: (seen, all), .. }) if seen.is_same(&of_ledger) => return all.clone(),
+            Some(_) => {}
+        }
+        let mut own = self.shared.own_erasures.write();
+        let ranges = own.take().map(|own| own.ranges).unwrap_or_default();
+        own.insert(OwnErasures::new(ranges, of_ledger)).combined.1.clone()
+    }
+
+    /// Makes these batches count as erased for all readers. The ledger's state is unaffected. Ranges are only ever added, so a shorter
+    /// list than the last is out of date.
+    pub fn erase_own(&self, ranges: Vec<(Offset, Offset)>) {
+        let of_ledger = self.shared.overlay.read().erasures.clone();
+        let mut own = self.shared.own_erasures.write();
+        if ranges.len() > own.as_ref().map_or(0, |own| own.ranges.len()) {
+            *own = Some(OwnErasures::new(ranges, of_ledger));
+        }
     }
 
     /// Whether an entry is a batch that is not deleted, dropped or erased as a whole.

@@ -6,8 +6,9 @@
 
 use super::home::{Home, Queued};
 use super::{Call, SystemState, Topic};
+use crate::roster::Roster;
 use std::sync::Arc;
-use waybill_types::entry::SystemChange;
+use waybill_types::entry::{Policy, SystemChange};
 use waybill_types::{NodeId, OrgId, Rejection, TopicId};
 
 /// What a directory is made of.
@@ -52,6 +53,26 @@ impl SystemState {
         }
         directory.local = Some(Arc::new(Local { home: home.clone(), ledger: self.clone(), later }));
         Arc::new(directory)
+    }
+
+    /// This directory for an organisation that has been removed, with the roster that it [goes by](Roster::alone). No topic is
+    /// shared any more, in either direction.
+    pub fn alone(&self, roster: Arc<Roster>) -> Arc<SystemState> {
+        let mut alone = self.clone();
+        alone.roster = roster;
+        for topic in self.topics().filter(|topic| topic.grantees().next().is_some()) {
+            let mut unshared = (**topic).clone();
+            unshared.policy = Arc::new(Policy { settings: topic.policy.settings.clone(), ..Policy::default() });
+            (unshared.ends, unshared.unaccepted, unshared.partner_holds) = Default::default();
+            Arc::make_mut(&mut alone.topics).replace(Arc::new(unshared));
+        }
+        Arc::new(alone)
+    }
+
+    /// Whether our organisation has been removed, and this topic is one that the network knows, or the system ledger's. What this
+    /// node has of its ledgers is only evidence now.
+    pub fn is_frozen(&self, topic: TopicId) -> bool {
+        self.roster().is_alone() && !self.is_at_home(topic)
     }
 
     /// The organisation's home, if this is a directory.
@@ -108,6 +129,9 @@ impl SystemState {
     /// Whether a topic concerns other organisations: it has partners, a rule gives it some, or it is offered. A schema topic does once
     /// the topic that it describes is published.
     pub fn concerns_others(&self, topic: &Topic) -> bool {
+        if self.roster().is_alone() {
+            return false;
+        }
         if self.is_schema_topic(topic) {
             return self.described_topic(topic).is_some_and(|described| !described.is_at_home());
         }

@@ -26,6 +26,13 @@ pub struct Erasure {
 }
 codec_struct!(Erasure { sender, first, last, height });
 
+impl Erasure {
+    /// Whether it is on no ledger, and concerns only [our own copies](crate::organisation::own_erasures).
+    pub fn is_own(&self) -> bool {
+        self.height == 0
+    }
+}
+
 /// The erasures of one partition. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Erasures {
@@ -107,6 +114,37 @@ impl Erasures {
         self
     }
 
+    /// These, and [our own](Erasure::is_own) of whatever these leave of the batches in `ranges`. Unlike the ledger's, those have
+    /// no limit, so a partner cannot crowd them out.
+    pub fn with_own(&self, mut ranges: Vec<(Offset, Offset)>) -> Self {
+        ranges.sort_unstable();
+        let mut all = self.all.to_vec();
+        let mut add =
+            |first, last| all.extend((first <= last).then_some(Erasure { sender: None, first, last, height: 0 }));
+        let mut next = 0;
+        for (first, last) in ranges {
+            next = next.max(first);
+            for known in self.overlapping(None, next, last) {
+                add(next, known.first - 1);
+                next = next.max(known.last.saturating_add(1));
+            }
+            add(next, last);
+            next = next.max(last.saturating_add(1));
+        }
+        all.sort_by(|left, right| (&left.sender, left.first).cmp(&(&right.sender, right.first)));
+        Self::new(all)
+    }
+
+    /// Whether any is [our own](Erasure::is_own).
+    pub fn has_own(&self) -> bool {
+        self.by(None).iter().any(Erasure::is_own)
+    }
+
+    /// Whether one is an unchanged clone of the other.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.all, &other.all)
+    }
+
     /// Whether exactly these offsets were erased together.
     pub(super) fn has(&self, first: Offset, last: Offset) -> bool {
         self.iter().any(|erasure| (erasure.first, erasure.last) == (first, last))
@@ -174,6 +212,21 @@ mod tests {
         assert_eq!(Erasures::from_bytes(&erasures.to_bytes()), Ok(erasures.clone()));
         erasures.cut(12);
         assert_eq!(erasures.iter().map(|erasure| erasure.first).collect::<Vec<_>>(), [10, 20]);
+    }
+
+    #[test]
+    fn our_own_erasures_fill_what_the_ledgers_leave() {
+        let mut erasures = Erasures::default();
+        for (first, last) in [(10, 12), (20, 29)] {
+            erasures.add(erasure(first, last)).unwrap();
+        }
+        let all = erasures.with_own(vec![(11, 21), (0, 3), (2, 5), (22, 23), (29, 31)]);
+        let listed: Vec<_> = all.iter().map(|it| (it.first, it.last, it.is_own())).collect();
+        assert_eq!(
+            listed,
+            [(0, 3, true), (4, 5, true), (10, 12, false), (13, 19, true), (20, 29, false), (30, 31, true)]
+        );
+        assert!(all.has_own() && !erasures.with_own(vec![(10, 12)]).has_own());
     }
 
     #[test]

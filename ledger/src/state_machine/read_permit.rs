@@ -11,9 +11,20 @@ use waybill_types::entry::Config;
 pub struct ReadPermit {
     reader: OrgId,
     entry: Arc<BatchEntry>,
+    is_for_own_copy: bool,
 }
 
 impl ReadPermit {
+    /// For a batch that the reader has sent or signed for. The caller has checked that.
+    pub(crate) fn for_own_copy(reader: OrgId, entry: Arc<BatchEntry>) -> Self {
+        ReadPermit { reader, entry, is_for_own_copy: true }
+    }
+
+    /// Whether it rests on no grant, and so covers only a copy that one of the reader's own nodes has.
+    pub fn is_for_own_copy(&self) -> bool {
+        self.is_for_own_copy
+    }
+
     /// The organisation that may read the payload.
     pub fn reader(&self) -> &OrgId {
         &self.reader
@@ -88,7 +99,7 @@ pub fn authorise(config: &Config, org: &OrgId, entry: &Arc<BatchEntry>) -> Resul
     if let Some(withheld) = entry.withheld {
         return Err(Denied::Withheld(withheld));
     }
-    Ok(ReadPermit { reader: org.clone(), entry: entry.clone() })
+    Ok(ReadPermit { reader: org.clone(), entry: entry.clone(), is_for_own_copy: false })
 }
 
 /// Like [`authorise`], but also permits a sender its own batches when it may not read them, so that it can rewrite or
@@ -96,7 +107,7 @@ pub fn authorise(config: &Config, org: &OrgId, entry: &Arc<BatchEntry>) -> Resul
 pub fn authorise_sender(config: &Config, org: &OrgId, entry: &Arc<BatchEntry>) -> Result<ReadPermit, Denied> {
     match authorise(config, org, entry) {
         Err(Denied::NotAReader | Denied::Withheld(_)) if entry.sender == *org => {
-            Ok(ReadPermit { reader: org.clone(), entry: entry.clone() })
+            Ok(ReadPermit { reader: org.clone(), entry: entry.clone(), is_for_own_copy: false })
         }
         permitted => permitted,
     }

@@ -107,7 +107,7 @@ pub struct SystemState {
     founders: Arc<Founders>,
     /// The rules in force. Derived from the configuration and the ledger's epochs.
     rules: Rules,
-    roster: Arc<Roster>,
+    pub(super) roster: Arc<Roster>,
     /// The cached digest of its changes, which are a megabyte with a thousand members.
     roster_root: Option<Digest>,
     /// Only for nodes that are currently in the network.

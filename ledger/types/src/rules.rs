@@ -288,6 +288,11 @@ impl Rules {
         self >= Rules::FOURTH
     }
 
+    /// Whether an organisation's ledger can record that it has erased its own copies of batches.
+    pub fn know_own_erasures(self) -> bool {
+        self >= Rules::FOURTH
+    }
+
     /// Whether this build can execute a ledger that follows these rules.
     pub fn are_known(self) -> bool {
         Rules::KNOWN.contains(&self)

@@ -37,9 +37,11 @@ pub struct Diverged {
 /// Our replicas of orphans, each with its lost replicas.
 pub(super) fn all(context: &Context) -> Vec<(ReplicaHandle, Arc<Membership>)> {
     let (roster, mut orphans) = (context.network.roster(), Vec::new());
+    let system = context.network.system();
     context.replicas.for_each(|replica| {
         let lost = replica.reader.membership();
-        if replica.ledger != LedgerId::SYSTEM && roster.has_lost(&lost) {
+        // Nobody else would believe a successor that our root has admitted after our removal, so receipts must not name one.
+        if replica.ledger != LedgerId::SYSTEM && roster.has_lost(&lost) && !system.is_frozen(replica.ledger.topic) {
             orphans.push((replica.clone(), lost));
         }
     });

@@ -21,7 +21,9 @@ use waybill_ledger::partition::ReadError;
 use waybill_ledger::receipt::{SourceError, utc};
 use waybill_ledger::state_machine::Erasure;
 use waybill_node::deletion::erase::{self, EraseError};
+use waybill_node::deletion::erase_own;
 use waybill_node::ledgers::Ledgers;
+use waybill_node::lookup;
 use waybill_protocol::error::Failure;
 use waybill_protocol::text::plain;
 use waybill_types::LedgerEntry;
@@ -75,6 +77,8 @@ struct Erased {
     reason: String,
     /// What has become of each organisation's copies.
     copies: Vec<Answer>,
+    /// Whether it is on no ledger, and concerns only this organisation's copies.
+    own_copies_only: bool,
 }
 
 impl AdminCommand for Erasing {
@@ -96,6 +100,17 @@ impl AdminCommand for Erasing {
 /// Orders an erasure, and describes the result.
 async fn apply(broker: Arc<Broker>, wanted: Erasing) -> Result<String, ErasingError> {
     let Erasing { topic, partition, first, last, reason } = &wanted;
+    if let Some(known) = lookup::ever(&broker.naming, topic)
+        && let Some(ledger) = known.topic.ledgers().find(|ledger| i64::from(ledger.partition) == i64::from(*partition))
+        && erase_own::is_the_only_way(&broker.ledgers, &known.topic, ledger, &(*first..=*last)).await?
+    {
+        let (first, last) = erase_own::erase(&broker.ledgers, ledger, *first..=*last, reason).await?.into_inner();
+        return Ok(format!(
+            "offsets {first} to {last} are erased at {org} alone: its nodes no longer serve them, and destroy their copies. After a \
+             removal no ledger carries this, so ask the other organisations to erase theirs",
+            org = broker.ledgers.org
+        ));
+    }
     let partition = find_partition(&broker.naming, topic, *partition)?;
     let erased =
         erase::erase(&partition, &broker.ledgers.org, *first..=*last, reason, Instant::now() + TIMEOUT).await?;
@@ -127,7 +142,9 @@ fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, ListError> {
             }
         }
         for (reader, erasures) in reader.iter().map(|reader| (reader, reader.erasures())) {
-            for erasure in erasures.iter().filter(|erasure| !found.contains_key(*erasure)).collect::<Vec<_>>() {
+            for erasure in
+                erasures.iter().filter(|erasure| !erasure.is_own() && !found.contains_key(*erasure)).collect::<Vec<_>>()
+            {
                 found.insert(erasure.clone(), reader.reason_of(erasure)?);
             }
         }
@@ -138,7 +155,26 @@ fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, ListError> {
                 continue;
             }
             let copies = answers(global, ledger, first..=last, time_ms)?;
-            all.push(Erased { partition: ledger.partition, first, last, ordered: utc(time_ms), reason, copies });
+            all.push(Erased {
+                partition: ledger.partition,
+                first,
+                last,
+                ordered: utc(time_ms),
+                reason,
+                copies,
+                own_copies_only: false,
+            });
+        }
+        for own in global.own_erasures().of(ledger) {
+            all.extend(own.ranges.iter().map(|&(first, last)| Erased {
+                partition: ledger.partition,
+                first,
+                last,
+                ordered: utc(own.time_ms),
+                reason: own.reason.clone(),
+                copies: Vec::new(),
+                own_copies_only: true,
+            }));
         }
     }
     all.sort_by_key(|erased| (erased.partition, erased.first, erased.last));
@@ -150,8 +186,11 @@ fn table(erased: &[Erased]) -> String {
         return "nothing is erased\n".into();
     }
     let mut out = format!("{:<9} {:<24} {:<24}  REASON\n", "PARTITION", "OFFSETS", "ON (UTC)");
-    for Erased { partition, first, last, ordered, reason, copies } in erased {
+    for Erased { partition, first, last, ordered, reason, copies, own_copies_only } in erased {
         let _ = writeln!(out, "{partition:<9} {:<24} {ordered:<24}  {}", format!("{first}-{last}"), plain(reason));
+        if *own_copies_only {
+            let _ = writeln!(out, "{:60}  only our own copies: after a removal, no partner hears of it", "");
+        }
         for Answer { organisation, copies, since, reason } in copies {
             let _ = match copies {
                 Copies::Destroyed => writeln!(out, "{:34} {since:<24}  {organisation} has destroyed its copies", ""),

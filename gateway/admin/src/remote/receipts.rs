@@ -4,7 +4,7 @@
 //! length of 0, and then an [`Ending`] in JSON.
 
 use super::call::Call;
-use crate::content::{TIMEOUT, export_file, unexported, unread};
+use crate::content::{FileReceipt, TIMEOUT, WhichFile, export_file, unexported, unread};
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
@@ -16,16 +16,18 @@ use tokio::time::{Instant, sleep};
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_broker::exchange::disclose::openings;
+use waybill_broker::exchange::disclose::{openings_in, readable};
 use waybill_broker::files::FileError;
 use waybill_broker::observe::detector::Signal;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
-use waybill_ledger::receipt::{ContentIo, Exported, Extent, Opening, Selection, SourceError, export_content};
-use waybill_node::lookup;
+use waybill_ledger::receipt::{
+    ContentIo, ExportError, Exported, Extent, Opening, Selection, SourceError, export_content,
+};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::{block_on, spawn_blocking};
-use waybill_types::{Offset, OrgId, TopicId};
+use waybill_types::access::PartnerOperation;
+use waybill_types::{LedgerId, Offset, OrgId, TopicId};
 
 const BINARY: &str = "application/octet-stream";
 const NO_FILE: &str = "there is no such file. If it was erased, `waybill payload erase --status` has its offset for `waybill receipt export`";
@@ -33,7 +35,7 @@ const NO_FILE: &str = "there is no such file. If it was erased, `waybill payload
 /// Each export of records holds a thread and a few batches.
 static EXPORTS: Semaphore = Semaphore::const_new(8);
 
-/// Asks for records with their evidence. Needs `Read`.
+/// Asks for records with their evidence. Needs `Read`, by the organisation's own ACLs.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OfRecords {
     /// As the user's clients name it.
@@ -91,25 +93,23 @@ pub enum Ending {
 
 pub(super) async fn of_file(mut call: Call) -> Reply {
     let OfFile { topic, name, offset, receiver } = call.json().await?;
-    let (broker, topic) = (call.broker.clone(), call.files(&topic).await?);
-    let found = match offset {
-        Some(offset) => Box::pin(topic.version_of(&name, offset)).await,
-        None => Box::pin(topic.latest(&name)).await,
-    };
-    let file = match found {
-        Err(FileError::NoFile) => return Err(Refused::not_found(NO_FILE)),
-        found => found?,
-    };
-    let (receipt, exported) = export_file(&broker, &file, organisation(&broker, receiver)?).await?;
-    let dropped = file.entry.dropped.map(|reason| (reason.to_string(), file.entry.base_offset));
+    let (broker, session) = (call.broker, call.session);
+    session.accept_by_use(&topic).await.map_err(FileError::from)?;
+    let which = offset.map_or(WhichFile::Latest(&name), |offset| WhichFile::Version(Some(&name), offset));
+    let FileReceipt { receipt, exported, entry } =
+        match Box::pin(export_file(&broker, &session, (&topic, which), organisation(&broker, receiver)?)).await {
+            Err(FileError::NoFile) => return Err(Refused::not_found(NO_FILE)),
+            exported => exported?,
+        };
+    let dropped = entry.dropped.map(|reason| (reason.to_string(), entry.base_offset));
     typed(BINARY, [piece(&receipt), ending(Ok(Ending::Done { exported, dropped }))].concat())
 }
 
 pub(super) async fn of_records(mut call: Call) -> Reply {
     let OfRecords { topic, partition, offsets: (from, to), receiver, whole_batches } = call.json().await?;
     let (broker, session) = (call.broker, call.session);
-    let topic = lookup::current(&broker.naming, &topic).map_or(topic, |found| found.name);
-    let id = session.topic(&topic, AclOperation::Read).map_err(unread)?.topic.id;
+    let found = session.evidence_topic(&topic, AclOperation::Read).map_err(unread)?;
+    let (asked, topic, id) = (topic, found.name.clone(), found.topic.id);
     if !session.trades() {
         return Err(Refused::bad_request(format!("{} only witnesses, and has no content", broker.ledgers.org)));
     }
@@ -125,14 +125,15 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
     // Before any content leaves: whoever reads it may then cut the export off.
     session.begin(change).end_with(None);
     let (global, (sender, steps)) = (broker.ledgers.consensus.global().clone(), mpsc::channel(1));
+    let explaining = broker.clone();
     spawn_blocking("http-request", move || {
         let (_turn, mut io) = (turn, Relay(sender));
         let extent = if whole_batches { Extent::WholeBatches } else { Extent::Exact };
         let exported = export_content(&global, (id, &selection), extent, read_for_receipt, &mut io);
         let done = exported.map(|exported| Ending::Done { exported, dropped: None });
-        let _ = block_on(io.0.send(Step::Send(ending(done.map_err(unexported)))));
+        let _ = block_on(io.0.send(Step::Send(ending(done.map_err(|error| explained(&explaining, id, error))))));
     });
-    let export = Export { broker, session, topic, id, steps };
+    let export = Export { broker, session, topic: asked, id, steps };
     let pieces = stream::unfold(export, |mut export| async move { Some((export.next().await?, export)) });
     typed(BINARY, Body::from_stream(pieces.map(Ok::<_, Infallible>)))
 }
@@ -163,17 +164,42 @@ impl Export {
         }
     }
 
-    /// Authorises each time, so that a revocation also ends an export that is under way.
+    /// Authorises each time, so that a change of the ACLs or a revocation also reaches an export that is under way.
     async fn open(&self, partition: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, Failure> {
         let Export { broker, session, .. } = self;
-        let topic = Some(session.topic(&self.topic, AclOperation::Read)?).filter(|named| named.topic.id == self.id);
-        let partition = broker.exchange.partition(&topic.ok_or(Refusal::UnknownTopicOrPartition)?, partition as i32)?;
-        let opened = Box::pin(openings(&broker.exchange, &partition, offsets, Instant::now() + TIMEOUT)).await?;
+        if session.evidence_topic(&self.topic, AclOperation::Read)?.topic.id != self.id {
+            return Err(Refusal::UnknownTopicOrPartition.into());
+        }
+        let ledger = LedgerId::new(self.id, partition);
+        let opened = Box::pin(openings_in(&broker.exchange, ledger, offsets, Instant::now() + TIMEOUT)).await?;
         let bytes = opened.iter().flatten().map(|opening| opening.batch.len()).sum::<usize>();
         session.count(Some(self.id), Signal::ReadBytes, bytes as u64);
         sleep(broker.quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes)).await;
         Ok(opened)
     }
+}
+
+/// Says why an export has found nothing, if that is the partner's doing.
+fn explained(broker: &Broker, id: TopicId, error: ExportError) -> FileError {
+    let known = broker.ledgers.consensus.global().topic_by_id(id);
+    let Some(known) = known.filter(|_| matches!(error, ExportError::NoContent)) else { return unexported(error) };
+    if readable(&broker.exchange, LedgerId::new(id, 0)).is_some() {
+        return unexported(error);
+    }
+    let (org, owner) = (&broker.ledgers.org, &known.topic.owner);
+    let system = broker.ledgers.system();
+    let cause = match system.topic(id) {
+        None => "the topic is deleted".to_owned(),
+        Some(_) if system.is_frozen(id) => format!("{org} has been removed from the network"),
+        Some(topic) if topic.allows(org, PartnerOperation::Read, broker.ledgers.access_ms()) => {
+            format!("{owner} has placed a hold on {org}'s pulls")
+        }
+        Some(_) => format!("{owner} does not let {org} read it"),
+    };
+    FileError::Denied(format!(
+        "{cause}, so only what {org} has sent or signed for can be exported with its content. This node has none of that at these \
+         offsets, or it is erased. An export without --with-content has their evidence"
+    ))
 }
 
 struct Relay(mpsc::Sender<Step>);

@@ -149,6 +149,10 @@ impl Site {
             "/ui/groups" | "/ui/group" => Loaded::Groups(Box::pin(groups::load(&self.broker)).await),
             records::PATH => Loaded::Records(Box::pin(records::load(self, &viewer, &query)).await),
             file_log::PATH => Loaded::FileLog(Box::pin(file_log::load(&self.broker, &viewer, &query)).await),
+            pages::evidence::CONTENT => {
+                let download = Box::pin(pages::evidence::download(&self.broker, &viewer, &query)).await;
+                return download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason));
+            }
             files::RECEIPT => {
                 let download = Box::pin(files::receipt(&self.broker, &viewer, &query)).await;
                 return download.unwrap_or_else(|reason| response::text(StatusCode::NOT_FOUND, &reason));

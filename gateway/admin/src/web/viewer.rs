@@ -6,7 +6,7 @@ use super::sessions::SignedIn;
 use crate::commands::alerts;
 use axum::http::request::Parts;
 use std::net::SocketAddr;
-use waybill_broker::access::{Acls, CLUSTER, Session};
+use waybill_broker::access::{Acls, CLUSTER, EvidenceTopic, Session};
 use waybill_broker::audit::Door;
 use waybill_broker::broker::Broker;
 use waybill_broker::security::Principal;
@@ -63,6 +63,34 @@ impl Viewer {
         let found = lookup::current(&self.naming, name);
         let may = || self.user.as_ref().is_none_or(|it| it.session.known_topic(name, AclOperation::Describe).is_ok());
         found.filter(|_| may()).ok_or_else(|| format!("There is no topic “{name}” that you may see."))
+    }
+
+    /// Like [`topic`](Self::topic), also if it is deleted or no longer shared. Only its evidence may be shown.
+    pub fn evidence_topic(&self, name: &str) -> Result<EvidenceTopic, String> {
+        let may = || self.user.as_ref().is_none_or(|it| it.session.known_topic(name, AclOperation::Describe).is_ok());
+        let known = lookup::ever(&self.naming, name).filter(|_| may());
+        let topic = known.ok_or_else(|| format!("There is no topic “{name}” that you may see."))?.topic.clone();
+        let current = lookup::current(&self.naming, name).map(|current| current.name);
+        Ok(EvidenceTopic {
+            name: current.unwrap_or_else(|| self.naming.names().last_name_of(&topic)),
+            topic: topic.into(),
+        })
+    }
+
+    /// The topics that clients can no longer use, in which the organisation has sent or signed for something. The newest comes first.
+    pub fn former_topics(&self) -> impl Iterator<Item = EvidenceTopic> {
+        let sees = |id| self.user.as_ref().is_none_or(|user| user.session.may_see_known(id));
+        let visible = lookup::former(&self.naming).filter(move |known| sees(known.topic.id));
+        visible
+            .map(|known| EvidenceTopic { name: self.naming.name_of(known.topic.id), topic: known.topic.clone().into() })
+    }
+
+    /// The content of what the organisation has sent or signed for needs `Read`, by its own ACLs alone.
+    pub fn may_read_evidence(&self, topic: &EvidenceTopic) -> Result<&Session, String> {
+        let session =
+            &self.user.as_ref().ok_or("Records and files are shown only to users who have signed in.")?.session;
+        let refusal = || format!("{} needs the permission Read on {}.", session.context.principal, topic.name);
+        session.may_on_known(&topic.topic, AclOperation::Read).then_some(session).ok_or_else(refusal)
     }
 
     pub fn topic_by_id(&self, id: TopicId) -> Option<NamedTopic> {

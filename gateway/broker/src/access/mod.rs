@@ -17,6 +17,7 @@ pub mod rules;
 mod trail;
 
 pub use acls::Acls;
+pub use operating::EvidenceTopic;
 pub use trail::Login;
 
 use crate::audit::{Audit, Door};

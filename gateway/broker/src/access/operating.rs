@@ -1,14 +1,49 @@
 //! The permissions for operators' commands. These also concern topics that are deleted, or that the organisation only witnesses,
 //! so only its own ACLs decide.
 
-use super::{CLUSTER, Session};
+use super::{Authorised, CLUSTER, Session};
+use std::sync::Arc;
+use waybill_ledger::organisation::Verdict;
 use waybill_ledger::organisation::{AclOperation, ResourceKind};
-use waybill_ledger::state_machine::Topic;
+use waybill_ledger::state_machine::{Topic, described_by};
 use waybill_node::lookup;
+use waybill_node::names::QUOTED_MAX;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::TopicId;
 
+/// A topic of which this node has evidence. It may be deleted, or no longer shared with us.
+#[derive(Clone, Debug)]
+pub struct EvidenceTopic {
+    /// What the user's clients call it, or called it last.
+    pub name: String,
+    /// The topic as it is now or, once it is deleted, as it was created.
+    pub topic: Arc<Topic>,
+}
+
 impl Session {
+    /// Resolves a name or an id for whatever rests on evidence, and checks `operation` against our own ACLs alone.
+    ///
+    /// This permits no batch: [`disclose`](crate::exchange::disclose) decides on each.
+    pub fn evidence_topic(&self, name: &str, operation: AclOperation) -> Result<Authorised<EvidenceTopic>, Failure> {
+        self.known_topic(name, operation)?;
+        let unknown =
+            || Failure::new(Refusal::UnknownTopicOrPartition, format!("there is no topic '{name:.QUOTED_MAX$}'"));
+        // Clients get schemas only through the topic that these describe.
+        let known = lookup::ever(&self.gate.naming, name).filter(|known| described_by(&known.topic.name).is_none());
+        let known = known.ok_or_else(unknown)?;
+        let topic = self.gate.ledgers.system().topic(known.topic.id).cloned();
+        let topic = topic.unwrap_or_else(|| Arc::new(known.topic.clone()));
+        let current = lookup::current(&self.gate.naming, name).map(|current| current.name);
+        let name = current.unwrap_or_else(|| self.names().last_name_of(&topic));
+        self.note_access(operation, &name);
+        Ok(Authorised(EvidenceTopic { name, topic }))
+    }
+
+    /// Whether our own ACLs allow `operation` on a topic that may be gone. A refusal does not count as a denial.
+    pub fn may_on_known(&self, topic: &Topic, operation: AclOperation) -> bool {
+        self.may_under_last_name(operation, topic)
+    }
+
     /// Checks `operation` on the topic that the ledgers know by this name or id.
     pub fn known_topic(&self, name: &str, operation: AclOperation) -> Result<(), Failure> {
         let may = self.is_super_user()
@@ -63,6 +98,11 @@ impl Session {
         Err(Failure::new(Refusal::ClusterDenied, reason))
     }
 
+    fn denies(&self, operation: AclOperation, name: &str) -> bool {
+        let verdict = self.gate.ledgers.organisation().decide(&self.acls.actor(), operation, ResourceKind::Topic, name);
+        verdict == Verdict::Denied
+    }
+
     fn may_under_last_name(&self, operation: AclOperation, topic: &Topic) -> bool {
         let (names, system) = (self.names(), self.gate.ledgers.system());
         // No ACL names a schema topic.
@@ -70,6 +110,8 @@ impl Session {
         let (last, qualified) = (names.last_name_of(topic), format!("{}.{}", topic.owner, topic.name));
         match names.find(&last) {
             Ok(named) => self.acls.may_use(operation, &named),
+            // Rules that denied the topic under its plain name still apply when it has lost that name.
+            Err(_) if !self.is_super_user() && self.denies(operation, &topic.name) => false,
             Err(_) => {
                 let is_partners = topic.owner != self.gate.ledgers.org;
                 let names = [&*last].into_iter().chain(is_partners.then_some(&*qualified));

@@ -308,7 +308,14 @@ impl Broker {
             alerts: Alerts::new(ledgers.clone()),
             invitations: Invitations::open(&dir),
             proposals,
-            backups: Backups::new(consensus.clone(), identity, embedded.clone(), restore_catch_up.clone(), files),
+            backups: Backups::new(
+                consensus.clone(),
+                identity,
+                embedded.clone(),
+                restore_catch_up.clone(),
+                files,
+                dir.clone(),
+            ),
             last_backup: LastBackup::open(&dir),
             branches: Follower::start(
                 Branches::open(ledgers.clone(), embedded.clone(), &dir),

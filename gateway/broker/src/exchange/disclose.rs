@@ -1,53 +1,207 @@
-//! Gives out batches with their salts, for receipts with content. That is a fetch, and passes the same checks.
+//! Gives out batches for evidence. The caller has authorised the user, with [`evidence_topic`](crate::access::Session::evidence_topic).
+//!
+//! | a batch that we have | needs | comes from |
+//! |---|---|---|
+//! | [sent or signed for](waybill_node::own_batches) | only that nothing of it is erased | our own nodes |
+//! | not, or lost | all that a fetch does: the grant, no hold, and the contract's consent | its sender |
 
 use super::Exchange;
 use super::deliver::{internal, may_fetch, servable, without_padding};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
+use waybill_connector::{DeliverError, Verified};
+use waybill_ledger::manifest::Manifest;
 use waybill_ledger::partition::{BatchEntry, Reader};
 use waybill_ledger::receipt::Opening;
-use waybill_ledger::state_machine::authorise_sender;
+use waybill_ledger::state_machine::{Topic, authorise_sender};
 use waybill_node::holds;
 use waybill_node::ledgers::Partition;
+use waybill_node::own_batches::{self, Erased};
 use waybill_node::payloads::{at_once, canonical};
+use waybill_protocol::batch::Canonical;
 use waybill_protocol::error::Refusal;
-use waybill_types::Offset;
 use waybill_types::access::PartnerOperation;
+use waybill_types::{LedgerId, Offset};
 
-/// The batches that begin at these offsets: the first, and as many more as fit into memory. The caller has authorised the user.
-///
-/// A payload can only be proved whole, so it is `None` if a consumer would get less than all of it.
+/// How many entries a search for a file looks up at a time.
+const ENTRIES_AT_ONCE: usize = 1024;
+/// How long reading batches may take whose senders are away. They may be here without our signature.
+const WITHOUT_SENDER: Duration = Duration::from_secs(2);
+
+/// Our own copy of a batch, whole and free of erased records.
+pub struct OwnBatch {
+    /// Its records. Those of a file's manifest are padded.
+    pub batch: Canonical,
+    payload: Verified,
+}
+
+/// [`openings_in`] a partition that this node serves.
 pub async fn openings(
     exchange: &Exchange,
     partition: &Partition,
     offsets: &[Offset],
     deadline: Instant,
 ) -> Result<Vec<Option<Opening>>, Refusal> {
+    openings_in(exchange, partition.replica.ledger, offsets, deadline).await
+}
+
+/// The batches that begin at these ascending offsets, with their salts: the first, and as many more as fit into memory. It pulls
+/// those that a consumer could get now and that are not here.
+///
+/// A payload can only be proved whole, so it is `None` if any of it is erased or must not be shown.
+pub async fn openings_in(
+    exchange: &Exchange,
+    ledger: LedgerId,
+    offsets: &[Offset],
+    deadline: Instant,
+) -> Result<Vec<Option<Opening>>, Refusal> {
+    let mut openings = own_openings(exchange, ledger, offsets, deadline).await?;
+    let lacking = offsets.iter().zip(&openings).filter(|(_, opening)| opening.is_none());
+    let lacking: Vec<_> = lacking.map(|(offset, _)| *offset).collect();
+    if let Some(topic) = readable(exchange, ledger).filter(|_| !lacking.is_empty()) {
+        exchange.uses.note(&exchange.ledgers, &topic);
+        let partition = exchange.ledgers.partition(&topic, ledger.partition as i32)?;
+        let mut fetched = fetch(exchange, &partition, &lacking, deadline).await?;
+        for (offset, opening) in offsets.iter().zip(&mut openings).filter(|(_, opening)| opening.is_none()) {
+            *opening = fetched.remove(offset);
+        }
+    }
+    Ok(openings)
+}
+
+/// Like [`openings_in`], with only the batches that we have sent or signed for. It asks no partner, and signs for nothing.
+pub async fn own_openings(
+    exchange: &Exchange,
+    ledger: LedgerId,
+    offsets: &[Offset],
+    deadline: Instant,
+) -> Result<Vec<Option<Opening>>, Refusal> {
+    let mut entries = Vec::with_capacity(offsets.len());
+    for offset in offsets {
+        entries.extend(own_batches::entry_at(&exchange.ledgers.consensus, ledger, *offset).map_err(internal)?);
+    }
+    let end = entries.split_off(at_once(&entries)).first().map_or(Offset::MAX, |later| later.base_offset);
+    let copies = entries.iter().zip(own_copies(exchange, &entries, deadline).await?);
+    let mut openings: BTreeMap<_, _> =
+        copies.filter_map(|(entry, copy)| Some((entry.base_offset, copy?.payload.opening()))).collect();
+    Ok(offsets.iter().take_while(|offset| **offset < end).map(|offset| openings.remove(offset)).collect())
+}
+
+/// Our own copy of each of these [entries](own_batches::entries) of one ledger, which must fit into memory [together](at_once). `None`
+/// for a batch that we have neither sent nor signed for, that our nodes no longer have, that has erased records, or that is a piece
+/// of a file other than its manifest. It asks no partner, and signs for nothing.
+pub async fn own_copies(
+    exchange: &Exchange,
+    entries: &[Arc<BatchEntry>],
+    deadline: Instant,
+) -> Result<Vec<Option<OwnBatch>>, Refusal> {
+    let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(Vec::new()) };
+    let (node, connector) = (&exchange.ledgers.consensus, exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?);
+    let erased = || Erased::within(node, first.ledger, first.base_offset..=last.last_offset()).map_err(internal);
+
+    let (before, mut permits) = (erased()?, Vec::new());
+    for entry in entries.iter().filter(|entry| entry.file().is_none() || entry.is_manifest()) {
+        permits.extend(own_batches::permit(node, entry, &before).map_err(internal)?);
+    }
+    let payloads = connector.own_copies(&permits, deadline).await;
+    // Something may have been erased while they were read.
+    let (after, mut copies) = (erased()?, BTreeMap::new());
+    for (entry, payload) in permits.iter().map(|permit| permit.entry()).zip(payloads) {
+        if let Some(payload) = payload.map_err(|error| unavailable(entry, &error))?
+            && after.spares(entry, payload.commitment())
+            && let Ok(batch) = canonical(&payload)
+            && batch.facts().record_count == entry.send.record_count
+            && (!entry.is_manifest() || without_padding(&batch).is_some())
+        {
+            copies.insert(entry.base_offset, OwnBatch { batch, payload });
+        }
+    }
+    Ok(entries.iter().map(|entry| copies.remove(&entry.base_offset)).collect())
+}
+
+/// The manifest of the last file that we have sent or signed for under this name, or of its version at this offset. Without a name,
+/// any file's will do. `is_senders` leaves out partners' files.
+pub async fn own_file(
+    exchange: &Exchange,
+    ledger: LedgerId,
+    (name, version): (Option<&str>, Option<Offset>),
+    is_senders: bool,
+    timeout: Duration,
+) -> Result<Option<Arc<BatchEntry>>, Refusal> {
+    let (mut next, last) = version.map_or((0, Offset::MAX), |offset| (offset, offset));
+    let mut found = None;
+    while next <= last {
+        let mut entries =
+            own_batches::entries(&exchange.ledgers.consensus, ledger, next, ENTRIES_AT_ONCE).map_err(internal)?;
+        let Some(end) = entries.last().map(|last| last.last_offset() + 1) else { break };
+        entries.retain(|entry| {
+            entry.is_manifest()
+                && (next..=last).contains(&entry.base_offset)
+                && (!is_senders || entry.sender == exchange.ledgers.org)
+        });
+        let mut left = &entries[..];
+        while let Some(some) = left.split_off(..at_once(left)).filter(|some| !some.is_empty()) {
+            for (entry, copy) in some.iter().zip(own_copies(exchange, some, Instant::now() + timeout).await?) {
+                let manifest =
+                    copy.and_then(|copy| copy.batch.as_single()).and_then(|it| Manifest::parse(&it.0, &it.1).ok());
+                if manifest.is_some_and(|manifest| name.is_none_or(|name| manifest.name == name)) {
+                    found = Some(entry.clone());
+                }
+            }
+        }
+        next = end;
+        tokio::task::yield_now().await;
+    }
+    Ok(found)
+}
+
+/// The topic of a ledger, if its owner lets us read it now, and has placed no hold on that.
+pub fn readable(exchange: &Exchange, ledger: LedgerId) -> Option<Arc<Topic>> {
+    let ledgers = &exchange.ledgers;
+    let topic = ledgers.system().topic(ledger.topic)?.clone();
+    let config = ledgers.consensus.replica(ledger).and_then(|replica| replica.reader.config());
+    let is_held = config.is_some_and(|config| holds::pauses(&topic, &config, &ledgers.org, PartnerOperation::Read));
+    let is_left_behind = ledgers.system().is_frozen(topic.id);
+    (topic.allows(&ledgers.org, PartnerOperation::Read, ledgers.access_ms()) && !is_held && !is_left_behind)
+        .then_some(topic)
+}
+
+/// Those of these batches that a consumer would get whole now. They must fit into memory together.
+///
+/// A contract that denies one, or a sender that is away, must not keep our own from being exported, so neither is an error.
+async fn fetch(
+    exchange: &Exchange,
+    partition: &Partition,
+    offsets: &[Offset],
+    deadline: Instant,
+) -> Result<BTreeMap<Offset, Opening>, Refusal> {
     let (reader, config, org) = (&partition.replica.reader, partition.config()?, &exchange.ledgers.org);
     if offsets.last().is_some_and(|last| *last >= reader.log_end_offset()) {
         return Err(Refusal::GatewayBehind);
     }
-    let mut entries = Vec::with_capacity(offsets.len());
+    let (mut entries, mut permits) = (Vec::new(), Vec::new());
     for offset in offsets {
-        entries.extend(shown_at(reader, *offset)?);
-    }
-    let end = entries.split_off(at_once(&entries)).first().map_or(Offset::MAX, |later| later.base_offset);
-    let mut permits = Vec::with_capacity(entries.len());
-    for entry in &entries {
-        // An organisation that may only write gets the manifests of its own files.
-        if !entry.is_manifest() || entry.sender != *org {
-            if holds::pauses(&partition.topic, &config, org, PartnerOperation::Read) {
-                return Err(Refusal::PartnerHeld);
-            }
-            may_fetch(exchange, partition, entry)?;
+        let Some(entry) = shown_at(reader, *offset)? else { continue };
+        match may_fetch(exchange, partition, &entry) {
+            Err(Refusal::TopicDenied) => continue,
+            allowed => allowed?,
         }
-        permits.push(authorise_sender(&config, org, entry).map_err(|_| Refusal::TopicDenied)?);
+        permits.push(authorise_sender(&config, org, &entry).map_err(|_| Refusal::TopicDenied)?);
+        entries.push(entry);
     }
+    let (node, roster) = (&exchange.ledgers.consensus, exchange.ledgers.consensus.roster());
+    let is_away =
+        |entry: &Arc<BatchEntry>| !roster.nodes_of(&entry.sender).iter().any(|theirs| node.responds(theirs.id));
+    let deadline = if entries.iter().all(is_away) { deadline.min(Instant::now() + WITHOUT_SENDER) } else { deadline };
     let payloads = exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?.read(&permits, deadline).await;
     let batches = servable(exchange, partition, &entries, payloads.clone(), deadline).await?;
     let mut openings = BTreeMap::new();
     for ((entry, payload), batch) in entries.iter().zip(payloads).zip(batches) {
+        if matches!(batch, Err(Refusal::PayloadUnreachable)) && is_away(entry) {
+            continue;
+        }
         // It may have gone while it was read.
         if shown_at(reader, entry.base_offset)?.is_some()
             && let (batch, Ok(payload)) = (batch?, payload)
@@ -57,7 +211,12 @@ pub async fn openings(
             openings.insert(entry.base_offset, payload.opening());
         }
     }
-    Ok(offsets.iter().take_while(|offset| **offset < end).map(|offset| openings.remove(offset)).collect())
+    Ok(openings)
+}
+
+fn unavailable(entry: &BatchEntry, error: &DeliverError) -> Refusal {
+    tracing::warn!(ledger = %entry.ledger, offset = entry.base_offset, %error, "our own copy of a batch cannot be read now");
+    Refusal::StoreUnavailable
 }
 
 /// The batch that begins at an offset, if the ledger lets it be shown. Of a file that is only the manifest, also after a drop.

@@ -23,6 +23,8 @@ struct Position {
     dropped: Option<Height>,
     /// What the batches of each upload take so far.
     uploads: BTreeMap<Offset, u64>,
+    /// How many ranges of our own copies were erased at the last look. No drop tells of those.
+    erased_own: usize,
 }
 
 /// Returns when the topic is deleted, or the organisation has no part in it any more.
@@ -88,6 +90,14 @@ impl Position {
         for (file, manifest) in cut {
             catalogue.remove(file);
             log.truncated.lock().extend((manifest >= log_start).then_some(file));
+        }
+        let erasures = reader.erasures();
+        let erased_own = erasures.by(None).iter().filter(|erasure| erasure.is_own()).count();
+        if std::mem::replace(&mut self.erased_own, erased_own) != erased_own {
+            let erased = catalogue.versions().filter(|it| erasures.touch(it.manifest, it.manifest));
+            for file in Vec::from_iter(erased.map(|it| it.file)) {
+                catalogue.remove(file);
+            }
         }
         log.seen.send_if_modified(|seen| std::mem::replace(seen, (height, self.next)) != *seen);
         Ok(())

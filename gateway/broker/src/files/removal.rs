@@ -4,7 +4,7 @@ use super::layout::Note;
 use super::log::AT_ONCE;
 use super::writer::rejected;
 use super::{Condition, File, FileError, FileTopic, TIMEOUT};
-use crate::audit::{Begun, Change};
+use crate::audit::Change;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -149,12 +149,6 @@ impl FileTopic {
 }
 
 impl File {
-    /// Begins the export of the file's receipt, which has its name and metadata. `None` for the node's own work.
-    pub fn begin_export(&self) -> Option<Begun> {
-        let change = Change::export("file", "receipt", &*self.topic.name).with("offset", self.entry.base_offset);
-        self.topic.session.as_ref().map(|session| session.begin(change))
-    }
-
     /// Drops this version of a file of ours, whose original has changed.
     pub async fn withdraw(&self) -> Result<(), FileError> {
         match self.topic.log.drop_files(vec![self.id()], DropReason::Withdrawn, None).await? {

@@ -58,7 +58,8 @@ impl Topics {
         let mut settings = settings::stored(&[], new.settings.clone(), self.copy_rule.is_in_force());
         // An assignment to other organisations' nodes says more than our default does.
         let is_ours = new.assigned.iter().flatten().all(|nodes| system.are_own(&self.ledgers.org, nodes));
-        let default = Some(self.settings.default_ordering).filter(|_| is_ours && system.rules().know_owner_ordering());
+        let usual = if system.roster().is_alone() { Ordering::Auto } else { self.settings.default_ordering };
+        let default = Some(usual).filter(|_| is_ours && system.rules().know_owner_ordering());
         let ordering = Ordering::of(&settings).or(default).filter(|ordering| *ordering != Ordering::Network);
         settings.extend(ordering.map(|ordering| (DEFAULT_ORDERING.to_owned(), ordering.to_string())));
         let by_hand = by_hand::after("", (0..).zip(new.assigned.iter().flatten()))
@@ -105,7 +106,9 @@ impl Topics {
     /// Those of `default.readers` that are in the network, and could pull this topic's batches.
     fn default_readers(&self, topic: &str) -> impl Iterator<Item = OrgId> {
         let (system, own) = (self.ledgers.system(), &self.ledgers.org);
-        let partners = self.settings.default_readers.iter().filter(move |org| *org != own);
+        let partners = self.settings.default_readers.iter();
+        let is_alone = system.roster().is_alone();
+        let partners = partners.filter(move |org| *org != own && !is_alone);
         let in_network = partners.filter(move |org| {
             let is_there = system.roster().part(org).is_some();
             if !is_there {

@@ -174,7 +174,9 @@ impl Copier<'_> {
         if let Some(connector) = self.connector {
             let selection = Selection { node: self.node, connector, replica: self.replica, origin };
             let Kept { end, erased_through, rewritten_below, .. } = *self.kept(origin);
-            let may_differ = self.has_changed(erased_through, rewritten_below) || !selection.is_followed();
+            let may_differ = self.has_changed(erased_through, rewritten_below)
+                || !selection.is_followed()
+                || self.replica.reader.erasures().has_own();
             // First, so that the next run looks again at whatever changes during this one.
             let first = if may_differ && origin == Origin::Received { 0 } else { end };
             settled = selection.settled_until(first..point.offsets.end.max(end)).await?;

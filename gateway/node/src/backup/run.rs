@@ -48,6 +48,10 @@ pub struct OwnFile {
 /// The file among a node's keys that decrypts the secrets of access keys. Unlike the others, a successor inherits it.
 pub const S3_KEY_FILE: &str = "s3.key";
 
+/// The file in the data directory with the changes of a [`Departure`](waybill_ledger::roster::Departure), if the system ledger here
+/// lacks any of them. A backup has them under this name too.
+pub const REMOVAL_FILE: &str = "removal";
+
 /// Takes backups of one node, one at a time.
 #[derive(Clone)]
 pub struct Backups {
@@ -56,6 +60,8 @@ pub struct Backups {
     connector: Option<Arc<Connector>>,
     restore_catch_up: RestoreCatchUp,
     files: Vec<OwnFile>,
+    /// The data directory.
+    dir: PathBuf,
     turn: Arc<Mutex<()>>,
 }
 
@@ -140,8 +146,9 @@ impl Backups {
         connector: Option<Arc<Connector>>,
         restore_catch_up: RestoreCatchUp,
         files: Vec<OwnFile>,
+        dir: PathBuf,
     ) -> Self {
-        Backups { node, identity, connector, restore_catch_up, files, turn: Arc::default() }
+        Backups { node, identity, connector, restore_catch_up, files, dir, turn: Arc::default() }
     }
 
     /// Checks a request, and waits for its turn. The run will send its [`Frame`]s to `frames`. Without `has_received`, it leaves out
@@ -328,6 +335,7 @@ impl Run {
         let (global, own) = (self.of.node.global().clone(), self.of.files.clone());
         let s3_key =
             self.of.identity.dir().map(|dir| OwnFile { name: S3_KEY_FILE.into(), path: dir.join(S3_KEY_FILE) });
+        let removal = self.of.dir.join(REMOVAL_FILE);
         let reading = spawn_blocking("backup", move || {
             let mut files = BTreeMap::new();
             for OwnFile { name, path } in own.into_iter().chain(s3_key.filter(|key| key.path.exists())) {
@@ -335,6 +343,9 @@ impl Run {
                 let content =
                     waybill_identity::key_file::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
                 files.insert(name, content.into());
+            }
+            if let Some(noted) = waybill_storage::files::load(&removal)? {
+                files.insert(REMOVAL_FILE.into(), noted.into());
             }
             Ok(State { organisation, changes: global.network_changes()?, files })
         });

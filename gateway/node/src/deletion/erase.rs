@@ -56,6 +56,21 @@ pub enum EraseError {
     /// The ledger may still execute it.
     #[error("the partition's cluster does not answer: try again")]
     NotOrdered(#[from] SubmitError),
+    /// Only whole batches can be erased without their ledger, and the operator has named part of these.
+    #[error(
+        "a removal has put the partition's ledger out of reach, so a batch cannot be rewritten and goes whole: name the offsets {}-{} to \
+         erase these records with their neighbours", .0.start(), .0.end()
+    )]
+    OnlyWhole(RangeInclusive<Offset>),
+    /// The operator's offsets are those of no batch that this node knows.
+    #[error("this node knows of no batch at these offsets")]
+    NoBatch,
+    /// Too few of our nodes are up.
+    #[error("a majority of the organisation's own nodes does not answer: try again")]
+    NotRecorded,
+    /// Our disk has failed.
+    #[error("the ledger cannot be read: {0}")]
+    EvidenceUnreadable(#[from] waybill_ledger::evidence::SourceError),
     /// Our disk has failed.
     #[error("the ledger cannot be read: {0}")]
     Unreadable(#[from] ReadError),

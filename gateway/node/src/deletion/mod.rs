@@ -10,4 +10,5 @@
 pub mod cleaner;
 pub mod cutting;
 pub mod erase;
+pub mod erase_own;
 pub mod retention;

@@ -174,6 +174,9 @@ impl NodeLedgers for EvidenceLedgers {
     fn fate(&self, copy: BatchCopy) -> Fate {
         let fate = self.0.replica(copy.ledger).map_or(Fate::Kept, |replica| fate_on(&replica.reader, copy));
         match fate {
+            Fate::Kept | Fate::Deleted if self.0.global().own_erasures().touch(copy.ledger, copy.first, copy.last) => {
+                Fate::Erased
+            }
             Fate::Kept if self.is_deleted(copy.ledger) => Fate::Deleted,
             Fate::Kept if self.0.has_dropped(copy.ledger.topic) => Fate::Declined,
             fate => fate,

@@ -3,6 +3,7 @@
 use super::Deleted;
 use crate::holds;
 use crate::kept_files;
+use crate::own_batches::{self, Erased};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -83,10 +84,9 @@ impl OwnLedgers {
             _ => Ok((replica, config)),
         }
     }
-}
 
-impl Permissions for OwnLedgers {
-    fn authorise(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<ReadPermit, Refusal> {
+    /// What the grant, the holds and the contract allow.
+    fn granted(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<ReadPermit, Refusal> {
         let (replica, config) = self.readable(org, ledger, offset)?;
         let entry = replica.reader.entry_at(offset).map_err(|error| {
             tracing::error!(%ledger, offset, %error, "the ledger cannot be read");
@@ -118,8 +118,27 @@ impl Permissions for OwnLedgers {
         Ok(permit)
     }
 
+    /// Our own nodes get the copy that is here of what we have sent or signed for, also without a grant.
+    fn own_copy(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Option<ReadPermit> {
+        let node = Some(&self.node).filter(|node| node.org() == org)?;
+        let permit = || {
+            let Some(entry) = own_batches::entry_at(node, ledger, offset)? else { return Ok(None) };
+            own_batches::permit(node, &entry, &Erased::within(node, ledger, offset..=entry.last_offset())?)
+        };
+        permit().unwrap_or_else(|error| {
+            tracing::error!(%ledger, offset, %error, "the ledger cannot be read");
+            None
+        })
+    }
+}
+
+impl Permissions for OwnLedgers {
+    fn authorise(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<ReadPermit, Refusal> {
+        self.granted(org, ledger, offset).or_else(|refusal| self.own_copy(org, ledger, offset).ok_or(refusal))
+    }
+
     fn still_allows(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> bool {
-        self.readable(org, ledger, offset).is_ok()
+        self.readable(org, ledger, offset).is_ok() || self.own_copy(org, ledger, offset).is_some()
     }
 
     fn await_entries<'a>(

@@ -51,6 +51,8 @@ pub enum Kind {
     Behind,
     /// It is new, and does not have its organisation's payloads yet.
     Copying,
+    /// Its organisation has been removed from the network, and it runs on alone.
+    Removed,
     /// Other nodes are not connected.
     PeersAway,
     /// Too few are connected to order anything on the system ledger.
@@ -136,6 +138,14 @@ impl Problem {
 
     pub(super) fn left() -> Self {
         Self::new(Kind::Left, "this node has left the network and gets no new records: stop it")
+    }
+
+    pub(super) fn removed(org: &OrgId) -> Self {
+        let text = format!(
+            "{org} has been removed from the network, and exchanges nothing with partners: this node runs on alone, with its private \
+             topics, receipts and backups"
+        );
+        Self::new(Kind::Removed, text)
     }
 
     pub(super) fn audit_log_failing() -> Self {

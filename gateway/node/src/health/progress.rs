@@ -66,7 +66,7 @@ pub(super) async fn follow(node: &Node, quorums: &Quorums, notices: &Notices) {
         for replica in node.replicas() {
             node.waits().set(replica.ledger, Waiter::Ledger, ledger_wait(&replica, &online));
             let replicas = replica.reader.membership();
-            if replicas.is_only_of(node.org()) {
+            if replicas.is_only_of(node.org()) && !system.is_frozen(replica.ledger.topic) {
                 if replica.lost_blocks().is_some() {
                     damaged.extend((replicas.size() == 1).then_some(replica.ledger));
                 } else if roster.has_lost(&replica.membership()) && roster.member(node.id()).is_some() {

@@ -120,6 +120,7 @@ impl Quorums {
                 && let Err(Stall { waits_for, .. }) = self.check_among(&replica, &online)
                 && let Some(topic) = system.topic(replica.ledger.topic)
                 && topic.parties().any(|party| party == self.node.org())
+                && !system.is_frozen(topic.id)
                 && (self.refused_at.contains_key(&replica.ledger) || waits_for.0.values().any(is_expected))
             {
                 let key = (topic.name.clone(), topic.id, waits_for.clone());

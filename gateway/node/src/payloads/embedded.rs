@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_connector::{Awaited, Connector, DeliverError, KeepError, Keeping, Stored, Verified};
+use waybill_connector::{Awaited, Connector, DeliverError, KeepError, Keeping, OwnCopy, Stored, Verified};
 use waybill_consensus::replica::{ReplicaHandle, SubmitError};
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_protocol::error::Refusal;
@@ -46,6 +46,10 @@ impl Payloads for Embedded {
 
     fn embedded(&self) -> Option<&Connector> {
         Some(&self.0)
+    }
+
+    fn own_copies<'a>(&'a self, permits: &'a [ReadPermit], deadline: Instant) -> BoxFuture<'a, Vec<OwnCopy>> {
+        self.0.own_copies(permits, deadline)
     }
 
     fn shutdown(&self) -> BoxFuture<'_, ()> {

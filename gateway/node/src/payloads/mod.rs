@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_connector::{Awaited, DeliverError, KeepError, Keeping, Stored, Verified};
+use waybill_connector::{Awaited, DeliverError, KeepError, Keeping, OwnCopy, Stored, Verified};
 use waybill_consensus::replica::{Executed, ReplicaHandle};
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::ReadPermit;
@@ -38,6 +38,9 @@ pub trait Payloads: Send + Sync {
         permits: &'a [ReadPermit],
         deadline: Instant,
     ) -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>>;
+
+    /// Gets the copies that our own nodes have of batches of one ledger, in ascending order. No partner is asked.
+    fn own_copies<'a>(&'a self, permits: &'a [ReadPermit], deadline: Instant) -> BoxFuture<'a, Vec<OwnCopy>>;
 
     /// Prepares batches that are about to be read, if the connector can.
     fn read_ahead(&self, _permits: &mut dyn Iterator<Item = ReadPermit>) {}

@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
-use waybill_connector::{DeliverError, KeepError, Keeping, OrderError, Ordering, SeparateConnector, Stored, Verified};
+use waybill_connector::{
+    DeliverError, KeepError, Keeping, OrderError, Ordering, OwnCopy, SeparateConnector, Stored, Verified,
+};
 use waybill_consensus::replica::{Executed, Progress, ReplicaHandle};
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_protocol::error::Refusal;
@@ -64,6 +66,10 @@ impl Payloads for Separate {
         deadline: Instant,
     ) -> BoxFuture<'a, Vec<Result<Verified, DeliverError>>> {
         Box::pin(self.connector.payloads(permits, deadline))
+    }
+
+    fn own_copies<'a>(&'a self, permits: &'a [ReadPermit], deadline: Instant) -> BoxFuture<'a, Vec<OwnCopy>> {
+        self.connector.own_copies(permits, deadline)
     }
 
     fn shutdown(&self) -> BoxFuture<'_, ()> {

@@ -33,6 +33,7 @@ pub async fn follow(ledgers: Ledgers) {
         changes.borrow_and_update();
         let system = ledgers.system();
         let ours = system.topics().filter(|topic| topic.owner == ledgers.org && system.rules().know_owner_ordering());
+        let ours = ours.filter(|topic| !system.is_frozen(topic.id));
         let is_unsettled = |topic: &&Arc<Topic>| {
             publishing::is_due(&system, topic)
                 || topic.ledgers().any(|it| misplaced(&ledgers, &system, topic, it).is_some())
@@ -174,19 +175,19 @@ pub async fn on_changed(ledgers: &Ledgers, topic: &Topic, deadline: Instant) -> 
 /// Whether a partition's replicas are no weaker than its topic's ordering, and what this node orders can still reach those for whom it is
 /// meant. Otherwise no batch may be acknowledged.
 pub fn is_in_force(node: &Node, replica: &ReplicaHandle) -> bool {
-    !replica.membership().is_of_one_organisation() || {
-        let system = node.global().system();
-        system.topic(replica.ledger.topic).is_none_or(|topic| {
-            system.due_orderer(topic) != Some(Orderer::Network) && !is_cut_off(node, &system, topic)
-        })
+    let system = node.global().system();
+    if !replica.membership().is_of_one_organisation() {
+        return !system.is_frozen(replica.ledger.topic);
     }
+    system
+        .topic(replica.ledger.topic)
+        .is_none_or(|topic| system.due_orderer(topic) != Some(Orderer::Network) && !is_cut_off(node, &system, topic))
 }
 
 /// An organisation that has left the network as a whole keeps its private topics.
 fn is_cut_off(node: &Node, system: &SystemState, topic: &Topic) -> bool {
     let roster = system.roster();
-    let has_left = roster.member(node.id()).is_none() && roster.owner(node.id()).is_some();
-    has_left && !(topic.is_at_home() && roster.nodes_of(node.org()).is_empty())
+    roster.member(node.id()).is_none() && roster.owner(node.id()).is_some() || system.is_frozen(topic.id)
 }
 
 /// Waits for [`is_in_force`]. The error is for the producer.

@@ -146,7 +146,12 @@ impl Work<'_> {
         if count > 0 && self.all.keeps_erased.is_none() {
             tracing::info!(ledger = %self.ledger, erasures = count, "erased payloads are destroyed");
         }
-        state.stages.extend(reached);
+        // No ledger takes an answer to an erasure of our own copies.
+        let settled = |(erasure, stage): (Erasure, Stage)| match erasure.is_own() && stage > Stage::Seen {
+            true => (erasure, Stage::Answered),
+            false => (erasure, stage),
+        };
+        state.stages.extend(reached.into_iter().map(settled));
         let Some(replica) = source.replica() else {
             state.stages.values_mut().for_each(|stage| *stage = Stage::Answered.max(*stage));
             return Ok(true);
@@ -224,6 +229,10 @@ impl Work<'_> {
         let summary = (in_force.iter().count(), in_force.newest());
         if std::mem::replace(&mut state.in_force, summary) != summary {
             state.see(in_force.iter().cloned());
+        }
+        if source.replica().is_none() {
+            let own = global.own_erasures().ranges(self.ledger).into_iter();
+            state.see(own.map(|(first, last)| Erasure { sender: None, first, last, height: 0 }));
         }
         state.see(source.heard.iter().flat_map(|heard| heard.erasures.iter().cloned()));
         let (anchored, end) = if source.replica().is_some() {
@@ -358,7 +367,8 @@ impl Work<'_> {
             self.destroy(pending, AT_ONCE).await?;
             next = page.next;
         }
-        if self.all.keeps_erased.is_none() {
+        // One of our own names every piece itself.
+        if self.all.keeps_erased.is_none() && !erasure.is_own() {
             self.find_unfollowed_file(erasure, pending).await?;
         }
         Ok(Stage::CarriedOut)

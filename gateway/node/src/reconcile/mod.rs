@@ -256,10 +256,14 @@ impl Reconciler {
         }
     }
 
+    /// Wakes the partitions of which an operator has dropped or erased our copies. Their ledgers do not show that.
     fn wake_dropped(&self) {
         let partners = self.node.organisation().partners();
+        let erased = self.node.global().own_erasures();
         let partitions = self.partitions.lock();
-        let dropped = partitions.values().filter(|partition| partners.dropped.contains(&partition.ledger.topic));
+        let dropped = partitions
+            .values()
+            .filter(|it| partners.dropped.contains(&it.ledger.topic) || !erased.of(it.ledger).is_empty());
         dropped.for_each(|partition| partition.wake.send_replace(()));
     }
 

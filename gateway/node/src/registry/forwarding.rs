@@ -31,6 +31,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Queues a change. A restriction succeeds without the system ledger. Anything else waits for it, and stays queued after a time-out.
 pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
+    super::system::check_in_network(ledgers)?;
     member_limits::check_change(ledgers, &change)?;
     let only_restricts = change.only_restricts();
     let number = match change_at_home(ledgers, change).await? {
@@ -155,6 +156,9 @@ pub struct Pending {
 
 /// Our changes of access that wait for the system ledger or for other writers, oldest first.
 pub fn pending(system: &SystemState) -> Vec<Pending> {
+    if system.roster().is_alone() {
+        return Vec::new();
+    }
     let first_queued = system.queued().next().map_or(u64::MAX, |queued| queued.numbered.number);
     let forwarded = system.pending_restrictions().filter(|queued| queued.numbered.number < first_queued);
     let told = |Queued { numbered, time_ms, .. }: &Queued| Pending {

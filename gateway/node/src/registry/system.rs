@@ -17,7 +17,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Whether a quorum of the system ledger's replicas is connected.
 pub fn reaches_system(ledgers: &Ledgers) -> bool {
-    awaited(ledgers).is_some_and(|awaited| awaited.is_empty())
+    !ledgers.system().roster().is_alone() && awaited(ledgers).is_some_and(|awaited| awaited.is_empty())
+}
+
+/// Refuses what concerns other organisations once ours has been removed.
+pub(super) fn check_in_network(ledgers: &Ledgers) -> Result<(), Failure> {
+    if !ledgers.system().roster().is_alone() {
+        return Ok(());
+    }
+    let reason = format!("{} has been removed from the network, so only its private topics can change", ledgers.org);
+    Err(Failure::new(Refusal::InvalidRequest, reason))
 }
 
 /// The replicas that are away, if they leave no quorum. `None` without a replica of our own.
@@ -29,6 +38,7 @@ fn awaited(ledgers: &Ledgers) -> Option<Vec<Member>> {
 
 /// Returns the state machine's outcome. Nothing is submitted without a quorum, since it would be carried out whenever that is back.
 pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
+    check_in_network(ledgers)?;
     member_limits::check_change(ledgers, &change)?;
     if let Some(rejection) = foreseen_beyond_limit(ledgers, &change) {
         return Ok(Outcome::Rejected(rejection));

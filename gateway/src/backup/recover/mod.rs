@@ -157,7 +157,7 @@ impl Recover {
 
     /// False if the certificate has expired and stays so. Nobody can be asked without one.
     fn renew_certificate(&self, config: &ProcessConfig, say: Say<'_>) -> Result<bool, Failure> {
-        let agreement = Agreement::load(&config.genesis)?;
+        let agreement = config.own_agreement()?;
         let current = Current::find(&config.keys, agreement.roster())?;
         if !renewal::is_due(current.expiry_s) {
             return Ok(true);
@@ -177,8 +177,7 @@ impl Recover {
 }
 
 fn nothing_to_recover(config: &ProcessConfig) -> Option<&'static str> {
-    let has_left =
-        || Some(Agreement::load(&config.genesis).ok()?.roster().node(NodeKeys::owner(&config.keys).ok()?.1).is_none());
+    let has_left = || Some(config.own_agreement().ok()?.roster().node(NodeKeys::owner(&config.keys).ok()?.1).is_none());
     if Superseded::noted_in(&config.data_dir) == Some(Superseded::Dismissed) || has_left() == Some(true) {
         return Some(
             "This node is no longer in the network. Point its clients at your other node, and wipe this disk: erasures do not reach it.",

@@ -213,6 +213,7 @@ impl Handover {
         if let Some(newer) = newer {
             agreement.catch_up(&newer.state.changes)?;
         }
+        let agreement = agreement.seen_by(&prepared.identity.org, &[]);
         let others = agreement.roster().nodes_of(&prepared.identity.org).iter().map(|node| node.id);
         let kept: BTreeSet<_> =
             others.filter(|node| *node != predecessor && !case.asked.restore.dismisses_all).collect();
@@ -245,6 +246,8 @@ impl Handover {
 
     fn source(&self, case: Case<'_>, backup: Option<Source>) -> Result<Source, Failure> {
         let mut agreement = Agreement::load(&case.directory.process().genesis)?.unchanged();
+        let org = Root::load(&case.asked.restore.root)?.part().org.id.clone();
+        agreement = agreement.seen_by(&org, &self.state.changes);
         agreement.catch_up(&self.state.changes)?;
         let lost = agreement
             .roster()

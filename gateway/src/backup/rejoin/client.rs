@@ -81,6 +81,22 @@ impl RejoinClient {
 
     /// Takes in the changes of the network that are new to us, if they are valid.
     pub fn learn(&self, changes: &[NetworkChange]) {
+        if !self.is_alone() {
+            self.learn_of_network(changes);
+        }
+        let agreement = &mut self.known().agreement;
+        let seen = agreement.clone().seen_by(&self.root.part().org.id, changes);
+        if !agreement.roster().is_alone() || seen.changes().len() > agreement.changes().len() {
+            *agreement = seen;
+        }
+    }
+
+    /// Whether our organisation has been removed from the network, so that only its root has a say.
+    pub fn is_alone(&self) -> bool {
+        self.known().agreement.roster().is_alone()
+    }
+
+    fn learn_of_network(&self, changes: &[NetworkChange]) {
         let (mut known, content) = (self.known(), |change: &NetworkChange| (change.revision, change.part.to_bytes()));
         let (ours, mut next): (BTreeSet<_>, _) =
             (known.agreement.changes().iter().map(content).collect(), known.agreement.clone());
@@ -109,6 +125,9 @@ impl RejoinClient {
 
     /// Whether the system ledger has no quorum without our organisation's nodes, apart from the successor.
     pub fn must_found_anew(&self, successor: &NodeEntry) -> bool {
+        if self.is_alone() {
+            return false;
+        }
         let system = &self.known().system;
         let left =
             system.members.iter().filter(|member| member.org != successor.org || self.stays(member.node, successor));
@@ -158,7 +177,9 @@ impl RejoinClient {
                 let unheard = roster
                     .must_be_heard(&successor.org)
                     .filter(|org| !known.heard.contains(*org) && is_awaited(roster, org));
-                let is_heard = known.heard.iter().any(|org| roster.is_core(org)) || roster.node(successor.id).is_some();
+                let is_heard = roster.is_alone()
+                    || known.heard.iter().any(|org| roster.is_core(org))
+                    || roster.node(successor.id).is_some();
                 (founds_anew, unheard.map(OrgId::to_string).collect::<Vec<_>>(), is_heard)
             };
             match founds_anew {
@@ -194,7 +215,7 @@ impl RejoinClient {
     pub async fn call_others(&self, successor: &NodeEntry, route: Route) -> String {
         let (calls_all, roster): (_, Roster) =
             (self.must_found_anew(successor), self.known().agreement.roster().clone());
-        let parts = roster.parts().filter(|part| calls_all || roster.is_core(&part.org.id));
+        let parts = roster.parts().filter(|part| calls_all || roster.is_alone() || roster.is_core(&part.org.id));
         let mut calls = Vec::new();
         for entry @ NodeEntry { id, org, .. } in parts.flat_map(|part| &part.nodes) {
             let is_called = *org != successor.org || self.kept.contains(id);

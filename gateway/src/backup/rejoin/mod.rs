@@ -5,7 +5,9 @@
 //! | [`protocol`] | the exchange in which two nodes prove their keys and tell each other of the network's changes |
 //! | [`client`] | the successor's side |
 //! | [`server`] | a running node's side |
+//! | [`removal`] | what it hears of its own organisation's removal |
 
 pub(super) mod client;
 pub(super) mod protocol;
+pub(super) mod removal;
 pub(super) mod server;

@@ -4,6 +4,7 @@
 //! opens its links to the successor, which then founds the ledger anew with that change as its first.
 
 use super::protocol::{self, NetworkView, Side, holder};
+use super::removal::Removal;
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,13 +35,23 @@ struct RejoinServer {
     ledgers: Ledgers,
     identity: Arc<Identity>,
     is_successor: bool,
+    removal: Removal,
     /// The changes that the links follow although the system ledger lacked them. Callers must build on them.
     adopted: Mutex<Vec<NetworkChange>>,
 }
 
 /// Starts its jobs. If the node turns out to be dismissed, it has stopped by the time this returns.
-pub(crate) async fn start(ledgers: Ledgers, identity: Arc<Identity>, is_successor: bool, port: &Port, tasks: &Tasks) {
-    let server = Arc::new(RejoinServer { ledgers, identity, is_successor, adopted: Mutex::default() });
+pub(crate) async fn start(
+    ledgers: Ledgers,
+    identity: Arc<Identity>,
+    (is_successor, removal): (bool, Removal),
+    port: &Port,
+    tasks: &Tasks,
+) {
+    if let Err(error) = removal.keep().await {
+        tracing::error!(%error, "the organisation's removal cannot be noted in the data directory, so backups may lack it");
+    }
+    let server = Arc::new(RejoinServer { ledgers, identity, is_successor, removal, adopted: Mutex::default() });
     protocol::serve(server.clone(), port, tasks);
     let _ = tokio::time::timeout(FIRST_ANSWERS_WITHIN, server.ask_whether_replaced(port)).await;
     tasks.restarting("successors", (server.clone(), port.clone()), |(server, port)| server.seek(port));
@@ -84,11 +95,16 @@ impl RejoinServer {
             return;
         }
         let is_alone = node.connected().is_empty() && roster.members().len() > 1;
+        let is_partners = |id: &waybill_types::NodeId| roster.owner(*id) != Some(node.org());
+        let hears_others = node.connected().iter().any(is_partners) || roster.organisations().count() == 1;
         // Our links may know a successor that our copy of the system ledger does not.
         let of_links = node.roster();
         let mut calls = Vec::new();
         for entry in node.linked().iter().filter_map(|member| of_links.node(member.node)) {
-            let is_asked = if entry.id == node.id() { is_alone } else { node.links().refuses_us(entry.id) };
+            // One of our nodes may be the only one that has heard of our removal.
+            let is_cut_off = entry.org == *node.org() && !roster.is_alone() && !hears_others;
+            let is_asked =
+                if entry.id == node.id() { is_alone } else { node.links().refuses_us(entry.id) || is_cut_off };
             let address = protocol::address_for(node.org(), entry).filter(|_| is_asked);
             calls.extend(address.map(|address| protocol::call(self, address, port.route(entry.org == *node.org()))));
         }
@@ -101,14 +117,27 @@ impl RejoinServer {
         let (global, adopted) = (node.global().clone(), self.adopted.lock().await.clone());
         let mut changes = blocking(move || global.network_changes()).await.ok()?;
         changes.extend(self.beyond_ledger(adopted).0);
+        let departed = self.removal.changes().await;
+        if !departed.is_empty() {
+            changes = departed;
+        }
         let system = node.replica(LedgerId::SYSTEM)?.reader.membership().as_ref().clone();
         Some(NetworkView { changes, system, responding: Vec::new(), statement: None })
     }
 
-    /// The changes up to the dismissal of the node that had this key.
+    /// The changes up to the dismissal of the node that had this key, or to the removal of the organisation whose root it is.
     async fn view_for_dismissed(&self, key: PublicKey) -> Option<NetworkView> {
         let node = &self.ledgers.consensus;
+        if let Some(org) = self.ledgers.system().roster().removed_with_root(key) {
+            let mut view = self.view().await?;
+            view.changes.truncate(view.changes.iter().rposition(|change| change.part.org.id == *org)? + 1);
+            return Some(view);
+        }
         let former = node.global().scrutiny().keyring().holder_of(key)?.clone();
+        // What our root has changed since our removal is no partner's concern.
+        if node.roster().is_alone() && former.org != *node.org() {
+            return None;
+        }
         let mut view = self.view().await?;
         let lists_it = |change: &NetworkChange| change.part.nodes.iter().any(|entry| entry.id == former.node);
         let after = view.changes.iter().rposition(lists_it).map_or(0, |last| last + 1);
@@ -179,13 +208,27 @@ impl Side for RejoinServer {
 
     fn hear(&self, from: PublicKey, view: NetworkView) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            let (node, (mut changes, roster)) = (&self.ledgers.consensus, self.beyond_ledger(view.changes));
+            let node = &self.ledgers.consensus;
+            let departure = self.removal.find(node, view.changes.clone()).await;
+            let (mut changes, roster) = self.beyond_ledger(view.changes);
             if let Some(statement) = &view.statement {
                 node.history()
                     .check(statement, ShownBy::Peer("the node at its address".into()))
                     .map_err(|reason| reason.to_string())?;
             }
-            // The roster has verified the signatures. The core can remove an organisation without its root, which stops no node.
+            if let Some(departure) = departure {
+                if departure.roster.member(node.id()).is_none() && departure.roster.owner(node.id()).is_some() {
+                    return Err(node.supersede(Superseded::Dismissed).to_string());
+                }
+                if departure.roster.member(node.id()).is_some() {
+                    let followed = self.removal.follow(node, departure).await;
+                    return followed.map_err(|error| format!("the removal cannot be noted: {error}"));
+                }
+            }
+            if node.roster().is_alone() {
+                return Ok(());
+            }
+            // The roster has verified the signatures.
             let dismisses_us = |change: &NetworkChange| {
                 change.part.org.id == *node.org()
                     && !change.part.nodes.is_empty()

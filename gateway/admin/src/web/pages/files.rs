@@ -1,7 +1,7 @@
 //! A topic's files. Their names are content, so only a signed-in user with `Read` sees them.
 
 use super::{Visit, file_log};
-use crate::content::export_file;
+use crate::content::{FileReceipt, WhichFile, export_file};
 use crate::web::lists::{Row, search_form, table};
 use crate::web::request::{Fields, link};
 use crate::web::viewer::Viewer;
@@ -101,12 +101,19 @@ pub(super) fn receipt_link(topic: &str, offset: &str) -> Markup {
     html! { a href=(link(RECEIPT, &[("topic", topic), ("offset", offset)])) { "Receipt" } }
 }
 
-/// The receipt of one version, as a download.
+/// The receipt of one version, or of the last file with a name, as a download.
 pub(in crate::web) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fields) -> Result<Response, String> {
-    let (named, offset) = (viewer.topic(query.text("topic"))?, query.number("offset")?);
-    viewer.may_read(&named).inspect_err(|reason| viewer.note_refusal("topic", &named.name, reason))?;
-    let file = open(broker, viewer, &named).await?.version(offset).await.map_err(unavailable)?;
-    let (bytes, _) = export_file(broker, &file, None).await.map_err(unavailable)?;
+    let topic = query.text("topic").trim();
+    let named = viewer.evidence_topic(topic)?;
+    let session =
+        viewer.may_read_evidence(&named).inspect_err(|reason| viewer.note_refusal("topic", &named.name, reason))?;
+    let which = match query.text("name") {
+        "" => WhichFile::Version(None, query.number("offset")?),
+        name => WhichFile::Latest(name),
+    };
+    let exported = Box::pin(export_file(broker, session, (topic, which), None)).await;
+    let FileReceipt { receipt: bytes, entry, .. } = exported.map_err(unavailable)?;
+    let offset = entry.base_offset;
     let reply = response::new(StatusCode::OK, "application/octet-stream", bytes.into());
     // Unlike a file's name, a topic's has only letters, digits and `._-`.
     Ok(response::with(reply, CONTENT_DISPOSITION, &format!("attachment; filename=\"{}-{offset}.receipt\"", named.name)))

@@ -5,6 +5,7 @@ mod alerts;
 mod backlogs;
 mod batches;
 mod deliveries;
+pub(super) mod evidence;
 pub(super) mod file_log;
 pub(super) mod files;
 mod grants;

@@ -1,6 +1,6 @@
 //! Receipts, verified against the genesis and explained: that of one offset, or one that was dropped on the page.
 
-use super::{Page, Visit};
+use super::{Page, Visit, evidence};
 use crate::web::response;
 use crate::web::widgets::{Tone, badge, lines, number, text};
 use axum::http::StatusCode;
@@ -29,6 +29,7 @@ pub(super) fn page(visit: &Visit) -> Page {
         @if query.text("topic").is_empty() {
             p.quiet { "A receipt proves who sent a record, and who got it. Anyone can check it offline." }
             label.drop { "Drop a receipt on any page to verify it, or choose one." input type="file"; }
+            (evidence::former_topics(visit))
         } @else {
             @match export(visit) {
                 Ok((_, bytes)) => {
@@ -40,6 +41,7 @@ pub(super) fn page(visit: &Visit) -> Page {
                 },
                 Err(reason) => p.bad { (text(reason)) },
             }
+            (evidence::with_content(visit))
         }
     };
     Page::new("Receipts", body)
@@ -54,7 +56,7 @@ pub(super) fn file(visit: &Visit) -> Result<Response, String> {
 
 /// A file name, and the receipt in the format that `waybill receipt export` would choose.
 fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
-    let named = visit.viewer.topic(visit.query.text("topic").trim())?;
+    let named = visit.viewer.evidence_topic(visit.query.text("topic").trim())?;
     let (partition, offset): (u32, Offset) = (visit.query.number("partition")?, visit.query.number("offset")?);
     if partition as usize >= named.topic.partitions.len() {
         return Err(format!("{} has no partition {partition}.", named.name));

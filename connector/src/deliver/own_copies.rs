@@ -1,0 +1,82 @@
+//! Reads the copies that our own nodes have, for evidence. No partner is asked, and nothing is signed for.
+
+use super::{Delivery, Seal};
+use crate::model::{BatchRef, DeliverError, Fate, PullError, Verified};
+use crate::sealing::cipher;
+use std::sync::Arc;
+use tokio::time::Instant;
+use waybill_ledger::state_machine::ReadPermit;
+use waybill_types::NodeId;
+
+/// A batch, opened if it is sealed. `None` if none of our nodes that answer has it with its key.
+pub type OwnCopy = Result<Option<Verified>, DeliverError>;
+
+impl Delivery {
+    /// From this node's stores, or else from our other connectors. The batches are of one ledger, in ascending order.
+    pub async fn own_copies(self: &Arc<Self>, permits: &[ReadPermit], deadline: Instant) -> Vec<OwnCopy> {
+        let batches: Vec<_> = permits.iter().map(|permit| self.batch_ref(permit)).collect();
+        let mut copies = Vec::with_capacity(batches.len());
+        for (batch, copy) in batches.iter().zip(self.copies(&batches).await) {
+            copies.push(match self.check_not_withheld(batch).and(copy.map_err(DeliverError::InboxUnavailable)) {
+                Ok(Some(payload)) => self.open_here(batch, payload).await,
+                other => other,
+            });
+        }
+        // Our other nodes have removed what is deleted at about the same time.
+        let is_kept = |batch: &BatchRef| self.ledgers.fate(batch.copy(batch.commitment)) == Fate::Kept;
+        let mut missing: Vec<_> = (0..batches.len()).filter(|place| !matches!(copies[*place], Ok(Some(_)))).collect();
+        missing.retain(|place| is_kept(&batches[*place]));
+        for node in batches.first().map(|batch| self.siblings(batch)).unwrap_or_default() {
+            let asked: Vec<_> = missing.iter().map(|place| permits[*place].clone()).collect();
+            for (place, copy) in missing.iter().zip(self.own_copies_at(node, &asked, deadline).await) {
+                if let Ok(Some(_)) = copy {
+                    copies[*place] = copy;
+                }
+            }
+            missing.retain(|place| !matches!(copies[*place], Ok(Some(_))));
+        }
+        copies
+    }
+
+    /// From one of our connectors. The error says that it has not answered.
+    pub async fn own_copies_at(
+        self: &Arc<Self>,
+        node: NodeId,
+        permits: &[ReadPermit],
+        deadline: Instant,
+    ) -> Vec<OwnCopy> {
+        // A key from our own connector is not fetched ahead, and needs no receipt.
+        let at_node = |permit: &ReadPermit| BatchRef {
+            connector: node,
+            sealing: None,
+            in_place: false,
+            is_dropped: false,
+            ..BatchRef::from(permit)
+        };
+        let mut payloads = Vec::with_capacity(permits.len());
+        for request in self.puller.requests(permits.iter().map(at_node).collect(), |batch| batch.size_bytes, false) {
+            let answers = self.pull_while_it_delivers(node, &request).await.into_iter();
+            payloads.extend(answers.map(|answer| Ok(answer.ok_or(DeliverError::Late { node })??.payload)));
+        }
+        let copy = |opened| match opened {
+            Ok(payload) => Ok(Some(payload)),
+            Err(DeliverError::Pull(
+                PullError::PeerLost { .. } | PullError::PeerRefused { .. } | PullError::KeyLost { .. },
+            )) => Ok(None),
+            Err(error) => Err(error),
+        };
+        self.unseal(permits, payloads, at_node, deadline).await.into_iter().map(copy).collect()
+    }
+
+    /// Opens a payload with the key that is here, if it is sealed.
+    async fn open_here(&self, batch: &BatchRef, payload: Verified) -> OwnCopy {
+        if batch.sealing.is_none() {
+            return Ok(Some(payload));
+        }
+        let slot = Seal::new(&batch.sender, batch, &payload).slot;
+        let key = self.storage.keyring.read(vec![slot]).await.pop().transpose();
+        let Some(key) = key.map_err(DeliverError::InboxUnavailable)?.flatten() else { return Ok(None) };
+        let plain = cipher::open(key, payload.parts().to_vec()).await.map_err(|_| DeliverError::ShuttingDown)?;
+        Ok(plain.map(|plain| payload.with_plaintext(plain, key.bytes)))
+    }
+}

@@ -1,0 +1,79 @@
+//! What stays the organisation's when a topic does not: the list of such topics, and receipts with what it has sent or signed for.
+
+use super::{Visit, files};
+use crate::content::export_own_batch;
+use crate::web::lists::table;
+use crate::web::request::{Fields, link};
+use crate::web::response;
+use crate::web::viewer::Viewer;
+use crate::web::widgets::{date, section, text};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_DISPOSITION;
+use axum::response::Response;
+use maud::{Markup, html};
+use waybill_broker::access::EvidenceTopic;
+use waybill_broker::broker::Broker;
+use waybill_types::Offset;
+
+pub(in crate::web) const CONTENT: &str = "/ui/receipt/content";
+const TOPICS_SHOWN: usize = 200;
+
+/// The topics that are deleted or no longer shared. Finding them reads all that there ever were, so it takes a click.
+pub(super) fn former_topics(visit: &Visit) -> Markup {
+    if visit.query.text("former").is_empty() {
+        return html! { p { a href="/ui/receipt?former=1" { "Topics that are deleted or no longer shared" } } };
+    }
+    let row = |EvidenceTopic { name, topic }| {
+        let id = topic.id.to_string();
+        let cells = [
+            html! { a href=(link("/ui/receipt", &[("topic", id.as_str()), ("partition", "0"), ("offset", "0")])) { (text(name)) } },
+            text(&topic.owner),
+            date(topic.created_ms),
+            html! { code { (id) } },
+        ];
+        (id, cells)
+    };
+    let rows = visit.viewer.former_topics().take(TOPICS_SHOWN).map(row);
+    let body = html! {
+        (table(["Topic", "Owner", "Created", "Id"], rows, "There is none in which we have sent or signed for anything."))
+        p.quiet { "These are the newest " (TOPICS_SHOWN) " at most. Where a later topic has taken a name, commands take the id in its place." }
+    };
+    section("Former topics", body)
+}
+
+/// The ways to a receipt with content, if the viewer may have one of the topic in the query.
+pub(super) fn with_content(visit: &Visit) -> Markup {
+    let asked = visit.query.text("topic").trim();
+    let topic = visit.viewer.evidence_topic(asked).ok().filter(|topic| visit.viewer.may_read_evidence(topic).is_ok());
+    match topic {
+        None => Markup::default(),
+        Some(found) if found.topic.has_files() => html! {
+            form.card data-key="file-receipt" action=(files::RECEIPT) {
+                input type="hidden" name="topic" value=(asked);
+                label { "File" input name="name" autocapitalize="none" required; }
+                button { "Download its receipt" }
+            }
+        },
+        Some(_) => html! {
+            p {
+                a href={ (CONTENT) "?" (visit.uri.query().unwrap_or_default()) } download { "Download it with all records of its batch" }
+                ", if we have sent or signed for that. Anybody who has the file can read them, and erasure does not affect it."
+            }
+        },
+    }
+}
+
+/// The receipt of one batch with its records, as a download.
+pub(in crate::web) async fn download(broker: &Broker, viewer: &Viewer, query: &Fields) -> Result<Response, String> {
+    let topic = query.text("topic").trim();
+    let named = viewer.evidence_topic(topic)?;
+    let session =
+        viewer.may_read_evidence(&named).inspect_err(|reason| viewer.note_refusal("topic", &named.name, reason))?;
+    let partition: u32 = query.number("partition")?;
+    let offset: Offset = query.number("offset")?;
+    let bytes = export_own_batch(broker, session, (topic, partition, offset)).await.map_err(files::unavailable)?;
+    let reply = response::new(StatusCode::OK, "application/octet-stream", bytes.into());
+    // Names of topics have only letters, digits and `._-`.
+    let disposition = format!("attachment; filename=\"{}-{partition}-{offset}.receipt\"", named.name);
+    Ok(response::with(reply, CONTENT_DISPOSITION, &disposition))
+}

@@ -1,0 +1,72 @@
+//! The batches that our organisation has sent or signed for. Its own copies of them need no grant, no partner and no replica, and only
+//! an erasure takes them away.
+
+use crate::participation;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use waybill_consensus::node::Node;
+use waybill_ledger::evidence::SourceError;
+use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::{Erasure, ReadPermit};
+use waybill_types::files::DropReason;
+use waybill_types::{Commitment, Height, LedgerId, Offset};
+
+/// Up to `count` batches that end at or after an offset, whoever has sent or got them. Transactions' markers may be among them.
+///
+/// They come from our replica while that follows the ledger and has them, and otherwise from the global ledger.
+pub fn entries(node: &Node, ledger: LedgerId, from: Offset, count: usize) -> Result<Vec<Arc<BatchEntry>>, SourceError> {
+    let replica = node.replica(ledger).filter(|replica| participation::follows(node, replica));
+    match replica.map(|replica| replica.reader) {
+        Some(reader) if (reader.log_start_offset()..reader.log_end_offset()).contains(&from) => {
+            Ok(reader.entries(from, count)?)
+        }
+        _ => Ok(node.global().entries(ledger, from, count)?),
+    }
+}
+
+/// The batch that begins at an offset.
+pub fn entry_at(node: &Node, ledger: LedgerId, offset: Offset) -> Result<Option<Arc<BatchEntry>>, SourceError> {
+    Ok(entries(node, ledger, offset, 1)?.pop().filter(|entry| entry.base_offset == offset && !entry.is_marker()))
+}
+
+/// Every erasure within some offsets that this node knows of, from any source.
+pub struct Erased(Vec<Erasure>);
+
+impl Erased {
+    /// As they are now.
+    pub fn within(node: &Node, ledger: LedgerId, offsets: RangeInclusive<Offset>) -> Result<Self, SourceError> {
+        let mut all = node.global().erasures(ledger, offsets.clone())?;
+        if let Some(replica) = node.replica(ledger) {
+            let overlaps = |it: &&Erasure| it.first <= *offsets.end() && it.last >= *offsets.start();
+            all.extend(replica.reader.erasures().iter().filter(overlaps).cloned());
+        }
+        Ok(Erased(all))
+    }
+
+    /// Whether one of a batch's payloads is free of erased records.
+    pub fn spares(&self, entry: &BatchEntry, payload: Commitment) -> bool {
+        let mut versions = entry.former().iter().copied().chain([entry.version()]);
+        let version = versions.find(|version| version.commitment == payload);
+        let needed = self.newest_in(entry);
+        version.zip(needed).is_some_and(|(version, needed)| version.erased_through >= needed)
+    }
+
+    /// The newest block that has erased records of a batch, or 0. `None` if it is erased whole.
+    fn newest_in(&self, entry: &BatchEntry) -> Option<Height> {
+        let mut touching = self.0.iter().filter(|it| it.first <= entry.last_offset() && it.last >= entry.base_offset);
+        let newest = touching.try_fold(0, |newest, erasure| match &erasure.sender {
+            None => None,
+            Some(sender) if *sender == entry.sender => Some(erasure.height.max(newest)),
+            Some(_) => Some(newest),
+        });
+        newest.filter(|_| entry.dropped != Some(DropReason::Erased))
+    }
+}
+
+/// Permits our own copy of a batch, if we have sent it or signed for it, and its current payload has nothing that is erased.
+pub fn permit(node: &Node, entry: &Arc<BatchEntry>, erased: &Erased) -> Result<Option<ReadPermit>, SourceError> {
+    if !erased.spares(entry, entry.send.commitment) {
+        return Ok(None);
+    }
+    Ok(node.global().authorise_own_copy(node.org(), entry)?)
+}

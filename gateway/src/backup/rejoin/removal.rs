@@ -1,0 +1,55 @@
+//! What a running node hears of its organisation's removal apart from the system ledger, and of the nodes that its root has replaced since.
+
+use std::io;
+use std::path::Path;
+use tokio::sync::Mutex;
+use waybill_consensus::node::{Node, SmallFile};
+use waybill_ledger::genesis::Agreement;
+use waybill_ledger::roster::{Departure, Roster};
+use waybill_node::backup::REMOVAL_FILE;
+use waybill_tasks::blocking;
+use waybill_types::NetworkChange;
+
+pub struct Removal {
+    founders: Roster,
+    file: SmallFile,
+    /// The [`Departure::changes`] that the node goes by. Empty unless its files or another node have told it.
+    changes: Mutex<Vec<NetworkChange>>,
+}
+
+impl Removal {
+    /// `agreement` is the one that the node has started with, and `dir` its data directory.
+    pub fn new(agreement: &Agreement, dir: &Path) -> Self {
+        let changes = if agreement.roster().is_alone() { agreement.changes().to_vec() } else { Vec::new() };
+        let file = SmallFile::new(dir.join(REMOVAL_FILE));
+        Removal { founders: agreement.genesis.roster(), file, changes: changes.into() }
+    }
+
+    pub(super) async fn changes(&self) -> Vec<NetworkChange> {
+        self.changes.lock().await.clone()
+    }
+
+    /// Makes a removal that only the genesis file has told part of the node's data, and so of its backups.
+    pub(super) async fn keep(&self) -> io::Result<()> {
+        let changes = self.changes.lock().await;
+        if changes.is_empty() { Ok(()) } else { self.file.store(&*changes).await }
+    }
+
+    /// The removal that these changes prove, unless the node's organisation has been admitted again since.
+    pub(super) async fn find(&self, node: &Node, changes: Vec<NetworkChange>) -> Option<Departure> {
+        let (founders, org, ours) = (self.founders.clone(), node.org().clone(), node.roster());
+        let departure = blocking(move || Departure::find(founders, &org, &changes)).await?;
+        (ours.is_alone() || departure.network_changes as u64 > ours.revision()).then_some(departure)
+    }
+
+    /// Has the node go by a departure from now on, if that has more than it knew.
+    pub(super) async fn follow(&self, node: &Node, departure: Departure) -> io::Result<()> {
+        let mut changes = self.changes.lock().await;
+        if departure.changes.len() > changes.len() {
+            self.file.store(&departure.changes).await?;
+            *changes = departure.changes;
+            node.adopt_roster(departure.roster);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,130 @@
+//! What stays an organisation's own, whatever becomes of grants and partners: the batches that it has sent or signed for.
+//!
+//! A node's copy of the global ledger keeps their evidence after its replicas have stopped, so nothing here needs one.
+
+use super::keys::Key;
+use super::stage::{Stage, stored};
+use super::{GlobalLedger, StoreError};
+use crate::evidence::Level;
+use crate::organisation::own_erasures::OwnErasures;
+use crate::partition::{BatchEntry, InTxn};
+use crate::roster::Roster;
+use crate::state_machine::ReadPermit;
+use crate::versions::Claims;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use waybill_types::files::DropReason;
+use waybill_types::txn::Ending;
+use waybill_types::{LedgerId, NodeId, Offset, OrgId};
+
+/// How many of a ledger's first batches are searched for one of ours.
+const FIRST_BATCHES: usize = 256;
+
+/// Whose copy of the global ledger this is.
+#[derive(Debug)]
+pub(super) struct Standpoint {
+    org: OrgId,
+    node: NodeId,
+    /// The roster from the node's files, which may be newer than the system ledger's.
+    told: Arc<Roster>,
+}
+
+impl Standpoint {
+    /// The roster to go by, if the organisation has been removed while this was one of its nodes.
+    pub fn alone(&self, ledgered: &Roster) -> Option<Arc<Roster>> {
+        if self.told.is_alone() {
+            return Some(self.told.clone());
+        }
+        let newest = if ledgered.revision() >= self.told.revision() { ledgered } else { &self.told };
+        newest.alone(&self.org).filter(|alone| alone.member(self.node).is_some()).map(Arc::new)
+    }
+}
+
+impl GlobalLedger {
+    /// Says which node has this copy, and what it knows of the network from elsewhere. If either shows that its organisation has been
+    /// removed, [`system`](Self::system) is [alone](crate::state_machine::SystemState::alone).
+    pub fn stand_for(&self, org: OrgId, node: NodeId, told: Arc<Roster>) {
+        told.since_removal().for_each(|part| self.scrutiny.learn_own(part));
+        let mut memory = self.memory.write();
+        memory.standpoint = Some(Standpoint { org, node, told });
+        memory.renew_directory();
+        drop(memory);
+        self.notify();
+    }
+
+    /// Takes the organisation's own erasures from its ledger, and tells the watchers if they have changed.
+    pub fn follow_own_erasures(&self, erasures: Arc<OwnErasures>) {
+        if !erasures.is_empty() && !Arc::ptr_eq(&self.own_erasures(), &erasures) {
+            self.memory.write().own_erasures = erasures;
+            self.notify();
+        }
+    }
+
+    /// The batches of which the organisation has erased its own copies.
+    pub fn own_erasures(&self) -> Arc<OwnErasures> {
+        self.memory.read().own_erasures.clone()
+    }
+
+    /// Up to `count` batches that end at or after an offset, as a replica would describe them.
+    ///
+    /// The indices have no markers, and do not say in which block a batch is, whether it is quarantined, or where its transaction began.
+    pub fn entries(&self, ledger: LedgerId, from: Offset, count: usize) -> Result<Vec<Arc<BatchEntry>>, StoreError> {
+        let mut batches = self.row_sent_from(ledger, from, count)?;
+        batches.truncate(count);
+        let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(Vec::new()) };
+        let claims = Claims::stored(&self.archive, ledger, &(first.base_offset..=last.base_offset), u64::MAX)?;
+        let mut entries = Vec::with_capacity(batches.len());
+        for batch in batches {
+            let drops = self.drops(ledger, &batch)?;
+            let reasons = drops.values().filter_map(|drop| DropReason::from_repr(drop.reason.try_into().ok()?));
+            let dropped = reasons.min_by_key(|reason| *reason != DropReason::Erased);
+            let ending = self.txn_end(ledger, &batch)?.first().map(|(level, _)| match level {
+                Level::TxnCommitted => Ending::Commit,
+                _ => Ending::Abort,
+            });
+            let txn = batch.send.txn(&batch.sender).map(|_| InTxn { first_offset: batch.base_offset, ending });
+            entries.push(claims.apply(Arc::new(BatchEntry {
+                ledger,
+                base_offset: batch.base_offset,
+                height: 0,
+                leaf_index: batch.leaf_index,
+                time_ms: batch.time_ms,
+                log_append_time: false,
+                sender: batch.sender,
+                origin: batch.node,
+                send: batch.send,
+                versions: None,
+                txn,
+                withheld: None,
+                dropped,
+            })));
+        }
+        Ok(entries)
+    }
+
+    /// Lets an organisation read its own copy of a batch that it has sent or signed for. The caller must rule out an erasure.
+    pub fn authorise_own_copy(&self, org: &OrgId, entry: &Arc<BatchEntry>) -> Result<Option<ReadPermit>, StoreError> {
+        let is_own =
+            entry.sender == *org || self.has_received(entry.ledger, org, entry.base_offset..=entry.last_offset())?;
+        Ok((is_own && !entry.is_marker()).then(|| ReadPermit::for_own_copy(org.clone(), entry.clone())))
+    }
+
+    /// Whether our organisation has sent or signed for any batch of a ledger.
+    pub fn has_evidence_of(&self, ledger: LedgerId, org: &OrgId) -> Result<bool, StoreError> {
+        let kept = Stage::new(&self.archive).at_or_before::<Offset>(&Key::Own(ledger, Offset::MAX))?;
+        if kept.is_some() || self.last_received(ledger, org)?.is_some() {
+            return Ok(true);
+        }
+        for row in stored::<(LedgerId, BTreeMap<OrgId, u64>)>(
+            &self.archive,
+            &Key::Writers(ledger, 0),
+            &Key::Writers(ledger, u64::MAX),
+        ) {
+            if row?.1.1.contains_key(org) {
+                return Ok(true);
+            }
+        }
+        // Those rows leave out the owner, and what earlier releases have stored.
+        Ok(self.row_sent_from(ledger, 0, FIRST_BATCHES)?.iter().any(|batch| batch.sender == *org))
+    }
+}

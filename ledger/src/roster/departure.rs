@@ -1,0 +1,109 @@
+//! The network as an organisation sees it after its removal: its own nodes are the only ones left.
+//!
+//! Its copy of the system ledger ends there. Its root can still replace its nodes, by changes that are on no ledger and that only
+//! those nodes know of.
+
+use super::Roster;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use waybill_types::network::Role;
+use waybill_types::{NetworkChange, OrgId, OrganisationNodes, PublicKey};
+
+/// An organisation's removal, and what its root has changed since.
+#[derive(Clone, Debug)]
+pub struct Departure {
+    /// The network's changes up to the removal, and then the organisation's own.
+    pub changes: Vec<NetworkChange>,
+    /// How many of them are the network's.
+    pub network_changes: usize,
+    /// The roster after all of them. It [is alone](Roster::is_alone).
+    pub roster: Roster,
+}
+
+impl Departure {
+    /// Verifies changes that begin at the network's founding. `None` unless they remove `org` and do not admit it again.
+    pub fn find(founders: Roster, org: &OrgId, changes: &[NetworkChange]) -> Option<Self> {
+        let removes = |change: &NetworkChange| change.part.org.id == *org && change.part.nodes.is_empty();
+        let (until_removal, later) = changes.split_at(changes.iter().rposition(removes)? + 1);
+        let mut network = founders;
+        if !until_removal.iter().all(|change| network.try_apply(change)) {
+            return None;
+        }
+        let mut roster = network.alone(org)?;
+        let mut kept = until_removal.to_vec();
+        for change in later {
+            if !network.try_apply(change) && roster.try_apply(change) {
+                kept.push(change.clone());
+            }
+        }
+        network.part(org).is_none().then_some(Departure { changes: kept, network_changes: until_removal.len(), roster })
+    }
+}
+
+/// The last nodes of each organisation that has been removed.
+///
+/// Only applying the changes tells them, so they are neither encoded nor compared.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Former(BTreeMap<OrgId, Arc<OrganisationNodes>>);
+
+impl Former {
+    pub fn note(&mut self, org: &OrgId, last: Option<Arc<OrganisationNodes>>) {
+        match last {
+            Some(last) => self.0.insert(org.clone(), last),
+            None => self.0.remove(org),
+        };
+    }
+}
+
+impl PartialEq for Former {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Former {}
+
+impl Roster {
+    /// What an organisation goes by if it has been removed: it has its last nodes, all others have left, and there is no core.
+    pub fn alone(&self, org: &OrgId) -> Option<Roster> {
+        let ours = self.former.0.get(org)?;
+        let mut alone = Roster { former: Former::default(), since_removal: vec![ours.clone()], ..self.clone() };
+        for part in alone.parts.values_mut() {
+            *part = Arc::new(OrganisationNodes { org: part.org.clone(), nodes: Vec::new() });
+        }
+        alone.parts.insert(org.clone(), ours.clone());
+        alone.roles.begin(org, self.generations_of(org));
+        alone.roles.follow(ours, Role::Member);
+        alone.derive();
+        Some(alone)
+    }
+
+    /// Whether this is what [`alone`](Self::alone) has made.
+    pub fn is_alone(&self) -> bool {
+        !self.since_removal.is_empty()
+    }
+
+    /// If it [is alone](Self::is_alone): the organisation's nodes at its removal, and after each change since.
+    pub fn since_removal(&self) -> impl Iterator<Item = &OrganisationNodes> {
+        self.since_removal.iter().map(Arc::as_ref)
+    }
+
+    /// Whether an organisation was in the network, and is not any more.
+    pub fn has_left(&self, org: &OrgId) -> bool {
+        self.has_known(org) && self.part(org).is_none()
+    }
+
+    /// The removed organisation that had this root key.
+    pub fn removed_with_root(&self, root: PublicKey) -> Option<&OrgId> {
+        self.former.0.iter().find(|(_, part)| part.org.root_key == root).map(|(org, _)| org)
+    }
+
+    /// A roster that is alone takes only new nodes of its one organisation.
+    fn try_apply(&mut self, change: &NetworkChange) -> bool {
+        let is_valid = (!self.is_alone() || self.is_own(change)) && self.check(change).is_ok();
+        if is_valid {
+            self.apply(change);
+        }
+        is_valid
+    }
+}
