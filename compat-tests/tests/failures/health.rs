@@ -96,7 +96,7 @@ fn prometheus_and_readyz_show_backlogs_absent_nodes_and_a_wrong_clock() {
     organisations.leave("observer", &["acme", "globex", "notary"]);
     fs::write(&genesis, before).expect("a file of ours");
     nodes.push(organisations.spawn("observer"));
-    readyz(&organisations, "observer", 503, "has left the network");
+    readyz(&organisations, "observer", 200, "has been removed from the network");
 
     // Acme starts while all others are down.
     nodes.into_iter().for_each(Process::kill);

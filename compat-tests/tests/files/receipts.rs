@@ -33,7 +33,7 @@ const CONTRACT: &str = r#"(module
     (func (export "on_fetch") (if (call $is_at (i64.const 3)) (then (call $deny (i32.const 0) (i32.const 3))))))"#;
 
 #[test]
-fn content_is_exported_only_as_a_fetch_would_give_it() {
+fn content_is_exported_if_it_was_sent_or_signed_for_and_otherwise_only_as_a_fetch_would_give_it() {
     let story = Story { organisations: Organisations::with_connectors(&NODES, &["acme-storage"]), by_both: false };
     let _nodes = story.organisations.start();
     story.a_contract_and_a_hold_are_obeyed();
@@ -175,21 +175,22 @@ impl Story {
         for value in ["free", "held", "behind", "denied"] {
             try_produce(&acme, "judged", &[], value).expect("an offset");
         }
-        for org in ["acme", "globex"] {
-            eventually("a hold hides what follows", LIMIT, || {
-                self.export(org, "judged").stderr.find("3 offset(s) have")
-            });
-            assert_eq!(values(&self.stories()), ["free"]);
-        }
+        eventually("a hold hides what follows", LIMIT, || {
+            self.export("globex", "judged").stderr.find("3 offset(s) have")
+        });
+        assert_eq!(values(&self.stories()), ["free"]);
         self.operate("contract reject --topic judged --partition 0 --offsets 1 --reason no");
-        for org in ["acme", "globex"] {
-            self.await_records(org, "judged --to 2", 2);
-            assert_eq!(values(&self.stories()), ["free", "behind"]);
-            fails(self.export(org, "judged --from 1 --to 1"), "no content to show");
+        self.await_records("globex", "judged", 2);
+        assert_eq!(values(&self.stories()), ["free", "behind"]);
+        for offset in [1, 3] {
+            fails(self.export("globex", &format!("judged --partition 0 --offset {offset}")), "no content to show");
         }
-        fails(self.export("globex", "judged"), "its contract does not allow this");
+        self.await_records("acme", "judged", 4);
+        assert_eq!(values(&self.stories()), ["free", "held", "behind", "denied"], "the sender has its own");
+
         self.operate("hold place globex --topic judged --reason night");
-        eventually("the hold applies", LIMIT, || self.export("globex", "judged --to 0").stderr.find("placed a hold"));
+        eventually("the hold applies", LIMIT, || self.export("globex", "judged --from 3").stderr.find("placed a hold"));
+        self.await_records("globex", "judged", 2);
     }
 
     fn a_user_needs_read_or_its_own_file(&self) {
@@ -211,6 +212,18 @@ impl Story {
         fails(self.as_user("globex", "file receipt notes note -o r"), "does not let globex");
         self.as_user("acme", "file receipt notes note -o r").expect_success("a writer's own file");
         assert_eq!(self.verdict("--file note")["stories"][0]["file"]["size"], 6);
+
+        // The ACLs of a name outlive the grant.
+        self.operate("access revoke globex notes");
+        eventually("the revocation applies", LIMIT, || {
+            self.as_user("globex", "file receipt notes note -o r").stderr.find("no such file")
+        });
+        for name in ["notes", "acme.notes"] {
+            fails(self.export("globex", name), "ANONYMOUS");
+        }
+        set_read_acl(&self.organisations.kafka("globex"), "User:ANONYMOUS", "notes", true);
+        self.as_user("globex", "file receipt notes note -o r").expect_success("a file that was signed for");
+        assert_eq!(self.verdict("--file note")["valid"], true);
     }
 
     fn run(&self, line: &str) -> Finished {

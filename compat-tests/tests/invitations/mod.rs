@@ -10,5 +10,6 @@ mod inspected;
 mod member_limits;
 mod names;
 mod received;
+mod removal;
 mod signatures;
 mod two_companies;

@@ -17,9 +17,10 @@ pub fn exchange(mut stream: impl Read + Write, request: &str, headers: &str, bod
     let length = body.len();
     let request = format!("{request} HTTP/1.1\r\n{headers}Connection: close\r\nContent-Length: {length}\r\n\r\n{body}");
     stream.write_all(request.as_bytes()).unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
-    response
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).unwrap();
+    // A receipt is not text.
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 pub fn status(response: &str) -> u16 {

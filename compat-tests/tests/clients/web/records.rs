@@ -56,6 +56,8 @@ fn a_user_browses_what_a_consumer_would_get() {
     a_lazy_topic_is_pulled_only_after_a_warning(&organisations, &bob);
     every_node_knows_the_members_of_a_group(&organisations);
 
+    a_receipt_with_content_outlives_the_grant(&organisations, &bob);
+
     let agreed = consent(&bob.reads("lazy&from=1", "Pull and show"));
     take(&mut nodes, "globex").kill();
     assert!(bob.page(&agreed).contains("their sender does not serve them now"));
@@ -64,6 +66,24 @@ fn a_user_browses_what_a_consumer_would_get() {
     // `Write` lets him see the topic, and as its first ACL takes `Read` away.
     wire::set_write_acl(acme, "User:bob", "sealed", true);
     assert_eq!(status(&bob.page("sealed")), 403);
+}
+
+fn a_receipt_with_content_outlives_the_grant(organisations: &Organisations, bob: &Reader) {
+    let globex = &organisations.kafka("globex");
+    create_shared_topic(globex, "disputed", 1, &[]);
+    produce_together(globex, "disputed", &[], &[text("forty bolts")]);
+    let get = |path: &str| bob.door.get(&format!("{path}?topic=disputed&partition=0&offset=0"), &bob.cookie);
+    eventually("acme has signed for it", LIMIT, || get("/ui/receipt/content").find("forty bolts"));
+
+    let revoke = ["access", "revoke", "acme", "disputed", "--node", &organisations.http("globex")];
+    organisations.try_waybill(&revoke).expect_success("a revocation");
+    eventually("the topic is a former one", LIMIT, || {
+        bob.door.get("/ui/receipt?former=1", &bob.cookie).find(">disputed<")
+    });
+    assert!(get("/ui/receipt").contains("Download it with all records of its batch"));
+    assert!(get("/ui/receipt/content").contains("forty bolts"));
+    let unsigned = http::get(&organisations.http("acme-2"), "/ui/receipt/content?topic=disputed&partition=0&offset=0");
+    assert!(unsigned.unwrap().1.contains("only to users who have signed in"));
 }
 
 fn a_sealed_batch_comes_a_page_at_a_time(organisations: &Organisations, bob: &Reader) {

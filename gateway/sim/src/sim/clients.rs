@@ -76,6 +76,14 @@ impl Sim {
         self.waybill(owner, &format!("access grant {reader} {topic}"));
     }
 
+    /// Deletes a topic through its owner's node.
+    #[track_caller]
+    pub fn delete_topic(&mut self, owner: &str, topic: &'static str) {
+        self.note(format_args!("{owner} deletes {topic}"));
+        let mut client = self.client(owner);
+        self.run(async move { client.delete_topic(topic).await }).expect("a deleted topic");
+    }
+
     /// `waybill access revoke`. Returns when the reader's clients no longer see the topic, if its node runs.
     #[track_caller]
     pub fn revoke(&mut self, owner: &str, reader: &str, topic: &str) {

@@ -83,8 +83,8 @@ fn a_newcomer_takes_the_place_of_who_leaves_but_not_among_a_topics_parties() {
         sim.keep_writing("initech", "invoices", &["acme"]);
         sim.propose("acme", ("leave", "observer"), &["acme", "globex", "initech"]);
         sim.submit("acme", "");
-        sim.shows("observer", "/readyz", "has left the network");
-        assert_eq!(sim.try_get("observer", "/readyz").expect("an answer").0, 503);
+        sim.shows("observer", "/readyz", "has been removed from the network");
+        assert_eq!(sim.try_get("observer", "/readyz").expect("an answer").0, 200);
         sim.stop("observer");
         sim.retire("observer");
         sim.goes_on();
