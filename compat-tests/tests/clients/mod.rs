@@ -5,6 +5,7 @@ mod contract_examples;
 mod erasures;
 mod events;
 mod evidence;
+mod find;
 mod groups;
 mod holds;
 mod kcat;

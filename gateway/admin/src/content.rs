@@ -118,7 +118,8 @@ async fn prove_file(
     receiver: Option<OrgId>,
 ) -> Result<(Vec<u8>, Exported), FileError> {
     let (id, offset, began) = (entry.ledger.topic, entry.base_offset, Instant::now());
-    let selection = Selection { topic: topic.to_owned(), partition: Some(0), offsets: offset..=offset, receiver };
+    let selection =
+        Selection { topic: topic.to_owned(), partition: Some(0), offsets: offset..=offset, receiver, only: None };
     loop {
         let manifest =
             Box::pin(openings_in(&broker.exchange, entry.ledger, &[offset], began + TIMEOUT)).await.map_err(unread)?;
@@ -161,8 +162,13 @@ pub async fn export_own_batch(
     session.count(Some(ledger.topic), Signal::ReadBytes, bytes as u64);
     sleep(broker.quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes)).await;
 
-    let selection =
-        Selection { topic: found.name.clone(), partition: Some(partition), offsets: batch.offsets(), receiver: None };
+    let selection = Selection {
+        topic: found.name.clone(),
+        partition: Some(partition),
+        offsets: batch.offsets(),
+        receiver: None,
+        only: None,
+    };
     let exporting = move || {
         let mut io = InMemory { openings, receipt: Vec::new() };
         export_content(&global, (ledger.topic, &selection), Extent::Exact, read_for_receipt, &mut io)

@@ -51,6 +51,13 @@ impl Erased {
         version.zip(needed).is_some_and(|(version, needed)| version.erased_through >= needed)
     }
 
+    /// Whether one erasure has taken all records of a batch.
+    pub fn covers(&self, entry: &BatchEntry) -> bool {
+        let by_sender = self.0.iter().filter(|it| it.sender.as_ref() == Some(&entry.sender));
+        let mut spanning = by_sender.filter(|it| it.first <= entry.base_offset && it.last >= entry.last_offset());
+        spanning.next().is_some() || self.newest_in(entry).is_none()
+    }
+
     /// The newest block that has erased records of a batch, or 0. `None` if it is erased whole.
     fn newest_in(&self, entry: &BatchEntry) -> Option<Height> {
         let mut touching = self.0.iter().filter(|it| it.first <= entry.last_offset() && it.last >= entry.base_offset);

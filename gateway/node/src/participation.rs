@@ -18,7 +18,7 @@ pub fn reads(node: &Node, replica: &ReplicaHandle) -> bool {
 
 /// Whether a replica can count on getting new blocks. A former writer takes itself for a learner until it sees the configuration
 /// without it, which it may never get.
-pub(crate) fn follows(node: &Node, replica: &ReplicaHandle) -> bool {
+pub fn follows(node: &Node, replica: &ReplicaHandle) -> bool {
     let progress = *replica.progress().borrow();
     let is_wanted = || {
         let system = node.global().system();

@@ -19,6 +19,7 @@ mod dev;
 mod error;
 mod evidence;
 mod file;
+mod find;
 mod fork;
 mod found_anew;
 mod hold;
@@ -138,6 +139,10 @@ enum Command {
     /// Check a configuration file, or print an example.
     #[command(subcommand)]
     Config(ConfigCommand),
+    /// Find records by key, header, text or time, in all partitions of a topic.
+    ///
+    /// It says how far it has looked, and fails if a match may be missing. On a lazy topic it signs for nothing without --pull.
+    Find(find::Arguments),
     /// Export and verify proofs of delivery. Verification works offline.
     #[command(subcommand)]
     Receipt(receipt::ReceiptCommand),
@@ -533,6 +538,7 @@ fn execute(command: Command) -> ExitCode {
         Command::Keys(command) => keys::run(command),
         Command::Alerts(arguments) => alerts::run(arguments),
         Command::File(arguments) => file::run(arguments),
+        Command::Find(arguments) => find::run(&arguments),
         Command::Password(arguments) => password::run(arguments),
         Command::S3(arguments) => s3::run(arguments),
         Command::Partner(arguments) => partner::run(arguments),

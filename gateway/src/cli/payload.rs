@@ -1,6 +1,9 @@
 //! `waybill payload`: operations on records that Kafka's tools do not offer.
 
+mod by_key;
+
 use super::client::{Preferred, get_text, post_json};
+use super::find::ByKeyArguments;
 use super::{CliError, NodeArguments, runtime, say};
 use clap::Subcommand;
 use waybill_admin::http::{Erasing, GivingUp};
@@ -12,7 +15,7 @@ const PATH: &str = "/v1/erasures";
 pub(super) enum PayloadCommand {
     /// Erase records everywhere: those that this organisation sent, or batches of a topic that it owns. Consumers skip
     /// them from then on. After its own or the partner's removal, erase this organisation's copies alone.
-    Erase(EraseArguments),
+    Erase(Box<EraseArguments>),
     /// List the batches that this organisation has sent or received, and lost, or give them up so that consumers skip them.
     Lost(LostArguments),
 }
@@ -41,19 +44,24 @@ pub(super) struct EraseArguments {
     #[arg(long)]
     topic: String,
     /// The partition.
-    #[arg(long, required_unless_present = "status")]
+    #[arg(long, required_unless_present_any = ["status", "keyed"], conflicts_with = "keyed")]
     partition: Option<i32>,
     /// The offset of a record, or a range like 5-9. For records that others sent, their whole batches are erased.
-    #[arg(long, required_unless_present = "status", value_parser = offsets)]
+    #[arg(long, required_unless_present_any = ["status", "keyed"], conflicts_with = "keyed", value_parser = offsets)]
     offsets: Option<(i64, i64)>,
+    #[command(flatten)]
+    by_key: ByKeyArguments,
+    /// Erase what --key finds. Without this, the command only shows what would go.
+    #[arg(long, requires = "keyed", conflicts_with_all = ["partition", "offsets", "status"])]
+    yes: bool,
     /// The reason. It stays on the ledger, where partners can read it, so do not include personal data.
     #[arg(long, required_unless_present = "status")]
     reason: Option<String>,
     /// List the erasures instead of making one.
-    #[arg(long, conflicts_with_all = ["partition", "offsets", "reason"])]
+    #[arg(long, conflicts_with_all = ["partition", "offsets", "reason", "keyed"])]
     status: bool,
     /// Print JSON instead of a table.
-    #[arg(long, requires = "status")]
+    #[arg(long, requires = "status", conflicts_with = "keyed")]
     json: bool,
     #[command(flatten)]
     node: NodeArguments,
@@ -61,7 +69,7 @@ pub(super) struct EraseArguments {
 
 pub(super) fn run(command: PayloadCommand) -> Result<(), CliError> {
     match command {
-        PayloadCommand::Erase(arguments) => erase(arguments),
+        PayloadCommand::Erase(arguments) => erase(*arguments),
         PayloadCommand::Lost(arguments) => lost(arguments),
     }
 }
@@ -79,7 +87,11 @@ fn lost(LostArguments { skip, topic, without_partners, json, node }: LostArgumen
     say(format_args!("{}", runtime.block_on(post_json(&address, GivingUp::PATH, &command))?.trim_end()))
 }
 
-fn erase(EraseArguments { topic, partition, offsets, reason, json, node, .. }: EraseArguments) -> Result<(), CliError> {
+fn erase(arguments: EraseArguments) -> Result<(), CliError> {
+    let EraseArguments { topic, partition, offsets, by_key, yes, reason, json, node, .. } = arguments;
+    if by_key.is_given()? {
+        return runtime()?.block_on(by_key::erase((&topic, &by_key), &reason.unwrap_or_default(), yes, &node));
+    }
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let (Some(partition), Some((first, last)), Some(reason)) = (partition, offsets, reason) else {
         let path = format!("{PATH}/{topic}?format={}", if json { "json" } else { "table" });

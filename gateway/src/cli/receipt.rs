@@ -1,9 +1,11 @@
 //! `waybill receipt`.
 
+mod by_key;
 mod compare;
 pub(super) mod content;
 
 use super::client::{Preferred, find_dir, get};
+use super::find::ByKeyArguments;
 use super::output::Stdout;
 use super::{CliError, NodeArguments, runtime, say, unwritten};
 use compare::Comparison;
@@ -25,7 +27,7 @@ const EXPORT_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ReceiptCommand {
-    /// Ask a running node for the receipt of one offset, of a range, or of a whole topic.
+    /// Ask a running node for the receipt of one offset, of a range, of a key, or of a whole topic.
     Export(Box<ExportArguments>),
     /// Verify a receipt, offline, and list what it proves.
     Verify(VerifyArguments),
@@ -39,19 +41,21 @@ pub(super) struct ExportArguments {
     #[arg(long)]
     topic: String,
     /// The partition. By default, all.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "keyed")]
     partition: Option<u32>,
     /// The offset of one record.
-    #[arg(long, requires = "partition", conflicts_with_all = ["from", "to"])]
+    #[arg(long, requires = "partition", conflicts_with_all = ["from", "to", "keyed"])]
     offset: Option<i64>,
     /// From this offset on.
-    #[arg(long, value_name = "OFFSET")]
+    #[arg(long, value_name = "OFFSET", conflicts_with = "keyed")]
     from: Option<u64>,
     /// Up to and including this offset.
-    #[arg(long, value_name = "OFFSET")]
+    #[arg(long, value_name = "OFFSET", conflicts_with = "keyed")]
     to: Option<u64>,
+    #[command(flatten)]
+    by_key: ByKeyArguments,
     /// For one offset: 1 is text, 2 is binary and smaller. The default is the newest that every node can read.
-    #[arg(long, requires = "offset", conflicts_with_all = ["from", "to"], value_parser = ["1", "2"])]
+    #[arg(long, requires = "offset", conflicts_with_all = ["from", "to", "keyed"], value_parser = ["1", "2"])]
     format: Option<String>,
     /// Show only the deliveries to this organisation, and leave out those to other readers.
     #[arg(long, value_name = "ORG", conflicts_with = "format", value_parser = super::node::organisation)]
@@ -218,12 +222,7 @@ fn print_json(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> 
 
 /// The file is created with the first bytes, so a refusal leaves an earlier one as it was.
 fn export(arguments: &ExportArguments) -> Result<(), CliError> {
-    if arguments.with_content {
-        if arguments.node.names_port() && !arguments.node.login.is_given() {
-            return Err(CliError::usage(
-                "content is only for users: name the node's Kafka listener with --bootstrap-server",
-            ));
-        }
+    if arguments.by_key.is_given()? || arguments.with_content {
         return runtime()?.block_on(content::of_records(arguments));
     }
     let address = arguments.node.address(Preferred::Trader)?;

@@ -490,8 +490,12 @@ pub(crate) fn bundle(global: &GlobalLedger, offsets: RangeInclusive<Offset>) -> 
         file.extend(piece);
         Ok(())
     };
-    export_bundle(global, &Selection { topic: "orders".into(), partition: None, offsets, receiver: None }, write)
-        .unwrap();
+    export_bundle(
+        global,
+        &Selection { topic: "orders".into(), partition: None, offsets, receiver: None, only: None },
+        write,
+    )
+    .unwrap();
     file
 }
 

@@ -54,6 +54,7 @@ fn a_user_browses_what_a_consumer_would_get() {
     a_sealed_batch_comes_a_page_at_a_time(&organisations, &bob);
     removed_and_uncommitted_records_are_left_out(&organisations, &bob);
     a_lazy_topic_is_pulled_only_after_a_warning(&organisations, &bob);
+    a_search_covers_all_partitions_and_pulls_only_after_a_warning(&organisations, &bob);
     every_node_knows_the_members_of_a_group(&organisations);
 
     a_receipt_with_content_outlives_the_grant(&organisations, &bob);
@@ -66,6 +67,9 @@ fn a_user_browses_what_a_consumer_would_get() {
     // `Write` lets him see the topic, and as its first ACL takes `Read` away.
     wire::set_write_acl(acme, "User:bob", "sealed", true);
     assert_eq!(status(&bob.page("sealed")), 403);
+    let denied = bob.door.get("/ui/find?topic=sealed&text=secret", &bob.cookie);
+    assert!(denied.contains("may not Read") && !denied.contains("<pre>"), "{denied}");
+    assert_eq!(http::get(&organisations.http("acme-2"), "/ui/find?topic=payments&text=c").unwrap().0, 403);
 }
 
 fn a_receipt_with_content_outlives_the_grant(organisations: &Organisations, bob: &Reader) {
@@ -157,6 +161,41 @@ fn a_lazy_topic_is_pulled_only_after_a_warning(organisations: &Organisations, bo
     bob.sees("lazy", &["first"]);
     produce_texts(globex, "lazy", &["second"]);
     bob.reads(&agreed, "pulls 1 batch");
+}
+
+fn a_search_covers_all_partitions_and_pulls_only_after_a_warning(organisations: &Organisations, bob: &Reader) {
+    let globex = &organisations.kafka("globex");
+    create_shared_topic(globex, "orders", 2, &[("waybill.pull", "lazy")]);
+    for partition in 0..2 {
+        produce_together(globex, "orders", &[], &vec![Record { partition, ..keyed("<b>4711", Some("<i>bolts")) }; 30]);
+    }
+    let follow = |page: &str, label: &str, cookie: &str| {
+        let before = page.split_once(&format!("\">{label}<")).unwrap_or_else(|| panic!("no {label} in {page}")).0;
+        bob.door.get(&before.rsplit_once('"').unwrap().1.replace("&amp;", "&"), cookie)
+    };
+    let warned = eventually("both batches are known", LIMIT, || {
+        Some(bob.door.get("/ui/find?topic=orders&key=%3Cb%3E4711", &bob.cookie))
+            .filter(|it| it.contains("60 offset(s)"))
+    });
+    assert!(warned.contains(">Incomplete<") && !warned.contains("<pre>"), "{warned}");
+    let elsewhere = follow(&warned, "Pull and search", &bob.door.sign_in("bob").0);
+    assert!(elsewhere.contains(">Incomplete<") && !elsewhere.contains("<pre>"), "{elsewhere}");
+
+    let mut page = follow(&warned, "Pull and search", &bob.cookie);
+    let mut shown = Vec::new();
+    loop {
+        assert!(!page.contains("<b>") && !page.contains("<i>"), "{page}");
+        shown.push(page.matches("Show receipt").count());
+        if !page.contains(">Not finished<") {
+            break;
+        }
+        page = follow(&page, "Search further", &bob.cookie);
+    }
+    assert!(shown.iter().sum::<usize>() == 60 && shown.iter().all(|count| *count <= 50), "{shown:?}");
+    assert!(page.contains(">Complete<") && page.contains("60 match(es) in 60 record(s)"), "{page}");
+    eventually("a match leads to its receipt", LIMIT, || {
+        follow(&page, "Show receipt", &bob.cookie).contains("Verified").then_some(())
+    });
 }
 
 fn every_node_knows_the_members_of_a_group(organisations: &Organisations) {

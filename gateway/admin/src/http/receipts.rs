@@ -36,7 +36,7 @@ pub(super) async fn of_offset(call: Call) -> Reply {
     if !is_text {
         return bundle(
             ledgers,
-            Selection { topic, partition: Some(partition), offsets: offset..=offset, receiver: None },
+            Selection { topic, partition: Some(partition), offsets: offset..=offset, receiver: None, only: None },
         )
         .await;
     }
@@ -84,7 +84,7 @@ fn selection(topic: String, query: &str) -> Result<Selection, String> {
             "from {from} to {to} is not a valid offset range: the first must lie between 0 and the last"
         ));
     }
-    Ok(Selection { topic, partition, offsets: from..=to, receiver })
+    Ok(Selection { topic, partition, offsets: from..=to, receiver, only: None })
 }
 
 /// The first section determines the status. A later error aborts the response.

@@ -11,6 +11,7 @@ pub mod files;
 pub mod keys;
 pub mod passwords;
 pub mod receipts;
+pub mod search;
 
 use crate::http::UserRoutes;
 use crate::reply::{Refused, Reply};
@@ -69,8 +70,9 @@ fn route(head: Parts, call: Call, operators: &UserRoutes) -> BoxFuture<'static, 
         files::Log::PATH => call.answer(files::history::log),
         files::Rewrite::PATH => call.answer(files::history::rewrite),
         files::Remove::PATH => call.answer(files::sending::remove),
-        receipts::OfRecords::PATH => Box::pin(receipts::of_records(call)),
+        receipts::OfRecords::PATH | receipts::OfRecords::LISTED_PATH => Box::pin(receipts::of_records(call)),
         receipts::OfFile::PATH | receipts::OfFile::VERSION_PATH => Box::pin(receipts::of_file(call)),
+        search::Search::PATH => call.answer(search::step),
         _ => operate(head, call, operators),
     }
 }

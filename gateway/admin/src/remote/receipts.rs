@@ -3,6 +3,10 @@
 //! An export can fail after its first bytes. So a response is pieces of the receipt, each after its length as a `u32`, then a
 //! length of 0, and then an [`Ending`] in JSON.
 
+mod listed;
+
+pub use listed::Listed;
+
 use super::call::Call;
 use crate::content::{FileReceipt, TIMEOUT, WhichFile, export_file, unexported, unread};
 use crate::reply::{Refused, Reply, typed};
@@ -48,6 +52,9 @@ pub struct OfRecords {
     pub receiver: Option<String>,
     /// Whether the other records of their batches may be included.
     pub whole_batches: bool,
+    /// Narrows it to what a search has found.
+    #[serde(default)]
+    pub only: Option<Listed>,
 }
 
 /// Asks for the receipt of a file. Needs `Read`, or `Write` for the organisation's own files.
@@ -66,6 +73,8 @@ pub struct OfFile {
 impl OfRecords {
     /// Its route.
     pub const PATH: &str = "/v1/receipts/records";
+    /// Its route with `only`, which release 0.3 would ignore at the other.
+    pub const LISTED_PATH: &str = "/v1/receipts/listed";
 }
 
 impl OfFile {
@@ -106,7 +115,8 @@ pub(super) async fn of_file(mut call: Call) -> Reply {
 }
 
 pub(super) async fn of_records(mut call: Call) -> Reply {
-    let OfRecords { topic, partition, offsets: (from, to), receiver, whole_batches } = call.json().await?;
+    let request = serde_json::from_slice(&call.read(Listed::REQUEST_BYTES_MAX).await?).map_err(Refused::bad_request)?;
+    let OfRecords { topic, partition, offsets: (from, to), receiver, whole_batches, only } = request;
     let (broker, session) = (call.broker, call.session);
     let found = session.evidence_topic(&topic, AclOperation::Read).map_err(unread)?;
     let (asked, topic, id) = (topic, found.name.clone(), found.topic.id);
@@ -116,12 +126,18 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
     if !(0..=to).contains(&from) {
         return Err(Refused::bad_request(format!("from {from} to {to} is not a valid offset range")));
     }
-    let selection =
-        Selection { topic: topic.clone(), partition, offsets: from..=to, receiver: organisation(&broker, receiver)? };
+    let selection = Selection {
+        topic: topic.clone(),
+        partition,
+        offsets: from..=to,
+        receiver: organisation(&broker, receiver)?,
+        only: None,
+    };
     let turn =
         EXPORTS.try_acquire().map_err(|_| FileError::Unavailable("the node is busy with other exports".into()))?;
     let change = Change::export("topic", "receipt", &topic).with("partition", partition).with("first", from);
     let change = change.with("last", Some(to).filter(|to| *to < Offset::MAX)).with("whole_batches", whole_batches);
+    let change = change.with("listed", only.as_ref().map(|only| only.ranges.len()));
     // Before any content leaves: whoever reads it may then cut the export off.
     session.begin(change).end_with(None);
     let (global, (sender, steps)) = (broker.ledgers.consensus.global().clone(), mpsc::channel(1));
@@ -129,7 +145,10 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
     spawn_blocking("http-request", move || {
         let (_turn, mut io) = (turn, Relay(sender));
         let extent = if whole_batches { Extent::WholeBatches } else { Extent::Exact };
-        let exported = export_content(&global, (id, &selection), extent, read_for_receipt, &mut io);
+        let exported = match only {
+            Some(only) => only.export(&global, (id, selection), &mut io),
+            None => export_content(&global, (id, &selection), extent, read_for_receipt, &mut io),
+        };
         let done = exported.map(|exported| Ending::Done { exported, dropped: None });
         let _ = block_on(io.0.send(Step::Send(ending(done.map_err(|error| explained(&explaining, id, error))))));
     });

@@ -1,7 +1,7 @@
 //! What surrounds a page's content, and the sign-in form.
 
 use super::dropped;
-use super::pages::{Page, Visit, Waiting, file_log, records};
+use super::pages::{Page, Visit, Waiting, file_log, find, records};
 use super::request::{Fields, link};
 use super::secure::{SIGN_IN, SIGN_OUT};
 use super::sessions::Notice;
@@ -19,7 +19,7 @@ pub(super) fn frame(visit: &Visit, page: &Page, notice: Option<Notice>) -> Marku
             a.brand href="/" { img src="/ui/icon.svg" alt="" width="26" height="26"; "Waybill" }
             span.where { strong { (text(&ledgers.org)) } " · node " (ledgers.node.0) }
             // Each reading of records is a line in the audit log.
-            @if visit.uri.path() != records::PATH {
+            @if ![records::PATH, find::PATH].contains(&visit.uri.path()) {
                 button #live type="button" title="Pause or resume live updates" hidden { "Live" }
             }
             @if let Some(principal) = visit.viewer.principal() {
@@ -71,6 +71,7 @@ fn menu(visit: &Visit) -> Markup {
         ("/ui/users", "Users", 0, sees_cluster),
         ("/ui/alerts", "Alerts", alerts, sees_cluster),
         ("/ui/holds", "Holds", holds, true),
+        (find::PATH, "Find", 0, visit.viewer.principal().is_some()),
         ("/ui/receipt", "Receipts", 0, true),
         ("/ui/network", "Network", 0, sees_cluster),
     ];

@@ -49,7 +49,7 @@ use crate::server;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use decisions::Decisions;
-use pages::{Loaded, Visit, file_log, files, groups, records};
+use pages::{Loaded, Visit, file_log, files, find, groups, records};
 use parking_lot::Mutex;
 use request::Fields;
 use sessions::Notice;
@@ -148,6 +148,7 @@ impl Site {
             "/ui/topic" => Loaded::Files(Box::pin(files::load(&self.broker, &viewer, &query)).await),
             "/ui/groups" | "/ui/group" => Loaded::Groups(Box::pin(groups::load(&self.broker)).await),
             records::PATH => Loaded::Records(Box::pin(records::load(self, &viewer, &query)).await),
+            find::PATH => Loaded::Found(Box::pin(find::load(self, &viewer, &query)).await),
             file_log::PATH => Loaded::FileLog(Box::pin(file_log::load(&self.broker, &viewer, &query)).await),
             pages::evidence::CONTENT => {
                 let download = Box::pin(pages::evidence::download(&self.broker, &viewer, &query)).await;

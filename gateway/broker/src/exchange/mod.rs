@@ -1,11 +1,12 @@
 //! The data paths. Produced batches are stored by the connector and announced on their partition's ledger
 //! ([`publish`]). Fetched batches are pulled from their sender and verified against the ledger ([`deliver`]). Receipts get them with their
-//! salts ([`disclose`]), and the web page a few records at a time ([`browse`]).
+//! salts ([`disclose`]), and the web page a few records at a time ([`browse`]). A [`search`] reads them as receipts do.
 
 pub mod browse;
 pub mod deliver;
 pub mod disclose;
 pub mod publish;
+pub mod search;
 pub mod starts;
 
 use crate::access::Authorised;

@@ -192,8 +192,13 @@ fn text(bytes: Option<&Bytes>) -> Value {
 
 fn selection(node: &Node, ledger: LedgerId, offsets: RangeInclusive<Offset>) -> Option<Selection> {
     let is_shared = node.global().system().topic(ledger.topic).is_some_and(|topic| !topic.is_at_home());
-    let selection =
-        Selection { topic: hex::encode(&ledger.topic.0), partition: Some(ledger.partition), offsets, receiver: None };
+    let selection = Selection {
+        topic: hex::encode(&ledger.topic.0),
+        partition: Some(ledger.partition),
+        offsets,
+        receiver: None,
+        only: None,
+    };
     (is_shared && !selection.offsets.is_empty()).then_some(selection)
 }
 

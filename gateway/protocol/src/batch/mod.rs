@@ -50,7 +50,7 @@ pub use records::{DECOMPRESSED_BYTES_MAX, HELD_BYTES_MAX, RecordsError};
 pub use rules::{Checked, FAULTS_NAMED_MAX, Fault, FaultKind, RecordRules};
 pub use schema_ids::{RecordPart, SchemaId, schema_ids};
 pub use search::{Found, first_at_or_after};
-pub use shown::{TOO_LARGE_FOR_PAGE, read_for_page, read_for_receipt, read_some};
+pub use shown::{TOO_LARGE_FOR_PAGE, read_each, read_for_page, read_for_receipt, read_some};
 pub use stamp::Stamped;
 pub use thin::{WholeRecord, WholeRecords, empty, taken_out, without};
 

@@ -45,6 +45,11 @@ pub fn read_some<T>(
     wanted.take(count).map(|whole| record(batch, whole?, PAGE_ITEMS_MAX).map(&keep)).collect()
 }
 
+/// Passes each record to `take`, with an offset that is relative to the batch. Only one is in memory at a time.
+pub fn read_each(batch: &Canonical, mut take: impl FnMut(Record)) -> Result<(), Box<dyn Error + Send + Sync>> {
+    WholeRecords::of(batch)?.try_for_each(|whole| record(batch, whole?, PAGE_ITEMS_MAX).map(&mut take))
+}
+
 fn record(batch: &Canonical, whole: WholeRecord, headers_max: usize) -> Result<Record, Box<dyn Error + Send + Sync>> {
     let (offset, bytes) = (whole.offset_delta.into(), Bytes::from(whole.bytes));
     let (head, waybill_sandbox::Record { key, value, headers }) = parse_up_to(&bytes, headers_max, "receipts")?;

@@ -1,5 +1,6 @@
 //! `receipt export --with-content` and `file receipt`, which ask a node as a user.
 
+use super::by_key::Keyed;
 use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments};
 use crate::cli::output::{remark, word};
 use crate::cli::remote::{Remote, RemoteError, from_json, malformed, to_json};
@@ -53,20 +54,32 @@ pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArgument
 pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), CliError> {
     let ExportArguments { topic, partition, offset, from, to, receiver, output, whole_batches, node, .. } = arguments;
     let bound = |given: &Option<u64>| offset.or(given.map(|given| given.try_into().unwrap_or(Offset::MAX)));
+    let mut remote = node.connect_as_user().await?;
+    let keyed = Keyed::find(arguments, &mut remote).await?;
+    let path = if keyed.is_some() { OfRecords::LISTED_PATH } else { OfRecords::PATH };
     let request = to_json(&OfRecords {
         topic: topic.clone(),
         partition: *partition,
         offsets: (bound(from).unwrap_or(0), bound(to).unwrap_or(Offset::MAX)),
         receiver: receiver.as_ref().map(OrgId::to_string),
         whole_batches: *whole_batches,
+        only: keyed.as_ref().map(Keyed::listed),
     });
-    let (mut remote, deadline) = (node.login.connect(node.dir.as_deref()).await?, Instant::now() + EXPORT_TIMEOUT);
+    let deadline = Instant::now() + EXPORT_TIMEOUT;
     let (spool, Exported { records, without_content, .. }, _) = loop {
-        match download(&mut remote, OfRecords::PATH, &request, output).await {
+        match download(&mut remote, path, &request, output).await {
             Err(RemoteError::Unavailable(_)) if Instant::now() < deadline => tokio::time::sleep(EXPORT_PAUSE).await,
             done => break done?,
         }
     };
+    if let Some(keyed) = &keyed {
+        keyed.check(records)?;
+        if !keyed.with_content {
+            save(spool, output, &format!("{} offset(s) of {topic}", keyed.offsets().count()))?;
+            remark("It shows neither keys nor values. --with-content adds those.");
+            return Ok(());
+        }
+    }
     save(spool, output, &format!("{}, with {records} record(s)", arguments.request().1))?;
     if without_content > 0 {
         remark(&format!(

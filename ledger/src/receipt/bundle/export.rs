@@ -27,6 +27,26 @@ pub struct Selection {
     pub offsets: RangeInclusive<Offset>,
     /// The only organisation whose deliveries it shows; all if none.
     pub receiver: Option<OrgId>,
+    /// Narrows it further to these ranges, each of one partition, in any order. None is omitted: it is an error if an end of
+    /// one has no evidence here. With content they must be whole batches, since only `offsets` is widened or checked for that.
+    pub only: Option<Vec<(u32, RangeInclusive<Offset>)>>,
+}
+
+impl Selection {
+    /// The ranges of `only` in a partition, in order. Those that touch are joined.
+    fn ranges_in(&self, partition: u32) -> Option<Vec<RangeInclusive<Offset>>> {
+        let listed = self.only.as_ref()?.iter().filter(|(of, _)| *of == partition);
+        let mut ranges: Vec<_> = listed.map(|(_, range)| range.clone()).collect();
+        ranges.sort_by_key(|range| *range.start());
+        ranges.dedup_by(|later, earlier| {
+            let touches = *later.start() <= earlier.end().saturating_add(1);
+            if touches {
+                *earlier = *earlier.start()..=*earlier.end().max(later.end());
+            }
+            touches
+        });
+        Some(ranges)
+    }
 }
 
 /// Streams a format 2 receipt to `write`, verifying each piece first. Writes nothing if there is no evidence.
@@ -134,6 +154,8 @@ pub(super) struct Cursor<'a> {
     pub is_of_file: bool,
     pub next: Offset,
     pub last: Offset,
+    /// Between `next` and `last`, only these count.
+    ranges: Vec<RangeInclusive<Offset>>,
     /// The size of the ledger's tree when the export began.
     tree_size: u64,
     /// The newest leaf in the sections so far. Later checkpoints must cover it too, so that epochs never go back.
@@ -149,19 +171,41 @@ impl<'a> Cursor<'a> {
         known: &KnownTopic,
         selection: &'a Selection,
     ) -> Result<Vec<Self>, ExportError> {
-        let Selection { topic, partition, .. } = selection;
-        if let Some(partition) = partition.filter(|asked| *asked as usize >= known.topic.partitions.len()) {
+        let Selection { topic, partition, only, .. } = selection;
+        let listed: BTreeSet<u32> = only.iter().flatten().map(|(partition, _)| *partition).collect();
+        let highest = listed.last().copied().max(*partition);
+        if let Some(partition) = highest.filter(|asked| *asked as usize >= known.topic.partitions.len()) {
             return Err(ExportError::UnknownPartition { topic: topic.clone(), partition });
         }
         if known.topic.is_at_home() {
             return Err(ExportError::AtHome(topic.clone()));
         }
-        let ledgers = known.topic.ledgers().filter(|ledger| partition.is_none_or(|only| only == ledger.partition));
+        // A later range must not get lost behind one that is not certified yet.
+        for (partition, range) in only.iter().flatten() {
+            let ledger = LedgerId::new(known.topic.id, *partition);
+            let view = global.view(ledger);
+            for offset in [*range.start(), *range.end()] {
+                let Some(batch) = global.sent_at(ledger, offset).map_err(SourceError::from)? else {
+                    let is_cut_off = offset < view.cut_before();
+                    return Err(if is_cut_off {
+                        ExportError::CutOff(offset)
+                    } else {
+                        ExportError::UnknownOffset(offset)
+                    });
+                };
+                view.certificate_covering(batch.leaf_index)?.ok_or(ExportError::NotCertified(offset))?;
+            }
+        }
+        let ledgers = known.topic.ledgers().filter(|ledger| {
+            partition.is_none_or(|only| only == ledger.partition)
+                && (only.is_none() || listed.contains(&ledger.partition))
+        });
         Ok(ledgers.map(|ledger| Cursor::new(global, ledger, selection)).collect())
     }
 
     /// Fixes the end now, or the export of a busy partition would never finish.
-    fn new(global: &'a GlobalLedger, ledger: LedgerId, Selection { offsets, receiver, .. }: &'a Selection) -> Self {
+    fn new(global: &'a GlobalLedger, ledger: LedgerId, selection: &'a Selection) -> Self {
+        let Selection { offsets, receiver, .. } = selection;
         let (end, tree_size) = global.head(ledger).map_or((0, 0), |tip| (tip.next_offset, tip.tree.size()));
         let (next, last, receiver) = (*offsets.start(), *offsets.end().min(&(end - 1)), receiver.as_ref());
         Cursor {
@@ -170,6 +214,7 @@ impl<'a> Cursor<'a> {
             is_of_file: false,
             next,
             last,
+            ranges: selection.ranges_in(ledger.partition).unwrap_or_else(|| vec![0..=Offset::MAX]),
             tree_size,
             newest_leaf: 0,
             epoch: 1,
@@ -197,7 +242,13 @@ impl<'a> Cursor<'a> {
     /// The candidates for the next section.
     pub fn spans(&self) -> Result<Vec<Span>, ExportError> {
         use Level::{Committed, Dropped, Retrieved};
-        let mut spans = self.view.spans(self.next..=self.last, CLAIMS_MAX)?;
+        let mut spans = Vec::new();
+        for range in &self.ranges[self.ranges.partition_point(|range| *range.end() < self.next)..] {
+            spans = self.view.spans(self.next.max(*range.start())..=self.last.min(*range.end()), CLAIMS_MAX)?;
+            if !spans.is_empty() {
+                break;
+            }
+        }
         for span in &mut spans {
             span.evidence.retain(|(level, org, leaf)| *leaf < self.tree_size && level.concerns(org, self.receiver));
             if self.is_of_file {

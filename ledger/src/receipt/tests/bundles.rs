@@ -136,6 +136,27 @@ fn every_level_is_shown_with_consistent_times_in_both_formats_also_after_a_cut()
 }
 
 #[test]
+fn a_bundle_has_exactly_the_listed_ranges_or_fails() {
+    let global = eventful();
+    let listed = |only: &[(u32, std::ops::RangeInclusive<Offset>)]| {
+        let (topic, only) = ("orders".into(), Some(only.to_vec()));
+        let selection = Selection { topic, partition: None, offsets: 0..=Offset::MAX, receiver: None, only };
+        let mut file = Vec::new();
+        export_bundle(&global, &selection, |piece| {
+            file.extend(piece);
+            Ok(())
+        })?;
+        let stories = told(&file, global.genesis()).unwrap();
+        Ok::<_, ExportError>(Vec::from_iter(stories.iter().map(|story| (story.offset, story.last_offset))))
+    };
+    let scattered = [(0, 13..=13), (0, 0..=0), (0, 2..=2), (0, 6..=7), (0, 5..=6)];
+    assert_eq!(listed(&scattered).unwrap(), [(0, 0), (2, 2), (5, 6), (7, 7), (13, 13)]);
+    assert!(matches!(listed(&[(0, 0..=0), (0, 99..=99)]), Err(ExportError::UnknownOffset(99))));
+    assert!(matches!(listed(&[(0, 0..=0), (9, 0..=0)]), Err(ExportError::UnknownPartition { partition: 9, .. })));
+    assert!(matches!(listed(&[]), Err(ExportError::Empty(_))));
+}
+
+#[test]
 fn stories_explanations_summaries_and_audits_tell_of_claims_quarantine_and_contracts() {
     let global = eventful();
     let (mut words, mut summary, mut table) = (String::new(), Summary::default(), Vec::new());

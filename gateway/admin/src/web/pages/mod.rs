@@ -8,6 +8,7 @@ mod deliveries;
 pub(super) mod evidence;
 pub(super) mod file_log;
 pub(super) mod files;
+pub(super) mod find;
 mod grants;
 mod group;
 pub(super) mod groups;
@@ -123,6 +124,7 @@ pub(super) enum Loaded {
     Nothing,
     Files(Option<files::Files>),
     FileLog(Result<file_log::FileLog, String>),
+    Found(Result<Option<find::Searched>, String>),
     Groups(groups::States),
     Records(Result<records::Browsed, String>),
 }
@@ -134,6 +136,7 @@ pub(super) fn answer(visit: &Visit, loaded: Loaded, notice: Option<Notice>) -> R
         ("/ui/topic", Loaded::Files(files)) => topic::page(visit, files),
         (file_log::PATH, Loaded::FileLog(log)) => file_log::page(visit, log),
         (records::PATH, Loaded::Records(browsed)) => records::page(visit, browsed),
+        (find::PATH, Loaded::Found(searched)) => find::page(visit, searched),
         ("/ui/groups", Loaded::Groups(states)) => Ok(groups::page(visit, &states)),
         ("/ui/group", Loaded::Groups(states)) => group::page(visit, &states),
         ("/ui/access", _) => access::page(visit),

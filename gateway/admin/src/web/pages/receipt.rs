@@ -71,8 +71,13 @@ fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
         let exported = receipt::export(global.genesis(), &system, &ledger, &id.to_string(), offset);
         exported.map(|receipt| bytes = receipt.to_text().into_bytes())
     } else {
-        let selection =
-            Selection { topic: id.to_string(), partition: Some(partition), offsets: offset..=offset, receiver: None };
+        let selection = Selection {
+            topic: id.to_string(),
+            partition: Some(partition),
+            offsets: offset..=offset,
+            receiver: None,
+            only: None,
+        };
         receipt::export_bundle(global, &selection, |piece| {
             bytes.extend(piece);
             Ok(())

@@ -124,7 +124,7 @@ fn list(topic: &str, Browsed { partition, log, offsets: shown, found }: Browsed)
     }
 }
 
-fn cells(Record { offset, timestamp_ms, key, value, headers }: Record) -> (Offset, [Markup; 4]) {
+pub(super) fn cells(Record { offset, timestamp_ms, key, value, headers }: Record) -> (Offset, [Markup; 4]) {
     let each = headers.iter().take(HEADERS_SHOWN).map(|(name, value)| {
         let [name, value] = [Some(&**name), value.as_deref()].map(|bytes| content(bytes, FIELD_BYTES_SHOWN));
         html! { div.pair { div.quiet { (name) } div { (value) } } }

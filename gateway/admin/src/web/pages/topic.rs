@@ -2,7 +2,7 @@
 
 use super::files::{self, Files};
 use super::partitions::{self, Usage};
-use super::{Page, Unavailable, Visit, backlogs, batches, deliveries, grants, holds, records, settings, topics};
+use super::{Page, Unavailable, Visit, backlogs, batches, deliveries, find, grants, holds, records, settings, topics};
 use crate::web::request::link;
 use crate::web::widgets::{date, facts, section, size, text};
 use maud::html;
@@ -32,6 +32,9 @@ pub(super) fn page(visit: &Visit, files: Option<Files>) -> Result<Page, Unavaila
         (facts([("Ordering", text(ordering(visit, topic)))].into_iter().chain(settings::facts(visit, &named))))
         div.tools {
             @if files.is_none() && visit.viewer.may_read(&named).is_ok() { a.button.primary href=(browse) { "Browse records" } }
+            @if files.is_none() && visit.viewer.may_see_file_log(&named).is_ok() {
+                a.button href=(link(find::PATH, &[("topic", &named.name)])) { "Find records" }
+            }
             @if files.is_some() { (files::tools(visit, &named)) }
             @if is_ours { (grants::sharing(visit, Some(&topic.name))) }
             (settings::forms(visit, &named))

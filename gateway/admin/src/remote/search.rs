@@ -1,0 +1,31 @@
+//! One step of `waybill find`, and of `--key` in other commands.
+
+use super::Question;
+use super::call::Call;
+use crate::reply::Refused;
+use axum::http::StatusCode;
+use waybill_broker::exchange::search::SearchError;
+pub use waybill_broker::exchange::search::{Criteria, Data, Found, Matched, Omission, Progress, Reach, Search, Step};
+
+impl Question for Search {
+    const PATH: &'static str = "/v1/find";
+    type Answer = Step;
+}
+
+pub(super) async fn step(call: Call, search: Search) -> Result<Step, SearchError> {
+    let step = search.step((&call.broker.exchange, &call.broker.quotas), &call.session).await?;
+    tokio::time::sleep(step.throttle_time).await;
+    Ok(step)
+}
+
+impl From<SearchError> for Refused {
+    fn from(error: SearchError) -> Self {
+        let status = match error {
+            SearchError::Invalid(_) | SearchError::Witness => StatusCode::BAD_REQUEST,
+            SearchError::Denied(_) => StatusCode::FORBIDDEN,
+            SearchError::Replaced => StatusCode::CONFLICT,
+            SearchError::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Refused(status, error.to_string())
+    }
+}

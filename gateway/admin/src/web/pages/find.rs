@@ -1,0 +1,192 @@
+//! A search in all partitions of a topic, for signed-in users with `Read`. Each page is one step of it.
+
+use super::{Page, Unavailable, Visit, records};
+use crate::web::Site;
+use crate::web::lists::table;
+use crate::web::request::{Fields, link};
+use crate::web::viewer::Viewer;
+use crate::web::widgets::{Tone, badge, date, receipt_link, text};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use maud::{Markup, html};
+use ring::hmac;
+use serde::{Deserialize, Serialize};
+use waybill_broker::exchange::search::{Criteria, Data, Matched, Omission, Progress, Search, Step};
+use waybill_types::hex;
+
+pub(in crate::web) const PATH: &str = "/ui/find";
+const MATCHES_SHOWN: u64 = 50;
+/// The fields of the form that say what is searched.
+const FIELDS: [&str; 7] = ["topic", "key", "key-is", "header", "text", "since", "until"];
+
+pub(in crate::web) struct Searched {
+    step: Step,
+    /// How many matches were on earlier pages.
+    earlier: u64,
+    /// The link to the next step.
+    onward: String,
+    /// The link that begins again, and agrees to pull.
+    pulling: String,
+}
+
+/// What a link carries from step to step. It is signed for one session and one search, so somebody else's link can neither
+/// pull nor make a search look complete.
+#[derive(Default, Serialize, Deserialize)]
+struct State {
+    after: Option<Progress>,
+    pull_until_ms: Option<u64>,
+}
+
+/// None until the form says what to look for.
+pub(in crate::web) async fn load(
+    Site { broker, browsing, .. }: &Site,
+    viewer: &Viewer,
+    query: &Fields,
+) -> Result<Option<Searched>, String> {
+    let criteria = criteria(query)?;
+    if criteria.is_empty() {
+        return Ok(None);
+    }
+    let session = viewer.session()?;
+    let searched_for = link("", &FIELDS.map(|name| (name, query.text(name))));
+    let key = hmac::Key::new(hmac::HMAC_SHA256, format!("{} {searched_for}", viewer.token()).as_bytes());
+    let State { after, pull_until_ms } = State::open(query.text("state"), &key).unwrap_or_default();
+    let earlier = after.as_ref().map_or(0, |progress| progress.matches);
+    let search = Search {
+        topic: query.text("topic").trim().to_owned(),
+        criteria,
+        pull_until_ms,
+        after,
+        matches_max: Some(MATCHES_SHOWN),
+        ..Search::default()
+    };
+    let step = {
+        let _turn = browsing.acquire().await;
+        search
+            .step((&broker.exchange, &broker.quotas), session)
+            .await
+            .map_err(|error| format!("There is no result: {error}."))?
+    };
+    tokio::time::sleep(step.throttle_time).await;
+    let link = |state: State| query.link_with(PATH, &[("state", &state.sign(&key))]);
+    let onward = link(State { after: Some(step.progress.clone()), pull_until_ms });
+    let pulling = link(State { after: None, pull_until_ms: Some(broker.ledgers.now_ms()) });
+    Ok(Some(Searched { step, earlier, onward, pulling }))
+}
+
+pub(super) fn page(visit: &Visit, searched: Result<Option<Searched>, String>) -> Result<Page, Unavailable> {
+    if visit.viewer.principal().is_none() {
+        return Err(Unavailable::Forbidden("Records are searched only for users who have signed in.".into()));
+    }
+    let query = &visit.query;
+    let topic = query.text("topic").trim();
+    let field = |label: &str, name: &str, example: &str| {
+        html! { label { (label) input name=(name) value=(query.text(name)) placeholder=(example) autocapitalize="none"; } }
+    };
+    let body = html! {
+        form.card action=(PATH) {
+            label { "Topic" input name="topic" value=(topic) autocapitalize="none" required; }
+            (field("Key, or a file's name", "key", ""))
+            label {
+                "The key is"
+                select name="key-is" {
+                    option value="" { "text" }
+                    option value="hex" selected[query.text("key-is") == "hex"] { "hexadecimal" }
+                }
+            }
+            (field("Header", "header", "name=value"))
+            (field("Contains the text", "text", ""))
+            (field("Sent since (UTC)", "since", "2027-01-01"))
+            (field("Sent until (UTC)", "until", "2027-01-31"))
+            button.primary { "Find" }
+        }
+        @match searched {
+            Ok(Some(searched)) => (result(topic, searched)),
+            Ok(None) => {},
+            Err(reason) => p.bad { (text(reason)) },
+        }
+        p.quiet {
+            "This searches all partitions. It also finds what your organisation has sent or signed for in a topic that it can no \
+             longer read. The audit log records that you searched, but not for what."
+        }
+    };
+    Ok(Page::new("Find records", body))
+}
+
+fn result(topic: &str, Searched { step, earlier, onward, pulling }: Searched) -> Markup {
+    let Step { batches, progress, .. } = step;
+    let goes_on_alone = batches.is_empty() && !progress.is_finished();
+    let (tone, verdict) = match (progress.is_complete(), progress.is_finished()) {
+        (true, _) => (Tone::Good, "Complete"),
+        (false, true) => (Tone::Warning, "Incomplete"),
+        (false, false) => (Tone::Neutral, "Not finished"),
+    };
+    let columns = ["Partition", "Offset", "Sent", "Key", "Value", "Headers", ""];
+    html! {
+        article.card {
+            header { h2 { "The search" } (badge(tone, verdict)) }
+            @if !progress.is_finished() { progress max="100" value=(progress.percent()) aria-label="Searched so far" {} }
+            @for line in progress.describe() { p { (text(line)) } }
+            @if earlier > 0 { p { (earlier) " of the matches were on earlier pages." } }
+            @if goes_on_alone { meta http-equiv="refresh" content={ "0; url=" (onward) }; }
+            @if !progress.is_finished() { a.button.primary href=(onward) { "Search further" } }
+        }
+        @if progress.has_omitted(Omission::NotPulled) {
+            p.warning {
+                "This topic is lazy. Searching the rest pulls all that was sent so far in this period, and your organisation signs \
+                 for the delivery. The sender sees that, and it cannot be undone."
+            }
+            p { a.button href=(pulling) { "Pull and search" } }
+        }
+        @if !batches.is_empty() { (table(columns, batches.iter().flat_map(|batch| rows(topic, batch)), "")) }
+    }
+}
+
+fn rows(topic: &str, batch: &Matched) -> impl Iterator<Item = (String, [Markup; 7])> {
+    batch.records.iter().map(move |record| {
+        let (offset, [_, key, value, headers]) = records::cells(record.clone().into());
+        let sent = html! {
+            (date(batch.sent_ms)) " by " (text(&batch.sender))
+            @if let Some(note) = &batch.note { " " (badge(Tone::Warning, note)) }
+        };
+        let value = html! { (value) @if record.shortened { small.quiet { "The record is longer than that." } } };
+        let receipt = receipt_link(topic, batch.partition, offset);
+        (
+            format!("{} {offset}", batch.partition),
+            [text(batch.partition), text(offset), sent, key, value, headers, receipt],
+        )
+    })
+}
+
+fn criteria(query: &Fields) -> Result<Criteria, String> {
+    let given = |name| Some(query.text(name)).filter(|value| !value.is_empty());
+    let key = match given("key") {
+        Some(digits) if query.text("key-is") == "hex" => {
+            Some(Data::from_hex(digits).map_err(|advice| format!("For the key, {advice}."))?)
+        }
+        key => key.map(Data::from),
+    };
+    let unclear = |advice| format!("For the period, {advice}.");
+    Ok(Criteria {
+        key,
+        headers: given("header").map(Criteria::parse_header).into_iter().collect(),
+        text: given("text").map(Data::from),
+        since_ms: given("since").map(Criteria::parse_since).transpose().map_err(unclear)?,
+        until_ms: given("until").map(Criteria::parse_until).transpose().map_err(unclear)?,
+    })
+}
+
+impl State {
+    fn sign(&self, key: &hmac::Key) -> String {
+        let json = serde_json::to_vec(self).unwrap_or_default();
+        format!("{}.{}", URL_SAFE_NO_PAD.encode(&json), hex::encode(hmac::sign(key, &json).as_ref()))
+    }
+
+    /// None for anything that this session has not signed. The search then begins anew.
+    fn open(signed: &str, key: &hmac::Key) -> Option<Self> {
+        let (json, tag) = signed.split_once('.')?;
+        let json = URL_SAFE_NO_PAD.decode(json).ok()?;
+        hmac::verify(key, &json, &hex::decode(tag)?).ok()?;
+        serde_json::from_slice(&json).ok()
+    }
+}

@@ -1,0 +1,153 @@
+//! How far a search has looked, and what it has left out.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::ops::Range;
+use waybill_protocol::text::{grouped, size};
+use waybill_types::Offset;
+
+/// All that the steps so far have covered. The next step starts from it, so the node keeps nothing in between.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The topic's id, since its name can come to mean another.
+    pub topic_id: String,
+    /// How many partitions the topic has.
+    pub partitions: u32,
+    /// Those before this one are done.
+    pub partition: u32,
+    /// What is left of that partition. Its end is fixed when the search gets there, or a busy one would never be done.
+    pub remaining: Option<Range<Offset>>,
+    /// How many records were compared.
+    pub records: u64,
+    /// The size of their batches, as they are stored.
+    pub bytes: u64,
+    /// How many of them match.
+    pub matches: u64,
+    /// What was left out, with one item for each reason.
+    pub omitted: Vec<Omitted>,
+    /// The senders that have failed to serve a batch. They are not waited for again.
+    pub absent: BTreeSet<String>,
+}
+
+/// The offsets that were not searched for one reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Omitted {
+    /// Why.
+    pub reason: Omission,
+    /// How many they are.
+    pub offsets: u64,
+    /// The partition of the first.
+    pub partition: u32,
+    /// The first.
+    pub offset: Offset,
+}
+
+/// Why offsets were not searched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Omission {
+    /// Retention or the owner has deleted them, and they are gone.
+    Deleted,
+    /// They were never delivered to the organisation, and cannot be: it has no grant, they were refused, or their sender has left.
+    NotOurs,
+    /// A lazy topic has left them at their sender.
+    NotPulled,
+    /// Their sender, or our store, does not serve them now.
+    Unavailable,
+    /// A quarantine, a hold or a contract keeps them from us.
+    Withheld,
+    /// They are lost or damaged, or their key is.
+    Unreadable,
+    /// This node does not have the partition's ledger up to its end.
+    Behind,
+}
+
+impl Omission {
+    /// Whether a match may be there that the organisation has, or has a right to.
+    pub fn may_hide_matches(self) -> bool {
+        !matches!(self, Omission::Deleted | Omission::NotOurs)
+    }
+}
+
+impl Progress {
+    /// Whether it has passed the last partition.
+    pub fn is_finished(&self) -> bool {
+        self.partition >= self.partitions
+    }
+
+    /// Whether there can be no other match.
+    pub fn is_complete(&self) -> bool {
+        self.is_finished() && !self.omitted.iter().any(|omitted| omitted.reason.may_hide_matches())
+    }
+
+    /// Whether it has left out offsets for this reason.
+    pub fn has_omitted(&self, reason: Omission) -> bool {
+        self.omitted.iter().any(|omitted| omitted.reason == reason)
+    }
+
+    /// An estimate, in which all partitions weigh the same.
+    pub fn percent(&self) -> u64 {
+        let within = self.remaining.as_ref().map_or(0.0, |left| left.start as f64 / left.end.max(1) as f64);
+        (100.0 * (f64::from(self.partition) + within) / f64::from(self.partitions.max(1))) as u64
+    }
+
+    /// Says how far it has looked, and then each reason for which it has left something out.
+    pub fn describe(&self) -> Vec<String> {
+        let Progress { partitions, partition, .. } = self;
+        let extent = match &self.remaining {
+            _ if self.is_finished() => format!("to the end of all {partitions} partition(s)"),
+            Some(left) => format!("up to offset {} of partition {partition}, of {partitions} partition(s)", left.start),
+            None => format!("up to the start of partition {partition}, of {partitions} partition(s)"),
+        };
+        let (matches, records) = (grouped(self.matches), grouped(self.records));
+        let searched = format!("{matches} match(es) in {records} record(s) ({}), searched {extent}.", size(self.bytes));
+        [searched].into_iter().chain(self.omitted.iter().map(Omitted::describe)).collect()
+    }
+
+    pub(super) fn omit(&mut self, reason: Omission, offsets: Range<Offset>) {
+        let count = offsets.end.abs_diff(offsets.start);
+        match self.omitted.iter_mut().find(|omitted| omitted.reason == reason) {
+            Some(omitted) => omitted.offsets = omitted.offsets.saturating_add(count),
+            None => {
+                self.omitted.push(Omitted { reason, offsets: count, partition: self.partition, offset: offsets.start })
+            }
+        }
+    }
+}
+
+impl Omitted {
+    fn describe(&self) -> String {
+        let Omitted { reason, offsets, partition, offset } = self;
+        let why = match reason {
+            Omission::Deleted => "are deleted",
+            Omission::NotOurs => "were never delivered to your organisation, which cannot get them",
+            Omission::NotPulled => "of this lazy topic are still at their sender",
+            Omission::Unavailable => "cannot be fetched now. Their sender, or your store, may be offline",
+            Omission::Withheld => "are withheld by a quarantine, a hold or the topic's contract",
+            Omission::Unreadable => "are lost or damaged, or their key is",
+            Omission::Behind => {
+                return format!(
+                    "Not searched: what follows offset {offset} of partition {partition}, since this node is catching up."
+                );
+            }
+        };
+        format!("Not searched: {} offset(s) {why}. The first is {offset} in partition {partition}.", grouped(*offsets))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_is_complete_only_at_the_end_and_without_a_gap() {
+        let mut progress = Progress { partitions: 2, partition: 1, remaining: Some(5..10), ..Progress::default() };
+        progress.omit(Omission::Deleted, 0..2);
+        progress.omit(Omission::NotOurs, 2..5);
+        assert_eq!((progress.is_complete(), progress.percent()), (false, 75));
+        let mut finished = Progress { partition: 2, remaining: None, ..progress };
+        assert!(finished.is_complete());
+        finished.omit(Omission::Behind, 10..10);
+        assert!(!finished.is_complete());
+    }
+}

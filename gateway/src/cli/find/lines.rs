@@ -1,0 +1,45 @@
+//! Records as lines of a table. They are other people's text, so all of it is quoted and escaped.
+
+use bytes::Bytes;
+use waybill_admin::remote::search::{Data, Found, Matched};
+use waybill_ledger::receipt::utc;
+use waybill_protocol::text::plain;
+use waybill_types::hex;
+
+pub(in crate::cli) const HEADING: &str = "PARTITION  OFFSET      SENT (UTC)                BY          KEY AND VALUE";
+const CHARACTERS_SHOWN: usize = 80;
+
+/// A record of a batch.
+pub(in crate::cli) fn line(batch: &Matched, record: &Found) -> String {
+    let Matched { partition, sender, .. } = batch;
+    let (key, value) = (preview(record.key.as_ref()), preview(record.value.as_ref()));
+    let note = batch.note.as_ref().map(|note| format!("  ({note})")).unwrap_or_default();
+    plain(&format!("{partition:<9}  {:<10}  {}  {sender:<10}  {key}  {value}{note}", record.offset, utc(batch.sent_ms)))
+}
+
+/// Drops what no line shows.
+pub(super) fn shorten(record: &mut Found) {
+    record.headers = Vec::new();
+    for Data(bytes) in [&mut record.key, &mut record.value].into_iter().flatten() {
+        let bytes_max = char::MAX.len_utf8() * (CHARACTERS_SHOWN + 1);
+        let length =
+            str::from_utf8(bytes).map_or(bytes.len().min(bytes_max), |text| text.floor_char_boundary(bytes_max));
+        *bytes = Bytes::copy_from_slice(&bytes[..length]);
+    }
+}
+
+fn preview(data: Option<&Data>) -> String {
+    let Some(Data(bytes)) = data else { return "null".into() };
+    let is_text = |text: &&str| !text.contains(|it: char| it.is_control() && !it.is_ascii_whitespace());
+    let (shown, is_whole) = match str::from_utf8(bytes).ok().filter(is_text) {
+        Some(text) => {
+            let start: String = text.chars().take(CHARACTERS_SHOWN).collect();
+            (format!("{start:?}"), start.len() == text.len())
+        }
+        None => {
+            let start = &bytes[..bytes.len().min(CHARACTERS_SHOWN / 2)];
+            (format!("0x{}", hex::encode(start)), start.len() == bytes.len())
+        }
+    };
+    if is_whole { shown } else { shown + "..." }
+}

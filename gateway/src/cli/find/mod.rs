@@ -1,0 +1,125 @@
+//! `waybill find`, and the search behind `--key` in other commands.
+
+pub(super) mod lines;
+mod scan;
+
+pub(super) use scan::{ByKeyArguments, Matches};
+
+use super::output::Stdout;
+use super::remote::{Remote, UserArguments};
+use super::{CliError, runtime, unwritten};
+use scan::{KeyArguments, Scan, ScanArguments};
+use serde_json::{Value, json};
+use std::io::{self, BufWriter, Write};
+use waybill_admin::remote::search::{Criteria, Data, Found, Matched, Progress};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// The topic.
+    topic: String,
+    #[command(flatten)]
+    key: KeyArguments,
+    /// Those with this header, and with exactly this value if one is given. May be repeated.
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    header: Vec<String>,
+    /// Those with this text in their key, their value or a header's value. Capitals matter.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    text: Option<String>,
+    #[command(flatten)]
+    scan: ScanArguments,
+    /// Stop after this many matches.
+    #[arg(long, value_name = "COUNT", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
+    max_matches: u64,
+    /// Print one JSON object with whole records, for programs.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    user: UserArguments,
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<(), CliError> {
+    let criteria = Criteria {
+        key: arguments.key.key(),
+        headers: arguments.header.iter().map(|header| Criteria::parse_header(header)).collect(),
+        text: arguments.text.as_deref().map(Data::from),
+        ..Criteria::default()
+    };
+    let mut scan = Scan::new(&arguments.topic, criteria, &arguments.scan, arguments.max_matches)?;
+    let mut printer = Printer { out: BufWriter::new(Stdout), is_json: arguments.json, has_begun: false };
+    let searched = runtime()?.block_on(async {
+        let mut remote = arguments.user.connect().await?;
+        print_all(&mut scan, &mut remote, &mut printer).await
+    });
+    printer.end(&scan.progress(), searched.is_ok()).map_err(unwritten)?;
+    searched?;
+    scan.report();
+    match scan.remedy("raise --max-matches") {
+        Some(remedy) => Err(CliError::Incomplete(format!("the search is incomplete: {remedy}"))),
+        None => Ok(()),
+    }
+}
+
+async fn print_all(scan: &mut Scan, remote: &mut Remote, printer: &mut Printer) -> Result<(), CliError> {
+    while let Some(step) = scan.next(remote).await? {
+        scan.suspend(|| printer.print(&step.batches)).map_err(unwritten)?;
+    }
+    Ok(())
+}
+
+/// Writes matches as they are found, so in JSON the verdict comes last.
+struct Printer {
+    out: BufWriter<Stdout>,
+    is_json: bool,
+    has_begun: bool,
+}
+
+impl Printer {
+    fn print(&mut self, batches: &[Matched]) -> io::Result<()> {
+        for (batch, record) in batches.iter().flat_map(|batch| batch.records.iter().map(move |record| (batch, record)))
+        {
+            let has_begun = std::mem::replace(&mut self.has_begun, true);
+            match (self.is_json, has_begun) {
+                (true, false) => write!(self.out, "{{\"matches\":[\n{}", to_json(batch, record))?,
+                (true, true) => write!(self.out, ",\n{}", to_json(batch, record))?,
+                (false, false) => writeln!(self.out, "{}\n{}", lines::HEADING, lines::line(batch, record))?,
+                (false, true) => writeln!(self.out, "{}", lines::line(batch, record))?,
+            }
+        }
+        self.out.flush()
+    }
+
+    fn end(&mut self, progress: &Progress, has_succeeded: bool) -> io::Result<()> {
+        if !self.is_json {
+            return Ok(());
+        }
+        let start = if self.has_begun { "" } else { r#"{"matches":["# };
+        let stopped_at = (!progress.is_finished()).then(|| {
+            json!({ "partition": progress.partition, "offset": progress.remaining.as_ref().map_or(0, |left| left.start) })
+        });
+        let searched = json!({
+            "partitions": progress.partitions,
+            "records": progress.records,
+            "bytes": progress.bytes,
+            "stopped_at": stopped_at,
+            "omitted": progress.omitted,
+        });
+        let is_complete = has_succeeded && progress.is_complete();
+        writeln!(self.out, r#"{start}],"searched":{searched},"complete":{is_complete}}}"#)?;
+        self.out.flush()
+    }
+}
+
+fn to_json(batch: &Matched, Found { offset, timestamp_ms, key, value, headers, shortened }: &Found) -> Value {
+    json!({
+        "partition": batch.partition,
+        "offset": offset,
+        "sender": batch.sender,
+        "sent_ms": batch.sent_ms,
+        "note": batch.note,
+        "timestamp_ms": timestamp_ms,
+        "key": key,
+        "value": value,
+        "headers": headers,
+        "shortened": shortened,
+    })
+}

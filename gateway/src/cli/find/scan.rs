@@ -1,0 +1,220 @@
+//! Runs a search at a node, a step at a time, within the command's limits.
+
+use crate::cli::output::remark;
+use crate::cli::remote::Remote;
+use crate::cli::{CliError, NodeArguments};
+use indicatif::{ProgressBar, ProgressStyle};
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::time::{Duration, Instant};
+use waybill_admin::remote::search::{Criteria, Data, Matched, Omission, Progress, Search, Step};
+use waybill_protocol::text::plain;
+
+const BYTES_MAX_DEFAULT: u64 = 10_000_000_000;
+/// For `--key` in other commands, which keep the matches in memory.
+const MATCHES_MAX: u64 = 10_000;
+/// Without a terminal there is no bar, and a line instead.
+const REPORT_EVERY: Duration = Duration::from_secs(10);
+
+#[derive(Debug, clap::Args)]
+#[group(id = "keyed", multiple = false)]
+pub(in crate::cli) struct KeyArguments {
+    /// The records with exactly this key, in all partitions. In a topic of files, a file's name. This searches as a user who may read
+    /// the topic.
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
+    key: Option<OsString>,
+    /// The same for a binary key, in hexadecimal.
+    #[arg(long, value_name = "HEX", value_parser = Data::from_hex)]
+    key_hex: Option<Data>,
+}
+
+/// How far a search goes.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct ScanArguments {
+    /// Search only what was sent at this time or later: 2027-01-31, or 2027-01-31T12:00Z.
+    #[arg(long, value_name = "TIME", value_parser = Criteria::parse_since)]
+    since: Option<u64>,
+    /// Search only what was sent at this time or earlier. A date includes that day, in UTC.
+    #[arg(long, value_name = "TIME", value_parser = Criteria::parse_until)]
+    until: Option<u64>,
+    /// Also search what a lazy topic has left at its senders. Your organisation then signs for it, and that cannot be undone.
+    #[arg(long)]
+    pull: bool,
+    /// Stop searching after about this much. The default is 10GB.
+    #[arg(long, value_name = "SIZE", value_parser = crate::cli::partner::bytes)]
+    max_bytes: Option<u64>,
+}
+
+/// `--key` in a command that acts on all matches.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct ByKeyArguments {
+    #[command(flatten)]
+    key: KeyArguments,
+    #[command(flatten)]
+    scan: ScanArguments,
+    /// Go on with the matches that were found, even if the search had to leave something out.
+    #[arg(long, requires = "keyed")]
+    pub allow_incomplete: bool,
+}
+
+/// All matches of a key.
+pub(in crate::cli) struct Matches {
+    /// In the order of partitions and offsets.
+    pub batches: Vec<Matched>,
+    pub progress: Progress,
+    /// The topic's owner.
+    pub owner: String,
+}
+
+/// A search under way.
+pub(super) struct Scan {
+    search: Search,
+    bytes_max: u64,
+    matches_max: u64,
+    bar: ProgressBar,
+    reported: Instant,
+}
+
+impl KeyArguments {
+    pub(super) fn key(&self) -> Option<Data> {
+        self.key.as_ref().map(|key| Data(key.as_bytes().to_vec().into())).or_else(|| self.key_hex.clone())
+    }
+}
+
+impl ByKeyArguments {
+    /// Whether a key is given. Without one, the options of a search would be ignored, so they are an error.
+    pub fn is_given(&self) -> Result<bool, CliError> {
+        let ScanArguments { since, until, pull, max_bytes } = self.scan;
+        let is_given = self.key.key().is_some();
+        if !is_given && (pull || since.or(until).or(max_bytes).is_some()) {
+            return Err(CliError::usage("--since, --until, --pull and --max-bytes belong to a search: add --key"));
+        }
+        Ok(is_given)
+    }
+
+    /// Searches, and says how far. Fails if there is no match, or if one may be missing and that is not allowed.
+    /// `undone` ends that error, as in "nothing is erased".
+    pub async fn search(
+        &self,
+        remote: &mut Remote,
+        topic: &str,
+        for_erasure: bool,
+        undone: &str,
+    ) -> Result<Matches, CliError> {
+        let criteria = Criteria { key: self.key.key(), ..Criteria::default() };
+        let mut scan = Scan::new(topic, criteria, &self.scan, MATCHES_MAX)?;
+        scan.search.for_erasure = for_erasure;
+        let mut batches = Vec::<Matched>::new();
+        let mut owner = String::new();
+        while let Some(step) = scan.next(remote).await? {
+            owner = step.owner;
+            for mut batch in step.batches {
+                // A thousand values of a megabyte would otherwise stay in memory.
+                batch.records.iter_mut().for_each(super::lines::shorten);
+                match batches.last_mut().filter(|last| (last.partition, last.first) == (batch.partition, batch.first)) {
+                    Some(begun) => begun.records.extend(batch.records),
+                    None => batches.push(batch),
+                }
+            }
+        }
+        scan.report();
+        let progress = scan.progress();
+        if let Some(remedy) = scan.remedy("act on one period at a time, with --since and --until") {
+            if !self.allow_incomplete {
+                return Err(CliError::Incomplete(format!(
+                    "the search is incomplete, so {undone}: {remedy}. --allow-incomplete goes on with what was found"
+                )));
+            }
+            remark("WARNING: the search is INCOMPLETE, so other records may have this key.");
+        }
+        if batches.is_empty() {
+            return Err(CliError::usage(format!("no record that was searched has this key, so {undone}")));
+        }
+        Ok(Matches { batches, progress, owner })
+    }
+}
+
+impl NodeArguments {
+    /// Logs in, for a command that the HTTP port does not serve.
+    pub(in crate::cli) async fn connect_as_user(&self) -> Result<Remote, CliError> {
+        if self.names_port() && !self.login.is_given() {
+            return Err(CliError::usage(
+                "content is only for users: name the node's Kafka listener with --bootstrap-server",
+            ));
+        }
+        self.login.connect(self.dir.as_deref()).await
+    }
+}
+
+impl Scan {
+    pub fn new(topic: &str, criteria: Criteria, limits: &ScanArguments, matches_max: u64) -> Result<Self, CliError> {
+        let criteria = Criteria { since_ms: limits.since, until_ms: limits.until, ..criteria };
+        criteria.check().map_err(CliError::usage)?;
+        let pull_until_ms = limits.pull.then_some(u64::MAX);
+        let search = Search { topic: topic.to_owned(), criteria, pull_until_ms, ..Search::default() };
+        let style = ProgressStyle::with_template("{wide_bar} {pos} %, {msg}").expect("a valid template");
+        let bytes_max = limits.max_bytes.unwrap_or(BYTES_MAX_DEFAULT);
+        Ok(Scan {
+            search,
+            bytes_max,
+            matches_max,
+            bar: ProgressBar::new(100).with_style(style),
+            reported: Instant::now(),
+        })
+    }
+
+    /// None at the end, or at a limit.
+    pub async fn next(&mut self, remote: &mut Remote) -> Result<Option<Step>, CliError> {
+        let before = self.progress();
+        let is_at_limit = before.bytes >= self.bytes_max || before.matches >= self.matches_max;
+        if self.search.after.is_some() && (before.is_finished() || is_at_limit) {
+            return Ok(None);
+        }
+        self.search.bytes_max = Some(self.bytes_max - before.bytes);
+        self.search.matches_max = Some(self.matches_max - before.matches);
+        let step = remote.ask(&self.search).await.inspect_err(|_| self.report())?;
+        let progress = self.search.after.insert(step.progress.clone());
+        self.bar.set_position(progress.percent());
+        self.bar.set_message(format!(
+            "{} searched, {} found",
+            indicatif::DecimalBytes(progress.bytes),
+            progress.matches
+        ));
+        if self.bar.is_hidden() && self.reported.elapsed() >= REPORT_EVERY {
+            remark(&format!("{} %, {}", self.bar.position(), self.bar.message()));
+            self.reported = Instant::now();
+        }
+        Ok(Some(step))
+    }
+
+    pub fn progress(&self) -> Progress {
+        self.search.after.clone().unwrap_or_default()
+    }
+
+    /// Keeps the bar out of what `print` writes.
+    pub fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.bar.suspend(print)
+    }
+
+    /// Ends the bar, and says how far the search has looked.
+    pub fn report(&self) {
+        self.bar.finish_and_clear();
+        self.search.after.iter().flat_map(Progress::describe).for_each(|line| remark(&plain(&line)));
+    }
+
+    /// What would complete the search. None if it is complete.
+    pub fn remedy(&self, for_more_matches: &str) -> Option<String> {
+        let progress = self.progress();
+        Some(match progress.is_finished() {
+            true if progress.is_complete() => return None,
+            false if progress.matches >= self.matches_max => {
+                format!("it has stopped after {} match(es); {for_more_matches}", self.matches_max)
+            }
+            false => "it has stopped at its limit; raise --max-bytes, or narrow it with --since and --until".into(),
+            true if progress.has_omitted(Omission::NotPulled) => {
+                "--pull fetches the rest, and your organisation then signs for it".into()
+            }
+            true => "repeat it once what was left out can be read".into(),
+        })
+    }
+}

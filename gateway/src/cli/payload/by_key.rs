@@ -1,0 +1,120 @@
+//! `payload erase --key`: shows what would go, and erases it when asked again with `--yes`.
+
+use super::PATH;
+use crate::cli::find::{ByKeyArguments, Matches, lines};
+use crate::cli::output::complain;
+use crate::cli::remote::{RemoteError, to_json};
+use crate::cli::{CliError, NodeArguments, say};
+use waybill_admin::http::Erasing;
+use waybill_admin::remote::search::{Matched, Reach};
+use waybill_node::deletion::erase::check_reason;
+use waybill_protocol::text::plain;
+use waybill_types::Offset;
+
+pub(super) async fn erase(
+    (topic, by_key): (&str, &ByKeyArguments),
+    reason: &str,
+    is_confirmed: bool,
+    node: &NodeArguments,
+) -> Result<(), CliError> {
+    check_reason(reason).map_err(CliError::usage)?;
+    let mut remote = node.connect_as_user().await?;
+    let Matches { batches, owner, .. } = by_key.search(&mut remote, topic, true, "nothing is erased").await?;
+    show(&batches)?;
+    let ranges = ranges(&batches);
+    if !is_confirmed && !ranges.is_empty() {
+        return Err(CliError::usage(
+            "nothing is erased yet. To erase these records for good, repeat the command with --yes",
+        ));
+    }
+    let mut done = 0;
+    for &(partition, first, last) in &ranges {
+        let erasing =
+            Erasing { topic: topic.to_owned(), partition: partition as i32, first, last, reason: reason.to_owned() };
+        match remote.post(PATH, to_json(&erasing)).await {
+            Ok(answer) => {
+                say(format_args!("partition {partition}: {}", plain(String::from_utf8_lossy(&answer).trim_end())))?;
+                done += 1;
+            }
+            Err(error) => {
+                complain(&format!("partition {partition}, offsets {first} to {last}: {error}"));
+                if matches!(error, RemoteError::Unavailable(_)) {
+                    break;
+                }
+            }
+        }
+    }
+    if done < ranges.len() {
+        let all = ranges.len();
+        return Err(CliError::Incomplete(format!(
+            "{done} of {all} erasure(s) are confirmed. The same command finds the rest"
+        )));
+    }
+    let beyond_reach = batches.iter().filter(|batch| reach(batch) == Reach::Nothing);
+    match beyond_reach.map(|batch| batch.records.len()).sum() {
+        0_usize => Ok(()),
+        left => Err(CliError::Incomplete(plain(&format!(
+            "{left} record(s) with this key are not erased: ask their sender, or the topic's owner, {owner}"
+        )))),
+    }
+}
+
+fn reach(batch: &Matched) -> Reach {
+    batch.reach.unwrap_or(Reach::Nothing)
+}
+
+fn goes_whole(batch: &Matched) -> bool {
+    matches!(reach(batch), Reach::WholeBatch | Reach::OwnCopy)
+}
+
+fn show(batches: &[Matched]) -> Result<(), CliError> {
+    say(format_args!("{:<9}  {}", "ERASE", lines::HEADING))?;
+    for batch in batches {
+        let label = match reach(batch) {
+            Reach::Nothing => "cannot",
+            Reach::Deleted => "deleted",
+            Reach::OwnCopy => "own copy",
+            Reach::Records | Reach::WholeBatch if batch.is_file => "file",
+            Reach::Records | Reach::WholeBatch => "match",
+        };
+        batch.records.iter().try_for_each(|record| say(format_args!("{label:<9}  {}", lines::line(batch, record))))?;
+        if goes_whole(batch) {
+            batch
+                .neighbours
+                .iter()
+                .try_for_each(|record| say(format_args!("NEIGHBOUR  {}", lines::line(batch, record))))?;
+            let Matched { partition, first, last, others, .. } = batch;
+            if let unlisted @ 1.. = others.saturating_sub(batch.neighbours.len() as u64) {
+                say(format_args!("NEIGHBOUR  {partition:<9}  and {unlisted} more of the offsets {first} to {last}"))?;
+            }
+        }
+    }
+    match batches.iter().filter(|batch| goes_whole(batch)).map(|batch| batch.others).sum() {
+        0_u64 => Ok(()),
+        neighbours => say(format_args!(
+            "{neighbours} record(s) with OTHER keys go too, since these batches can only be erased whole."
+        )),
+    }
+}
+
+/// A partition can have only so many erasures, so adjacent offsets of one sender share one. With another sender's, our own
+/// batch would go whole too.
+fn ranges(batches: &[Matched]) -> Vec<(u32, Offset, Offset)> {
+    let mut all = Vec::new();
+    for batch in batches {
+        let source = (batch.partition, &batch.sender);
+        if goes_whole(batch) {
+            all.push((source, batch.first, batch.last));
+        } else if reach(batch) == Reach::Records {
+            all.extend(batch.records.iter().map(|record| (source, record.offset, record.offset)));
+        }
+    }
+    all.dedup_by(|(source, first, last), (earlier_source, _, earlier_last)| {
+        let is_adjacent = source == earlier_source && *first == *earlier_last + 1;
+        if is_adjacent {
+            *earlier_last = *last;
+        }
+        is_adjacent
+    });
+    all.into_iter().map(|((partition, _), first, last)| (partition, first, last)).collect()
+}
