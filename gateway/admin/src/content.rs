@@ -108,7 +108,7 @@ async fn find_file(
     }
     let ledger = LedgerId::new(found.topic.id, 0);
     let own = disclose::own_file(&broker.exchange, ledger, (name, version), is_senders, TIMEOUT).await;
-    own.map_err(unread)?.ok_or(failure)
+    own.map_err(|refusal| unread_in(broker, ledger, refusal))?.ok_or(failure)
 }
 
 async fn prove_file(
@@ -121,8 +121,8 @@ async fn prove_file(
     let selection =
         Selection { topic: topic.to_owned(), partition: Some(0), offsets: offset..=offset, receiver, only: None };
     loop {
-        let manifest =
-            Box::pin(openings_in(&broker.exchange, entry.ledger, &[offset], began + TIMEOUT)).await.map_err(unread)?;
+        let manifest = Box::pin(openings_in(&broker.exchange, entry.ledger, &[offset], began + TIMEOUT)).await;
+        let manifest = manifest.map_err(|refusal| unread_in(broker, entry.ledger, refusal))?;
         let (global, selection) = (broker.ledgers.consensus.global().clone(), selection.clone());
         let exporting = move || {
             let mut io = InMemory { openings: manifest, receipt: Vec::new() };
@@ -149,8 +149,8 @@ pub async fn export_own_batch(
     let batch = global.sent_at(ledger, offset).map_err(|error| FileError::Unavailable(error.to_string()))?;
     let batch = batch.ok_or_else(|| unexported(ExportError::UnknownOffset(offset)))?;
     let first = [batch.base_offset];
-    let openings =
-        Box::pin(own_openings(&broker.exchange, ledger, &first, Instant::now() + TIMEOUT)).await.map_err(unread)?;
+    let openings = Box::pin(own_openings(&broker.exchange, ledger, &first, Instant::now() + TIMEOUT)).await;
+    let openings = openings.map_err(|refusal| unread_in(broker, ledger, refusal))?;
     let Some(bytes) = openings.iter().flatten().map(|opening| opening.batch.len()).next() else {
         let org = &broker.ledgers.org;
         return Err(FileError::Invalid(format!(
@@ -206,6 +206,16 @@ pub fn unread(failure: impl Into<Failure>) -> FileError {
         }
         _ => failure.into(),
     }
+}
+
+/// Like [`unread`], and says so if a restored node withholds what it has received on this ledger.
+pub fn unread_in(broker: &Broker, ledger: LedgerId, failure: impl Into<Failure>) -> FileError {
+    let failure = failure.into();
+    if failure.refusal == Refusal::StoreUnavailable && broker.restore_catch_up.withholds(ledger) {
+        let reason = "this node was restored from a backup, and may have missed erasures since: see `waybill status`";
+        return FileError::Denied(reason.into());
+    }
+    unread(failure)
 }
 
 pub fn unexported(error: ExportError) -> FileError {

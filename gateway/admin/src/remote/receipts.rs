@@ -8,7 +8,7 @@ mod listed;
 pub use listed::Listed;
 
 use super::call::Call;
-use crate::content::{FileReceipt, TIMEOUT, WhichFile, export_file, unexported, unread};
+use crate::content::{FileReceipt, TIMEOUT, WhichFile, export_file, unexported, unread, unread_in};
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
@@ -176,7 +176,9 @@ impl Export {
         loop {
             match self.steps.recv().await? {
                 Step::Open(partition, offsets, answer) => {
-                    _ = answer.send(self.open(partition, &offsets).await.map_err(unread))
+                    let ledger = LedgerId::new(self.id, partition);
+                    let opened = self.open(ledger, &offsets).await;
+                    _ = answer.send(opened.map_err(|failure| unread_in(&self.broker, ledger, failure)));
                 }
                 Step::Send(bytes) => return Some(bytes),
             }
@@ -184,12 +186,11 @@ impl Export {
     }
 
     /// Authorises each time, so that a change of the ACLs or a revocation also reaches an export that is under way.
-    async fn open(&self, partition: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, Failure> {
+    async fn open(&self, ledger: LedgerId, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, Failure> {
         let Export { broker, session, .. } = self;
         if session.evidence_topic(&self.topic, AclOperation::Read)?.topic.id != self.id {
             return Err(Refusal::UnknownTopicOrPartition.into());
         }
-        let ledger = LedgerId::new(self.id, partition);
         let opened = Box::pin(openings_in(&broker.exchange, ledger, offsets, Instant::now() + TIMEOUT)).await?;
         let bytes = opened.iter().flatten().map(|opening| opening.batch.len()).sum::<usize>();
         session.count(Some(self.id), Signal::ReadBytes, bytes as u64);
