@@ -75,6 +75,9 @@ checks! {
     SourceDeclined, "source-declined", "A reader has declined a source's topic. The originals that it lacks are kept.";
     SinkRefused, "sink-refused", "A sink has left out a file whose name is unsafe, or is taken by another file.";
     SinkPaused, "sink-paused", "A sink is full or cannot write, and will resume when it can.";
+    ReceiptArchivePaused, "receipt-archive-paused", "The receipt archive cannot be written. Deleted data stays on the nodes until it can.";
+    ReceiptArchiveIncomplete, "receipt-archive-incomplete", "The receipt archive has gone on without content or evidence that this node could not get.";
+    TimeStampDelayed, "time-stamp-delayed", "A day of the receipt archive has no time stamp yet, because the authority gives none.";
     MemberNearLimit, "member-near-limit", "A member uses most of what the core allows it: see `waybill network limit`.";
     MemberOverLimit, "member-over-limit", "A member needs more than the core allows it, and is refused: see `waybill network limit`.";
     OverBudget, "over-budget", "A partner has used up its budget, or the disk's room for it, so more is fetched only for clients.";

@@ -52,6 +52,8 @@
 //! | [`rebuild`] | saves what a damaged archive still has, and takes a ledger back to an earlier block |
 //! | [`receipt`] | proofs of delivery: export and offline verification |
 //! | [`audit`] | reports on who sent and received each batch, from the global ledger |
+//! | [`statement`] | a month's exchange with one partner: totals, a table and receipts |
+//! | [`archiving`] | which receipts the receipt archive has yet to write |
 //!
 //! # Deliberately absent
 //! The journal and the archive (`waybill-storage`), private keys and invitations (`waybill-identity`), consensus
@@ -61,6 +63,7 @@
 
 extern crate alloc;
 
+pub mod archiving;
 pub mod audit;
 pub mod batch_entry;
 pub mod epochs;
@@ -84,6 +87,7 @@ pub mod roster;
 pub mod scrutiny;
 pub mod signatures;
 pub mod state_machine;
+pub mod statement;
 pub mod tiles;
 pub mod versions;
 pub mod witness;

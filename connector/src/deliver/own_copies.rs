@@ -1,7 +1,7 @@
 //! Reads the copies that our own nodes have, for evidence. No partner is asked, and nothing is signed for.
 
 use super::{Delivery, Seal};
-use crate::model::{BatchRef, DeliverError, Fate, PullError, Verified};
+use crate::model::{BatchRef, DeliverError, PullError, Verified};
 use crate::sealing::cipher;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -22,10 +22,8 @@ impl Delivery {
                 other => other,
             });
         }
-        // Our other nodes have removed what is deleted at about the same time.
-        let is_kept = |batch: &BatchRef| self.ledgers.fate(batch.copy(batch.commitment)) == Fate::Kept;
+        // Also what is deleted: our other nodes may keep it for a receipt archive.
         let mut missing: Vec<_> = (0..batches.len()).filter(|place| !matches!(copies[*place], Ok(Some(_)))).collect();
-        missing.retain(|place| is_kept(&batches[*place]));
         for node in batches.first().map(|batch| self.siblings(batch)).unwrap_or_default() {
             let asked: Vec<_> = missing.iter().map(|place| permits[*place].clone()).collect();
             for (place, copy) in missing.iter().zip(self.own_copies_at(node, &asked, deadline).await) {

@@ -1,4 +1,4 @@
-//! Sources and sinks: folders and buckets as the two ends of a topic of files.
+//! Sources and sinks: folders and buckets as the two ends of a topic of files. The receipt archive writes to them too.
 //!
 //! # Invariants
 //! - **A name stays below its root.** Each step of a path is opened by itself, and none may be a link.
@@ -13,6 +13,7 @@
 //! | `running` | starting, stopping and reloading |
 //! | `source` | noticing, sending, withdrawing, moving and deleting originals |
 //! | `sink` | writing each file once, and in order |
+//! | `receipts` | the receipt archive |
 //! | `originals` | reading chunks for the connector |
 //! | `session` | opening a topic, pausing, and alerts |
 //! | `state` | what outlives the process |
@@ -30,6 +31,7 @@ mod medium;
 mod mounts;
 mod originals;
 mod patterns;
+mod receipts;
 mod root;
 mod running;
 mod session;
@@ -43,5 +45,7 @@ pub use medium::Medium;
 pub use patterns::{Patterns, TRIGGER_METADATA, split_extension, stems_of};
 pub use root::{Place, Root, TEMPORARY_PREFIX, check_name};
 pub use running::Folders;
-pub use settings::{AfterDelivery, OnExisting, Permissions, Settings, SinkSettings, SourceSettings};
+pub use settings::{
+    AfterDelivery, OnExisting, Permissions, ReceiptArchiveSettings, Settings, SinkSettings, SourceSettings,
+};
 pub use system::group_id;

@@ -1,13 +1,13 @@
-//! Keeps the sources and sinks running that the configuration has.
+//! Keeps the sources, the sinks and the receipt archive running that the configuration has.
 
 use crate::originals::{Origin, Sources};
-use crate::settings::{Settings, SinkSettings};
-use crate::{sink, source};
+use crate::settings::{ReceiptArchiveSettings, Settings, SinkSettings};
+use crate::{receipts, sink, source};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use waybill_broker::broker::Broker;
-use waybill_node::kept_files;
+use waybill_node::{kept_files, unarchived};
 use waybill_tasks::{Tasks, tick};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -26,6 +26,7 @@ impl Folders {
             originals: Arc::default(),
             sources: Vec::new(),
             sinks: Vec::new(),
+            receipt_archive: None,
         };
         tasks.essential("folders", running.follow(folders.clone()));
         folders
@@ -43,6 +44,7 @@ struct Running {
     originals: Arc<Sources>,
     sources: Vec<(Arc<Origin>, Tasks)>,
     sinks: Vec<(SinkSettings, Tasks)>,
+    receipt_archive: Option<(ReceiptArchiveSettings, Tasks)>,
 }
 
 impl Running {
@@ -52,9 +54,10 @@ impl Running {
             let settings = changes.borrow_and_update().clone();
             self.apply_sources(&settings).await;
             self.apply_sinks(&settings).await;
+            self.apply_receipt_archive(settings.receipt_archive).await;
             tokio::select! {
                 _ = changes.changed() => {}
-                () = self.report_removed_sinks() => {
+                () = self.report_removed() => {
                     let _ = changes.changed().await;
                 }
             }
@@ -91,13 +94,35 @@ impl Running {
         }
     }
 
-    /// Our nodes would otherwise keep files for them.
-    async fn report_removed_sinks(&self) {
+    async fn apply_receipt_archive(&mut self, settings: Option<ReceiptArchiveSettings>) {
+        if let Some((_, tasks)) = self.receipt_archive.take_if(|(running, _)| Some(&*running) != settings.as_ref()) {
+            tasks.shutdown().await;
+        }
+        if let Some(settings) = settings.filter(|_| self.receipt_archive.is_none()) {
+            let tasks = self.tasks.group();
+            let state = (self.broker.clone(), settings.clone());
+            tasks.restarting("receipt-archive", state, |(broker, settings)| receipts::drive(broker, settings));
+            self.receipt_archive = Some((settings, tasks));
+        }
+    }
+
+    /// Our nodes would otherwise keep payloads for the sinks and archives that this one no longer has.
+    async fn report_removed(&self) {
         let node = &self.broker.ledgers.consensus;
         kept_files::await_reports(node).await;
         for &(at, id) in node.organisation().sinks().keys() {
             let is_removed = at == node.id() && !self.sinks.iter().any(|(sink, _)| sink.id() == id);
             while is_removed && !kept_files::report(node, id, None).await {
+                tick(RETRY_PAUSE).await;
+            }
+        }
+        let running = self.receipt_archive.as_ref().map(|(settings, _)| (node.id(), settings.id()));
+        // One that has moved is reported first, so that nothing goes in between.
+        while running.is_some_and(|id| !node.organisation().receipt_archives().contains_key(&id)) {
+            tick(RETRY_PAUSE).await;
+        }
+        for &id in node.organisation().receipt_archives().keys() {
+            while id.0 == node.id() && Some(id) != running && !unarchived::report(node, id, None).await {
                 tick(RETRY_PAUSE).await;
             }
         }

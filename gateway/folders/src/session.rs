@@ -52,7 +52,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// One source or sink, over all its sessions.
+/// One source, sink or receipt archive, over all its sessions.
 pub(crate) struct Status {
     pub broker: Arc<Broker>,
     /// Which alert a pause raises.
@@ -69,7 +69,11 @@ pub(crate) struct Status {
 impl Status {
     pub fn new(broker: Arc<Broker>, paused: Check, topic: &str, medium: &Medium) -> Arc<Self> {
         let (topic, path) = (topic.to_owned(), medium.to_string());
-        let kind = if paused == Check::SinkPaused { "sink" } else { "source" };
+        let kind = match paused {
+            Check::SinkPaused => "sink",
+            Check::ReceiptArchivePaused => "receipt-archive",
+            _ => "source",
+        };
         let gauge = gauge!("waybill_folder_paused", "kind" => kind, "topic" => topic.clone(), "path" => path.clone());
         gauge.set(1.0);
         Arc::new(Status { broker, paused, topic, path, gauge, alert_at: Mutex::default(), opened: Mutex::default() })
@@ -80,12 +84,7 @@ impl Status {
         let id = waybill_types::hex::encode(&topic.ledger().topic.0);
         let dir = self.broker.dir.join("folders").join(format!("{id}-{name}"));
         *self.opened.lock() = Some((topic.ledger(), dir.clone()));
-        // A thread of the last session may still be at work, as after a reload.
-        let began = Instant::now();
-        while Table::is_open(&dir) && began.elapsed() < ALERT_AFTER {
-            sleep(CLOSED_POLL).await;
-        }
-        Ok(Session { status: self.clone(), topic, state: blocking(move || State::open(&dir)).await? })
+        Ok(Session { status: self.clone(), topic, state: open_state(dir).await? })
     }
 
     /// Reports why a session has ended or not begun, and waits until the next is due.
@@ -170,6 +169,15 @@ impl Drop for Status {
     fn drop(&mut self) {
         self.gauge.set(0.0);
     }
+}
+
+/// A thread of the last session may still be at work, as after a reload, so this waits for it.
+pub(crate) async fn open_state(dir: PathBuf) -> io::Result<Arc<State>> {
+    let began = Instant::now();
+    while Table::is_open(&dir) && began.elapsed() < ALERT_AFTER {
+        sleep(CLOSED_POLL).await;
+    }
+    blocking(move || State::open(&dir)).await
 }
 
 /// From opening a topic until the first failure that leaves the state in doubt.

@@ -1,7 +1,8 @@
-//! What the configuration says of sources and sinks.
+//! What the configuration says of sources, sinks and the receipt archive.
 
 use crate::medium::Medium;
 use crate::patterns::Patterns;
+use reqwest::Url;
 use std::path::PathBuf;
 use std::time::Duration;
 use waybill_types::digest::Hasher;
@@ -13,6 +14,39 @@ pub struct Settings {
     pub sources: Vec<SourceSettings>,
     /// Any number for each topic.
     pub sinks: Vec<SinkSettings>,
+    /// If the node has one.
+    pub receipt_archive: Option<ReceiptArchiveSettings>,
+}
+
+/// A folder or a bucket's prefix that gets the organisation's receipts.
+#[derive(Clone, PartialEq, derive_more::Debug)]
+pub struct ReceiptArchiveSettings {
+    /// The path as it is written in the configuration, which identifies the archive.
+    pub path: String,
+    /// Where the receipts go.
+    pub medium: Medium,
+    /// The node's genesis file, of which the archive gets a copy.
+    pub genesis: PathBuf,
+    /// Unless there are none, only the topics with these names are archived.
+    pub topics: Patterns,
+    /// Whether receipts have their records, and files are written beside them.
+    pub has_content: bool,
+    /// Whether that includes what is sealed.
+    pub has_sealed: bool,
+    /// The time between two rounds.
+    pub interval: Duration,
+    /// What must be mounted.
+    pub mount: Option<PathBuf>,
+    /// Who gives time stamps. The address may have a password.
+    #[debug(skip)]
+    pub authority: Option<Url>,
+}
+
+impl ReceiptArchiveSettings {
+    /// Tells it from the archives that the node has had at other paths.
+    pub(crate) fn id(&self) -> u64 {
+        u64::from_be_bytes(short_hash(self.path.trim_end_matches('/')))
+    }
 }
 
 /// A folder or a bucket's prefix whose files are sent.

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use waybill_storage::table::{Change, Resources, Table};
 use waybill_tasks::blocking;
-use waybill_types::{Codec, Offset, codec_enum};
+use waybill_types::{Codec, LedgerId, Offset, codec_enum};
 
 static RESOURCES: LazyLock<Resources> = LazyLock::new(|| Resources::new(2 << 20));
 
@@ -32,7 +32,7 @@ pub(crate) enum Row {
     Pending(Offset),
     /// The owner, mode and link count that an original had when it was last read.
     Attributes(Key),
-    /// When a sink began.
+    /// When a sink or the receipt archive began.
     Began,
     /// What a sink has done with a manifest, until the log start passes that.
     Event(Offset),
@@ -44,6 +44,8 @@ pub(crate) enum Row {
     TemporaryDir,
     /// Where the log ended when a sink last skipped a withdrawn file.
     Withdrawn,
+    /// How far the receipt archive has come in a ledger.
+    Archived(LedgerId),
 }
 codec_enum!(Row {
     1 => Secret,
@@ -58,6 +60,7 @@ codec_enum!(Row {
     10 => MountPoint,
     11 => TemporaryDir,
     12 => Withdrawn,
+    13 => Archived(ledger),
 });
 
 impl Row {

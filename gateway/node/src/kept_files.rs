@@ -1,19 +1,25 @@
-//! Files that are dropped or expired, and stay at the organisation's nodes until its sinks have written them.
+//! Files that are dropped or expired, and stay at the organisation's nodes until its sinks and its
+//! [receipt archives](crate::unarchived) have written them.
 
+use crate::unarchived;
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::Node;
+use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::organisation::Command;
-use waybill_ledger::organisation::sinks::Unwritten;
+use waybill_ledger::organisation::sinks::{Mark, Unwritten};
 use waybill_ledger::partition::{BatchEntry, ReadError, Reader};
 use waybill_types::files::DropReason;
-use waybill_types::{Codec, NodeId, Offset, TopicId};
+use waybill_types::{Codec, LedgerId, NodeId, Offset, TopicId};
 
 const LEDGER_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// What the sinks of one topic have yet to write, at one moment.
-pub(crate) struct KeptFiles(Vec<Unwritten>);
+/// What the sinks of one topic and the receipt archives have yet to write, at one moment.
+pub(crate) struct KeptFiles {
+    sinks: Vec<Unwritten>,
+    archived: Option<(Arc<GlobalLedger>, LedgerId, Mark)>,
+}
 
 impl KeptFiles {
     pub fn of(node: &Node, topic: TopicId) -> Self {
@@ -21,16 +27,25 @@ impl KeptFiles {
         let is_ours = |id| roster.nodes_of(node.org()).iter().any(|ours| ours.id == id);
         let sinks = node.organisation().sinks();
         let of_topic = sinks.iter().filter(|((at, _), unwritten)| unwritten.topic == topic && is_ours(*at));
-        KeptFiles(of_topic.map(|(_, unwritten)| unwritten.clone()).collect())
+        let ledger = LedgerId::new(topic, 0);
+        KeptFiles {
+            sinks: of_topic.map(|(_, unwritten)| unwritten.clone()).collect(),
+            archived: unarchived::content_mark(node, ledger).map(|mark| (node.global().clone(), ledger, mark)),
+        }
     }
 
     /// For a node that does not know yet.
     pub fn all(topic: TopicId) -> Self {
-        KeptFiles(vec![Unwritten::new(topic, [].into(), 0)])
+        KeptFiles { sinks: vec![Unwritten::new(topic, [].into(), 0)], archived: None }
     }
 
     pub fn has_file(&self, file: Offset) -> bool {
-        self.0.iter().any(|unwritten| unwritten.contains(file))
+        // If the ledger cannot be read, the file stays.
+        let is_archived = |(global, ledger, mark): &(Arc<GlobalLedger>, LedgerId, Mark)| {
+            file < mark.deleted_before
+                || matches!(global.dropped_at(*ledger, file), Ok(Some(leaf_index)) if leaf_index < mark.tree_size)
+        };
+        self.sinks.iter().any(|unwritten| unwritten.contains(file)) || !self.archived.iter().all(is_archived)
     }
 
     /// Whether a batch stays although its file is dropped.
@@ -38,9 +53,9 @@ impl KeptFiles {
         entry.dropped.is_some_and(waits_for_sinks) && entry.file().is_some_and(|file| self.has_file(file))
     }
 
-    /// No batch before this offset stays.
+    /// No batch before this offset stays for a sink.
     pub fn first(&self) -> Offset {
-        self.0.iter().map(Unwritten::first).min().unwrap_or(Offset::MAX)
+        self.sinks.iter().map(Unwritten::first).min().unwrap_or(Offset::MAX)
     }
 }
 
@@ -100,7 +115,7 @@ pub async fn report(node: &Node, sink: u64, unwritten: Option<Unwritten>) -> boo
         && node.write_organisation(Command::Sink((id, unwritten)).to_bytes(), LEDGER_TIMEOUT).await.is_ok()
 }
 
-/// Resolves when this node has all that sinks have reported so far.
+/// Resolves when this node has all that sinks and receipt archives have reported so far.
 pub async fn await_reports(node: &Node) {
     while node.organisation_barrier(LEDGER_TIMEOUT).await.is_err() {
         waybill_tasks::tick(RETRY_PAUSE).await;

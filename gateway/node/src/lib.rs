@@ -27,6 +27,7 @@
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
 //! | [`kept_files`] | dropped files that stay until sinks have written them |
 //! | [`received`] | which of its partners' batches the organisation should have |
+//! | [`unarchived`] | what removal and cuts leave until the receipt archives have written it |
 //! | [`controller`] | which partitions the node has, and the workers that run for each |
 //! | [`reconcile`] | making the stores hold what the ledgers say, and nothing else |
 //! | [`backup`] | taking backups, and what a restored node must catch up on |
@@ -75,3 +76,4 @@ pub mod reconcile;
 pub mod registry;
 mod retry;
 pub mod siblings;
+pub mod unarchived;

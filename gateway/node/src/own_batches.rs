@@ -43,6 +43,11 @@ impl Erased {
         Ok(Erased(all))
     }
 
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Whether one of a batch's payloads is free of erased records.
     pub fn spares(&self, entry: &BatchEntry, payload: Commitment) -> bool {
         let mut versions = entry.former().iter().copied().chain([entry.version()]);

@@ -40,6 +40,7 @@ mod recover;
 mod reference;
 mod remote;
 mod s3;
+mod statement;
 mod status;
 mod take_over;
 
@@ -146,6 +147,8 @@ enum Command {
     /// Export and verify proofs of delivery. Verification works offline.
     #[command(subcommand)]
     Receipt(receipt::ReceiptCommand),
+    /// Write what you and a partner have sent each other in a month: totals, a table, the receipts, and what is missing.
+    Statement(statement::Arguments),
     /// Export and verify the proof that two histories of a partition were signed.
     #[command(subcommand)]
     Fork(fork::ForkCommand),
@@ -549,6 +552,7 @@ fn execute(command: Command) -> ExitCode {
         Command::Dev(arguments) => dev::run(arguments),
         Command::Fork(command) => fork::run(&command),
         Command::Receipt(command) => receipt::run(&command),
+        Command::Statement(arguments) => statement::run(arguments),
         Command::Audit(arguments) => evidence::audit(&arguments),
         Command::Completions { shell } => manual::completions(shell),
         Command::Man(arguments) => manual::man(arguments),

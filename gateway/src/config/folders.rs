@@ -1,4 +1,4 @@
-//! The tables `[[source]]` and `[[sink]]`.
+//! The tables `[[source]]`, `[[sink]]` and `[receipt.archive]`.
 
 use super::WEEK_MS;
 use super::bucket_credentials;
@@ -7,8 +7,10 @@ use super::values::{Environment, Mistakes, Values, flag, number};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use waybill_broker::security::oidc::http::Url;
 use waybill_folders::{
-    AfterDelivery, Medium, OnExisting, Patterns, Permissions, Settings, SinkSettings, SourceSettings, group_id,
+    AfterDelivery, Medium, OnExisting, Patterns, Permissions, ReceiptArchiveSettings, Settings, SinkSettings,
+    SourceSettings, group_id,
 };
 use waybill_types::NodeId;
 
@@ -16,7 +18,7 @@ use waybill_types::NodeId;
 type Own<'a> = [(&'static str, Option<&'a Path>)];
 
 /// `None` if a setting is invalid. `values` records which.
-pub(super) fn read(values: &mut Values, dir: &Path, own: &Own) -> Option<Settings> {
+pub(super) fn read(values: &mut Values, dir: &Path, own: &Own, genesis: Option<&Path>) -> Option<Settings> {
     let (mut settings, mut is_valid) = (Settings::default(), true);
     for name in tables(values, "source") {
         let source = Table { values, name, dir, own }.source(&settings);
@@ -28,6 +30,8 @@ pub(super) fn read(values: &mut Values, dir: &Path, own: &Own) -> Option<Setting
         is_valid &= sink.is_some();
         settings.sinks.extend(sink);
     }
+    settings.receipt_archive =
+        Table { values, name: "receipt.archive".into(), dir, own }.receipt_archive(&settings, genesis)?;
     is_valid.then_some(settings)
 }
 
@@ -37,7 +41,7 @@ pub(super) fn check_connector(
     is_embedded: bool,
     separate: Option<NodeId>,
 ) -> Result<(), Mistakes> {
-    let Settings { sources, sinks } = &config.folders;
+    let Settings { sources, sinks, receipt_archive } = &config.folders;
     let setting = if sources.is_empty() { "sink.1.path" } else { "source.1.path" };
     match separate {
         Some(node) if !sources.is_empty() => Err(config.wrong(
@@ -48,6 +52,9 @@ pub(super) fn check_connector(
         )),
         None if !is_embedded && sources.len() + sinks.len() > 0 => {
             Err(config.wrong(setting, "this node has no connector, so it cannot have sources or sinks"))
+        }
+        None if !is_embedded && receipt_archive.as_ref().is_some_and(|archive| archive.has_content) => {
+            Err(config.wrong("receipt.archive.content", "this node has no connector, so it has no content to archive"))
         }
         _ => Ok(()),
     }
@@ -174,6 +181,54 @@ impl<'a> Table<'a> {
         })
     }
 
+    /// `Some(None)` if there is no archive.
+    fn receipt_archive(mut self, others: &Settings, genesis: Option<&Path>) -> Option<Option<ReceiptArchiveSettings>> {
+        let medium_of = self.parser();
+        let is_meant = self.values.lines().keys().any(|key| key.starts_with("receipt.archive."));
+        let place = self.read("path", "", |text| {
+            if text.is_empty() {
+                return Ok(None);
+            }
+            let medium = medium_of(text)?;
+            let sources = others.sources.iter().map(|source| &source.medium);
+            match sources.chain(others.sinks.iter().map(|sink| &sink.medium)).any(|other| overlap(other, &medium)) {
+                true => {
+                    Err("it overlaps a source or a sink, which partners read or write: choose a folder of its own"
+                        .into())
+                }
+                false => Ok(Some((text.to_owned(), medium))),
+            }
+        });
+        if is_meant && !self.values.is_given("receipt.archive.path") {
+            self.values.mistaken("receipt.archive.path", "", "must name a folder or a bucket for the receipts".into());
+        }
+        let topics = self.read("topics", "", Patterns::parse);
+        let has_content = self.read("content", "false", flag);
+        let has_sealed = self.read("sealed.content", "false", |text| match flag(text)? {
+            true if has_content == Some(false) => Err("it needs content = true".into()),
+            has_sealed => Ok(has_sealed),
+        });
+        let interval = self.read("interval.ms", "60000", |text| ms(text, 100));
+        let mount = self.mount(place.as_ref().and_then(Option::as_ref).map(|(_, medium)| medium));
+        let authority = self.read("timestamp.url", "", |text| match Url::parse(text) {
+            _ if text.is_empty() => Ok(None),
+            Ok(url) if ["http", "https"].contains(&url.scheme()) => Ok(Some(url)),
+            _ => Err("not a URL that begins with https:// or http://".into()),
+        });
+        let Some((path, medium)) = place? else { return Some(None) };
+        Some(Some(ReceiptArchiveSettings {
+            path,
+            medium,
+            genesis: genesis?.to_owned(),
+            topics: topics?,
+            has_content: has_content?,
+            has_sealed: has_sealed?,
+            interval: interval?,
+            mount: mount?,
+            authority: authority?,
+        }))
+    }
+
     fn order_timeout(&mut self) -> Option<Duration> {
         self.read("order.timeout.ms", "60000", |text| ms(text, 0))
     }
@@ -292,6 +347,11 @@ mod tests {
             ("[[sink]]\ntopic = 'b'\npath = 'keys'", "it overlaps keys"),
             ("[[sink]]\ntopic = 'b'\npath = '/etc'", "it overlaps data.dir"),
             ("[[sink]]\ntopic = 'b'", "name a folder"),
+            ("[receipt.archive]\ncontent = true", "receipt.archive.path must name a folder"),
+            ("[receipt.archive]\npath = 'out/receipts'", "it overlaps a source or a sink"),
+            ("[receipt.archive]\npath = 'data/receipts'", "it overlaps data.dir"),
+            ("[receipt.archive]\npath = 'r'\nsealed.content = true", "it needs content = true"),
+            ("[receipt.archive]\npath = 'r'\ntimestamp.url = 'tsa.example'", "begins with https://"),
             ("[[sink]]\npath = 'in'", "name a topic"),
             ("[sink]\ntopic = 'b'", "the line [[sink]]"),
             ("[[sinks]]\ntopic = 'b'", "the line [[sink]]"),

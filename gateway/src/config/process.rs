@@ -121,7 +121,7 @@ impl ProcessConfig {
             ("audit.log.dir", audit.as_ref().and_then(|audit| audit.dir.as_deref())),
             ("this file", Some(file)),
         ];
-        let folders = super::folders::read(values, &dir, &own);
+        let folders = super::folders::read(values, &dir, &own, genesis.as_deref());
         let detector = super::detector::read(values);
         let load_policy = values.read("load.policy", "cost", str::parse);
         Some(ProcessConfig {

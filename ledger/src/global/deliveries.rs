@@ -22,7 +22,7 @@ use waybill_types::{
 
 /// How many existing ranges one report can span. If an organisation fragments its reports further and then reports
 /// across all of them, the rest is not indexed. The reports still stay on the ledger.
-const RANGES_PER_REPORT_MAX: usize = 4096;
+pub(super) const RANGES_PER_REPORT_MAX: usize = 4096;
 
 /// The maximum number of batches per row. One row per batch would dominate the cost of maintaining the global ledger.
 const BATCHES_PER_ROW: usize = if cfg!(test) { 3 } else { 64 };

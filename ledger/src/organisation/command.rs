@@ -12,7 +12,7 @@ use super::own_erasures::OwnErasure;
 use super::partners::PartnerChange;
 use super::quotas::QuotaChange;
 use super::restoring::RestorePart;
-use super::sinks::{SinkId, Unwritten};
+use super::sinks::{Archived, SinkId, Unwritten};
 use super::txns::{ProducerEpoch, TxnCommand, TxnError};
 use super::users::{UserChange, UserOutcome};
 use crate::state_machine::home::{HomeAnswer, HomeCommand};
@@ -79,6 +79,8 @@ pub enum Command {
     Sink((SinkId, Option<Unwritten>)),
     /// Erases the organisation's own copies of some batches. Needs rules 0.4, or that the organisation has been removed.
     EraseOwn(OwnErasure),
+    /// A receipt archive reports how far it has come, or has been removed. Needs rules 0.4.
+    ReceiptArchive((SinkId, Option<Archived>)),
 }
 codec_enum!(Command {
     1 => CommitOffsets(it),
@@ -108,6 +110,7 @@ codec_enum!(Command {
     42 => NoteTopics(it),
     43 => SkipProducerIds(it),
     44 => Sink(it),
+    45 => ReceiptArchive(it),
     50 => EraseOwn(it),
 });
 
@@ -248,7 +251,7 @@ pub enum Answer {
     AccessKeys(KeyOutcome),
     /// The change about partners is in force.
     Partners,
-    /// The sink's report is in force.
+    /// The report of a sink or a receipt archive is in force.
     Sink,
     /// Whether the erasure is recorded. It is not if the partition has too many.
     ErasedOwn(bool),

@@ -1,9 +1,11 @@
-//! Which files the organisation's sinks may still have to write. All its nodes keep those, since any may have pulled them.
+//! What the organisation's sinks and receipt archives may still have to write. All its nodes keep that, since any may have pulled it.
+//!
+//! A sink lists files, because it writes them in any order. A receipt archive follows the ledgers, and names a [`Mark`] in each.
 
 use super::Organisation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use waybill_types::{NodeId, Offset, TopicId, codec_struct};
+use waybill_types::{Height, LedgerId, NodeId, Offset, TopicId, codec_struct};
 
 /// How many single files are listed for one sink.
 const EARLIER_MAX: usize = 1024;
@@ -43,7 +45,41 @@ impl Unwritten {
     }
 }
 
+/// What each receipt archive has last reported, by its node and a hash of its path.
+pub type ReceiptArchives = BTreeMap<SinkId, Archived>;
+
+/// How far a receipt archive has come. As a report, it has only the marks that have moved.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Archived {
+    /// Whether it takes content, so that payloads wait for it, and not only cuts.
+    pub has_content: bool,
+    /// It has yet to begin with any other ledger.
+    pub marks: BTreeMap<LedgerId, Mark>,
+}
+codec_struct!(Archived { has_content, marks });
+
+/// A state of a ledger. An archive that has passed it needs nothing that the ledger had removed by then.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Mark {
+    /// The last block.
+    pub height: Height,
+    /// The first leaf after it.
+    pub tree_size: u64,
+    /// The first offset after it.
+    pub next_offset: Offset,
+    /// Its time, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The log start, or the highest offset if the topic was deleted.
+    pub deleted_before: Offset,
+}
+codec_struct!(Mark { height, tree_size, next_offset, time_ms, deleted_before });
+
 impl Organisation {
+    /// The receipt archives of all nodes, also of those that have left.
+    pub fn receipt_archives(&self) -> Arc<ReceiptArchives> {
+        self.state.read().receipt_archives.clone()
+    }
+
     /// The sinks of all nodes, also of those that have left.
     pub fn sinks(&self) -> Arc<Sinks> {
         self.state.read().sinks.clone()
@@ -66,5 +102,10 @@ mod tests {
         let mut state = State::new(1, Default::default());
         state.sinks = Arc::new([((NodeId(1), 7), unwritten)].into());
         assert_eq!(State::from_bytes(&state.to_bytes()).unwrap().sinks, state.sinks);
+
+        let marks = [(LedgerId::new(TopicId([1; 16]), 2), Mark { height: 3, ..Mark::default() })].into();
+        state.receipt_archives = Arc::new([((NodeId(1), 8), Archived { has_content: true, marks })].into());
+        let restored = State::from_bytes(&state.to_bytes()).unwrap();
+        assert_eq!((restored.sinks, restored.receipt_archives), (state.sinks, state.receipt_archives));
     }
 }

@@ -15,7 +15,7 @@ use super::names::Names;
 use super::own_erasures::OwnErasures;
 use super::partners::Partners;
 use super::quotas::Quotas;
-use super::sinks::Sinks;
+use super::sinks::{ReceiptArchives, Sinks};
 use super::txns::{AddToTxn, ProducerEpoch, TxnCommand, TxnError, TxnOffsets, TxnStep, Txns};
 use super::users::Users;
 use super::{
@@ -48,6 +48,7 @@ const WITH_PARTNERS: u8 = 13;
 const WITH_GROUP_TOPICS: u8 = 14;
 const WITH_SINKS: u8 = 15;
 const WITH_OWN_ERASURES: u8 = 16;
+const WITH_RECEIPT_ARCHIVES: u8 = 17;
 
 /// Limits on an organisation's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +108,7 @@ pub(super) struct State {
     pub(super) partners: Arc<Partners>,
     pub(super) sinks: Arc<Sinks>,
     pub(super) own_erasures: Arc<OwnErasures>,
+    pub(super) receipt_archives: Arc<ReceiptArchives>,
     pub(super) gateways: Gateways,
     pub(super) leaders: Leaders,
     pub(super) quotas: Quotas,
@@ -135,6 +137,7 @@ impl State {
             partners: Arc::default(),
             sinks: Arc::default(),
             own_erasures: Arc::default(),
+            receipt_archives: Arc::default(),
             gateways: Gateways::default(),
             leaders: Leaders::default(),
             quotas: Quotas::default(),
@@ -150,7 +153,9 @@ impl State {
     }
 
     fn snapshot_version(&self) -> u8 {
-        if !self.own_erasures.is_empty() {
+        if !self.receipt_archives.is_empty() {
+            WITH_RECEIPT_ARCHIVES
+        } else if !self.own_erasures.is_empty() {
             WITH_OWN_ERASURES
         } else if !self.sinks.is_empty() {
             WITH_SINKS
@@ -248,6 +253,18 @@ impl State {
                     Some(unwritten) => sinks.insert(id, unwritten),
                     None => sinks.remove(&id),
                 };
+                Ok(Answer::Sink)
+            }
+            Command::ReceiptArchive((id, report)) => {
+                let archives = Arc::make_mut(&mut self.receipt_archives);
+                match report {
+                    Some(report) => {
+                        let archived = archives.entry(id).or_default();
+                        archived.has_content = report.has_content;
+                        archived.marks.extend(report.marks);
+                    }
+                    None => _ = archives.remove(&id),
+                }
                 Ok(Answer::Sink)
             }
             Command::AccessKeys(change) => {
@@ -484,12 +501,15 @@ impl Codec for State {
         if version >= WITH_OWN_ERASURES {
             self.own_erasures.encode(out);
         }
+        if version >= WITH_RECEIPT_ARCHIVES {
+            self.receipt_archives.encode(out);
+        }
     }
 
     /// Snapshots do not include the limits. The node that installs one keeps its own.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (magic, version) = <([u8; 7], u8)>::decode(input)?;
-        if magic != MAGIC || !(1..=WITH_OWN_ERASURES).contains(&version) {
+        if magic != MAGIC || !(1..=WITH_RECEIPT_ARCHIVES).contains(&version) {
             return Err(DecodeError::Invalid("not a snapshot of an organisation ledger, or an unsupported version"));
         }
         let mut state = State::new(u16::decode(input)?, Limits::default());
@@ -551,6 +571,9 @@ impl Codec for State {
         }
         if version >= WITH_OWN_ERASURES {
             state.own_erasures = Codec::decode(input)?;
+        }
+        if version >= WITH_RECEIPT_ARCHIVES {
+            state.receipt_archives = Codec::decode(input)?;
         }
         Ok(state)
     }

@@ -30,6 +30,7 @@ mod receipts;
 mod recovery;
 mod routes;
 mod rules;
+mod statements;
 mod takeovers;
 mod unpulled;
 

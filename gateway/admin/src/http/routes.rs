@@ -7,7 +7,7 @@ use super::{
     AccessChange, BACKUP_PATH, BackedUp, Confirming, Deciding, DeliveryCommand, Erasing, Expecting, Founding, GivingUp,
     HoldCommand, Installing, InvitationCommand, Planned, ProposalCommand, Recovering, Unbinding, access, alerts, audit,
     backups, contracts, delivery, detector, erasures, events, health, losses, metrics, network, partner_holds,
-    proposals, receipts, rules, takeovers, unpulled,
+    proposals, receipts, rules, statements, takeovers, unpulled,
 };
 use crate::commands::{AdminCommand, PartnerCommand};
 use crate::partners::Partner;
@@ -19,7 +19,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_tasks::BoxFuture;
 
 /// The body of a 404.
-pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/cards, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/partners, /v1/network, /v1/proposals, /v1/rules, /v1/status, /v1/takeovers, /v1/unpulled/ORG";
+pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/cards, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/partners, /v1/network, /v1/proposals, /v1/rules, /v1/statement, /v1/status, /v1/takeovers, /v1/unpulled/ORG";
 
 /// One method at one path.
 pub struct Route {
@@ -76,6 +76,7 @@ pub fn routes() -> Vec<Route> {
         get("/events", HttpPort, events::stream),
         get("/v1/receipts/{topic}", Topics, receipts::of_range),
         get("/v1/receipts/{topic}/{partition}/{offset}", Topics, receipts::of_offset),
+        get("/v1/statement", Topics, statements::send),
         get("/v1/forks/{topic}/{partition}", Topics, receipts::of_fork),
         get("/v1/audit", Topics, audit::deliveries),
         get("/v1/audit/{topic}", Topics, audit::deliveries),

@@ -97,12 +97,30 @@ pub async fn own_copies(
     entries: &[Arc<BatchEntry>],
     deadline: Instant,
 ) -> Result<Vec<Option<OwnBatch>>, Refusal> {
+    copies_of(exchange, entries, |entry| entry.file().is_none() || entry.is_manifest(), deadline).await
+}
+
+/// Like [`own_copies`], with the chunks and notes of files too.
+pub(crate) async fn own_pieces(
+    exchange: &Exchange,
+    entries: &[Arc<BatchEntry>],
+    deadline: Instant,
+) -> Result<Vec<Option<OwnBatch>>, Refusal> {
+    copies_of(exchange, entries, |_| true, deadline).await
+}
+
+async fn copies_of(
+    exchange: &Exchange,
+    entries: &[Arc<BatchEntry>],
+    is_wanted: fn(&BatchEntry) -> bool,
+    deadline: Instant,
+) -> Result<Vec<Option<OwnBatch>>, Refusal> {
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(Vec::new()) };
     let (node, connector) = (&exchange.ledgers.consensus, exchange.connector.as_ref().ok_or(Refusal::TopicDenied)?);
     let erased = || Erased::within(node, first.ledger, first.base_offset..=last.last_offset()).map_err(internal);
 
     let (before, mut permits) = (erased()?, Vec::new());
-    for entry in entries.iter().filter(|entry| entry.file().is_none() || entry.is_manifest()) {
+    for entry in entries.iter().filter(|entry| is_wanted(entry)) {
         permits.extend(own_batches::permit(node, entry, &before).map_err(internal)?);
     }
     let payloads = connector.own_copies(&permits, deadline).await;

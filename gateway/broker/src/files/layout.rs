@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use waybill_ledger::manifest::Metadata;
 use waybill_ledger::partition::Reader;
+use waybill_types::files::Chunk;
 use waybill_types::merkle::{Frontier, leaf_hash};
 use waybill_types::{Digest, Height, Offset};
 
@@ -54,6 +55,21 @@ pub(super) enum Note {
     Layout(Vec<Run>),
 }
 
+/// The runs of a file by their writers, each with its place among them.
+pub(super) struct Places(HashMap<u64, (usize, Run)>);
+
+impl Places {
+    pub fn new(runs: &[Run]) -> Self {
+        Places(runs.iter().enumerate().map(|(place, run)| (run.writer, (place, *run))).collect())
+    }
+
+    /// What a chunk is sorted by, if it belongs to the file.
+    pub fn of(&self, chunk: Chunk) -> Option<(usize, u32)> {
+        let (place, run) = self.0.get(&chunk.writer)?;
+        (chunk.index.checked_sub(run.first)? < run.count).then_some((*place, chunk.index))
+    }
+}
+
 /// Where a file's bytes are.
 #[derive(Debug)]
 pub(super) struct Layout {
@@ -66,16 +82,15 @@ pub(super) struct Layout {
 impl Layout {
     /// Looks the chunks up on the ledger. Of two with one position the first counts, so a later one changes nothing.
     pub async fn find(reader: &Reader, file: Offset, runs: &[Run]) -> Result<Self, FileError> {
-        let places: HashMap<u64, usize> = runs.iter().enumerate().map(|(place, run)| (run.writer, place)).collect();
+        let places = Places::new(runs);
         let count: u64 = runs.iter().map(|run| u64::from(run.count)).sum();
         let (mut found, mut pieces) = (BTreeMap::new(), reader.pieces([file], Height::MAX));
         while (found.len() as u64) < count {
             for entry in pieces.next().ok_or(FileError::Mismatch)?? {
                 if let Some(chunk) = entry.chunk()
-                    && let Some(&place) = places.get(&chunk.writer)
-                    && chunk.index.checked_sub(runs[place].first).is_some_and(|index| index < runs[place].count)
+                    && let Some(place) = places.of(chunk)
                 {
-                    found.entry((place, chunk.index)).or_insert((entry.base_offset, chunk, entry.send.commitment));
+                    found.entry(place).or_insert((entry.base_offset, chunk, entry.send.commitment));
                 }
             }
             tokio::task::coop::consume_budget().await;

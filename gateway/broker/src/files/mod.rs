@@ -21,6 +21,7 @@
 //! | `follower`, `catalogue` | which file each name stands for |
 //! | `checking` | reading partners' files whole, and signing for them |
 //! | `sinks` | reading dropped files, and signing for what is written |
+//! | `own_content` | reading a file that we have sent or signed for, without its topic |
 //! | `expiry` | alerts for files that expire undelivered |
 //! | `upkeep` | dropping what is replaced, expired or abandoned |
 //! | `log` | one topic's state at this node, and reading its batches |
@@ -40,6 +41,7 @@ mod folders;
 mod follower;
 mod layout;
 mod log;
+mod own_content;
 mod removal;
 mod rewriting;
 mod siblings;
@@ -60,6 +62,7 @@ pub use error::FileError;
 pub use file::{Content, File};
 pub use folders::{Event, SinkView, SourceView, Stage};
 pub use layout::{Description, PARTS_MAX, Part};
+pub use own_content::OwnContent;
 pub use removal::Erased;
 pub use topic::{Condition, FileTopic};
 pub use upload::{Commit, Upload};

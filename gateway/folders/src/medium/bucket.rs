@@ -97,6 +97,14 @@ impl Bucket {
         }
     }
 
+    /// The last parts of the names of the objects and prefixes directly below a folder, which is the root if it is empty.
+    pub(crate) async fn children(&self, folder: &str) -> io::Result<Vec<String>> {
+        let prefix = if folder.is_empty() { self.prefix.clone() } else { self.key(folder)? };
+        let listed = self.ask(self.store.list_with_delimiter(Some(&prefix))).await?;
+        let keys = listed.objects.iter().map(|object| &object.location).chain(&listed.common_prefixes);
+        Ok(keys.filter_map(Path::filename).map(str::to_owned).collect())
+    }
+
     pub(crate) async fn stamp(&self, name: &str) -> io::Result<Stamp> {
         Ok(stamp_of(&self.ask(self.store.head(&self.key(name)?)).await?))
     }

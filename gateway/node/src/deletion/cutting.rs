@@ -1,5 +1,6 @@
 //! Cuts this node's ledgers as `ledger.retention` says.
 
+use crate::unarchived;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +27,8 @@ pub async fn follow(
     retention: Duration,
     events_limit: Option<CutLimit>,
 ) {
-    // Only the organisation's ledger knows whether events are collected.
-    while events_limit.is_some() && node.organisation_barrier(LOOK_EVERY_MIN).await.is_err() {
+    // Only the organisation's ledger knows whether events are collected, and how far the receipt archives are.
+    while node.organisation_barrier(LOOK_EVERY_MIN).await.is_err() {
         tokio::time::sleep(LOOK_EVERY_MIN).await;
     }
     node.time().first_look().await;
@@ -53,6 +54,7 @@ async fn cut(
     events_limit: Option<CutLimit>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let time_ms = events_limit.map_or(Ok(u64::MAX), |limit| limit(node, ledger))?.min(time_ms);
+    let time_ms = time_ms.min(unarchived::cut_limit_ms(node, ledger));
     let offset = connector.map_or(Ok(Some(Offset::MAX)), |it| it.progress().removed.read(ledger))?.unwrap_or(0);
     loop {
         let node = node.clone();

@@ -50,6 +50,7 @@ pub use status::{Copying, Refusing, Shortfall, Status, mark_if_new};
 use crate::deletion::cleaner::{self, CleanError, Outdated};
 use crate::received::Origin;
 use crate::retry::Retry;
+use crate::unarchived;
 use lane::Lane;
 use parking_lot::Mutex;
 use source::Source;
@@ -66,6 +67,7 @@ use waybill_connector::{Connector, Lack, Removal};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::global::Heard;
+use waybill_ledger::organisation::sinks::Mark;
 use waybill_ledger::partition::ReadError;
 use waybill_ledger::receipt::SourceError;
 use waybill_ledger::state_machine::Erasure;
@@ -119,7 +121,7 @@ pub struct Reconciler {
     is_counted: watch::Sender<bool>,
     /// Until when pulling ahead waits for that.
     counted_by: Instant,
-    /// Whether the node has learned since its start what sinks have yet to write.
+    /// Whether the node has learned since its start what sinks and receipt archives have yet to write.
     knows_sinks: AtomicBool,
     /// Held while a note of kept files changes, which the scrub does too.
     noting_kept: Mutex<()>,
@@ -452,7 +454,12 @@ impl<'a> Work<'a> {
 
     async fn replace(self, source: &Source, state: &mut cleaner::Replacements) -> Result<bool, StepError> {
         let Some(replica) = source.replica() else { return Ok(true) };
-        Ok(self.log(replica).replace_copies(state, &self.all.replacing, self.all.keeps_erased.is_some()).await?)
+        let archived = match self.all.knows_sinks.load(Ordering::Acquire) {
+            true => unarchived::content_mark(self.node, self.ledger),
+            false => Some(Mark::default()),
+        };
+        let keeps_erased = self.all.keeps_erased.is_some();
+        Ok(self.log(replica).replace_copies(state, &self.all.replacing, keeps_erased, archived).await?)
     }
 
     fn log(self, replica: &'a ReplicaHandle) -> cleaner::Log<'a> {

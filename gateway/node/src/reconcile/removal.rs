@@ -1,12 +1,14 @@
 //! Removes the payloads that no ledger retains: those before a partition's log start, and those of deleted topics.
 //!
-//! That happens after the topic's `file.delete.delay.ms`: consumers and partners may be reading them. Their bytes go when that is
-//! cheap, unless some of the records were erased, or may have been without this node hearing of it.
+//! That happens after the topic's `file.delete.delay.ms`: consumers and partners may be reading them. It also waits
+//! for the [receipt archives](crate::unarchived). Their bytes go when that is cheap, unless some of the records were erased, or may have been without this node hearing of it.
 
 use super::source::Source;
 use super::{StepError, Work};
 use crate::policy::settings::delete_delay;
+use crate::unarchived;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 use waybill_connector::store::{Disposal, Label, Labelled, Origin};
@@ -51,6 +53,10 @@ impl Work<'_> {
         if since.elapsed() < self.delay() {
             return Ok(false);
         }
+        let end = end.min(self.archived_before(source));
+        if end <= next.min(wanted - 1) || source.is_deleted && end < wanted {
+            return Ok(false);
+        }
         let _turn = self.all.disposing.acquire().await;
         if source.is_deleted
             && let Some(pending) = self.connector.pending_rewrite(self.ledger)?
@@ -85,6 +91,25 @@ impl Work<'_> {
         notes.write(self.ledger, &next)?;
         *state = State { due: None, removed_before: Some(next), ..*state };
         Ok(offsets.end == wanted)
+    }
+
+    /// The offset before which no receipt archive needs the deleted payloads any more.
+    fn archived_before(self, source: &Source) -> Offset {
+        if !self.all.knows_sinks.load(Ordering::Acquire) {
+            return 0;
+        }
+        match unarchived::content_mark(self.node, self.ledger) {
+            None => Offset::MAX,
+            // No further blocks come, so an archive would never learn of the deletions that we have only heard of.
+            Some(mark)
+                if source.replica().is_none()
+                    && !source.is_deleted
+                    && mark.height >= self.node.global().whole_height(self.ledger) =>
+            {
+                Offset::MAX
+            }
+            Some(mark) => mark.deleted_before,
+        }
     }
 
     /// Destroys the payloads at these deleted offsets that only their labels tell of: our copy of the ledger is cut there, or ends

@@ -88,7 +88,7 @@ pub fn export_content(
 }
 
 impl Exported {
-    fn add(&mut self, story: &Story, opened: Option<&Opened>) -> Result<(), ExportError> {
+    pub(super) fn add(&mut self, story: &Story, opened: Option<&Opened>) -> Result<(), ExportError> {
         let records = opened.map(|opened| opened.content(story)).transpose()?.map_or(0, |content| content.count());
         self.records += records;
         self.without_content += story.last_offset.abs_diff(story.offset) + 1 - records;

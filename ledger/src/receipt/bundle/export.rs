@@ -3,7 +3,7 @@
 use super::certified::Extract;
 use super::frames::{FRAME_BYTES_MAX, FrameWriter, TITLE};
 use super::verify::{CLAIMS_MAX, Verifier};
-use super::{Certified, Claim, Head, Section};
+use super::{Certified, Claim, Exported, Head, Section};
 use crate::evidence::signed_batches;
 use crate::global::{GlobalLedger, KnownTopic, LedgerView, Span};
 use crate::receipt::carried::Carried;
@@ -54,17 +54,19 @@ pub fn export_bundle(
     global: &GlobalLedger,
     selection: &Selection,
     mut write: impl FnMut(Vec<u8>) -> Result<(), SourceError>,
-) -> Result<(), ExportError> {
+) -> Result<Exported, ExportError> {
     let known = global.topic(&selection.topic).ok_or_else(|| ExportError::UnknownTopic(selection.topic.clone()))?;
     let mut cursors = Cursor::all(global, &known, selection)?;
     let mut writer = Writer::new(global, &known, &cursors, TITLE)?;
+    let mut exported = Exported::default();
     for cursor in &mut cursors {
         while let Some(section) = cursor.next_section()? {
-            writer.section(section)?;
+            writer.section(section)?.iter().try_for_each(|story| exported.add(story, None))?;
             write(writer.frames.take())?;
         }
     }
-    Ok(write(writer.finish(selection, &cursors)?)?)
+    write(writer.finish(selection, &cursors)?)?;
+    Ok(exported)
 }
 
 /// Verifies the head and the sections, and frames them.

@@ -44,7 +44,7 @@ impl Listed {
         let name = selection.topic.clone();
         let selection = Selection { topic: topic.to_string(), ..selection };
         match export_bundle(global, &selection, |bytes| io.write(bytes)) {
-            Ok(()) => Ok(Exported::default()),
+            Ok(_) => Ok(Exported::default()),
             Err(ExportError::AtHome(_)) => Err(ExportError::AtHome(name)),
             Err(error) => Err(error),
         }

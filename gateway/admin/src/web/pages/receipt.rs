@@ -82,6 +82,7 @@ fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
             bytes.extend(piece);
             Ok(())
         })
+        .map(drop)
     };
     exported.map_err(|error| format!("There is no receipt: {error}.").replace(&id.to_string(), &named.name))?;
     // Names of topics have only letters, digits and `._-`.

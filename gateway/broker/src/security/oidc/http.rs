@@ -74,7 +74,7 @@ impl Http {
     }
 
     /// Requests are rare, so each has a client of its own. Making one may read the system's authorities.
-    async fn client(self, url: &Url) -> Result<Client, String> {
+    pub async fn client(self, url: &Url) -> Result<Client, String> {
         waybill_identity::install_tls_provider();
         let mut client = Client::builder().redirect(redirect::Policy::none()).timeout(TIMEOUT).user_agent("waybill");
         if is_local(url) {
@@ -111,7 +111,7 @@ pub fn error_code(text: &str) -> String {
 }
 
 /// Formats the error with its causes, since reqwest's own message says only that the request failed.
-pub(crate) fn reason(error: reqwest::Error) -> String {
+pub fn reason(error: reqwest::Error) -> String {
     let error = error.without_url();
     let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")

@@ -27,7 +27,7 @@ mod schedule;
 
 use crate::policy::settings::{Compaction, compaction};
 use crate::retry::Retry;
-use crate::siblings;
+use crate::{siblings, unarchived};
 use parking_lot::Mutex;
 pub(crate) use replace::Replacements;
 use schedule::Compacted;
@@ -200,7 +200,9 @@ impl Log<'_> {
         // Compaction goes by the age of batches and tombstones.
         let Some(now_ms) = self.node.time().certain_ms() else { return Ok(()) };
         let retries = !state.compacting.is_waiting();
-        if let Some(pass) = compacted.due(reader, &settings, retries, now_ms)? {
+        let archived = unarchived::content_mark(self.node, self.replica.ledger);
+        let archived_before = archived.map_or(Offset::MAX, |mark| mark.next_offset);
+        if let Some(pass) = compacted.due(reader, &settings, retries, now_ms, archived_before)? {
             let done = self.compact(pass).await?;
             compacted.note(pass, done, settings.delete_retention_ms, self.node.clock().now_ms());
             state.compacting.note(done.redo_from.is_none(), began, COMPACTING_RETRY_MAX);

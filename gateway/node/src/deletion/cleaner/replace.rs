@@ -21,7 +21,9 @@ use waybill_connector::evidence::receive_digest;
 use waybill_connector::store::Disposal;
 use waybill_connector::{DeliverError, Holding, Lack, Removal};
 use waybill_ledger::findings::{self, Finding, Subject};
+use waybill_ledger::organisation::sinks::Mark;
 use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::receipt::Level;
 use waybill_ledger::state_machine::ReadPermit;
 use waybill_tasks::spawn_blocking;
 use waybill_types::entry::ReceiveAgain;
@@ -58,6 +60,8 @@ struct Replacing<'a> {
     log: Log<'a>,
     cursor: &'a Cursor,
     keeps_erased: bool,
+    /// Its next offset is lowered to the first batch that waits for it.
+    archived: Option<Mark>,
     check: Check,
     /// Connectors that did not answer in time: they are not asked again.
     away: HashSet<NodeId>,
@@ -72,12 +76,14 @@ type Held = (Arc<BatchEntry>, Holding);
 
 impl Log<'_> {
     /// Replaces our copies of the batches that were rewritten since the last call, and of those that had to wait. True if none is
-    /// left. With `keeps_erased`, copies that have erased records stay in the stores.
+    /// left. With `keeps_erased`, copies that have erased records stay in the stores. Other copies of partners' batches stay until
+    /// the receipt archives have them, which are at `archived`.
     pub(crate) async fn replace_copies(
         self,
         state: &mut Replacements,
         turns: &Semaphore,
         keeps_erased: bool,
+        archived: Option<Mark>,
     ) -> Result<bool, CleanError> {
         let (reader, notes) = (&self.replica.reader, &self.connector.progress().replaced);
         let mut cursor = match &state.cursor {
@@ -113,6 +119,7 @@ impl Log<'_> {
             log: self,
             cursor: &cursor,
             keeps_erased,
+            archived,
             check,
             away: HashSet::new(),
             salts: BTreeMap::new(),
@@ -183,6 +190,10 @@ impl Replacing<'_> {
         let pulls_ahead = holds::pulls_ahead(log.node, log.replica);
         let is_lazy = holds::pulls_lazily(log.node, log.replica.ledger);
         for (entry, holding) in held {
+            if self.waits_for_archive(&entry)? {
+                self.postponed.push(entry.base_offset);
+                continue;
+            }
             let is_full = entry.sender != *log.node.org() && log.connector.tally().room(&entry.sender) == 0;
             match log.permit(&entry).filter(|_| pulls_ahead && !is_full || entry.sender == *log.node.org()) {
                 Some(permit) if entry.sender == *log.node.org() => {
@@ -204,6 +215,18 @@ impl Replacing<'_> {
         log.outdated.add(log.replica.ledger, outdated.map(|(permit, _)| permit.entry().base_offset));
         self.accept(own).await?;
         self.compare(partners).await
+    }
+
+    /// Whether a receipt archive may still need our copy of a partner's batch. All later ones then wait too, so that no tombstone goes
+    /// before its value. An erasure never waits.
+    fn waits_for_archive(&mut self, entry: &BatchEntry) -> Result<bool, CleanError> {
+        let Log { node, replica, .. } = self.log;
+        let Some(archived) = self.archived.as_mut().filter(|_| entry.sender != *node.org()) else { return Ok(false) };
+        let signed = node.global().stated(entry.ledger, Level::Received, node.org(), entry.last_offset())?;
+        if signed.is_some_and(|signed| signed.leaf_index >= archived.tree_size) {
+            archived.next_offset = archived.next_offset.min(entry.base_offset);
+        }
+        Ok(entry.base_offset >= archived.next_offset && replica.reader.erasures().newest_in(entry) == 0)
     }
 
     /// Pulls the new payloads of partners' batches, and passes them to the check with our copies. Each comes with our copy's place.

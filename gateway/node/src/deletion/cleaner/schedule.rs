@@ -48,16 +48,18 @@ pub(super) struct Done {
 }
 
 impl Compacted {
-    /// The pass that is due now, if any. Work left over from the last pass counts only if `retries` is set.
+    /// The pass that is due now, if any. Work left over from the last pass counts only if `retries` is set. The batches from
+    /// `archived_before` on stay as they are.
     pub fn due(
         &self,
         reader: &Reader,
         settings: &Compaction,
         retries: bool,
         now_ms: u64,
+        archived_before: Offset,
     ) -> Result<Option<Pass>, ReadError> {
         let overdue_before = first_younger_than(reader, settings.max_lag_ms, now_ms)?;
-        let end = cleanable_end(reader, settings, now_ms)?;
+        let end = cleanable_end(reader, settings, now_ms)?.min(archived_before);
         let dirty = self.end.max(reader.log_start_offset());
         let is_dirty = end > dirty && {
             let from_dirty = reader.bytes_sent_from(dirty)?;

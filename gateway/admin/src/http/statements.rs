@@ -1,0 +1,62 @@
+//! `/v1/statement?partner=ORG&month=2027-01` is a statement.
+//!
+//! It has several files. So the response is a series of pieces: a file's name and its next bytes, each after its length as a `u32`.
+
+use super::call::Call;
+use super::query::pairs;
+use crate::reply::{Refused, Reply, typed};
+use axum::body::Body;
+use bytes::Bytes;
+use futures_util::{TryStreamExt, stream};
+use tokio::sync::{Semaphore, mpsc};
+use waybill_ledger::receipt::SourceError;
+use waybill_ledger::statement::{self, Month, Query};
+use waybill_node::ledgers::Ledgers;
+use waybill_tasks::{block_on, spawn_blocking};
+
+/// Each holds a thread and a receipt.
+static RUNNING: Semaphore = Semaphore::const_new(4);
+
+pub(super) async fn send(call: Call) -> Reply {
+    let query = query(call.ledgers(), call.query())?;
+    let busy =
+        |_| Refused(axum::http::StatusCode::SERVICE_UNAVAILABLE, "the node is busy with other statements".into());
+    let turn = RUNNING.try_acquire().map_err(busy)?;
+    let node = call.ledgers().consensus.clone();
+    let (sender, mut pieces) = mpsc::channel(1);
+    spawn_blocking("http-request", move || {
+        let _turn = turn;
+        let mut send = |name: &str, bytes: Vec<u8>| -> Result<(), SourceError> {
+            let length = |part: &[u8]| (part.len() as u32).to_be_bytes();
+            let piece = [&length(name.as_bytes()), name.as_bytes(), &length(&bytes), &bytes].concat();
+            block_on(sender.send(Ok(Bytes::from(piece)))).map_err(|_| "the client disconnected".into())
+        };
+        let replica_of = |ledger| node.replica(ledger).map(|replica| replica.reader);
+        if let Err(error) = statement::write(node.global(), &query, &replica_of, &mut send) {
+            let _ = block_on(sender.send(Err(error)));
+        }
+    });
+    let pieces = stream::poll_fn(move |context| pieces.poll_recv(context));
+    let pieces = pieces.inspect_err(|error| tracing::warn!(%error, "aborted a statement"));
+    typed("application/octet-stream", Body::from_stream(pieces))
+}
+
+fn query(ledgers: &Ledgers, query: &str) -> Result<Query, Refused> {
+    let (mut partner, mut month) = (None, None);
+    for (name, value) in pairs(query) {
+        match name {
+            "partner" => partner = Some(value),
+            "month" => {
+                month = Some(value.parse::<Month>().map_err(|what| Refused::bad_request(format!("month: {what}")))?)
+            }
+            _ => return Err(Refused::bad_request(format!("{name}: unknown parameter; use partner and month"))),
+        }
+    }
+    let (partner, month) = partner.zip(month).ok_or_else(|| Refused::bad_request("partner and month are needed"))?;
+    if partner == ledgers.org.as_str() {
+        return Err(Refused::bad_request(format!("this is a node of {partner}: name the other organisation")));
+    }
+    let known = ledgers.system().roster().organisations_ever().find(|org| org.as_str() == partner).cloned();
+    let partner = known.ok_or_else(|| Refused::bad_request(format!("{partner} has never been in the network")))?;
+    Ok(Query { org: ledgers.org.clone(), partner, month, now_ms: ledgers.now_ms() })
+}

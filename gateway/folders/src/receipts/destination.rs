@@ -1,0 +1,261 @@
+//! The archive's folder or bucket. A file appears whole, and is durable when its write returns.
+//!
+//! The archive is known by its `genesis.json`. Without that it counts as away, so nothing is written below an empty mount point.
+
+use crate::medium::bucket::Bucket;
+use crate::medium::folder::Folder;
+use crate::medium::{self, Medium, unless_absent};
+use crate::mounts;
+use crate::root::{Place, Root, is_temporary};
+use crate::settings::ReceiptArchiveSettings;
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::path::Path as Key;
+use object_store::{MultipartUpload, ObjectStoreExt};
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use waybill_broker::broker::Broker;
+use waybill_broker::files::PARTS_MAX;
+use waybill_ledger::genesis::Agreement;
+use waybill_storage::files::DiskSpace;
+use waybill_tasks::blocking;
+use waybill_types::{Digest, NetworkId, NodeId};
+
+pub(super) const GENESIS_FILE: &str = "genesis.json";
+const README: &str = include_str!("README.txt");
+const PART_BYTES_MIN: u64 = 8 << 20;
+/// On the disk of `data.dir`, the archive leaves a tenth to the node, up to this much.
+const LEFT_FREE_BYTES_MAX: u64 = 2 << 30;
+
+pub(super) struct Destination {
+    medium: Medium,
+    mount: Option<PathBuf>,
+    /// The node's own genesis file.
+    genesis: PathBuf,
+    network: NetworkId,
+    node: NodeId,
+    data_dir: PathBuf,
+}
+
+/// A file that is being written.
+pub(super) enum NewFile {
+    InFolder {
+        file: Arc<File>,
+        temporary: Place,
+        root: Root,
+        name: String,
+    },
+    InBucket {
+        bucket: Arc<Bucket>,
+        key: Key,
+        upload: Option<Box<dyn MultipartUpload>>,
+        part: Vec<u8>,
+        part_bytes: usize,
+    },
+}
+
+impl Destination {
+    pub fn new(settings: &ReceiptArchiveSettings, broker: &Broker) -> Self {
+        Destination {
+            medium: settings.medium.clone(),
+            mount: settings.mount.clone(),
+            genesis: settings.genesis.clone(),
+            network: broker.ledgers.consensus.global().genesis().network_id(),
+            node: broker.ledgers.node,
+            data_dir: broker.dir.clone(),
+        }
+    }
+
+    /// Whether an archive is there. Creates the folder, unless its disk is away.
+    pub async fn is_begun(&self) -> io::Result<bool> {
+        if let Medium::Folder(folder) = &self.medium {
+            let (folder, mount) = (folder.clone(), self.mount.clone());
+            blocking(move || create(&folder, mount)).await?;
+        }
+        let Some(text) = unless_absent(self.read(GENESIS_FILE).await)? else { return Ok(false) };
+        let parsed = blocking(move || Agreement::parse(&String::from_utf8_lossy(&text))).await;
+        match parsed.map_err(|error| io::Error::other(format!("its {GENESIS_FILE} cannot be read: {error}")))? {
+            found if found.genesis.network_id() == self.network => Ok(true),
+            _ => Err(io::Error::other(format!("its {GENESIS_FILE} is of another network: choose another path"))),
+        }
+    }
+
+    /// Writes what a reader needs besides the receipts.
+    pub async fn begin(&self) -> io::Result<()> {
+        let path = self.genesis.clone();
+        let genesis = blocking(move || Agreement::load(&path)).await.map_err(io::Error::other)?.to_json();
+        for (name, text) in [("README.txt", README.to_owned()), (GENESIS_FILE, genesis)] {
+            let mut file = self.new_file(name, text.len() as u64, false).await?;
+            file.write(vec![text.into()]).await?;
+            file.finish().await?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless the archive is there.
+    pub async fn check(&self) -> io::Result<()> {
+        if let Some(mount) = self.mount.clone() {
+            blocking(move || mounts::require(&mount)).await?;
+        }
+        unless_absent(self.medium.stamp(&GENESIS_FILE.into()).await)?.map(drop).ok_or_else(away)
+    }
+
+    /// The names of the files and folders in a folder, which is the root if it is empty. They are sorted.
+    pub async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        let mut names = match &self.medium {
+            Medium::Folder(root) => {
+                let folder = folder.to_owned();
+                root.with_root(move |root| root.descend(&folder)?.entries()).await?
+            }
+            Medium::Bucket(bucket) => bucket.children(folder).await?,
+        };
+        names.retain(|name| !is_temporary(name));
+        names.sort();
+        Ok(names)
+    }
+
+    pub async fn sha256(&self, name: &str) -> io::Result<Digest> {
+        let name: Arc<str> = name.into();
+        let stamp = self.medium.stamp(&name).await?;
+        medium::sha256(self.medium.content(&name, stamp, 0), stamp.size).await
+    }
+
+    pub async fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
+        let mut file = self.create(name, bytes.len() as u64).await?;
+        match file.write(vec![bytes]).await {
+            Ok(()) => file.finish().await,
+            Err(error) => {
+                file.abandon().await;
+                Err(error)
+            }
+        }
+    }
+
+    pub async fn create(&self, name: &str, size: u64) -> io::Result<NewFile> {
+        self.new_file(name, size, true).await
+    }
+
+    async fn new_file(&self, name: &str, size: u64, needs_genesis: bool) -> io::Result<NewFile> {
+        let folder = match &self.medium {
+            Medium::Folder(folder) => folder,
+            Medium::Bucket(bucket) => {
+                let part_bytes = PART_BYTES_MIN.max(size.div_ceil(PARTS_MAX.into())) as usize;
+                let key = bucket.key(name)?;
+                return Ok(NewFile::InBucket {
+                    bucket: bucket.clone(),
+                    key,
+                    upload: None,
+                    part: Vec::new(),
+                    part_bytes,
+                });
+            }
+        };
+        // At most one file of each kind is unfinished, so the next replaces what a crash has left.
+        let tag = format!("node{}.{}", self.node, name.rsplit('.').next().unwrap_or_default());
+        let (name, data_dir) = (name.to_owned(), self.data_dir.clone());
+        let creating = folder.with_root(move |root| {
+            if needs_genesis {
+                unless_absent(root.find(GENESIS_FILE)?.metadata())?.ok_or_else(away)?;
+            }
+            check_room(root, &data_dir, size)?;
+            let temporary = root.temporary(&tag);
+            Ok(NewFile::InFolder { file: temporary.create()?.into(), temporary, root: root.clone(), name })
+        });
+        creating.await
+    }
+
+    async fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        let name: Arc<str> = name.into();
+        let stamp = self.medium.stamp(&name).await?;
+        Ok(self.medium.content(&name, stamp, 0).try_collect::<Vec<_>>().await?.concat())
+    }
+}
+
+impl NewFile {
+    pub async fn write(&mut self, page: Vec<Bytes>) -> io::Result<()> {
+        match self {
+            NewFile::InFolder { file, .. } => {
+                let file = file.clone();
+                blocking(move || page.iter().try_for_each(|bytes| (&*file).write_all(bytes))).await
+            }
+            NewFile::InBucket { bucket, key, upload, part, part_bytes } => {
+                page.iter().for_each(|bytes| part.extend_from_slice(bytes));
+                // Some servers want all parts but the last to be of one size.
+                while part.len() > *part_bytes {
+                    let upload = match upload {
+                        Some(upload) => upload,
+                        None => upload.insert(bucket.ask(bucket.store.put_multipart(key)).await?),
+                    };
+                    let rest = part.split_off(*part_bytes);
+                    bucket.ask(upload.put_part(std::mem::replace(part, rest).into())).await?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    pub async fn finish(self) -> io::Result<()> {
+        match self {
+            NewFile::InFolder { file, temporary, root, name } => {
+                let finishing = move || {
+                    file.sync_all()?;
+                    let place = root.make_way(&name)?;
+                    temporary.rename_over(&place)?;
+                    place.folder.sync()?;
+                    root.sync()
+                };
+                blocking(finishing).await
+            }
+            NewFile::InBucket { bucket, key, upload: None, part, .. } => {
+                bucket.ask(bucket.store.put(&key, part.into())).await.map(drop)
+            }
+            NewFile::InBucket { bucket, upload: Some(mut upload), part, .. } => {
+                bucket.ask(upload.put_part(part.into())).await?;
+                bucket.ask(upload.complete()).await.map(drop)
+            }
+        }
+    }
+
+    /// What this leaves is replaced by the next file, or removed by the bucket's lifecycle rules.
+    pub async fn abandon(self) {
+        let abandoned = match self {
+            NewFile::InFolder { temporary, .. } => blocking(move || temporary.remove()).await,
+            NewFile::InBucket { bucket, upload: Some(mut upload), .. } => bucket.ask(upload.abort()).await,
+            NewFile::InBucket { upload: None, .. } => Ok(()),
+        };
+        if let Err(error) = abandoned {
+            tracing::debug!(%error, "an unfinished file stays in the receipt archive");
+        }
+    }
+}
+
+fn create(folder: &Folder, mount: Option<PathBuf>) -> io::Result<()> {
+    mount.or_else(|| mounts::missing_above(&folder.resolved())).iter().try_for_each(|point| mounts::require(point))?;
+    // It may get content, which is not for every user of the machine.
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o770).create(&folder.path);
+    created.map_err(|error| io::Error::other(format!("{folder} cannot be created: {error}")))
+}
+
+/// Partners decide how fast the archive grows, and must not take the node's own room that way.
+fn check_room(root: &Root, data_dir: &Path, size: u64) -> io::Result<()> {
+    if root.0.metadata()?.dev() != data_dir.metadata()?.dev() {
+        return Ok(());
+    }
+    let space = DiskSpace::of(data_dir)?;
+    if space.usable_bytes.saturating_sub(size) < (space.total_bytes / 10).min(LEFT_FREE_BYTES_MAX) {
+        return Err(io::Error::new(
+            ErrorKind::StorageFull,
+            "it is on the disk of data.dir, which is nearly full: add space",
+        ));
+    }
+    Ok(())
+}
+
+fn away() -> io::Error {
+    io::Error::other(format!(
+        "the archive's {GENESIS_FILE} is not there: mount its disk or put that file back. If the archive is lost, choose a new path"
+    ))
+}

@@ -1,0 +1,269 @@
+//! The receipt archive: the receipts of all that the organisation sends or signs for, in a folder or a bucket.
+//!
+//! ```text
+//! mark each ledger -> let signatures arrive -> write what is due before the marks -> sync the cursors -> report the marks
+//! ```
+//!
+//! Our nodes [keep](waybill_node::unarchived) what lies behind the last report. So a crash at any point can repeat a receipt, and
+//! cannot leave one out. No file is ever changed or removed.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `writing` | one receipt, with its index and its files |
+//! | `days` | each day's folder, and its list of checksums |
+//! | `time_stamps` | asking an authority to sign those lists |
+//! | `destination` | writing whole files, and noticing that the archive is away |
+
+mod days;
+mod destination;
+mod time_stamps;
+mod writing;
+
+use crate::session::{Status, open_state};
+use crate::settings::ReceiptArchiveSettings;
+use crate::state::{Row, State};
+use days::Days;
+use destination::Destination;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+use waybill_broker::broker::Broker;
+use waybill_ledger::archiving::{self, Cursor};
+use waybill_ledger::findings::Check;
+use waybill_ledger::global::KnownTopic;
+use waybill_ledger::organisation::sinks::{Archived, Mark, SinkId};
+use waybill_ledger::state_machine::Topic;
+use waybill_ledger::statement::Direction;
+use waybill_node::{kept_files, unarchived};
+use waybill_tasks::{blocking, tick};
+use waybill_types::LedgerId;
+use writing::{Receipt, Setback};
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// By this age a batch usually has its readers' signatures and a countersignature, so that one receipt will do.
+const SETTLED_AFTER: Duration = Duration::from_secs(5);
+/// How long a partition waits for content or evidence that may still come. Then the archive goes on without.
+const PATIENCE: Duration = Duration::from_secs(3600);
+/// A partition that has waited for this long raises an alert.
+const ALERT_AFTER: Duration = Duration::from_secs(15);
+const MARKS_PER_REPORT: usize = 1024;
+
+/// Runs until it is cancelled.
+pub(crate) async fn drive(broker: Arc<Broker>, settings: ReceiptArchiveSettings) {
+    let archive = Archive {
+        status: Status::new(broker.clone(), Check::ReceiptArchivePaused, "", &settings.medium),
+        destination: Destination::new(&settings, &broker),
+        id: (broker.ledgers.node, settings.id()),
+        day_closed: Notify::new(),
+        broker,
+        settings,
+    };
+    let writing = async {
+        kept_files::await_reports(&archive.broker.ledgers.consensus).await;
+        loop {
+            let Err(error) = archive.follow().await;
+            archive.status.pause(&error);
+            tick(RETRY_PAUSE).await;
+        }
+    };
+    tokio::select! {
+        () = writing => {}
+        () = time_stamps::follow(&archive) => {}
+    }
+}
+
+/// One archive, over all its sessions.
+struct Archive {
+    broker: Arc<Broker>,
+    settings: ReceiptArchiveSettings,
+    id: SinkId,
+    status: Arc<Status>,
+    destination: Destination,
+    day_closed: Notify,
+}
+
+/// From opening the destination until it fails.
+struct Session<'a> {
+    archive: &'a Archive,
+    state: Arc<State>,
+    days: Days,
+    /// All before these marks is written.
+    passed: BTreeMap<LedgerId, Mark>,
+    /// The ledgers with receipts that are written again when a witness has signed.
+    unwitnessed: BTreeSet<LedgerId>,
+    /// Since when a ledger has been unable to go on, and why.
+    stalled: HashMap<LedgerId, (Instant, String)>,
+}
+
+impl Archive {
+    async fn follow(&self) -> io::Result<Infallible> {
+        // First of all, so that payloads are kept while the destination is away.
+        self.report(&BTreeMap::new()).await;
+        let state = self.open().await?;
+        let (days, passed, unwitnessed, stalled) = Default::default();
+        let mut session = Session { archive: self, state, days, passed, unwitnessed, stalled };
+        let global = self.broker.ledgers.consensus.global();
+        let settled_after = SETTLED_AFTER.min(self.settings.interval);
+        let mut known_system = None;
+        let mut deleted = BTreeSet::new();
+        loop {
+            let system = global.system();
+            let newly_deleted = global.deleted_ledgers(known_system.replace(system).as_deref());
+            deleted.extend(newly_deleted.into_iter().filter(|ledger| self.shared_topic(*ledger).is_some()));
+            let ledgers = global.ledgers().into_iter().map(|(ledger, _)| ledger).chain(deleted.iter().copied());
+            let mut marks: BTreeMap<_, _> = ledgers.map(|ledger| (ledger, archiving::mark(global, ledger))).collect();
+            marks.retain(|ledger, mark| {
+                session.passed.get(ledger) != Some(&*mark) || session.unwitnessed.contains(ledger)
+            });
+            // A deleted topic's last blocks may be late, so it is looked at until it has stood still for a round.
+            deleted.retain(|ledger| marks.get(ledger).is_some_and(|mark| session.passed.get(ledger) != Some(mark)));
+            sleep(settled_after).await;
+            session.round(marks).await?;
+            tick((self.settings.interval - settled_after).max(Duration::from_millis(100))).await;
+        }
+    }
+
+    /// Opens the state and the destination. One that an earlier node has written is continued.
+    async fn open(&self) -> io::Result<Arc<State>> {
+        let node = &self.broker.ledgers.consensus;
+        let state = open_state(self.broker.dir.join("folders").join(format!("receipts-{:016x}", self.id.1))).await?;
+        if state.read::<u64>(Row::Began)?.is_some() {
+            self.destination.check().await?;
+            return Ok(state);
+        }
+        let archives = node.organisation().receipt_archives();
+        let earlier = archives.iter().filter(|(id, _)| **id == self.id || self.succeeds(id));
+        let marks = Vec::from_iter(earlier.flat_map(|(_, archived)| &archived.marks));
+        if self.destination.is_begun().await? {
+            state.write(marks.iter().map(|(ledger, mark)| Row::Archived(**ledger).set(&Cursor::after(**mark))));
+        } else {
+            if archives.get(&self.id).is_some_and(|own| !own.marks.is_empty()) {
+                self.report(&marks.iter().map(|(ledger, _)| (**ledger, Mark::default())).collect()).await;
+            }
+            self.destination.begin().await?;
+        }
+        state.write([Row::Began.set(&self.broker.ledgers.now_ms())]);
+        state.sync().await?;
+        Ok(state)
+    }
+
+    /// Whether that is the same archive at a node which this one replaces.
+    fn succeeds(&self, other: &SinkId) -> bool {
+        let is_gone = self.broker.restore_catch_up.predecessor() == Some(other.0)
+            || unarchived::is_dismissed(&self.broker.ledgers.consensus, other.0);
+        other.1 == self.id.1 && is_gone
+    }
+
+    /// Tells our nodes of the archive, and of the marks that they do not know. What fails is repeated with the next round.
+    async fn report(&self, passed: &BTreeMap<LedgerId, Mark>) -> bool {
+        let node = &self.broker.ledgers.consensus;
+        let has_content = self.settings.has_content;
+        let archives = node.organisation().receipt_archives();
+        let known = archives.get(&self.id).filter(|known| known.has_content == has_content);
+        let mut new = Vec::from_iter(passed.clone());
+        new.retain(|(ledger, mark)| known.is_none_or(|known| known.marks.get(ledger) != Some(mark)));
+        let announcement = (known.is_none() && new.is_empty()).then_some(&[][..]);
+        for marks in new.chunks(MARKS_PER_REPORT).chain(announcement) {
+            let report = Archived { has_content, marks: marks.iter().copied().collect() };
+            if !unarchived::report(node, self.id, Some(report)).await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// The system ledger has no topic, and a private one no receipts.
+    fn shared_topic(&self, ledger: LedgerId) -> Option<Arc<KnownTopic>> {
+        self.broker.ledgers.consensus.global().topic_by_id(ledger.topic).filter(|known| !known.topic.is_at_home())
+    }
+
+    fn takes(&self, topic: &Topic) -> bool {
+        let topics = &self.settings.topics;
+        topics.is_empty() || topics.matches(&topic.name) || topics.matches(&format!("{}.{}", topic.owner, topic.name))
+    }
+}
+
+impl Session<'_> {
+    /// Writes what is due before these marks. A ledger that cannot go on does not hold up the others.
+    async fn round(&mut self, marks: BTreeMap<LedgerId, Mark>) -> io::Result<()> {
+        let archive = self.archive;
+        let node = &archive.broker.ledgers.consensus;
+        archive.destination.check().await?;
+        for (ledger, mark) in marks {
+            let Some(known) = archive.shared_topic(ledger) else { continue };
+            let outcome =
+                if archive.takes(&known.topic) { self.pass(&known.topic, ledger, mark).await } else { Ok(()) };
+            match outcome {
+                Ok(()) => {
+                    self.passed.insert(ledger, mark);
+                    self.stalled.remove(&ledger);
+                }
+                Err(Setback::Destination(error)) => return Err(error),
+                Err(Setback::Unavailable(reason)) => {
+                    let reason = format!("{}.{}-{}: {reason}", known.topic.owner, known.topic.name, ledger.partition);
+                    self.stalled.entry(ledger).or_insert_with(|| (Instant::now(), String::new())).1 = reason;
+                }
+            }
+        }
+        if self.state.has_changed() {
+            self.state.sync().await?;
+        }
+        if archive.report(&self.passed).await {
+            for id in node.organisation().receipt_archives().keys() {
+                if archive.succeeds(id) {
+                    unarchived::report(node, *id, None).await;
+                }
+            }
+        }
+        self.days.close_past(archive).await?;
+        match self.stalled.values().min().filter(|(since, _)| since.elapsed() >= ALERT_AFTER) {
+            Some((_, reason)) => archive.status.pause(reason),
+            None => archive.status.resume(),
+        }
+        Ok(())
+    }
+
+    /// Writes all that is due in one ledger before a mark.
+    async fn pass(&mut self, topic: &Topic, ledger: LedgerId, mark: Mark) -> Result<(), Setback> {
+        let archive = self.archive;
+        let (node, org) = (&archive.broker.ledgers.consensus, &archive.broker.ledgers.org);
+        let stored = self.state.read::<Cursor>(Row::Archived(ledger))?;
+        let reported =
+            node.organisation().receipt_archives().get(&archive.id).and_then(|it| it.marks.get(&ledger).copied());
+        let mut cursor = stored.unwrap_or_default();
+        loop {
+            let (global, us) = (node.global().clone(), org.clone());
+            let stepping = blocking(move || cursor.step(&global, (ledger, &us), mark).map(|due| (cursor, due)));
+            let (next, due) = stepping.await.map_err(Setback::unavailable)?;
+            cursor = next;
+            let is_done = due.is_none();
+            let (sent, received) = due.into_iter().flatten().partition(|due| due.batch.sender == *org);
+            for (direction, due) in [(Direction::Sent, sent), (Direction::Received, received)] {
+                let receipt = Receipt {
+                    archive,
+                    topic,
+                    ledger,
+                    direction,
+                    due,
+                    kept_from: reported.unwrap_or(mark).deleted_before,
+                    may_wait: self.stalled.get(&ledger).is_none_or(|(since, _)| since.elapsed() < PATIENCE),
+                };
+                if !receipt.due.is_empty() && receipt.write(&mut self.days).await?.lacks_countersignature {
+                    cursor.note_unwitnessed(node.global(), ledger, &receipt.due);
+                }
+            }
+            self.state.write([Row::Archived(ledger).set(&cursor)]);
+            if is_done {
+                match cursor.awaits_witness() {
+                    true => self.unwitnessed.insert(ledger),
+                    false => self.unwitnessed.remove(&ledger),
+                };
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! Writes one receipt, the files whose manifests it has, and an index by which a clerk finds it.
+
+use super::Archive;
+use super::days::Days;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_broker::exchange::disclose::own_openings;
+use waybill_broker::files::OwnContent;
+use waybill_ledger::archiving::{Cause, Due};
+use waybill_ledger::findings::Check;
+use waybill_ledger::global::{GlobalLedger, SentBatch};
+use waybill_ledger::manifest::Manifest;
+use waybill_ledger::receipt::{
+    ContentIo, ExportError, Exported, Extent, Level, Opening, Record, Selection, SourceError, VerifyError,
+    export_bundle, export_content, utc,
+};
+use waybill_ledger::state_machine::Topic;
+use waybill_ledger::statement::{Direction, csv};
+use waybill_node::own_batches::Erased;
+use waybill_node::siblings;
+use waybill_protocol::batch::read_for_receipt;
+use waybill_tasks::blocking;
+use waybill_types::digest::Hasher;
+use waybill_types::{Digest, LedgerId, Offset, TopicId, hex};
+
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+const INDEX_COLUMNS: [&str; 6] = ["first_offset", "last_offset", "sent_utc", "sender", "key", "file"];
+/// A batch's rows in the index take at most this many times its own size: a small one can unpack to millions of records.
+const INDEX_GROWTH_MAX: usize = 32;
+const KEY_BYTES_MAX: usize = 1024;
+
+/// Why a receipt is not written now.
+pub(super) enum Setback {
+    /// The folder, the bucket or the state has failed, which concerns all ledgers.
+    Destination(io::Error),
+    /// This ledger or its payloads cannot be read.
+    Unavailable(String),
+}
+
+impl Setback {
+    pub fn unavailable(reason: impl Display) -> Self {
+        Setback::Unavailable(reason.to_string())
+    }
+}
+
+impl From<io::Error> for Setback {
+    fn from(error: io::Error) -> Self {
+        Setback::Destination(error)
+    }
+}
+
+/// Batches of one ledger and direction that go into one receipt.
+pub(super) struct Receipt<'a> {
+    pub archive: &'a Archive,
+    pub topic: &'a Topic,
+    pub ledger: LedgerId,
+    pub direction: Direction,
+    /// In the order of their offsets.
+    pub due: Vec<Due>,
+    /// Payloads before this offset were deleted before the archive could keep them.
+    pub kept_from: Offset,
+    /// False once the ledger has waited long enough for what may still come.
+    pub may_wait: bool,
+}
+
+/// Batches by their first offsets.
+type Openings = BTreeMap<Offset, Opening>;
+
+impl Receipt<'_> {
+    pub async fn write(&self, days: &mut Days) -> Result<Exported, Setback> {
+        let openings = self.read().await?;
+        let (receipt, exported, openings) = match self.export(openings).await {
+            Ok(done) => done,
+            Err(error) if self.may_wait || matches!(error, ExportError::Source(_)) => {
+                return Err(Setback::unavailable(error));
+            }
+            Err(error) => {
+                self.alert(&format!("no receipt can be made: {error}"), &self.due.iter().collect::<Vec<_>>()).await;
+                return Ok(Exported::default());
+            }
+        };
+        let mut lacking = Vec::new();
+        for due in
+            self.due.iter().filter(|due| self.takes_content(due) && !openings.contains_key(&due.batch.base_offset))
+        {
+            lacking.extend(self.is_missed(due)?.then_some(due));
+        }
+
+        let stem = format!(
+            "{}/{}",
+            days.today(self.archive).await?,
+            self.direction.file_stem(self.topic, self.ledger.partition)
+        );
+        let mut files = BTreeMap::new();
+        for due in &self.due {
+            let Some(manifest) = self.manifest_to_follow(due, &openings)? else { continue };
+            let name = format!("{stem}-{}-{}.file", due.batch.base_offset, short(&manifest.sha256));
+            if self.write_file(&due.batch, &manifest, &name).await? {
+                files.insert(due.batch.base_offset, name);
+            } else if !(manifest.in_place && self.direction == Direction::Sent) && self.is_missed(due)? {
+                lacking.push(due);
+            }
+        }
+        self.alert("none of our nodes has their content, or it cannot be read", &lacking).await;
+
+        let first = self.due.first().map_or(0, |due| due.batch.base_offset);
+        let last = self.due.last().map_or(0, |due| *due.batch.offsets().end());
+        let batches = Vec::from_iter(self.due.iter().map(|due| due.batch.clone()));
+        let (receipt, digest, index) = blocking(move || {
+            let mut hasher = Hasher::untagged();
+            hasher.update(&receipt);
+            (receipt, hasher.finish(), index(&batches, &openings, &files))
+        })
+        .await;
+        // The hash keeps a later receipt of the same offsets from replacing this one.
+        let name = format!("{stem}-{first}-{last}-{}", short(&digest));
+        self.archive.destination.put(&format!("{name}.receipt"), receipt.into()).await?;
+        self.archive.destination.put(&format!("{name}.csv"), index.into()).await?;
+        metrics::counter!("waybill_receipt_archive_batches_total").increment(self.due.len() as u64);
+        Ok(exported)
+    }
+
+    fn takes_content(&self, due: &Due) -> bool {
+        let settings = &self.archive.settings;
+        settings.has_content && due.wants_content() && (settings.has_sealed || due.batch.send.sealing().is_none())
+    }
+
+    /// The batches whose content goes into the receipt, as far as our nodes have them.
+    async fn read(&self) -> Result<Openings, Setback> {
+        let wanted = Vec::from_iter(self.due.iter().filter(|due| self.takes_content(due)));
+        let offsets = Vec::from_iter(wanted.iter().map(|due| due.batch.base_offset));
+        let mut openings = Openings::new();
+        let mut next = 0;
+        while next < offsets.len() {
+            let deadline = Instant::now() + READ_TIMEOUT;
+            let read = Box::pin(own_openings(&self.archive.broker.exchange, self.ledger, &offsets[next..], deadline));
+            for opening in read.await.map_err(|refusal| Setback::Unavailable(format!("our store: {refusal:?}")))? {
+                openings.extend(opening.map(|opening| (offsets[next], opening)));
+                next += 1;
+            }
+        }
+        Ok(openings)
+    }
+
+    /// Returns the receipt with the batches that are in it.
+    async fn export(&self, openings: Openings) -> Result<(Vec<u8>, Exported, Openings), ExportError> {
+        let ledgers = &self.archive.broker.ledgers;
+        let partition = self.ledger.partition;
+        let selection = Selection {
+            topic: self.topic.id.to_string(),
+            partition: Some(partition),
+            offsets: 0..=Offset::MAX,
+            receiver: (self.direction == Direction::Received).then(|| ledgers.org.clone()),
+            only: Some(self.due.iter().map(|due| (partition, due.batch.offsets())).collect()),
+        };
+        let extent = if self.topic.has_files() { Extent::File } else { Extent::Exact };
+        let (global, id) = (ledgers.consensus.global().clone(), self.topic.id);
+        blocking(move || export(&global, (id, &selection), extent, openings)).await
+    }
+
+    /// Whether the lack of a batch's content is a loss. An error while a node that may have it is down.
+    fn is_missed(&self, Due { batch, cause }: &Due) -> Result<bool, Setback> {
+        let node = &self.archive.broker.ledgers.consensus;
+        let has_had_it = *cause == Cause::TxnEnded || *cause == Cause::Signed && self.direction == Direction::Sent;
+        if has_had_it || batch.base_offset < self.kept_from {
+            return Ok(false);
+        }
+        if !Erased::within(node, self.ledger, batch.offsets()).map_err(Setback::unavailable)?.is_empty() {
+            return Ok(false);
+        }
+        match siblings::connectors(node).into_iter().find(|sibling| self.may_wait && !node.responds(*sibling)) {
+            Some(sibling) => Err(Setback::Unavailable(format!(
+                "offset {} may be at node {sibling}, which is down",
+                batch.base_offset
+            ))),
+            None => Ok(true),
+        }
+    }
+
+    /// A batch's manifest, if the file's bytes are due with it: once, and of a partner's file only after we have checked it.
+    fn manifest_to_follow(&self, Due { batch, cause }: &Due, openings: &Openings) -> Result<Option<Manifest>, Setback> {
+        let ledgers = &self.archive.broker.ledgers;
+        let opening = openings.get(&batch.base_offset).filter(|_| batch.send.is_manifest() && *cause >= Cause::Checked);
+        let Some(opening) = opening else { return Ok(None) };
+        let checked = ledgers.consensus.global().stated(self.ledger, Level::Checked, &ledgers.org, batch.base_offset);
+        if self.direction == Direction::Received && checked.map_err(Setback::unavailable)?.is_none() {
+            return Ok(None);
+        }
+        match &read_for_receipt(&opening.batch).map_err(Setback::Unavailable)?[..] {
+            [Record { key: Some(name), value: Some(json), .. }] => {
+                Manifest::parse(name, json).map(Some).map_err(Setback::unavailable)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// False if our nodes do not have all of the file.
+    async fn write_file(&self, batch: &SentBatch, manifest: &Manifest, name: &str) -> Result<bool, Setback> {
+        let opening = Box::pin(OwnContent::open(&self.archive.broker.exchange, self.ledger, batch, manifest));
+        let Some(mut content) = opening.await.map_err(Setback::unavailable)? else { return Ok(false) };
+        let mut file = self.archive.destination.create(name, manifest.size).await?;
+        let copying = async {
+            while !content.is_complete() {
+                let Some(page) = Box::pin(content.next()).await.map_err(Setback::unavailable)? else {
+                    return Ok(false);
+                };
+                file.write(page).await?;
+            }
+            Ok(true)
+        };
+        let copied: Result<bool, Setback> = copying.await;
+        match copied {
+            Ok(true) => file.finish().await?,
+            _ => file.abandon().await,
+        }
+        copied
+    }
+
+    async fn alert(&self, reason: &str, lacking: &[&Due]) {
+        let Some(first) = lacking.iter().map(|due| due.batch.base_offset).min() else { return };
+        let reason = format!("{}.{}-{}: {reason}", self.topic.owner, self.topic.name, self.ledger.partition);
+        let offset = Some(("offset", first.unsigned_abs()));
+        self.archive.status.record(Check::ReceiptArchiveIncomplete, &reason, offset, lacking.len() as u64).await;
+    }
+}
+
+/// A batch that its sender has made unreadable gets only its evidence.
+fn export(
+    global: &GlobalLedger,
+    (id, selection): (TopicId, &Selection),
+    extent: Extent,
+    mut openings: Openings,
+) -> Result<(Vec<u8>, Exported, Openings), ExportError> {
+    while !openings.is_empty() {
+        let mut io = InMemory { openings: &openings, receipt: Vec::new() };
+        match export_content(global, (id, selection), extent, read_for_receipt, &mut io) {
+            Ok(exported) => return Ok((io.receipt, exported, openings)),
+            // Compaction has left no record in them.
+            Err(ExportError::NoContent) => break,
+            Err(ExportError::DoesNotVerify(VerifyError::Content { offset, .. })) => {
+                let unreadable = openings.range(..=offset).next_back().map(|(first, _)| *first);
+                openings.retain(|first, _| unreadable.is_some_and(|unreadable| *first != unreadable));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let mut receipt = Vec::new();
+    let exported = export_bundle(global, selection, |piece| {
+        receipt.extend(piece);
+        Ok(())
+    })?;
+    Ok((receipt, exported, openings))
+}
+
+struct InMemory<'a> {
+    openings: &'a Openings,
+    receipt: Vec<u8>,
+}
+
+impl ContentIo for InMemory<'_> {
+    fn open(&mut self, _: u32, offsets: &[Offset]) -> Result<Vec<Option<Opening>>, SourceError> {
+        Ok(offsets.iter().map(|offset| self.openings.get(offset).cloned()).collect())
+    }
+    fn write(&mut self, bytes: Vec<u8>) -> Result<(), SourceError> {
+        self.receipt.extend(bytes);
+        Ok(())
+    }
+}
+
+/// A row for each record with a key that the receipt shows, and for each batch without any. A file's key is its name.
+fn index(batches: &[SentBatch], openings: &Openings, files: &BTreeMap<Offset, String>) -> String {
+    let mut index = csv::header(&INDEX_COLUMNS);
+    for batch in batches {
+        let (first, last) = batch.offsets().into_inner();
+        let sent = utc(batch.time_ms);
+        let file = files.get(&first).and_then(|name| name.rsplit('/').next()).unwrap_or_default();
+        let row = |first: Offset, last: Offset, key: &str| {
+            csv::row(&[first.to_string().as_str(), &last.to_string(), &sent, batch.sender.as_str(), key, file])
+        };
+        // The export has read it, so this does not fail.
+        let records =
+            openings.get(&first).and_then(|opening| read_for_receipt(&opening.batch).ok()).unwrap_or_default();
+        let start = index.len();
+        for (offset, key) in records.iter().filter_map(|record| Some((first + record.offset, record.key.as_ref()?))) {
+            if index.len() - start > INDEX_GROWTH_MAX * batch.send.size_bytes as usize {
+                index += &row(offset, last, "(further keys are only in the receipt)");
+                break;
+            }
+            index += &row(offset, offset, &key_text(key));
+        }
+        if index.len() == start {
+            index += &row(first, last, "");
+        }
+    }
+    index
+}
+
+fn key_text(key: &Bytes) -> String {
+    let start = &key[..key.len().min(KEY_BYTES_MAX)];
+    if str::from_utf8(key).is_ok() {
+        String::from_utf8_lossy(start).into_owned()
+    } else {
+        format!("hex {}", hex::encode(start))
+    }
+}
+
+fn short(digest: &Digest) -> String {
+    hex::encode(&digest.0[..6])
+}

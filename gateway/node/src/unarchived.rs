@@ -1,0 +1,62 @@
+//! What stays at the organisation's nodes until its receipt archives have written it. As for [sinks](crate::kept_files), the
+//! organisation's ledger tells all nodes how far each has come.
+//!
+//! | what | waits until the archives have |
+//! |---|---|
+//! | removing deleted batches, files and topics | passed the deletion |
+//! | compacting our batches, and replacing our copies of partners' | written those batches |
+//! | cutting a ledger | read its blocks |
+//! | erasure | (never waits) |
+//!
+//! Payloads wait only for an archive that takes content. A partner's count towards its budget meanwhile.
+
+use std::time::Duration;
+use waybill_consensus::node::Node;
+use waybill_ledger::organisation::Command;
+use waybill_ledger::organisation::sinks::{Archived, Mark, SinkId};
+use waybill_types::{Codec, LedgerId, NodeId};
+
+const LEDGER_TIMEOUT: Duration = Duration::from_secs(5);
+/// For this long after a start, the archives of dismissed nodes count too. A restored node takes over that of its predecessor by then.
+const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(60);
+
+/// How far all archives that take content have come in a ledger. `None` if there is none to wait for.
+pub(crate) fn content_mark(node: &Node, ledger: LedgerId) -> Option<Mark> {
+    mark(node, ledger, |archived| archived.has_content)
+}
+
+/// Up to which time, in milliseconds since 1970, the archives let a ledger be cut.
+pub(crate) fn cut_limit_ms(node: &Node, ledger: LedgerId) -> u64 {
+    let Some(mark) = mark(node, ledger, |_| true) else { return u64::MAX };
+    // The next block may have the same time.
+    mark.time_ms.saturating_sub((mark.height < node.global().whole_height(ledger)).into())
+}
+
+fn mark(node: &Node, ledger: LedgerId, counts: impl Fn(&Archived) -> bool) -> Option<Mark> {
+    let archives = node.organisation().receipt_archives();
+    let is_running = |id: &SinkId| !is_dismissed(node, id.0) || node.serving_for() < TAKEN_OVER_WITHIN;
+    let counted = archives.iter().filter(|(id, archived)| counts(archived) && is_running(id));
+    let marks = counted.map(|(_, archived)| archived.marks.get(&ledger).copied().unwrap_or_default());
+    let least = marks.reduce(|one, other| Mark {
+        height: one.height.min(other.height),
+        tree_size: one.tree_size.min(other.tree_size),
+        next_offset: one.next_offset.min(other.next_offset),
+        time_ms: one.time_ms.min(other.time_ms),
+        deleted_before: one.deleted_before.min(other.deleted_before),
+    });
+    // A private topic has no receipts.
+    least.filter(|_| node.global().topic_by_id(ledger.topic).is_none_or(|known| !known.topic.is_at_home()))
+}
+
+/// Whether a node that was one of ours has left the organisation.
+pub fn is_dismissed(node: &Node, other: NodeId) -> bool {
+    let roster = node.roster();
+    let ours = roster.nodes_of(node.org());
+    other != node.id() && ours.iter().all(|ours| ours.id != other)
+}
+
+/// Records how far an archive has come, or that it is gone. False if that must be repeated.
+pub async fn report(node: &Node, id: SinkId, report: Option<Archived>) -> bool {
+    node.global().system().rules().keep_files_for_sinks()
+        && node.write_organisation(Command::ReceiptArchive((id, report)).to_bytes(), LEDGER_TIMEOUT).await.is_ok()
+}

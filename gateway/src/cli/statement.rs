@@ -1,0 +1,80 @@
+//! `waybill statement`.
+
+use super::client::{Preferred, get};
+use super::error::AskError;
+use super::{CliError, NodeArguments, runtime, say};
+use bytes::{Buf, BytesMut};
+use hyper::StatusCode;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use waybill_ledger::statement::{Month, SUMMARY_FILE};
+use waybill_types::OrgId;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// The other organisation.
+    #[arg(long, value_name = "ORG", value_parser = super::node::organisation)]
+    partner: OrgId,
+    /// The month in which the batches were sent, in UTC: 2027-01.
+    #[arg(long, value_name = "YYYY-MM")]
+    month: Month,
+    /// The folder to create. By default, statement-ORG-YYYY-MM.
+    #[arg(short, long, value_name = "DIR")]
+    output: Option<PathBuf>,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+/// The folder appears when it is complete.
+pub(super) fn run(Arguments { partner, month, output, node }: Arguments) -> Result<(), CliError> {
+    let output = output.unwrap_or_else(|| format!("statement-{partner}-{month}").into());
+    if output.symlink_metadata().is_ok() {
+        return Err(CliError::Usage(format!("{} exists: remove it, or name a new folder with -o", output.display())));
+    }
+    let address = node.address(Preferred::Trader)?;
+    let unwritable = |error| CliError::Unwritable(output.clone(), error);
+    let beside = output.parent().unwrap_or(Path::new(""));
+    let unfinished = tempfile::Builder::new().prefix(".waybill-").tempdir_in(beside).map_err(unwritable)?;
+
+    let mut buffer = BytesMut::new();
+    let path = format!("/v1/statement?partner={partner}&month={month}");
+    let asked = runtime()?.block_on(get(&address, &path, |bytes| {
+        buffer.extend_from_slice(bytes);
+        while let Some((name, rest)) = split_part(&buffer)
+            && let Some((piece, rest)) = split_part(rest)
+        {
+            append(unfinished.path(), name, piece).map_err(unwritable)?;
+            let taken = buffer.len() - rest.len();
+            buffer.advance(taken);
+        }
+        Ok(())
+    }));
+    match asked {
+        Err(error) if error.has_status(StatusCode::NOT_FOUND) => {
+            Err(AskError::UnknownRoute(address.to_string()).into())
+        }
+        asked => asked,
+    }?;
+    let summary = match fs::read_to_string(unfinished.path().join(SUMMARY_FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Err(AskError::EndedEarly(address.to_string()).into());
+        }
+        read => read.map_err(unwritable)?,
+    };
+    fs::rename(unfinished.path(), &output).map_err(unwritable)?;
+    let _ = unfinished.keep();
+    say(format_args!("{summary}\nThe statement, its table and its receipts are in {}", output.display()))
+}
+
+/// The bytes after a length, and the rest.
+fn split_part(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    rest.split_at_checked(u32::from_be_bytes(*length) as usize)
+}
+
+fn append(folder: &Path, name: &[u8], piece: &[u8]) -> io::Result<()> {
+    let name = str::from_utf8(name).ok().filter(|name| !name.contains('/') && !name.starts_with('.'));
+    let name = name.ok_or_else(|| io::Error::other("the node has sent a path in place of a file's name"))?;
+    OpenOptions::new().create(true).append(true).open(folder.join(name))?.write_all(piece)
+}

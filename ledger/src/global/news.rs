@@ -1,0 +1,66 @@
+//! What a block adds to the evidence of earlier batches, and what else the receipt archive asks of a ledger.
+
+use super::deliveries::RANGES_PER_REPORT_MAX;
+use super::keys::Track;
+use super::{Covered, GlobalLedger, SentBatch, StoreError};
+use crate::evidence::{About, Level, Report};
+use waybill_types::{Height, LedgerId, Offset, OrgId};
+
+/// How many batches are read together in search of a file's pieces.
+const PIECES_AT_ONCE: Offset = 1024;
+
+/// Evidence that no earlier leaf gave.
+pub(crate) enum News {
+    /// Of one level about one organisation.
+    Report { level: Level, org: OrgId, covered: Covered },
+    /// This leaf ends a transaction.
+    TxnEnd(u64),
+}
+
+impl GlobalLedger {
+    /// The news of a block about the offsets before `end`, without commits, rewrites and drops. None if the block is cut off.
+    pub(crate) fn news(&self, ledger: LedgerId, height: Height, end: Offset) -> Result<Vec<News>, StoreError> {
+        let Some(row) = self.block_row(ledger, height)? else { return Ok(Vec::new()) };
+        let leaves = row.leaves()?;
+        let system = self.system();
+        let mut news = Vec::new();
+        for (leaf_index, leaf) in (row.block.header.tree_size - leaves.len() as u64..).zip(&leaves) {
+            let Some(actor) = leaf.origin.and_then(|(header, _)| system.org_of(header.origin)) else { continue };
+            news.extend(Level::of_txn(leaf, actor).map(|_| News::TxnEnd(leaf_index)));
+            let Some(report) = Report::of(leaf, actor).filter(|it| it.level != Level::Committed) else { continue };
+            let (first, last) = match report.about {
+                About::Offsets(first, last) => (first, last),
+                About::Batch(offset) => (offset, offset),
+            };
+            let track = Track { level: report.level, org: report.org, by: report.is_senders_word.then_some(actor) };
+            let ranges = self.ranges(ledger, track, first.max(0)..=last.min(end - 1), RANGES_PER_REPORT_MAX)?;
+            let added = ranges.into_iter().filter(|covered| covered.leaf_index == leaf_index);
+            news.extend(added.map(|covered| News::Report { level: report.level, org: report.org.clone(), covered }));
+        }
+        Ok(news)
+    }
+
+    /// The leaf that has first dropped the file which begins at this offset.
+    pub fn dropped_at(&self, ledger: LedgerId, file: Offset) -> Result<Option<u64>, StoreError> {
+        let Some(batch) = self.sent_at(ledger, file)? else { return Ok(None) };
+        Ok(self.drops(ledger, &batch)?.values().map(|drop| drop.leaf_index).min())
+    }
+
+    /// The notes and chunks of a manifest's file, in the order of their offsets.
+    pub fn pieces_of(&self, ledger: LedgerId, manifest: &SentBatch) -> Result<Vec<SentBatch>, StoreError> {
+        let end = manifest.base_offset;
+        let Some(file) = manifest.send.file(end) else { return Ok(Vec::new()) };
+        let mut next = file;
+        let mut pieces = Vec::new();
+        while next < end {
+            let batches = self.row_sent_from(ledger, next, PIECES_AT_ONCE.min(end - next) as usize)?;
+            next = batches.last().map_or(end, |last| last.offsets().end() + 1);
+            pieces.extend(batches.into_iter().filter(|batch| {
+                batch.base_offset < end
+                    && batch.sender == manifest.sender
+                    && batch.send.file(batch.base_offset) == Some(file)
+            }));
+        }
+        Ok(pieces)
+    }
+}

@@ -1,0 +1,175 @@
+//! A statement: what an organisation and one partner have sent each other in a month.
+//!
+//! It reads only this node's ledgers, so it needs neither the partner, nor a grant, nor the topic. It is meant to be handed to the
+//! partner, and so names no other organisation's batches or deliveries.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `lines` | which batches belong in it, and what has become of each |
+//! | `summary` | totals, and what is missing |
+//! | `month`, [`csv`] | its period, and its table |
+
+pub mod csv;
+mod lines;
+mod month;
+mod summary;
+
+pub use month::Month;
+
+use crate::evidence::SourceError;
+use crate::global::GlobalLedger;
+use crate::partition::Reader;
+use crate::receipt::{ExportError, Selection, export_bundle};
+use crate::state_machine::Topic;
+use lines::{Access, Line, Lines};
+use summary::Summary;
+use waybill_types::{LedgerId, Offset, OrgId};
+
+/// The file with the totals and what is missing. It comes last.
+pub const SUMMARY_FILE: &str = "statement.txt";
+const TABLE_FILE: &str = "statement.csv";
+/// How many batches one receipt has at most. It is in memory until it is complete.
+const BATCHES_PER_RECEIPT: usize = 10_000;
+/// How much of a topic's name goes into a file's name, which file systems limit to 255 bytes.
+const NAME_CHARS_MAX: usize = 100;
+
+/// Whose statement, and for when.
+#[derive(Clone, Debug)]
+pub struct Query {
+    /// This node's organisation.
+    pub org: OrgId,
+    /// The other one.
+    pub partner: OrgId,
+    /// A batch belongs to the month in which it was sent, by its ledger's time.
+    pub month: Month,
+    /// In milliseconds since 1970.
+    pub now_ms: u64,
+}
+
+/// Which way a batch went, as our organisation sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+pub enum Direction {
+    /// From us.
+    #[display("sent")]
+    Sent,
+    /// To us.
+    #[display("received")]
+    Received,
+}
+
+impl Direction {
+    /// The beginning of a receipt's file name, such as `sent-acme.orders-p0`. It is safe in a path.
+    pub fn file_stem(self, topic: &Topic, partition: u32) -> String {
+        let safe = |letter: char| if letter.is_ascii_alphanumeric() || ".-".contains(letter) { letter } else { '_' };
+        let name: String = topic.name.chars().take(NAME_CHARS_MAX).map(safe).collect();
+        format!("{self}-{}.{name}-p{partition}", topic.owner)
+    }
+}
+
+/// Takes the next bytes of the file with this name, which is no path.
+pub type Files<'a> = &'a mut dyn FnMut(&str, Vec<u8>) -> Result<(), SourceError>;
+
+/// Writes the files of a statement. `replica_of` gives this node's replica of a ledger, which may have batches that are not certified.
+pub fn write(
+    global: &GlobalLedger,
+    query: &Query,
+    replica_of: &dyn Fn(LedgerId) -> Option<Reader>,
+    files: Files<'_>,
+) -> Result<(), SourceError> {
+    files(TABLE_FILE, csv::header(&Line::COLUMNS).into())?;
+    let access = Access::of(global, query)?;
+    let system = global.system();
+    let ids = system.topics().map(|topic| topic.id).chain(system.deleted_since(None));
+    let mut topics = Vec::from_iter(ids.filter_map(|id| global.topic_by_id(id)));
+    topics.retain(|known| !known.topic.is_at_home() && access.had_both(&known.topic));
+    topics.sort_by_key(|known| (known.topic.owner.clone(), known.topic.name.clone(), known.topic.created_ms));
+
+    let mut writer = Writer { global, query, files, summary: Summary::new(query), receipts: 0 };
+    for topic in topics.iter().map(|known| &known.topic) {
+        for ledger in topic.ledgers() {
+            let lines = Lines { global, query, access: &access, topic, ledger };
+            let (mut sent, mut received) = (Vec::new(), Vec::new());
+            let mut add = |line: Line| {
+                let waiting = if line.direction == Direction::Sent { &mut sent } else { &mut received };
+                waiting.push(line);
+                if waiting.len() < BATCHES_PER_RECEIPT { Ok(()) } else { writer.flush(topic, ledger, waiting) }
+            };
+            let end = lines.certified(&mut add)?;
+            let replica = replica_of(ledger);
+            replica.iter().try_for_each(|reader| lines.uncertified(reader, end, &mut add))?;
+            writer.flush(topic, ledger, &mut sent)?;
+            writer.flush(topic, ledger, &mut received)?;
+            for gap in lines.gaps(replica.is_some())? {
+                writer.summary.note(topic, ledger.partition, &gap);
+            }
+        }
+    }
+    let text = writer.summary.to_string();
+    (writer.files)(SUMMARY_FILE, text.into())
+}
+
+struct Writer<'a> {
+    global: &'a GlobalLedger,
+    query: &'a Query,
+    files: Files<'a>,
+    summary: Summary<'a>,
+    receipts: usize,
+}
+
+impl Writer<'_> {
+    /// Writes the receipt and the rows of these lines, which have one direction.
+    fn flush(&mut self, topic: &Topic, ledger: LedgerId, lines: &mut Vec<Line>) -> Result<(), SourceError> {
+        let receipt = self.receipt(topic, ledger, lines)?.unwrap_or_default();
+        let mut rows = String::new();
+        for line in lines.drain(..) {
+            rows += &line.row(topic, ledger.partition, &receipt);
+            self.summary.add(topic, ledger.partition, &line);
+        }
+        if rows.is_empty() { Ok(()) } else { (self.files)(TABLE_FILE, rows.into()) }
+    }
+
+    /// Returns the file's name, if there is one.
+    fn receipt(&mut self, topic: &Topic, ledger: LedgerId, lines: &[Line]) -> Result<Option<String>, SourceError> {
+        let certified = Vec::from_iter(lines.iter().filter(|line| line.is_certified));
+        let Some(direction) = certified.first().map(|line| line.direction) else { return Ok(None) };
+        let selection = Selection {
+            topic: topic.id.to_string(),
+            partition: Some(ledger.partition),
+            offsets: 0..=Offset::MAX,
+            receiver: Some(self.query.parties(direction).1.clone()),
+            only: Some(certified.iter().map(|line| (ledger.partition, line.offsets.clone())).collect()),
+        };
+        let mut receipt = Vec::new();
+        let exported = export_bundle(self.global, &selection, |piece| {
+            receipt.extend(piece);
+            Ok(())
+        });
+        let exported = match exported {
+            Ok(exported) => exported,
+            Err(ExportError::Source(error)) => return Err(error),
+            Err(error) => {
+                let missing = format!("no receipt for {} {direction} batch(es): {error}", certified.len());
+                self.summary.note(topic, ledger.partition, &missing);
+                return Ok(None);
+            }
+        };
+        self.receipts += 1;
+        let name = format!("{:03}-{}.receipt", self.receipts, direction.file_stem(topic, ledger.partition));
+        if exported.lacks_countersignature {
+            let missing = format!("not countersigned: in {name}, order and times rest on the topic's owner");
+            self.summary.note(topic, ledger.partition, &missing);
+        }
+        (self.files)(&name, receipt)?;
+        Ok(Some(name))
+    }
+}
+
+impl Query {
+    /// The sender and the receiver.
+    fn parties(&self, direction: Direction) -> (&OrgId, &OrgId) {
+        match direction {
+            Direction::Sent => (&self.org, &self.partner),
+            Direction::Received => (&self.partner, &self.org),
+        }
+    }
+}
