@@ -12,4 +12,5 @@ mod logins;
 mod manual;
 mod matrix;
 mod schemas;
+mod statements;
 mod suites;

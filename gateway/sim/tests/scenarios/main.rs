@@ -20,6 +20,7 @@ mod ordering;
 mod own_evidence;
 mod payloads;
 mod power;
+mod receipt_archive;
 mod received;
 mod removed;
 mod renewals;
