@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import tempfile
 import zlib
+from collections.abc import Callable
 
 from wire import Invalid, Reader, require
 
@@ -16,7 +17,7 @@ TOO_LARGE = "a batch decompresses beyond the limit"
 
 
 def unpack(codec: int, packed: bytes) -> bytes:
-    codecs = [bytes, read_gzip, read_snappy, read_lz4, read_zstd]
+    codecs: list[Callable[[bytes], bytes]] = [bytes, read_gzip, read_snappy, read_lz4, read_zstd]
     require(codec < len(codecs), "content", "a batch has an unknown codec")
     plain = codecs[codec](packed) if packed else b""
     require(len(plain) <= PLAIN_BYTES_MAX, "content", TOO_LARGE)
@@ -106,6 +107,6 @@ def read_zstd(packed: bytes) -> bytes:
         file.write(packed)
         file.seek(0)
         with subprocess.Popen([program, "-dqq"], stdin=file, stdout=subprocess.PIPE) as child:
-            plain = child.stdout.read(PLAIN_BYTES_MAX + 1)
+            plain = child.stdout.read(PLAIN_BYTES_MAX + 1) if child.stdout else b""
     require(child.returncode == 0, "content", "a batch in zstd is damaged or too large")
     return plain
