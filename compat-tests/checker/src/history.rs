@@ -39,6 +39,8 @@ pub enum Kind {
     Unconfirmed,
     /// A reader never signs for a file.
     Unsigned,
+    /// A receipt lacks a delivery that the audit has.
+    Unproved,
     /// An importer gets something other than a finished file.
     Incomplete,
     /// A source has deleted an original that had not arrived, or that it was to keep.

@@ -4,6 +4,7 @@
 pub mod folders;
 pub mod history;
 mod random;
+pub mod receipts;
 pub mod topics;
 
 pub use random::Random;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use waybill_checker::history::{Confirmations, Finding, History, Kind, Log};
+use waybill_checker::receipts;
 use waybill_compat_tests::wait::LIMIT;
 use waybill_compat_tests::{alerts, http};
 
@@ -40,6 +41,7 @@ pub fn judge(cluster: &Cluster<'_>, history: &History, folders: &[Folder], findi
         findings.extend(consumers.into_iter().flat_map(|consumer| consumer.join().expect("a consumer")));
     });
     search_stores(cluster, history, folders, &BTreeSet::new(), findings);
+    findings.extend(patiently(|| unproved(cluster, history)));
     read_alerts_and_logs(cluster, findings);
 }
 
@@ -139,6 +141,18 @@ fn count_copies(cluster: &Cluster<'_>, history: &History) -> Vec<Finding> {
         let stores: Vec<_> = nodes.iter().map(store).collect();
         let read = history.0.iter().filter(|log| log.topic.site != site);
         findings.extend(read.filter_map(|log| log.uncopied(cluster.plan.sites[site].name, &stores)));
+    }
+    findings
+}
+
+/// Exports some of the receipts at each topic's owner.
+fn unproved(cluster: &Cluster<'_>, history: &History) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for log in history.0.iter().filter(|log| !log.is_deleted && !log.topic.is_private()) {
+        let (name, node) = (log.topic.name, cluster.organisations.http(cluster.nodes[log.topic.site][0]));
+        let audit = http::get(&node, &format!("/v1/audit/{name}?format=json")).unwrap_or_default().1;
+        let deliveries = receipts::sample(name, &audit);
+        findings.extend(deliveries.iter().filter_map(|delivery| delivery.finding(http::get(&node, &delivery.path))));
     }
     findings
 }

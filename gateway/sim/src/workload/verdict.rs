@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_checker::history::{Confirmations, Finding, Kind, Outcome, Seen, marker};
+use waybill_checker::receipts;
 
 /// How long the network may take for each promise.
 const LIMIT: Duration = Duration::from_secs(180);
@@ -42,6 +43,7 @@ pub async fn judge(workload: Arc<Workload>, machines: Vec<&'static Machine>, sto
     if findings.is_empty() {
         findings.extend(search_disks(&flows, &machines, &signed).await);
         findings.extend(compare_ledgers(&kept).await);
+        findings.extend(unproved(&kept).await);
     }
     let allowed = workload.allowed_alerts.lock().clone();
     for machine in machines {
@@ -181,6 +183,19 @@ async fn compare_ledgers(flows: &[Arc<Flow>]) -> Vec<Finding> {
                 break;
             }
             sleep(PAUSE).await;
+        }
+    }
+    findings
+}
+
+/// Exports some of the receipts at each topic's owner.
+async fn unproved(flows: &[Arc<Flow>]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for flow in flows.iter().filter(|flow| !flow.topic.is_private()) {
+        let (owner, name) = (flow.owners[0], flow.topic.name);
+        let audit = http::get(owner, format!("/v1/audit/{name}?format=json")).await.unwrap_or_default().1;
+        for delivery in receipts::sample(name, &audit) {
+            findings.extend(delivery.finding(http::get(owner, delivery.path.clone()).await));
         }
     }
     findings
