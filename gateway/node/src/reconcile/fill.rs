@@ -261,6 +261,7 @@ impl Work<'_> {
             self.sort_own(&entries, attempt).await
         } else {
             self.all.await_first_count().await;
+            self.all.await_siblings_copies().await;
             self.sort_partners(replica, &entries).await?
         };
         let mut wanted: Vec<_> =

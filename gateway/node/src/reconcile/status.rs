@@ -2,9 +2,9 @@
 
 use super::Reconciler;
 use super::lane::{Lane, Open};
-use crate::newest;
 use crate::policy::settings::min_insync;
 use crate::received::Origin;
+use crate::{newest, siblings};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -156,6 +156,13 @@ impl Reconciler {
 
     pub(super) fn note_copied(&self, batches: u64) {
         self.status.lock().copying.iter_mut().for_each(|copying| copying.batches += batches);
+    }
+
+    /// Waits while a new node fills up from its siblings. Until then it would take partners' budgets for unused.
+    pub(super) async fn await_siblings_copies(&self) {
+        while self.status.lock().copying.is_some() && !siblings::connectors(&self.node).is_empty() {
+            sleep(LOOK_EVERY).await;
+        }
     }
 
     /// Where each log ends that may have batches of ours, and its last certified block. `None` until this node has all that the network had at the time of the call.
