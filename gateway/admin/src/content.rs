@@ -211,7 +211,7 @@ pub fn unread(failure: impl Into<Failure>) -> FileError {
 /// Like [`unread`], and says so if a restored node withholds what it has received on this ledger.
 pub fn unread_in(broker: &Broker, ledger: LedgerId, failure: impl Into<Failure>) -> FileError {
     let failure = failure.into();
-    if failure.refusal == Refusal::StoreUnavailable && broker.restore_catch_up.withholds(ledger) {
+    if failure.refusal == Refusal::StoreUnavailable && broker.restore_catch_up.withholds_received(ledger) {
         let reason = "this node was restored from a backup, and may have missed erasures since: see `waybill status`";
         return FileError::Denied(reason.into());
     }

@@ -112,7 +112,7 @@ impl Report<'_> {
 
         if withheld > 0 {
             say(format!(
-                "Partners get nothing from {withheld} partition(s), and clients none of the partners' batches there, until the node has \
+                "Partners get nothing from {withheld} partition(s), and clients may get no partner's batches there, until the node has \
                  caught up: see /readyz. If a partner is gone for good, run `waybill restore --confirm` once the node runs."
             ));
         }

@@ -4,7 +4,8 @@
 //! changes nothing. Once it has executed that, it has executed every erasure, hold and change of readers before it. The system
 //! ledger needs no such step: a restore ends only when the node's copy has the change that admits it. A ledger that was taken over
 //! without some organisation may lack what only that one knows, so there only the operator can end the wait. The same holds for a
-//! ledger that takes no entry of ours any more, because its owner has left or has ended our access.
+//! ledger that takes no entry of ours any more, because its owner has left or has ended our access. Partners' batches need only
+//! their own partition, since an owner that still orders entries there has not deleted the topic.
 //!
 //! It then ends the Kafka transactions that the lost node has left open.
 
@@ -101,6 +102,8 @@ pub struct RestoreCatchUp(Option<Arc<Shared>>);
 struct Shared {
     dir: PathBuf,
     state: RwLock<RestoreState>,
+    /// The partitions that are `behind` only because the system ledger may lack revocations.
+    knows_erasures: RwLock<BTreeSet<LedgerId>>,
     /// Held while the state is changed and saved.
     saving: parking_lot::Mutex<()>,
 }
@@ -116,7 +119,8 @@ impl RestoreCatchUp {
 
     /// Begins with this state, which is saved in `dir` with each change.
     pub fn new(dir: &Path, state: RestoreState) -> Self {
-        RestoreCatchUp(Some(Arc::new(Shared { dir: dir.to_owned(), state: state.into(), saving: Default::default() })))
+        let (knows_erasures, saving) = Default::default();
+        RestoreCatchUp(Some(Arc::new(Shared { dir: dir.to_owned(), state: state.into(), knows_erasures, saving })))
     }
 
     /// The node whose backup this one was restored from.
@@ -131,9 +135,14 @@ impl RestoreCatchUp {
         })
     }
 
-    /// Whether partners must not be served from this partition yet, and nobody its received batches.
+    /// Whether partners must not be served from this partition yet.
     pub fn withholds(&self, ledger: LedgerId) -> bool {
         self.0.as_ref().map(|it| it.state.read()).is_some_and(|it| !it.is_confirmed && it.behind.contains(&ledger))
+    }
+
+    /// Whether nobody must get the partners' batches of this partition yet.
+    pub fn withholds_received(&self, ledger: LedgerId) -> bool {
+        self.withholds(ledger) && self.0.as_ref().is_some_and(|it| !it.knows_erasures.read().contains(&ledger))
     }
 
     /// The partitions that this node follows or has received batches of, and [withholds](Self::withholds), in words.
@@ -177,7 +186,10 @@ impl RestoreCatchUp {
         };
         let (knows_revocations, mut barriers) =
             (node.replica(LedgerId::SYSTEM).is_some_and(|it| is_whole(&it)), Vec::new());
-        for replica in self.behind(node).into_iter().filter(|replica| knows_revocations && is_whole(replica)) {
+        for replica in self.behind(node).into_iter().filter(is_whole) {
+            if !knows_revocations && !self.withholds_received(replica.ledger) {
+                continue;
+            }
             // Nothing is ordered on an orphan until it is taken over.
             if roster.has_lost(&replica.reader.membership()) {
                 continue;
@@ -191,6 +203,9 @@ impl RestoreCatchUp {
         }
         let passed: Vec<_> = stream::iter(barriers).buffer_unordered(PARTITIONS_AT_ONCE).collect().await;
         let mut over: BTreeSet<_> = passed.into_iter().flatten().collect();
+        if !knows_revocations {
+            shared.knows_erasures.write().append(&mut over);
+        }
         over.extend(shared.state.read().behind.iter().filter(|ledger| system.is_deleted(ledger.topic)));
         if !over.is_empty()
             && let Err(error) = self.change(move |state| state.behind.retain(|ledger| !over.contains(ledger))).await

@@ -153,7 +153,7 @@ impl NodeLedgers for EvidenceLedgers {
     }
 
     fn withholds_received(&self, ledger: LedgerId) -> bool {
-        self.2.withholds(ledger)
+        self.2.withholds_received(ledger)
     }
 
     fn sealing_key(&self, node: NodeId) -> Option<SealingKey> {

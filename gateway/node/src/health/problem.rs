@@ -239,8 +239,8 @@ impl Problem {
     pub(super) fn restored(withheld: &[String]) -> Self {
         let more = if withheld.len() > TOPICS_NAMED_MAX { "; and more" } else { "" };
         let text = format!(
-            "this node was restored from a backup, and serves partners nothing of {} partition(s), and its clients none of the \
-             partners' batches there, until it has caught up on erasures and revocations ({}{more}): bring back their replicas, or \
+            "this node was restored from a backup, and serves partners nothing of {} partition(s), and may withhold the partners' \
+             batches there from its clients, until it has caught up on erasures and revocations ({}{more}): bring back their replicas, or \
              serve them as they are with `waybill restore --confirm`",
             withheld.len(),
             withheld[..withheld.len().min(TOPICS_NAMED_MAX)].join("; ")

@@ -30,7 +30,7 @@ fn a_removed_suppliers_records_and_receipts_come_back_from_the_backup() {
         let said = sim.restore("acme");
         assert_has(&said, &["5 of the backup's batches were received from partners", "restore --confirm"]);
         assert_lacks(&said, &["LOST"]);
-        sim.shows("acme", "/readyz", "its clients none of the partners' batches");
+        sim.shows("acme", "/readyz", "may withhold the partners' batches");
         assert_eq!(sim.try_fetch("acme", "globex.invoices", 0).unwrap_or_default(), 0);
         assert!(sim.try_waybill("acme", &export("globex.invoices")).result().is_err());
         sim.reads("acme", "inbound", "0:a=amount-due");
@@ -42,7 +42,7 @@ fn a_removed_suppliers_records_and_receipts_come_back_from_the_backup() {
         sim.waybill("acme", &export("globex.invoices"));
         let verified = sim.offline("receipt verify r.receipt --genesis genesis.json");
         assert_has(&verified, &["by globex", "Countersigned by acme"]);
-        assert_has(&std::fs::read_to_string("r.receipt").expect("a receipt"), &["content"]);
+        assert_has(&String::from_utf8_lossy(&std::fs::read("r.receipt").expect("a receipt")), &["amount-due"]);
         assert_has(&sim.waybill("acme", "payload lost"), &["nothing is lost"]);
 
         // The successor's own backup is as good.
@@ -245,7 +245,8 @@ fn a_new_node_copies_what_was_received_whatever_the_budget_and_signs_for_no_more
         sim.grow_to_three("acme");
         SIBLINGS.iter().for_each(|name| stores(sim, name, "within-budget"));
         sim.sleep(A_WHILE);
-        assert!(!sim.is_on_disk("acme", "beyond-budget"));
+        assert!(sim.machines_of("acme").iter().all(|name| !sim.is_on_disk(name, "beyond-budget")));
+        assert_lacks(&sim.get("globex", "/v1/receipts/invoices/0/1"), &["\nreceived acme\n"]);
     });
 }
 
