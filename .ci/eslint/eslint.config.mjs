@@ -4,5 +4,5 @@ import globals from "globals";
 export default [
   js.configs.recommended,
   { files: ["gateway/**/*.js"], languageOptions: { globals: globals.browser } },
-  { files: ["compat-tests/**/*.js"], languageOptions: { globals: globals.node } },
+  { files: ["compat-tests/**/*.{js,mjs}"], languageOptions: { globals: globals.node } },
 ];

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 import formats
+from arrived import unwrap
 from ledger import Genesis
 from parties import RequiredRoots
 from wire import Invalid, Json
@@ -26,10 +27,12 @@ from wire import Invalid, Json
 MS_PER_400_YEARS = 146_097 * 86_400_000
 
 
-def stories(file: BinaryIO, genesis: Genesis, required: RequiredRoots) -> Iterator[Json]:
+def stories(arrived: BinaryIO, genesis: Genesis, required: RequiredRoots) -> Iterator[Json]:
     """Yields each story once it is proved."""
     required.check_genesis()
-    title = file.read(len(formats.TITLE_1))
+    title, file, is_certificate = unwrap(arrived)
+    if is_certificate:
+        print("PAGE NOT CHECKED: this verifier reads the certificate's receipt, and not the text that it displays.", file=sys.stderr)
     if title == formats.TITLE_1:
         yield formats.read_text(title + file.read(formats.TEXT_BYTES_MAX), genesis, required)
     elif title in (formats.TITLE_2, formats.TITLE_3):

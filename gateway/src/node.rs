@@ -168,7 +168,7 @@ impl Node {
         (mut listeners, trust): (Listeners, Option<Trust>),
         metrics: PrometheusHandle,
     ) -> Result<Self, NodeError> {
-        let Prepared { identity, genesis, agreement, roster, directory, tls, ports, warnings, .. } = prepared;
+        let Prepared { identity, agreement, roster, directory, tls, ports, warnings, .. } = prepared;
         for warning in warnings {
             tracing::warn!("{warning}");
         }
@@ -187,7 +187,7 @@ impl Node {
         let broker = BrokerParts {
             directory: directory.clone(),
             identity: identity.clone(),
-            genesis: Arc::new(genesis),
+            signed_genesis: Arc::new(agreement.unchanged()),
             roster: Arc::new(roster),
             dir: config.data_dir.clone(),
             port: port.clone(),

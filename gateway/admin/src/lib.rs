@@ -6,6 +6,7 @@
 //! | [`web`] | the web page, read-only on the HTTP port and with a sign-in on `web.listener` |
 //! | [`commands`] | operators' commands, which these two and `remote` take |
 //! | [`remote`] | what the command line asks as a user, after a login on a Kafka listener |
+//! | [`certificate`] | a receipt as one HTML page, and the checker that runs in a browser |
 //! | [`status`] | who is connected, and what waits for whom |
 //! | [`partners`] | whom we accept, and what each takes of this node |
 //! | [`telemetry`] | the metrics of the process |
@@ -15,6 +16,10 @@
 #![deny(clippy::unwrap_used, clippy::panic)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::panic))]
 
+// `codec_struct!` names it.
+extern crate alloc;
+
+pub mod certificate;
 pub mod commands;
 mod content;
 pub mod http;

@@ -1,22 +1,23 @@
 //! `waybill receipt`.
 
 mod by_key;
+mod certificate;
 mod compare;
 pub(super) mod content;
 
 use super::client::{Preferred, find_dir, get};
 use super::find::ByKeyArguments;
-use super::output::Stdout;
+use super::output::{Stdout, remark};
 use super::{CliError, NodeArguments, runtime, say, unwritten};
 use compare::Comparison;
 use hyper::StatusCode;
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use waybill_ledger::genesis::{Agreement, Genesis};
-use waybill_ledger::receipt::{self, RequiredRoots, Story, Summary, VerifyError};
+use waybill_ledger::receipt::{self, Arrived, RequiredRoots, Story, Summary, VerifyError};
 use waybill_protocol::batch::read_for_receipt;
 use waybill_types::OrgId;
 use waybill_types::card::Fingerprint;
@@ -33,9 +34,14 @@ pub(super) enum ReceiptCommand {
     Verify(VerifyArguments),
     /// Verify a receipt, offline, and explain in plain words what happened to each batch.
     Explain(VerifyArguments),
+    /// Make a certificate of a receipt that you have, offline: one HTML page that anybody can read and check.
+    Certificate(certificate::CertificateArguments),
+    /// Write the page that checks certificates in a browser, without running them.
+    Checker(certificate::CheckerArguments),
 }
 
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("content").multiple(true))]
 pub(super) struct ExportArguments {
     /// The topic.
     #[arg(long)]
@@ -61,10 +67,13 @@ pub(super) struct ExportArguments {
     #[arg(long, value_name = "ORG", conflicts_with = "format", value_parser = super::node::organisation)]
     receiver: Option<OrgId>,
     /// Include the records, with the proof that they are what was sent. This asks --bootstrap-server, as a user who may read them.
-    #[arg(long, conflicts_with = "format")]
+    #[arg(long, group = "content", conflicts_with = "format", default_value_if("html", "true", "true"))]
     with_content: bool,
+    /// Write a certificate: one HTML page with the receipt and its records, which anybody can read and check. Implies --with-content.
+    #[arg(long, group = "content", conflicts_with = "format")]
+    html: bool,
     /// Also include the other records of their batches. A batch can only be proved whole.
-    #[arg(long, requires = "with_content")]
+    #[arg(long, requires = "content")]
     whole_batches: bool,
     /// The file to write.
     #[arg(short, long, value_name = "FILE")]
@@ -75,7 +84,7 @@ pub(super) struct ExportArguments {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct VerifyArguments {
-    /// The receipt.
+    /// The receipt, or a certificate.
     file: PathBuf,
     /// The network's genesis file. It is the only thing trusted, so use your own copy. By default, that of your node.
     #[arg(long, value_name = "FILE")]
@@ -97,6 +106,8 @@ pub(super) struct VerifyArguments {
 pub(super) fn run(command: &ReceiptCommand) -> Result<(), CliError> {
     let (arguments, explains) = match command {
         ReceiptCommand::Export(arguments) => return export(arguments),
+        ReceiptCommand::Certificate(arguments) => return certificate::of_receipt(arguments),
+        ReceiptCommand::Checker(arguments) => return certificate::checker(arguments),
         ReceiptCommand::Verify(arguments) => (arguments, false),
         ReceiptCommand::Explain(arguments) => (arguments, true),
     };
@@ -113,23 +124,35 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), CliError> {
     };
     let mut comparison = arguments.sent.as_deref().map(Comparison::read).transpose()?;
     let required = arguments.required_roots(&genesis)?;
-    let verdict = match required.and_then(|required| Ok((receipt::stories_with(file, &genesis, &changes)?, required))) {
-        Ok((stories, required)) => {
-            let mut stories = required.checking(stories.reading(read_for_receipt));
+    let opened = required.and_then(|required| {
+        let Arrived { receipt, page } = Arrived::read(file)?;
+        Ok((required.checking(receipt::stories_with(receipt, &genesis, &changes)?.reading(read_for_receipt)), page))
+    });
+    let mut wording = None;
+    let verdict = match opened {
+        Ok((mut stories, page)) => {
             let compared = || match (stories.next(), &mut comparison) {
                 (Some(story), Some(comparison)) => Some(story.inspect(|story| comparison.add(story))),
                 (None, Some(comparison)) => comparison.verdict().err().map(Err),
                 (story, None) => story,
             };
-            print(&mut std::iter::from_fn(compared), &mut out)
+            // A page is compared with its receipt only once that has proved valid.
+            let of_page = page.iter().filter_map(|page| {
+                let compared = waybill_admin::certificate::compare(page, &genesis, read_for_receipt);
+                compared.map(|found| wording = Some(found)).err().map(Err)
+            });
+            print(&mut std::iter::from_fn(compared).chain(of_page), &mut out)
         }
         Err(error) => print(&mut std::iter::once(Err(error)), &mut out),
     };
     let verdict = out.flush().and(verdict).map_err(unwritten)?;
+    wording.iter().for_each(|wording| remark(wording.sentence()));
     match verdict.and_then(|()| comparison.as_ref().map(Comparison::verdict).transpose()) {
         Ok(Some(sentence)) if !arguments.json => say(format_args!("{sentence}")),
         Ok(_) => Ok(()),
-        Err(VerifyError::OtherFile(reason)) => Err(CliError::CheckFailed(reason)),
+        Err(error @ (VerifyError::OtherFile(_) | VerifyError::EditedPage)) => {
+            Err(CliError::CheckFailed(error.to_string()))
+        }
         Err(error) => Err(CliError::CheckFailed(format!("{name} proves nothing: {error}{remedy}"))),
     }
 }
@@ -150,13 +173,17 @@ impl VerifyArguments {
     }
 
     fn genesis(&self) -> Result<PathBuf, CliError> {
-        let Some(named) = &self.genesis else {
-            let dir = find_dir(self.dir.as_deref())?
-                .ok_or_else(|| CliError::usage("name the network's genesis file with --genesis"))?;
-            return Ok(dir.load()?.process.genesis);
-        };
-        Ok(named.clone())
+        genesis_file(self.genesis.as_deref(), self.dir.as_deref())
     }
+}
+
+/// The one that is named, or else that of the node.
+fn genesis_file(named: Option<&Path>, dir: Option<&Path>) -> Result<PathBuf, CliError> {
+    let Some(named) = named else {
+        let dir = find_dir(dir)?.ok_or_else(|| CliError::usage("name the network's genesis file with --genesis"))?;
+        return Ok(dir.load()?.process.genesis);
+    };
+    Ok(named.to_owned())
 }
 
 type Stories<'a> = &'a mut dyn Iterator<Item = Result<Story, VerifyError>>;

@@ -295,8 +295,8 @@ impl Dev {
         let claims = hosts.claim(&data_dir)?;
         Endpoints::withdraw(&data_dir, &hosts)?;
         let lock = Endpoints::lock(&data_dir)?;
-        let DevNetwork { genesis, organisations } = DevNetwork::open(&data_dir, wall_ms())?;
-        let genesis = Arc::new(genesis);
+        let DevNetwork { agreement, organisations } = DevNetwork::open(&data_dir, wall_ms())?;
+        let agreement = Arc::new(agreement);
         let mut ports = Ports::load(&data_dir, options.port);
         let (mut bound, mut addresses) = (Vec::new(), Vec::new());
         for (index, org) in organisations.into_iter().enumerate() {
@@ -318,15 +318,16 @@ impl Dev {
         drop(lock);
         let (tasks, mut starting) = (Tasks::default(), FuturesUnordered::new());
         for bound in bound {
-            let directory = Directory::from_genesis(&genesis);
+            let directory = Directory::from_genesis(&agreement.genesis);
             directory.accept_expired();
             for (node, peers, connector) in &addresses {
                 directory.set_addresses(*node, peers.clone(), connector.clone());
             }
             let webhook = urls.remove(bound.org.id.as_str()).map(|url| webhooks::open(&bound.org, url)).transpose()?;
             let own = (webhook, registries.remove(bound.org.id.as_str()));
-            starting
-                .push(tasks.job("start", start_node(bound, genesis.clone(), directory, shared, own, metrics.clone())));
+            starting.push(
+                tasks.job("start", start_node(bound, agreement.clone(), directory, shared, own, metrics.clone())),
+            );
         }
         let mut started = Vec::new();
         while let Some(node) = starting.next().await {
@@ -464,7 +465,7 @@ struct SharedSettings {
 
 async fn start_node(
     bound: Bound,
-    genesis: Arc<waybill_ledger::genesis::Genesis>,
+    signed_genesis: Arc<waybill_ledger::genesis::Agreement>,
     directory: Arc<Directory>,
     shared: SharedSettings,
     (webhook, schema_registry): (Option<Webhook>, Option<Source>),
@@ -505,8 +506,8 @@ async fn start_node(
     let id = org.id.clone();
     let broker = BrokerParts {
         identity: Arc::new(org.identity),
-        roster: Arc::new(genesis.roster()),
-        genesis,
+        roster: Arc::new(signed_genesis.genesis.roster()),
+        signed_genesis,
         directory,
         dir: org.dir,
         port: peers.into(),

@@ -4,7 +4,7 @@ use crate::credentials::{Authority, CredentialsError, NodeKeys, SigningKey};
 use std::io;
 use std::path::{Path, PathBuf};
 use waybill_identity::{Identity, IdentityError};
-use waybill_ledger::genesis::{Genesis, GenesisError};
+use waybill_ledger::genesis::{Agreement, Genesis, GenesisError};
 use waybill_types::address::CHOSEN_AT_START;
 use waybill_types::network::{NodeEntry, OrgEntry};
 use waybill_types::{NodeId, OrgId, Rules};
@@ -50,8 +50,8 @@ pub struct DevOrg {
 /// The network in a data directory.
 #[derive(Debug)]
 pub struct DevNetwork {
-    /// Its genesis.
-    pub genesis: Genesis,
+    /// Its genesis. That of a directory from before release 0.4 is not signed.
+    pub agreement: Agreement,
     /// The organisations, in the order of their node ids.
     pub organisations: Vec<DevOrg>,
 }
@@ -63,7 +63,7 @@ impl DevNetwork {
         if !genesis_path.exists() {
             Self::make(data_dir, &genesis_path, now_ms)?;
         }
-        let genesis = Genesis::load(&genesis_path)?;
+        let agreement = Agreement::load(&genesis_path)?;
         let mut organisations = Vec::new();
         for (index, (name, trades)) in ORGANISATIONS.into_iter().enumerate() {
             let dir = data_dir.join(name);
@@ -71,12 +71,12 @@ impl DevNetwork {
             let identity = Identity::load(&dir.join("keys"), id.clone(), node_id(index))?;
             organisations.push(DevOrg { id, trades, identity, dir });
         }
-        Ok(DevNetwork { genesis, organisations })
+        Ok(DevNetwork { agreement, organisations })
     }
 
     /// Writes all keys first and the genesis last: without a genesis, the network is created again.
     fn make(data_dir: &Path, genesis_path: &Path, now_ms: u64) -> Result<(), NetworkError> {
-        let (mut organisations, mut nodes) = (Vec::new(), Vec::new());
+        let (mut organisations, mut nodes, mut roots) = (Vec::new(), Vec::new(), Vec::new());
         for (index, (name, trades)) in ORGANISATIONS.into_iter().enumerate() {
             let id = organisation(name)?;
             // Both root keys are discarded, so no one can join a throw-away network.
@@ -96,6 +96,7 @@ impl DevNetwork {
                 peer_address: CHOSEN_AT_START.into(),
                 connector_address: trades.then(|| CHOSEN_AT_START.into()),
             });
+            roots.push(root);
         }
         let system_replicas = nodes.iter().map(|node| node.id).collect();
         let genesis = Genesis {
@@ -107,7 +108,11 @@ impl DevNetwork {
             approval_percent: 50,
             rules: Rules::NEWEST,
         };
-        genesis.save(genesis_path)?;
+        let (parts, mut agreement) = (genesis.founding().parts, Agreement::new(genesis));
+        for (part, root) in parts.iter().zip(roots) {
+            agreement.sign(part, false, |message| root.sign(message))?;
+        }
+        agreement.save(genesis_path)?;
         Ok(())
     }
 }
@@ -135,8 +140,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let made = DevNetwork::open(dir.path(), 1_000).unwrap();
         let loaded = DevNetwork::open(dir.path(), 2_000).unwrap();
-        assert_eq!(loaded.genesis, made.genesis);
-        let directory = Directory::from_genesis(&made.genesis);
+        assert_eq!(loaded.agreement.genesis, made.agreement.genesis);
+        assert!(loaded.agreement.missing().is_empty());
+        let directory = Directory::from_genesis(&made.agreement.genesis);
         for org in &loaded.organisations {
             let certificate = fs::read(org.dir.join("keys/tls.crt.der")).unwrap().into();
             let peer = directory.peer(&[certificate]).unwrap();

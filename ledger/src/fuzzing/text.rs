@@ -7,15 +7,17 @@ use crate::manifest::Manifest;
 use crate::receipt::content_fixture::{Stocked, manifest, read};
 use crate::receipt::fixture::{Chain, anchored, bundle, four, handed_over, rooted};
 use crate::receipt::{
-    Extent, ReadBatch, Receipt, Summary, export, export_fork, stories, verify, verify_fork, with_checksums,
+    Arrived, Extent, ReadBatch, Receipt, Summary, export, export_fork, stories, verify, verify_fork, with_checksums,
 };
+use base64::{Engine, engine::general_purpose::STANDARD};
 use std::sync::LazyLock;
 use waybill_types::digest::Hasher;
 use waybill_types::fuzzing::{Target, canonical};
 use waybill_types::{Checkpoint, Codec, Offset};
 
 /// A receipt. Where the first byte is `1`, the digest in its last line is put right; where it is `2`, a bundle's checksums are;
-/// where it is `3`, the bundle's frames are read as those of a fork, and where it is `4`, as those of format 3. After `5` comes a manifest.
+/// where it is `3`, the bundle's frames are read as those of a fork, and where it is `4`, as those of format 3. After `5` comes a manifest,
+/// and after `6` a file as it arrives by mail.
 pub(super) const RECEIPT: Target =
     Target { name: "ledger_receipt", run: run_receipt, seeds: receipt_seeds, memory_bytes: (1 << 20, 256) };
 
@@ -35,6 +37,11 @@ fn run_receipt(input: &[u8]) -> bool {
         let Ok(parsed) = Manifest::parse(manifest().name.as_bytes(), text) else { return false };
         assert_eq!(Manifest::parse(parsed.name.as_bytes(), &parsed.padded()).as_ref(), Ok(&parsed));
         return true;
+    }
+    if *mode == b'6' {
+        let arrived = Arrived::read(text).and_then(|arrived| stories(arrived.receipt, &STORY.0.genesis));
+        return arrived
+            .is_ok_and(|mut all| all.all(|story| story.inspect(|it| assert_eq!(it.topic, "orders")).is_ok()));
     }
     if *mode == b'3' {
         // The checksums do not cover the title.
@@ -102,12 +109,15 @@ fn receipt_seeds() -> Vec<Vec<u8>> {
         let file = with_archive(|archive| stocked(archive).export(0..=Offset::MAX, Extent::Exact));
         [b"4", &file.unwrap_or_default()[..]].concat()
     });
+    let page = format!("6<pre id=\"waybill-receipt\">\r\n{}\r\n</pre>", STANDARD.encode(&bundle));
+    let mailed = [page, format!("6\u{feff}{}", receipts[0].to_text().replace('\n', "\r\n"))].map(String::into_bytes);
     receipts
         .iter()
         .zip([b'0', b'1', b'1'])
         .map(|(receipt, mode)| [&[mode], receipt.to_text().as_bytes()].concat())
         .chain([[b"2", &bundle[..]].concat(), fork])
         .chain(contents)
+        .chain(mailed)
         .chain([[b"5", manifest().padded().trim_ascii_end()].concat()])
         .collect()
 }

@@ -323,6 +323,11 @@ impl Agreement {
         Ok(())
     }
 
+    /// The founders' signatures on the genesis, in the order of their names.
+    pub fn signatures(&self) -> impl Iterator<Item = (&OrgId, &Signature)> {
+        self.consents.iter()
+    }
+
     /// The organisations that have not signed the genesis yet.
     pub fn missing(&self) -> BTreeSet<&OrgId> {
         let all = self.genesis.organisations.iter().map(|org| &org.id);

@@ -29,6 +29,13 @@ impl Story {
     }
 }
 
+impl Event {
+    /// What had happened by its time, in one sentence that begins in lower case.
+    pub fn sentence(&self) -> String {
+        sentences(self).swap_remove(0)
+    }
+}
+
 /// The sentences for one event. The first continues "By that time,". Text from other parties is quoted and escaped.
 fn sentences(event: &Event) -> Vec<String> {
     let (org, actor) = (&event.org, &event.actor.org);

@@ -22,6 +22,7 @@
 //! evidence is the one shown, except for `rechecked`. If a node has cut its ledger after the newest entry, the receipt uses the cut's
 //! checkpoint. A receipt also changes when its evidence is first countersigned, and when the root of one of its signers certifies a new key.
 
+mod arrived;
 mod bundle;
 mod carried;
 mod content;
@@ -44,6 +45,7 @@ mod times;
 mod verify;
 
 pub use crate::evidence::{Deliveries, Included, Inclusion, LedgerSource, Level, Proof, SourceError, SystemSource};
+pub use arrived::{Arrived, Page};
 pub use bundle::{
     ContentIo, Exported, Extent, ProvedFork, Selection, Stories, export_bundle, export_content, export_fork, stories,
     stories_with, verify_fork,

@@ -203,12 +203,16 @@ impl Story {
 
     /// All warnings.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
+        self.ledger_warnings().chain(self.receiver_warnings()).chain(self.content_warnings())
+    }
+
+    /// Those about the ledgers.
+    pub fn ledger_warnings(&self) -> impl Iterator<Item = String> {
         const KEYS: &str =
             "KEYS NOT CERTIFIED: the replicas have named keys for which the receipt has no root's signature.";
         let takeovers = self.handovers.iter().filter(|handover| handover.takeover.is_some()).map(Handover::to_string);
         let keys = (!self.keys_are_certified).then(|| KEYS.to_owned());
-        let of_ledgers = takeovers.chain(self.time_warning()).chain(self.trust_warnings()).chain(keys);
-        of_ledgers.chain(self.receiver_warnings()).chain(self.content_warnings())
+        takeovers.chain(self.time_warning()).chain(self.trust_warnings()).chain(keys)
     }
 
     /// Warnings for cases where fewer independent parties were involved than a reader would assume.

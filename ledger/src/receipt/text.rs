@@ -40,14 +40,13 @@ pub enum ParseError {
     Encoding(#[from] DecodeError),
 }
 
-/// What to append to an error if a file begins like a receipt with other line ends or in another encoding. The format allows neither.
+/// What to append to an error if a file begins like a binary receipt with other line ends or in another encoding. That cannot be undone.
 pub fn remedy_if_converted(start: &[u8]) -> &'static str {
-    const TITLE: &[u8] = b"waybill-receipt@v";
-    const REMEDY: &str = ". Its line ends or its encoding were changed, perhaps by an editor or a mail program. A receipt must \
-                          arrive byte for byte: have it sent again in an archive";
+    const REMEDY: &str = ". Its line ends or its encoding were changed, perhaps by an editor or a mail program. A binary receipt must \
+                          arrive byte for byte: have it sent again in an archive, or as a certificate";
     let ascii: Vec<u8> = start.iter().take(64).copied().filter(|byte| (1..0x80).contains(byte)).collect();
-    let is_intact = start.starts_with(TITLE) && start.get(TITLE.len() + 1) != Some(&b'\r');
-    if ascii.starts_with(TITLE) && !is_intact { REMEDY } else { "" }
+    let is_converted = |title: &[u8]| ascii.starts_with(title) && !start.starts_with(&[title, b"\n"].concat());
+    if is_converted(b"waybill-receipt@v2") || is_converted(b"waybill-receipt@v3") { REMEDY } else { "" }
 }
 
 impl Receipt {

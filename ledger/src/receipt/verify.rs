@@ -70,6 +70,12 @@ pub enum VerifyError {
     /// The receipt is intact, but an organisation in it lacks the root that was required.
     #[error("{0}")]
     OtherRoot(String),
+    /// The receipt is valid, but the certificate around it says something else.
+    #[error(
+        "the certificate's page was CHANGED after its export. The receipt inside is genuine: `waybill receipt explain` says what it \
+         proves, and `waybill receipt certificate` writes the page again"
+    )]
+    EditedPage,
     /// An entry's proof is invalid, or the entry does not match its section.
     #[error("{section}: {reason}")]
     Evidence {
@@ -90,6 +96,7 @@ impl VerifyError {
             VerifyError::Content { .. } => "content",
             VerifyError::OtherFile(_) => "file",
             VerifyError::OtherRoot(_) => "root",
+            VerifyError::EditedPage => "page",
             VerifyError::OtherLedger(_) => "ledger",
             VerifyError::Certificate { reason, .. } => match reason {
                 CertificateError::WrongEpoch => "epoch",

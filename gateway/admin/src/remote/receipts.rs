@@ -7,6 +7,7 @@ mod listed;
 
 pub use listed::Listed;
 
+use super::Question;
 use super::call::Call;
 use crate::content::{FileReceipt, TIMEOUT, WhichFile, export_file, unexported, unread, unread_in};
 use crate::reply::{Refused, Reply, typed};
@@ -84,6 +85,18 @@ impl OfFile {
     pub const VERSION_PATH: &str = "/v1/receipts/file-version";
 }
 
+/// Asks for the genesis file with its founders' signatures and without changes, which a certificate carries. Needs `Describe`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SignedGenesis {
+    /// The topic that the certificate is about.
+    pub topic: String,
+}
+
+impl Question for SignedGenesis {
+    const PATH: &str = "/v1/receipts/genesis";
+    type Answer = String;
+}
+
 /// How an export has ended.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Ending {
@@ -98,6 +111,11 @@ pub enum Ending {
     Unavailable(String),
     /// It will not.
     Refused(String),
+}
+
+pub(super) async fn signed_genesis(call: Call, SignedGenesis { topic }: SignedGenesis) -> Result<String, Refused> {
+    call.session.known_topic(&topic, AclOperation::Describe).map_err(Refused::denied)?;
+    Ok(call.broker.signed_genesis.to_json())
 }
 
 pub(super) async fn of_file(mut call: Call) -> Reply {

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! # Invariants
-//! - Values reach HTML only through `maud`, which escapes them. The content security policy allows no inline script or style.
+//! - Values reach HTML only through `maud`, which escapes them. The content security policy allows no inline script or style,
+//!   except the checker's own.
 //! - Pages find topics and groups only through a [`Viewer`], which asks the gate that Kafka requests pass.
 //! - GET changes nothing but to finish a sign-in, and to pull the batches of a lazy topic once the user has agreed.
 //! - No list on a page is unbounded.
@@ -23,11 +24,13 @@
 //! | [`layout`], [`widgets`], [`lists`] | markup that pages share |
 //! | [`decisions`] | who signed each grant |
 //! | [`transfers`] | uploads and downloads of files |
+//! | [`download`] | downloads of receipts and certificates |
 //! | [`dropped`] | verifies receipts that are dropped on the page |
 //! | [`request`], [`response`] | cookies and forms; security headers and static files |
 
 mod actions;
 mod decisions;
+mod download;
 pub(crate) mod dropped;
 mod layout;
 mod lists;

@@ -1,10 +1,14 @@
 //! Responses. All of them carry the same security headers.
 
+use crate::certificate;
 use axum::body::Body;
-use axum::http::header::{CONTENT_TYPE, LOCATION};
+use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use maud::Markup;
+
+/// The separate checker of certificates.
+pub(super) const CHECKER: &str = "/ui/checker.html";
 
 const HEADERS: [(&str, &str); 6] = [
     (
@@ -54,7 +58,15 @@ pub(super) fn asset(path: &str) -> Option<Response> {
         "/ui/page.css" => ("text/css; charset=utf-8", include_str!("assets/page.css")),
         "/ui/page.js" => ("text/javascript; charset=utf-8", include_str!("assets/page.js")),
         "/ui/icon.svg" => ("image/svg+xml", include_str!("assets/icon.svg")),
+        CHECKER => return Some(checker()),
         _ => return None,
     };
     Some(new(StatusCode::OK, content_type, body.into()))
+}
+
+/// It is one file, which can be saved and used offline. So it has its own policy, which allows its script by its hash.
+fn checker() -> Response {
+    let mut response = new(StatusCode::OK, "text/html; charset=utf-8", certificate::checker().into());
+    response.headers_mut().remove(CONTENT_SECURITY_POLICY);
+    with(response, CONTENT_SECURITY_POLICY, &format!("{}; frame-ancestors 'none'", certificate::policy()))
 }

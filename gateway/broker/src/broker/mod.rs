@@ -34,7 +34,7 @@ use waybill_connector::{Connector, Entrances, NetworkContext, SeparateConnector}
 use waybill_consensus::node::{Node, NodeError, NodeParts};
 use waybill_consensus::peers::Limits as LinkLimits;
 use waybill_identity::{Directory, Identity};
-use waybill_ledger::genesis::Genesis;
+use waybill_ledger::genesis::Agreement;
 use waybill_ledger::roster::Roster;
 use waybill_node::backup::LastBackup;
 use waybill_node::backup::{Backups, RestoreCatchUp};
@@ -66,8 +66,8 @@ const HISTORY_WAIT: Duration = Duration::from_secs(3);
 pub struct BrokerParts {
     /// The node's keys.
     pub identity: Arc<Identity>,
-    /// The network's genesis.
-    pub genesis: Arc<Genesis>,
+    /// The network's genesis with its founders' signatures, and without changes.
+    pub signed_genesis: Arc<Agreement>,
     /// The network's organisations and nodes, as known before the node has contacted any other.
     pub roster: Arc<Roster>,
     /// The identities and addresses of other nodes.
@@ -116,6 +116,8 @@ pub struct Broker {
     pub dir: PathBuf,
     /// Its settings.
     pub settings: Arc<Settings>,
+    /// The network's genesis with its founders' signatures, which certificates carry.
+    pub signed_genesis: Arc<Agreement>,
     /// Access to its ledgers.
     pub ledgers: Ledgers,
     /// What clients call topics.
@@ -188,7 +190,9 @@ impl Broker {
     }
 
     async fn assemble(parts: BrokerParts) -> Result<Arc<Self>, BrokerError> {
-        let BrokerParts { identity, genesis, roster, directory, dir, port, connector_listener, settings } = parts;
+        let BrokerParts { identity, signed_genesis, roster, directory, dir, port, connector_listener, settings } =
+            parts;
+        let genesis = Arc::new(signed_genesis.genesis.clone());
         drop(data_dir::reserve(&dir)?);
         data_dir::check_unused(&dir)?;
         let restore_catch_up = RestoreCatchUp::load(&dir)
@@ -331,6 +335,7 @@ impl Broker {
             lag: Lag::default(),
             dir,
             settings,
+            signed_genesis,
             ledgers,
             naming,
             detection,

@@ -1,16 +1,17 @@
 //! `receipt export --with-content` and `file receipt`, which ask a node as a user.
 
 use super::by_key::Keyed;
-use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments};
+use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments, certificate};
 use crate::cli::output::{remark, word};
 use crate::cli::remote::{Remote, RemoteError, from_json, malformed, to_json};
 use crate::cli::{CliError, say};
 use bytes::{Buf, Bytes, BytesMut};
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 use tempfile::NamedTempFile;
+use waybill_admin::certificate::{CertificateError, Mark, RECEIPT_BYTES_MAX};
 use waybill_admin::remote::receipts::{Ending, OfFile, OfRecords};
 use waybill_ledger::receipt::Exported;
 use waybill_protocol::text::plain;
@@ -28,18 +29,24 @@ pub(in crate::cli) struct FileArguments {
     /// Show only this organisation's signature, and leave out those of other readers.
     #[arg(long, value_name = "ORG", value_parser = crate::cli::node::organisation)]
     receiver: Option<OrgId>,
+    /// Write a certificate: one HTML page with the receipt, which anybody can read, check, and compare a copy of the file with.
+    #[arg(long)]
+    html: bool,
     /// The receipt to write.
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
 }
 
 pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArguments) -> Result<(), CliError> {
-    let FileArguments { topic, name, version, receiver, output } = arguments;
+    let FileArguments { topic, name, version, receiver, html, output } = arguments;
     let receiver = receiver.as_ref().map(OrgId::to_string);
     let request = to_json(&OfFile { topic: topic.clone(), name: name.clone(), offset: version, receiver });
     let path = if version.is_some() { OfFile::VERSION_PATH } else { OfFile::PATH };
     let (spool, exported, dropped) =
-        remote.retrying(async |remote| download(remote, path, &request, &output).await).await?;
+        remote.retrying(async |remote| download(remote, path, &request, (&output, html)).await).await?;
+    if html {
+        certificate::wrap(remote, &topic, &spool, &[]).await?;
+    }
     save(spool, &output, &format!("{name:?}"))?;
     if let Some((reason, offset)) = dropped {
         let export = format!("waybill receipt export --topic {} --partition 0 --offset {offset}", word(&topic));
@@ -54,20 +61,21 @@ pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArgument
 pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), CliError> {
     let ExportArguments { topic, partition, offset, from, to, receiver, output, whole_batches, node, .. } = arguments;
     let bound = |given: &Option<u64>| offset.or(given.map(|given| given.try_into().unwrap_or(Offset::MAX)));
+    let offsets = (bound(from).unwrap_or(0), bound(to).unwrap_or(Offset::MAX));
     let mut remote = node.connect_as_user().await?;
     let keyed = Keyed::find(arguments, &mut remote).await?;
     let path = if keyed.is_some() { OfRecords::LISTED_PATH } else { OfRecords::PATH };
     let request = to_json(&OfRecords {
         topic: topic.clone(),
         partition: *partition,
-        offsets: (bound(from).unwrap_or(0), bound(to).unwrap_or(Offset::MAX)),
+        offsets,
         receiver: receiver.as_ref().map(OrgId::to_string),
         whole_batches: *whole_batches,
         only: keyed.as_ref().map(Keyed::listed),
     });
     let deadline = Instant::now() + EXPORT_TIMEOUT;
     let (spool, Exported { records, without_content, .. }, _) = loop {
-        match download(&mut remote, path, &request, output).await {
+        match download(&mut remote, path, &request, (output, arguments.html)).await {
             Err(RemoteError::Unavailable(_)) if Instant::now() < deadline => tokio::time::sleep(EXPORT_PAUSE).await,
             done => break done?,
         }
@@ -79,6 +87,14 @@ pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), CliErr
             remark("It shows neither keys nor values. --with-content adds those.");
             return Ok(());
         }
+    }
+    if arguments.html {
+        let of_match = |(partition, offset)| Mark { partition: Some(partition), first: offset, last: offset };
+        let marks = match &keyed {
+            Some(keyed) => keyed.offsets().map(of_match).collect(),
+            None => vec![Mark { partition: *partition, first: offsets.0, last: offsets.1 }],
+        };
+        certificate::wrap(&mut remote, topic, &spool, &marks).await?;
     }
     save(spool, output, &format!("{}, with {records} record(s)", arguments.request().1))?;
     if without_content > 0 {
@@ -98,13 +114,16 @@ async fn download(
     remote: &mut Remote,
     path: &str,
     request: &Bytes,
-    output: &Path,
+    (output, is_for_certificate): (&Path, bool),
 ) -> Result<(NamedTempFile, Exported, Option<(String, Offset)>), RemoteError> {
     let failed = |error: io::Error| RemoteError::Refused(format!("{} cannot be written: {error}", output.display()));
     let folder = output.parent().filter(|_| can_be_replaced(output));
     let mut spool = folder.map_or_else(NamedTempFile::new, NamedTempFile::new_in).map_err(failed)?;
     let (mut response, mut buffer) = (remote.open(path, request.clone()).await?, BytesMut::new());
     while let Some(bytes) = remote.next(&mut response).await? {
+        if is_for_certificate && spool.stream_position().map_err(failed)? > RECEIPT_BYTES_MAX as u64 {
+            return Err(RemoteError::Refused(CertificateError::TooLarge.to_string()));
+        }
         buffer.extend_from_slice(&bytes);
         while let Some((length, rest)) = buffer.split_first_chunk()
             && let Some(piece @ [_, ..]) = rest.get(..u32::from_be_bytes(*length) as usize)

@@ -74,6 +74,11 @@ impl<R: Read> Stories<R> {
         Stories { read, ..self }
     }
 
+    /// The topic of a receipt in format 2 or 3, until its last story is read.
+    pub fn topic(&self) -> Option<&Topic> {
+        self.rest.as_ref().map(|rest| &rest.verifier.created.topic)
+    }
+
     fn try_next(&mut self) -> Result<Option<Story>, VerifyError> {
         while self.ready.is_empty()
             && let Some(mut rest) = self.rest.take()

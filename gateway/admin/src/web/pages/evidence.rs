@@ -1,14 +1,13 @@
 //! What stays the organisation's when a topic does not: the list of such topics, and receipts with what it has sent or signed for.
 
 use super::{Visit, files};
+use crate::certificate::Mark;
 use crate::content::export_own_batch;
+use crate::web::download::{AS_CERTIFICATE, Download};
 use crate::web::lists::table;
 use crate::web::request::{Fields, link};
-use crate::web::response;
 use crate::web::viewer::Viewer;
 use crate::web::widgets::{date, section, text};
-use axum::http::StatusCode;
-use axum::http::header::CONTENT_DISPOSITION;
 use axum::response::Response;
 use maud::{Markup, html};
 use waybill_broker::access::EvidenceTopic;
@@ -52,11 +51,13 @@ pub(super) fn with_content(visit: &Visit) -> Markup {
                 input type="hidden" name="topic" value=(asked);
                 label { "File" input name="name" autocapitalize="none" required; }
                 button { "Download its receipt" }
+                button name=(AS_CERTIFICATE.0) value=(AS_CERTIFICATE.1) { "Download its certificate" }
             }
         },
         Some(_) => html! {
             p {
                 a href={ (CONTENT) "?" (visit.uri.query().unwrap_or_default()) } download { "Download it with all records of its batch" }
+                " or " a href=(visit.query.link_with(CONTENT, &[AS_CERTIFICATE])) download { "as a certificate with them" }
                 ", if we have sent or signed for that. Anybody who has the file can read them, and erasure does not affect it."
             }
         },
@@ -72,8 +73,8 @@ pub(in crate::web) async fn download(broker: &Broker, viewer: &Viewer, query: &F
     let partition: u32 = query.number("partition")?;
     let offset: Offset = query.number("offset")?;
     let bytes = export_own_batch(broker, session, (topic, partition, offset)).await.map_err(files::unavailable)?;
-    let reply = response::new(StatusCode::OK, "application/octet-stream", bytes.into());
     // Names of topics have only letters, digits and `._-`.
-    let disposition = format!("attachment; filename=\"{}-{partition}-{offset}.receipt\"", named.name);
-    Ok(response::with(reply, CONTENT_DISPOSITION, &disposition))
+    let stem = format!("{}-{partition}-{offset}", named.name);
+    let mark = Mark { partition: Some(partition), first: offset, last: offset };
+    Download { receipt: bytes, stem, mark: Some(mark) }.answer(broker, query).await
 }

@@ -2,13 +2,12 @@
 
 use super::{Visit, file_log};
 use crate::content::{FileReceipt, WhichFile, export_file};
+use crate::web::download::{AS_CERTIFICATE, Download};
 use crate::web::lists::{Row, search_form, table};
 use crate::web::request::{Fields, link};
+use crate::web::transfers;
 use crate::web::viewer::Viewer;
 use crate::web::widgets::{Tone, badge, date, folded, number, panel, section, text};
-use crate::web::{response, transfers};
-use axum::http::StatusCode;
-use axum::http::header::CONTENT_DISPOSITION;
 use axum::response::Response;
 use maud::{Markup, html};
 use std::time::Duration;
@@ -98,7 +97,8 @@ pub(super) fn download_button(visit: &Visit, topic: &str, offset: &str) -> Marku
 }
 
 pub(super) fn receipt_link(topic: &str, offset: &str) -> Markup {
-    html! { a href=(link(RECEIPT, &[("topic", topic), ("offset", offset)])) { "Receipt" } }
+    let query = [("topic", topic), ("offset", offset), AS_CERTIFICATE];
+    html! { a href=(link(RECEIPT, &query[..2])) { "Receipt" } " · " a href=(link(RECEIPT, &query)) { "Certificate" } }
 }
 
 /// The receipt of one version, or of the last file with a name, as a download.
@@ -114,9 +114,8 @@ pub(in crate::web) async fn receipt(broker: &Broker, viewer: &Viewer, query: &Fi
     let exported = Box::pin(export_file(broker, session, (topic, which), None)).await;
     let FileReceipt { receipt: bytes, entry, .. } = exported.map_err(unavailable)?;
     let offset = entry.base_offset;
-    let reply = response::new(StatusCode::OK, "application/octet-stream", bytes.into());
     // Unlike a file's name, a topic's has only letters, digits and `._-`.
-    Ok(response::with(reply, CONTENT_DISPOSITION, &format!("attachment; filename=\"{}-{offset}.receipt\"", named.name)))
+    Download { receipt: bytes, stem: format!("{}-{offset}", named.name), mark: None }.answer(broker, query).await
 }
 
 fn row(visit: &Visit, name: &str, topic: &FileTopic, file: &Listed) -> Row<7> {

@@ -1,13 +1,13 @@
 //! Receipts, verified against the genesis and explained: that of one offset, or one that was dropped on the page.
 
 use super::{Page, Visit, evidence};
+use crate::certificate;
+use crate::web::download::{AS_CERTIFICATE, Download};
 use crate::web::response;
 use crate::web::widgets::{Tone, badge, lines, number, text};
-use axum::http::StatusCode;
-use axum::http::header::CONTENT_DISPOSITION;
 use axum::response::Response;
 use maud::{Markup, html};
-use waybill_ledger::receipt::{self, Content, Record, Selection, Story, Summary, VerifyError};
+use waybill_ledger::receipt::{self, Arrived, Content, Record, Selection, Story, Summary, VerifyError};
 use waybill_node::ledgers::Ledgers;
 use waybill_protocol::batch::{TOO_LARGE_FOR_PAGE, read_for_page};
 use waybill_types::{LedgerId, Offset, Rules};
@@ -30,6 +30,10 @@ pub(super) fn page(visit: &Visit) -> Page {
             p.quiet { "A receipt proves who sent a record, and who got it. Anyone can check it offline." }
             label.drop { "Drop a receipt on any page to verify it, or choose one." input type="file"; }
             (evidence::former_topics(visit))
+            p {
+                "A certificate can be dropped here too. To check one without this node, use "
+                a href=(response::CHECKER) { "the checker" } ", which also works as a saved file."
+            }
         } @else {
             @match export(visit) {
                 Ok((_, bytes)) => {
@@ -37,6 +41,8 @@ pub(super) fn page(visit: &Visit) -> Page {
                     p {
                         a href={ (FILE) "?" (visit.uri.query().unwrap_or_default()) } download { "Download the receipt" }
                         " to check it anywhere with " code { "waybill receipt verify" } "."
+                        " Or " a href=(query.link_with(FILE, &[AS_CERTIFICATE])) download { "download its certificate" }
+                        ", a page that anybody can read. Neither has the record."
                     }
                 },
                 Err(reason) => p.bad { (text(reason)) },
@@ -49,12 +55,11 @@ pub(super) fn page(visit: &Visit) -> Page {
 
 /// The receipt as a download.
 pub(super) fn file(visit: &Visit) -> Result<Response, String> {
-    let (name, bytes) = export(visit)?;
-    let reply = response::new(StatusCode::OK, "application/octet-stream", bytes.into());
-    Ok(response::with(reply, CONTENT_DISPOSITION, &format!("attachment; filename=\"{name}\"")))
+    let (stem, receipt) = export(visit)?;
+    Download { receipt, stem, mark: None }.respond(&visit.site.broker.signed_genesis, &visit.query)
 }
 
-/// A file name, and the receipt in the format that `waybill receipt export` would choose.
+/// The stem of a file name, and the receipt in the format that `waybill receipt export` would choose.
 fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
     let named = visit.viewer.evidence_topic(visit.query.text("topic").trim())?;
     let (partition, offset): (u32, Offset) = (visit.query.number("partition")?, visit.query.number("offset")?);
@@ -86,7 +91,7 @@ fn export(visit: &Visit) -> Result<(String, Vec<u8>), String> {
     };
     exported.map_err(|error| format!("There is no receipt: {error}.").replace(&id.to_string(), &named.name))?;
     // Names of topics have only letters, digits and `._-`.
-    Ok((format!("{}-{partition}-{offset}.receipt", named.name), bytes))
+    Ok((format!("{}-{partition}-{offset}", named.name), bytes))
 }
 
 /// The check of `waybill receipt verify`. Nothing of a receipt is shown unless all of it verifies.
@@ -95,6 +100,7 @@ pub(in crate::web) fn verdict(ledgers: &Ledgers, bytes: &[u8]) -> Markup {
         VerifyError::Content { reason, .. } if reason == TOO_LARGE_FOR_PAGE => {
             html! { p.bad { "Not checked: " (reason) "." } }
         }
+        VerifyError::EditedPage => html! { p.bad { "Do not rely on it: " (error) "." } },
         error => html! { p.bad { "This proves nothing: " (text(error)) (receipt::remedy_if_converted(bytes)) "." } },
     })
 }
@@ -103,7 +109,8 @@ fn verify(ledgers: &Ledgers, bytes: &[u8]) -> Result<Markup, VerifyError> {
     let global = ledgers.consensus.global();
     let changes = global.scrutiny().keyring().changes().to_vec();
     let (mut summary, mut cards, mut count) = (Summary::default(), Vec::new(), 0);
-    for story in receipt::stories_with(bytes, global.genesis(), &changes)?.reading(read_for_page) {
+    let Arrived { receipt, page } = Arrived::read(bytes)?;
+    for story in receipt::stories_with(receipt, global.genesis(), &changes)?.reading(read_for_page) {
         let mut story = story?;
         let content = if count < STORIES_SHOWN { shown_content(&story) } else { Markup::default() };
         story.content = None;
@@ -111,7 +118,9 @@ fn verify(ledgers: &Ledgers, bytes: &[u8]) -> Result<Markup, VerifyError> {
         summary.add(story);
         count += 1;
     }
+    let wording = page.map(|page| certificate::compare(&page, global.genesis(), read_for_page)).transpose()?;
     Ok(html! {
+        @if let Some(wording) = wording { p.warning[wording != certificate::Wording::Intact] { (wording.sentence()) } }
         @if count > 1 {
             article.card { header { h2 { "The whole receipt" } (badge(Tone::Good, "Verified")) } (lines(&summary.to_string())) }
         }

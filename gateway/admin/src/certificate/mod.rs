@@ -1,0 +1,184 @@
+//! The certificate: a receipt inside one HTML page that says what it proves, and the checker that runs in a browser.
+//!
+//! ```text
+//! receipt -> verified stories -> words, for readers without scripts ---.
+//!    |       genesis, first bodies, marks -> context ------------------+-> page <- checker (assets/*.js)
+//!    '-----------------------------------------------------------------'
+//! ```
+//!
+//! # Invariants
+//! - The page is a function of the receipt, the signed genesis and the marks. So a verifier finds edits by [writing it again](compare).
+//! - The checker parses the same receipt as the command. The context has no second copy of a fact: all but the marks prove themselves.
+//! - The page is ASCII, and depends on no line end, so that mail cannot break it.
+//!
+//! # Layout
+//! | module | holds |
+//! |---|---|
+//! | `batches` | what is kept of the stories |
+//! | `signed` | who and what, which the checker writes again from the verified bytes |
+//! | `ledger` | when and witnessed by whom, which only the command checks |
+//! | `document` | the two pages around them, with script and style |
+
+mod batches;
+mod document;
+mod ledger;
+mod signed;
+
+pub use document::{checker, policy};
+
+use batches::Batch;
+use bytes::Bytes;
+use waybill_ledger::genesis::{Agreement, Genesis};
+use waybill_ledger::receipt::{self, Page, ReadBatch, VerifyError};
+use waybill_types::{Codec, Offset, OrgId, Signature, codec_struct};
+
+/// The largest receipt that goes into a certificate. Mail takes little more.
+pub const RECEIPT_BYTES_MAX: usize = 16 << 20;
+const BATCHES_MAX: usize = 100;
+/// Each record is compared with all of them.
+const MARKS_MAX: usize = 256;
+
+/// Records that the certificate is about, as opposed to their neighbours in a batch. Without any mark, it is about all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mark {
+    /// Every partition if none.
+    pub partition: Option<u32>,
+    /// The first offset.
+    pub first: Offset,
+    /// The last offset.
+    pub last: Offset,
+}
+codec_struct!(Mark { partition, first, last });
+
+/// Why a receipt makes no certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    /// The receipt is invalid.
+    #[error("the receipt proves nothing: {0}")]
+    Invalid(#[from] VerifyError),
+    /// It is too much for a page.
+    #[error(
+        "a certificate takes {BATCHES_MAX} batches, {MARKS_MAX} matches and {} MiB at most: choose fewer records, or use a \
+         plain receipt",
+        RECEIPT_BYTES_MAX >> 20
+    )]
+    TooLarge,
+    /// It is in text.
+    #[error("a certificate needs a receipt of format 2 or 3: export it again, without `--format 1`")]
+    InText,
+    /// A browser could not follow a signature to its root.
+    #[error("a certificate needs the roots' signatures for all keys, which receipts have from rules 0.3 on")]
+    KeysNotCertified,
+    /// The same, for a founder's keys.
+    #[error(
+        "the root of {0} has not signed this genesis file, so no browser could check its keys. Use a node's own copy or, for \
+         `waybill dev`, a new data directory"
+    )]
+    GenesisNotSigned(OrgId),
+}
+
+/// What a verifier can say of a certificate's own words, once its receipt is valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wording {
+    /// They are what the receipt proves.
+    Intact,
+    /// They differ, and the page says that another release has written them.
+    OfAnotherRelease,
+}
+
+impl Wording {
+    /// For the end of a verifier's output.
+    pub fn sentence(self) -> &'static str {
+        match self {
+            Wording::Intact => "The certificate's page is unchanged: it says what its receipt proves.",
+            Wording::OfAnotherRelease => {
+                "PAGE NOT CHECKED: its text differs from what this release writes. It claims another release, and may have been \
+                 edited. Rely only on what is shown here."
+            }
+        }
+    }
+}
+
+/// What a browser needs besides the receipt.
+struct Context {
+    /// Encoded. The receipt has its hash.
+    genesis: Bytes,
+    /// The founders' signatures on it, which tie their first keys to their roots.
+    signatures: Vec<(OrgId, Signature)>,
+    /// Of each partition's ledger. Every envelope signs its hash.
+    first_bodies: Vec<Bytes>,
+    marks: Vec<Mark>,
+}
+codec_struct!(Context { genesis, signatures, first_bodies, marks });
+
+impl Context {
+    const BLOCK: &str = "waybill-context";
+}
+
+/// Verifies a receipt, and returns its certificate.
+pub fn write(
+    receipt: &[u8],
+    agreement: &Agreement,
+    marks: &[Mark],
+    read: ReadBatch,
+) -> Result<String, CertificateError> {
+    let signatures = agreement.signatures().map(|(org, signature)| (org.clone(), *signature)).collect();
+    assemble(receipt, (&agreement.genesis, signatures), marks, read)
+}
+
+/// Checks that a page has not been edited since its export. Line ends and empty lines do not count.
+pub fn compare(page: &Page, genesis: &Genesis, read: ReadBatch) -> Result<Wording, VerifyError> {
+    fn lines(text: &str) -> impl Iterator<Item = &str> {
+        text.lines().filter(|line| !line.is_empty() && document::release_in(line).is_none())
+    }
+    let receipt = page.block(Page::RECEIPT)?;
+    let is_intact = page.block(Context::BLOCK).is_ok_and(|context| {
+        Context::from_bytes(&context).is_ok_and(|Context { signatures, marks, .. }| {
+            assemble(&receipt, (genesis, signatures), &marks, read).is_ok_and(|own| lines(&own).eq(lines(page.text())))
+        })
+    });
+    match page.text().lines().find_map(document::release_in) {
+        _ if is_intact => Ok(Wording::Intact),
+        Some(release) if release != document::RELEASE => Ok(Wording::OfAnotherRelease),
+        _ => Err(VerifyError::EditedPage),
+    }
+}
+
+fn assemble(
+    receipt: &[u8],
+    (genesis, signatures): (&Genesis, Vec<(OrgId, Signature)>),
+    marks: &[Mark],
+    read: ReadBatch,
+) -> Result<String, CertificateError> {
+    if receipt.len() > RECEIPT_BYTES_MAX || marks.len() > MARKS_MAX {
+        return Err(CertificateError::TooLarge);
+    }
+    let stories = receipt::stories(receipt, genesis)?.reading(read);
+    let topic = stories.topic().ok_or(CertificateError::InText)?.clone();
+    let mut batches: Vec<Batch> = Vec::new();
+    for story in stories {
+        let story = story?;
+        if !story.keys_are_certified {
+            return Err(CertificateError::KeysNotCertified);
+        }
+        let has_signed = |org: &OrgId| signatures.iter().any(|(signer, _)| signer == org);
+        let is_founder = |org: &OrgId| genesis.organisations.iter().any(|founder| founder.id == *org);
+        if let Some(party) = story.parties.iter().find(|party| is_founder(&party.org) && !has_signed(&party.org)) {
+            return Err(CertificateError::GenesisNotSigned(party.org.clone()));
+        }
+        match batches.last_mut().filter(|batch| batch.has(&story)) {
+            Some(batch) => batch.add(story, marks),
+            None => batches.push(Batch::new(story, marks)),
+        }
+        if batches.len() > BATCHES_MAX {
+            return Err(CertificateError::TooLarge);
+        }
+    }
+
+    let mut partitions: Vec<u32> = batches.iter().map(|batch| batch.story.partition).collect();
+    partitions.dedup();
+    let first_body = |partition| topic.first_body(partition, &genesis.founders()).to_bytes();
+    let first_bodies = partitions.into_iter().map(first_body).collect();
+    let context = Context { genesis: genesis.to_bytes(), signatures, first_bodies, marks: marks.to_vec() };
+    Ok(document::certificate(&batches, [(Page::RECEIPT, receipt), (Context::BLOCK, &context.to_bytes())]))
+}

@@ -1,0 +1,207 @@
+//! Who signed, and for what, in words for a reader who is no engineer.
+//!
+//! `assets/view.js` writes the same from the bytes that a browser has verified, and says so if the page differs. Change both together.
+
+use super::batches::{Batch, Excerpt, Row};
+use maud::{Markup, html};
+use waybill_ledger::manifest::Manifest;
+use waybill_ledger::receipt::{Content, Level, Party, SignedFor};
+use waybill_protocol::text::is_disruptive;
+use waybill_types::{LedgerEntry, OrgId};
+
+/// A sentence about a batch.
+enum Statement {
+    Good(String),
+    Caution(String),
+}
+use Statement::{Caution, Good};
+
+pub(super) fn part(batches: &[Batch]) -> Markup {
+    let senders = batches.iter().map(|batch| &batch.sent().org);
+    let mut parties: Vec<&Party> = Vec::new();
+    for org in senders.chain(batches.iter().flat_map(Batch::receivers)) {
+        if parties.iter().all(|party| party.org != *org) {
+            // Only its oldest root vouches for all of its signatures.
+            let all = batches.iter().flat_map(|batch| &batch.story.parties).filter(|party| party.org == *org);
+            parties.extend(all.min_by_key(|party| party.earlier_roots.len()));
+        }
+    }
+    html! {
+        h2 { "Who" }
+        div.parties { @for each in parties { (party(each, batches)) } }
+        p.note { "Anybody can claim a name. Compare each fingerprint with the one in your contract." }
+        h2 { "What" }
+        @for batch in batches {
+            article {
+                ul.statements {
+                    @for statement in statements(batch) {
+                        @match statement {
+                            Good(sentence) => li.good { (sentence) },
+                            Caution(sentence) => li.caution { (sentence) },
+                        }
+                    }
+                }
+                @match &batch.story.content {
+                    Some(Content::File(manifest)) => (file(manifest)),
+                    Some(_) => (records(batch)),
+                    None => {},
+                }
+            }
+        }
+    }
+}
+
+/// Another party's text. Characters that are invisible, or reorder the text around them, are shown by their numbers.
+pub(super) fn visible(text: &str) -> Markup {
+    let is_hidden = |it: char| {
+        is_disruptive(it) && !matches!(it, '\t' | '\n')
+            || matches!(it, '\u{ad}' | '\u{61c}' | '\u{200b}' | '\u{2060}'..='\u{2065}' | '\u{feff}')
+    };
+    let shown = |it: char| if is_hidden(it) { format!("[U+{:04X}]", u32::from(it)) } else { it.to_string() };
+    html! { bdi { (text.replace("\r\n", "\n").chars().map(shown).collect::<String>()) } }
+}
+
+fn party(Party { org, root, earlier_roots, card }: &Party, batches: &[Batch]) -> Markup {
+    let sends = batches.iter().any(|batch| batch.sent().org == *org);
+    let receives = batches.iter().any(|batch| batch.receivers().contains(org));
+    html! {
+        div.party {
+            p.label { @if sends && receives { "Sender and receiver" } @else if sends { "Sender" } @else { "Receiver" } }
+            @if let Some(card) = card {
+                h3 { (visible(&card.legal_name)) }
+                p { (visible(&card.address)) }
+                @if !card.register_number.is_empty() { p { "Register number: " (visible(&card.register_number)) } }
+                p.note { "Called " (org) " below. These details are its own statement." }
+            } @else {
+                h3 { (visible(org.as_str())) }
+                p.note { (org) " has not stated a legal name." }
+            }
+            p.label { "Fingerprint of its root key" }
+            p.fingerprint { (root.fingerprint()) }
+            @for earlier in earlier_roots.iter().rev() {
+                p.label { "Of an earlier root key" }
+                p.fingerprint { (earlier.fingerprint()) }
+            }
+        }
+    }
+}
+
+fn statements(batch: &Batch) -> Vec<Statement> {
+    let (story, sender) = (&batch.story, &batch.sent().org);
+    let what = match story.content {
+        Some(Content::File(_)) => "the file below",
+        Some(_) => "the content below",
+        None => "a batch, whose content is not shown,",
+    };
+    let (topic, owner) = (&story.topic, &story.owner);
+    let mut all =
+        vec![Good(format!("{sender} signed that it sent {what} on the topic {topic}, which belongs to {owner}."))];
+    if matches!(story.content, Some(Content::Rewritten(_))) {
+        all.push(Caution(format!("{sender} has since removed records from the batch, and signed what is left.")));
+    }
+
+    for org in batch.receivers() {
+        let has_read = story.checked_by().any(|checker| checker == org);
+        all.push(receiver_statement(batch, org, has_read));
+        if story.is_sealed() && !has_read {
+            all.push(Caution(format!(
+                "The batch was encrypted. {org} signed only for the ciphertext, which does not show that it could read it."
+            )));
+        }
+    }
+    if batch.receivers().is_empty() {
+        all.push(Caution("No receiver has signed here. This shows sending only.".into()));
+    }
+
+    if batch.shows(Level::TxnAborted) || batch.shows(Level::TxnContradicted) {
+        all.push(Caution(
+            "The batch is part of a transaction that was ABORTED, so applications should ignore it.".into(),
+        ));
+    } else if batch.shows(Level::TxnCommitted) {
+        all.push(Good(format!("{sender} signed that the batch's transaction is committed.")));
+    } else if story.is_undecided() {
+        all.push(Caution(
+            "The batch is part of a transaction whose commit is not shown. It may have been aborted.".into(),
+        ));
+    }
+    all
+}
+
+fn receiver_statement(batch: &Batch, org: &OrgId, has_read: bool) -> Statement {
+    let is_rewritten = matches!(batch.story.content, Some(Content::Rewritten(_)));
+    let is_manifest = matches!(&batch.sent().leaf.entry, LedgerEntry::Send(send) if send.is_manifest());
+    match (batch.story.signed_for(org).unwrap_or(SignedFor::Offsets), is_rewritten) {
+        (SignedFor::Sent, false) if has_read => {
+            Good(format!("{org} signed that it received the whole file, with exactly this size and hash."))
+        }
+        (SignedFor::Sent, false) if is_manifest => {
+            Caution(format!("{org} signed for the file's description, not for the whole file."))
+        }
+        (SignedFor::Sent, false) | (SignedFor::Rewritten, true) => {
+            Good(format!("{org} signed that it received exactly this content."))
+        }
+        (SignedFor::Sent, true) => Caution(format!(
+            "{org} signed for the batch as it was first sent. That it had the content below rests on the word of {}.",
+            batch.sent().org
+        )),
+        (SignedFor::Rewritten | SignedFor::OtherRewrite, _) => {
+            Caution(format!("{org} signed for another version of the batch, from which records had been removed."))
+        }
+        (SignedFor::Offsets, _) => Caution(format!(
+            "{org} signed {} only for offsets, which are positions in the topic. What these held rests on those who ordered and \
+             witnessed it.",
+            if has_read { "for a whole file, but under older rules" } else { "under older rules, and" }
+        )),
+    }
+}
+
+fn file(Manifest { name, size, sha256, metadata, .. }: &Manifest) -> Markup {
+    html! {
+        table.file { tbody {
+            tr { th { "File" } td { (visible(name)) } }
+            tr { th { "Size" } td { (size) " bytes" } }
+            tr { th { "SHA-256" } td { span.fingerprint { (sha256) } } }
+            @for (name, value) in metadata { tr { th { "Metadata" } td { (visible(name)) ": " (visible(value)) } } }
+        } }
+    }
+}
+
+fn records(batch: &Batch) -> Markup {
+    html! {
+        div {
+            table.records {
+                thead { tr { th { "Record" } th { "Key" } th { "Content" } } }
+                tbody { @for each in &batch.rows { (row(each)) } }
+            }
+            @if batch.left_out > 0 { p.note.more { "The batch has " (batch.left_out) " more record(s)." } }
+        }
+    }
+}
+
+fn row(Row { is_marked, key, value, headers, headers_left_out }: &Row) -> Markup {
+    html! {
+        tr class=(if *is_marked { "marked" } else { "others" }) {
+            th { @if *is_marked { "In question" } @else { "Same batch" } }
+            td { (excerpt(key)) }
+            td {
+                p { (excerpt(value)) }
+                @for (name, value) in headers { p { span.note { "Header " } (excerpt(name)) ": " (excerpt(value)) } }
+                @if *headers_left_out > 0 { p.note.more { (headers_left_out) " more header(s)" } }
+            }
+        }
+    }
+}
+
+fn excerpt(excerpt: &Excerpt) -> Markup {
+    html! {
+        @match excerpt {
+            Excerpt::Null => span.note { "none" },
+            Excerpt::Empty => span.note { "empty" },
+            Excerpt::Shown { start, is_text, whole_bytes } => {
+                @if !is_text { span.note { "binary " } }
+                span.bytes { (visible(start)) }
+                @if let Some(bytes) = whole_bytes { span.note.more { " (the start of " (bytes) " bytes)" } }
+            },
+        }
+    }
+}

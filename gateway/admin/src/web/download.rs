@@ -1,0 +1,46 @@
+//! A receipt as a download: as it is, or as a certificate if the query asks for that.
+
+use super::request::Fields;
+use super::response;
+use crate::certificate::{self, Mark};
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY};
+use axum::response::Response;
+use waybill_broker::broker::Broker;
+use waybill_ledger::genesis::Agreement;
+use waybill_protocol::batch::read_for_page;
+use waybill_tasks::blocking;
+
+/// The query parameter that turns the link to a receipt into that to its certificate.
+pub(super) const AS_CERTIFICATE: (&str, &str) = ("html", "yes");
+
+/// A receipt that was just exported.
+pub(super) struct Download {
+    pub receipt: Vec<u8>,
+    /// The file's name without its extension. It must be safe in a header, as a topic's name and numbers are.
+    pub stem: String,
+    /// The record that was asked for, if the receipt has others too.
+    pub mark: Option<Mark>,
+}
+
+impl Download {
+    /// From an async task.
+    pub async fn answer(self, broker: &Broker, query: &Fields) -> Result<Response, String> {
+        let (genesis, query) = (broker.signed_genesis.clone(), query.clone());
+        blocking(move || self.respond(&genesis, &query)).await
+    }
+
+    /// From a blocking thread: for a certificate, the receipt is verified.
+    pub fn respond(self, genesis: &Agreement, query: &Fields) -> Result<Response, String> {
+        let Download { receipt, stem, mark } = self;
+        let (bytes, extension) = if query.text(AS_CERTIFICATE.0) == AS_CERTIFICATE.1 {
+            let page = certificate::write(&receipt, genesis, mark.as_slice(), read_for_page);
+            (page.map_err(|error| format!("There is no certificate: {error}."))?.into_bytes(), "html")
+        } else {
+            (receipt, "receipt")
+        };
+        let reply = response::new(StatusCode::OK, "application/octet-stream", bytes.into());
+        let reply = response::with(reply, CONTENT_SECURITY_POLICY, "sandbox allow-downloads");
+        Ok(response::with(reply, CONTENT_DISPOSITION, &format!("attachment; filename=\"{stem}.{extension}\"")))
+    }
+}

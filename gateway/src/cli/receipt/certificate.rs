@@ -1,0 +1,74 @@
+//! `--html`, `receipt certificate` and `receipt checker`.
+
+use super::genesis_file;
+use crate::cli::remote::{Remote, malformed};
+use crate::cli::{CliError, say};
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use tempfile::NamedTempFile;
+use waybill_admin::certificate::{self, Mark, RECEIPT_BYTES_MAX};
+use waybill_admin::remote::receipts::SignedGenesis;
+use waybill_ledger::genesis::Agreement;
+use waybill_ledger::receipt::Arrived;
+use waybill_protocol::batch::read_for_receipt;
+
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct CertificateArguments {
+    /// The receipt, or an earlier certificate.
+    file: PathBuf,
+    /// The network's genesis file. By default, that of your node.
+    #[arg(long, value_name = "FILE")]
+    genesis: Option<PathBuf>,
+    /// Your node's directory, if this machine has several.
+    #[arg(long, value_name = "DIR", conflicts_with = "genesis")]
+    dir: Option<PathBuf>,
+    /// The page to write.
+    #[arg(short, long, value_name = "FILE")]
+    output: PathBuf,
+}
+
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct CheckerArguments {
+    /// The page to write.
+    #[arg(short, long, value_name = "FILE")]
+    output: PathBuf,
+}
+
+/// Replaces a receipt that was just exported with its certificate. The words are this program's, like those of `verify`.
+pub(super) async fn wrap(
+    remote: &mut Remote,
+    topic: &str,
+    spool: &NamedTempFile,
+    marks: &[Mark],
+) -> Result<(), CliError> {
+    let genesis = remote.insist(&SignedGenesis { topic: topic.to_owned() }).await?;
+    let agreement = Agreement::parse(&genesis).map_err(|_| malformed())?;
+    let page = of_file(spool.path(), &agreement, marks)?;
+    fs::write(spool.path(), page).map_err(|error| CliError::file(spool.path(), error))
+}
+
+pub(super) fn of_receipt(
+    CertificateArguments { file, genesis, dir, output }: &CertificateArguments,
+) -> Result<(), CliError> {
+    let page = of_file(file, &Agreement::load(&genesis_file(genesis.as_deref(), dir.as_deref())?)?, &[])?;
+    // It may have content, like the file that an export writes.
+    let created = File::options().write(true).create(true).truncate(true).mode(0o600).open(output);
+    created.and_then(|mut file| file.write_all(page.as_bytes())).map_err(|error| CliError::file(output, error))?;
+    say(format_args!("certificate: {} bytes in {}", page.len(), output.display()))
+}
+
+pub(super) fn checker(CheckerArguments { output }: &CheckerArguments) -> Result<(), CliError> {
+    fs::write(output, certificate::checker()).map_err(|error| CliError::file(output, error))?;
+    say(format_args!("open {} in a browser, and drop a certificate on it", output.display()))
+}
+
+fn of_file(path: &Path, agreement: &Agreement, marks: &[Mark]) -> Result<String, CliError> {
+    let failed = |error: &dyn ToString| CliError::CheckFailed(error.to_string());
+    let file = File::open(path).map_err(|error| CliError::file(path, error))?;
+    let (arrived, mut receipt) = (Arrived::read(file).map_err(|error| failed(&error))?, Vec::new());
+    let read = arrived.receipt.take(RECEIPT_BYTES_MAX as u64 + 1).read_to_end(&mut receipt);
+    read.map_err(|error| CliError::file(path, error))?;
+    certificate::write(&receipt, agreement, marks, read_for_receipt).map_err(|error| failed(&error))
+}
