@@ -45,6 +45,7 @@ pub mod client;
 pub mod clock;
 pub mod command;
 pub mod companies;
+mod conda;
 pub mod contracts;
 pub mod detour;
 pub mod disk;

@@ -1,22 +1,18 @@
 //! Access keys, and the S3 clients of `compat-tests/s3`.
 
-use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ring::hmac;
 use serde_json::Value;
 
-use crate::client::compat_directory;
 use crate::organisations::{Organisations, free_port};
 use crate::wait::LIMIT;
-use crate::{binary, command, http};
+use crate::{binary, command, conda, http};
 
 const PACKAGES: &str = include_str!("../s3/packages.txt");
-const INSTALL_LIMIT: Duration = Duration::from_secs(1_800);
 
 /// An access key.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
@@ -54,22 +50,7 @@ pub fn configure(organisations: &Organisations, name: &str, lines: &str) -> Stri
 
 /// Installs aws-cli, boto3, curl, DuckDB and rclone from conda-forge, once. Returns the folder of their programs.
 pub fn installed() -> PathBuf {
-    let place = compat_directory().join("s3");
-    let (prefix, stamp) = (place.join("tools"), place.join("stamp"));
-    let lock = fs::create_dir_all(&place).and_then(|()| File::create(place.join("lock"))).expect("a file of ours");
-    lock.lock().expect("a lock");
-    if !fs::read_to_string(&stamp).is_ok_and(|found| found == PACKAGES) {
-        command::require(&["micromamba", "--version"], "micromamba");
-        let _ = fs::remove_dir_all(&prefix);
-        let mut create = Command::new("micromamba");
-        create
-            .args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"])
-            .arg(&prefix)
-            .args(PACKAGES.lines());
-        command::download(&mut create, INSTALL_LIMIT).expect_success("the installation of S3's clients");
-        fs::write(stamp, PACKAGES).expect("a file of ours");
-    }
-    prefix.join("bin")
+    conda::installed("s3", PACKAGES)
 }
 
 /// Runs the tests of one Python module. They get `given`, and none of this machine's settings or credentials.

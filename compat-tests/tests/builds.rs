@@ -3,7 +3,7 @@
 //! As tests of their own these can run before the stories, which a build would slow down: `.ci/run` and `.ci/full` do that.
 
 use waybill_compat_tests::client::CLIENTS;
-use waybill_compat_tests::{release, s3, schemas};
+use waybill_compat_tests::{browser, release, s3, schemas};
 
 use crate::{logins, matrix, suites};
 
@@ -27,6 +27,12 @@ fn every_client_is_installed() {
 #[ignore = "needs micromamba"]
 fn s3s_clients_are_installed() {
     s3::installed();
+}
+
+#[test]
+#[ignore = "needs micromamba"]
+fn geckodriver_is_installed() {
+    browser::geckodriver();
 }
 
 #[test]

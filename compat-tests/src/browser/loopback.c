@@ -1,4 +1,4 @@
-// Preloaded into Chromium: connect() fails for every address but loopback. No flag stops Chromium from connecting a UDP socket
+// Preloaded into browsers: connect() fails for every address but loopback. No flag stops Chromium from connecting a UDP socket
 // to a public address, by which it finds out whether IPv6 has a route.
 #include <errno.h>
 #include <netinet/in.h>

@@ -1,4 +1,4 @@
-//! Headless Chromium, used as a person uses it: links, buttons and fields are found by the text that they show.
+//! A headless browser, used as a person uses it: links, buttons and fields are found by the text that they show.
 
 mod driver;
 
@@ -7,12 +7,13 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use base64::Engine;
+use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use crate::wait::{LIMIT, eventually};
 use driver::Driver;
+pub use driver::geckodriver;
 
 /// The Tab key, for [`Browser::type_keys`].
 pub const TAB: &str = "\u{e004}";
@@ -32,6 +33,15 @@ const FIND: &str = "
     found?.scrollIntoView({ block: 'center' });
     return found?.control ?? found ?? null;";
 
+/// Which browser. What needs Chromium's DevTools protocol or its log fails in Firefox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Engine {
+    /// Debian's `chromium`.
+    Chromium,
+    /// Debian's `firefox-esr`.
+    Firefox,
+}
+
 /// One window. It can reach only loopback addresses, and accepts any certificate there.
 #[derive(Debug)]
 pub struct Browser {
@@ -41,7 +51,24 @@ pub struct Browser {
 impl Browser {
     /// Starts Chromium with an empty profile. Installs it first if it is missing.
     pub fn start() -> Self {
-        Browser { driver: Driver::start() }
+        Self::of(Engine::Chromium)
+    }
+
+    /// Starts this browser with an empty profile.
+    pub fn of(engine: Engine) -> Self {
+        Browser { driver: Driver::start(engine) }
+    }
+
+    /// Turns the scripts of pages off or on, from the next page on.
+    pub fn allow_scripts(&self, allows: bool) {
+        self.dev_tools("Emulation.setScriptExecutionDisabled", json!({ "value": !allows }));
+    }
+
+    /// Prints the page to a PDF file, on paper of this width and height in centimetres.
+    pub fn print(&self, (width, height): (f64, f64), file: &Path) {
+        let pdf = self.driver.post("print", json!({ "page": { "width": width, "height": height } }));
+        let pdf = STANDARD.decode(pdf.as_str().expect("text")).expect("Base64");
+        fs::write(file, pdf).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     }
 
     /// Sets the folder for downloads.

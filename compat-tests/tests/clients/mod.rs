@@ -1,5 +1,6 @@
 //! What a newcomer and their clients see of a healthy network.
 
+mod certificates;
 mod command_line;
 mod contract_examples;
 mod erasures;

@@ -128,6 +128,7 @@ fn expect_manual(machine: &Machine, prefix: &str, of_zsh: &str) {
         ../bin/waybill completions bash | cmp - bash-completion/completions/waybill
         ../bin/waybill completions zsh | cmp - zsh/{of_zsh}/_waybill
         ../bin/waybill completions fish | cmp - fish/vendor_completions.d/waybill.fish
+        ../bin/waybill receipt checker -o /tmp/checker.html && cmp /tmp/checker.html waybill/checker.html
         zgrep Kafka man/man1/waybill.1.gz
         zgrep wait man/man1/waybill-file-send.1.gz"
     ));

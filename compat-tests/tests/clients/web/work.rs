@@ -119,6 +119,10 @@ fn a_record_leads_to_its_receipt(browser: &Browser) {
     browser.follow("Show receipt");
     browser.wait_for("Offset 1 of topic orders");
     browser.wait_for("globex had received it");
+    let link = "[...document.links].find(it => it.text.startsWith('as a certificate'))";
+    let certificate = browser.run(&format!("return fetch({link}.href).then(it => it.text())"));
+    let marked = certificate.as_str().unwrap().lines().find(|line| line.contains("<tr class=\"marked\">"));
+    assert!(marked.is_some_and(|row| row.contains("two pens")), "{marked:?}");
 }
 
 fn dropped_receipts_are_verified(globex: &Machine, browser: &Browser) {
@@ -126,7 +130,7 @@ fn dropped_receipts_are_verified(globex: &Machine, browser: &Browser) {
     let mut changed = fs::read(globex.path("r.receipt")).unwrap();
     *changed.last_mut().unwrap() ^= 1;
     fs::write(globex.path("changed"), changed).unwrap();
-    fs::write(globex.path("mailed"), "waybill-receipt@v1\r\n").unwrap();
+    fs::write(globex.path("mailed"), "waybill-receipt@v2\r\n").unwrap();
     fs::File::create(globex.path("huge")).unwrap().set_len(33 << 20).unwrap();
     browser.follow("Overview");
     for (file, shown) in

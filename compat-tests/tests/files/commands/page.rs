@@ -38,6 +38,11 @@ fn readers_see_files_and_get_their_receipts() {
     let verified = command::run(verify.arg(data.genesis()).current_dir(&acme.dir), &[], LIMIT).expect_success("verify");
     assert!(verified.text().contains("salaries.csv"));
 
+    let certificate = "return fetch(document.querySelector('a[href$=\"html=yes\"]').href).then(it => it.text())";
+    acme.write("r", browser.run(certificate).as_str().unwrap());
+    let verified = command::run(&mut verify, &[], LIMIT).expect_success("verify the certificate");
+    assert!(verified.stderr.contains("page is unchanged"));
+
     browser.follow("scans/");
     browser.wait_for("scans/49.tif");
     assert!(!browser.text().contains("scans/50.tif"));
