@@ -3,12 +3,12 @@
 pub(super) mod lines;
 mod scan;
 
-pub(super) use scan::{ByKeyArguments, Matches};
+pub(super) use scan::{ByKeyArguments, KeyArguments, Matches};
 
 use super::output::Stdout;
 use super::remote::{Remote, UserArguments};
 use super::{CliError, runtime, unwritten};
-use scan::{KeyArguments, Scan, ScanArguments};
+use scan::{Scan, ScanArguments};
 use serde_json::{Value, json};
 use std::io::{self, BufWriter, Write};
 use waybill_admin::remote::search::{Criteria, Data, Found, Matched, Progress};

@@ -19,8 +19,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 #[derive(Debug, clap::Args)]
 #[group(id = "keyed", multiple = false)]
 pub(in crate::cli) struct KeyArguments {
-    /// The records with exactly this key, in all partitions. In a topic of files, a file's name. This searches as a user who may read
-    /// the topic.
+    /// The records with exactly this key, in all partitions. In a topic of files, a file's name.
     #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
     key: Option<OsString>,
     /// The same for a binary key, in hexadecimal.
@@ -76,7 +75,7 @@ pub(super) struct Scan {
 }
 
 impl KeyArguments {
-    pub(super) fn key(&self) -> Option<Data> {
+    pub fn key(&self) -> Option<Data> {
         self.key.as_ref().map(|key| Data(key.as_bytes().to_vec().into())).or_else(|| self.key_hex.clone())
     }
 }

@@ -1,12 +1,18 @@
-//! `receipt export --key`: which offsets go into the receipt.
+//! `--key`: which offsets go into a receipt, and which records a certificate marks.
 
 use super::ExportArguments;
 use crate::cli::CliError;
 use crate::cli::find::{Matches, lines};
 use crate::cli::output::remark;
 use crate::cli::remote::Remote;
+use std::fs::File;
+use std::path::Path;
+use waybill_admin::certificate::Mark;
 use waybill_admin::remote::receipts::Listed;
-use waybill_admin::remote::search::Matched;
+use waybill_admin::remote::search::{Data, Matched};
+use waybill_ledger::genesis::Genesis;
+use waybill_ledger::receipt::{self, Arrived, Content, VerifyError};
+use waybill_protocol::batch::read_for_receipt;
 use waybill_types::Offset;
 
 const UNDONE: &str = "no receipt is written";
@@ -67,4 +73,43 @@ impl Keyed {
              compaction may be under way: try again"
         )))
     }
+}
+
+/// The records with a key in a receipt that was exported earlier, as those of the archive are.
+pub(super) fn marks_in(
+    path: &Path,
+    genesis: &Path,
+    Data(key): &Data,
+    whole_batches: bool,
+) -> Result<Vec<Mark>, CliError> {
+    let invalid = |error: VerifyError| CliError::CheckFailed(format!("{} proves nothing: {error}", path.display()));
+    let (genesis, changes) = Genesis::load_with_changes(genesis)?;
+    let file = File::open(path).map_err(|error| CliError::file(path, error))?;
+    let arrived = Arrived::read(file).map_err(invalid)?;
+    let mut marks = Vec::new();
+    let mut others = 0_u64;
+    for story in receipt::stories_with(arrived.receipt, &genesis, &changes).map_err(invalid)?.reading(read_for_receipt)
+    {
+        let story = story.map_err(invalid)?;
+        let mut note = |offset, found: Option<&[u8]>| match found == Some(&key[..]) {
+            true => marks.push(Mark { partition: Some(story.partition), first: offset, last: offset }),
+            false => others += 1,
+        };
+        match &story.content {
+            Some(Content::Sent(records) | Content::Rewritten(records)) => {
+                records.iter().for_each(|record| note(record.offset, record.key.as_deref()));
+            }
+            Some(Content::File(file)) => note(story.offset, Some(file.name.as_bytes())),
+            None => {}
+        }
+    }
+    if marks.is_empty() {
+        return Err(CliError::usage(format!("{} shows no record with this key", path.display())));
+    }
+    if others > 0 && !whole_batches {
+        return Err(CliError::usage(format!(
+            "the receipt has {others} record(s) with other keys, and a certificate contains all of it: add --whole-batches to include those"
+        )));
+    }
+    Ok(marks)
 }

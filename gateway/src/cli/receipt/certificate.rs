@@ -1,6 +1,7 @@
 //! `--html`, `receipt certificate` and `receipt checker`.
 
-use super::genesis_file;
+use super::{by_key, genesis_file};
+use crate::cli::find::KeyArguments;
 use crate::cli::remote::{Remote, malformed};
 use crate::cli::{CliError, say};
 use std::fs::{self, File};
@@ -24,6 +25,11 @@ pub(in crate::cli) struct CertificateArguments {
     /// Your node's directory, if this machine has several.
     #[arg(long, value_name = "DIR", conflicts_with = "genesis")]
     dir: Option<PathBuf>,
+    #[command(flatten)]
+    key: KeyArguments,
+    /// Confirm that the page may contain the receipt's records with other keys. Whoever has it can read them.
+    #[arg(long, requires = "keyed")]
+    whole_batches: bool,
     /// The page to write.
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
@@ -50,9 +56,11 @@ pub(super) async fn wrap(
 }
 
 pub(super) fn of_receipt(
-    CertificateArguments { file, genesis, dir, output }: &CertificateArguments,
+    CertificateArguments { file, genesis, dir, key, whole_batches, output }: &CertificateArguments,
 ) -> Result<(), CliError> {
-    let page = of_file(file, &Agreement::load(&genesis_file(genesis.as_deref(), dir.as_deref())?)?, &[])?;
+    let genesis = genesis_file(genesis.as_deref(), dir.as_deref())?;
+    let marks = key.key().map(|key| by_key::marks_in(file, &genesis, &key, *whole_batches)).transpose()?;
+    let page = of_file(file, &Agreement::load(&genesis)?, &marks.unwrap_or_default())?;
     // It may have content, like the file that an export writes.
     let created = File::options().write(true).create(true).truncate(true).mode(0o600).open(output);
     created.and_then(|mut file| file.write_all(page.as_bytes())).map_err(|error| CliError::file(output, error))?;
