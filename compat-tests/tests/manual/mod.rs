@@ -1,6 +1,7 @@
 //! The README and the manual: their commands work as printed, and their links lead somewhere.
 
 mod commands;
+mod dispute;
 mod links;
 mod partner_effects;
 mod transcript;

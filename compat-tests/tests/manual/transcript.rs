@@ -8,7 +8,8 @@ use waybill_compat_tests::harness::Harness;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 /// A person types more slowly than a link comes up or a delivery is certified, so what only looks may be repeated.
-const LOOKING: [&str; 4] = ["waybill status", "waybill audit", " -C ", "waybill receipt verify"];
+const LOOKING: [&str; 6] =
+    ["waybill status", "waybill audit", "waybill find", "grep ", " -C ", "waybill receipt verify"];
 
 /// A command, and the lines that the page shows after it.
 pub struct Step<'a> {
