@@ -89,6 +89,8 @@ async fn find_file(
     let failure = match lookup::current(&broker.naming, topic).is_some_and(is_tried) {
         true => match in_use.await {
             Ok(file) => return Ok(file.entry),
+            // Clients do not know our own topic by its full name.
+            Err(FileError::NoTopic(_)) => FileError::NoFile,
             Err(failure) => failure,
         },
         false => FileError::NoFile,

@@ -183,7 +183,7 @@ impl SystemState {
     }
 
     fn is_limited(&self, org: &OrgId) -> bool {
-        self.rules().bound_organisations() && self.roster().is_member(org)
+        self.rules().bound_organisations() && self.roster().is_member(org) && !self.roster().is_alone()
     }
 
     fn shared_partitions(&self, org: &OrgId) -> u64 {

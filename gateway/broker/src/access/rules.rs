@@ -277,6 +277,7 @@ fn check_names(ledgers: &Ledgers, rule: &Grant) -> Result<(), Failure> {
     if matches!(&rule.topics, TopicPattern::Literal(name) if name == events_topic::NAME) {
         return Err(events_topic::read_only(Refusal::InvalidRequest));
     }
+    registry::check_in_network(ledgers)?;
     let Some(partner) = &rule.partner else { return Ok(()) };
     let system = ledgers.system();
     let nodes = system.roster().nodes_of(partner);

@@ -15,7 +15,7 @@ pub mod member_limits;
 pub mod publishing;
 mod system;
 
-pub use system::reaches_system;
+pub use system::{check_in_network, reaches_system};
 
 use crate::ledgers::Ledgers;
 use crate::names;

@@ -21,7 +21,7 @@ pub fn reaches_system(ledgers: &Ledgers) -> bool {
 }
 
 /// Refuses what concerns other organisations once ours has been removed.
-pub(super) fn check_in_network(ledgers: &Ledgers) -> Result<(), Failure> {
+pub fn check_in_network(ledgers: &Ledgers) -> Result<(), Failure> {
     if !ledgers.system().roster().is_alone() {
         return Ok(());
     }

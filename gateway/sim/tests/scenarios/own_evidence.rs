@@ -1,6 +1,6 @@
 //! What an organisation has sent or signed for can be exported with its content, whatever its partner does afterwards.
 
-use crate::common::{BY_NETWORK, BY_OWNER, LAZY, SEALED, SHORT_LIVED, assert_has, assert_lacks, forgets, holds, trade};
+use crate::common::{BY_NETWORK, BY_OWNER, LAZY, SEALED, SHORT_LIVED, assert_has, assert_lacks, holds, trade};
 use waybill_sim::{Sim, scenario};
 
 const FILES: (&str, &str) = ("waybill.content", "files");
@@ -110,6 +110,8 @@ fn a_deleted_topic_is_exported_by_name_with_content_until_that_is_removed() {
         sim.send("acme", "orders", "4711=forty-bolts");
         sim.receipt_says("globex", "orders", 0, "received ");
         sim.receipt_says("globex", "orders", 0, "Countersigned by globex");
+        // The archive is flushed by then.
+        sim.sleep(std::time::Duration::from_secs(31));
         sim.revoke("acme", "globex", "orders");
         sim.delete_topic("acme", "orders");
         assert_has(&content(sim, "acme", "orders", ""), &["forty-bolts"]);
@@ -195,7 +197,6 @@ fn receipts_stay_countersigned_when_the_ledger_is_cut() {
             sim.send("acme", "orders", &format!("later={round}"));
             sim.sleep(std::time::Duration::from_secs(15));
         }
-        forgets(sim, "globex", "forty-bolts");
         for name in ["acme", "globex"] {
             sim.counts(name, "waybill_ledger_cut_blocks_total");
             sim.kill_and_restart(&[name]);

@@ -62,6 +62,7 @@ fn a_removed_member_goes_on_with_its_private_topics_and_receipts_also_after_a_re
         sim.delete_topic("globex", "new-1");
         sim.sleep(Duration::from_secs(120));
         is_alone(sim, "globex");
+        assert_lacks(&sim.waybill("globex", "alerts"), &["member-over-limit"]);
     });
 }
 
@@ -117,7 +118,7 @@ fn a_removed_node_is_restored_from_its_backups_again_and_again() {
             expected += &format!(" {}:b=restored", round * (GAP + 1));
             sim.kill_and_restart(&["globex"]);
             sim.reads("globex", "notes", &expected);
-            assert_eq!(sim.committed("globex", "clerks", "notes"), Some(1));
+            assert_eq!(sim.committed("globex", "clerks", "notes"), Some(GAP + 1), "the group has skipped the gap");
             proves_the_exchange(sim, "globex");
         }
     });
@@ -167,7 +168,7 @@ fn each_side_erases_its_own_copies_of_what_it_received_and_sent() {
         trade(sim, "globex", "acme", "invoices");
         sim.waybill("globex", "access grant acme invoices --write");
         sim.send("globex", "invoices", "b=secret-of-globex c=neighbour");
-        sim.send("acme", "invoices", "d=secret-of-acme e=neighbour");
+        sim.send("acme", "globex.invoices", "d=secret-of-acme e=neighbour");
         sim.send("globex", "invoices", "f=last");
         for name in ["acme", "globex"] {
             [3, 5].iter().for_each(|offset| _ = sim.receipt_says(name, "invoices", *offset, "received "));
