@@ -33,7 +33,7 @@ fn a_removed_node_runs_on_with_its_topics_users_and_receipts_and_erases_its_own_
     acme.trade(("globex", &globex), "orders");
     globex.trade(("acme", &acme), "invoices");
     eventually("globex has its own signature", LIMIT, || {
-        proves(&globex, "orders").contains("\nreceived ").then_some(())
+        proves(&globex, "orders").contains("globex had received it").then_some(())
     });
     produce_texts(&kafka, "notes", &["before"]);
 

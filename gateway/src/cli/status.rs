@@ -92,7 +92,8 @@ impl Report {
         };
         let (ready, clients) = (if status.ready { "ready" } else { "NOT READY" }, status.listeners.join(", "));
         let page = if let Target::Port(port) = address { format!(" Web page: http://{port}/") } else { String::new() };
-        let standing = match status.problems.iter().any(|problem| problem.kind == "removed") {
+        let is_removed = status.problems.iter().any(|problem| problem.kind == "removed");
+        let standing = match is_removed {
             true => format!("{we} has been REMOVED from the network {network}, and this node runs on alone."),
             false => format!("It is {place} of the network {network}, which has {organisations} organisation(s)."),
         };
@@ -100,7 +101,9 @@ impl Report {
             "{we}, node {node}: {ready}. {standing}\nKafka clients: {}.{page}\n",
             if clients.is_empty() { "none" } else { &clients }
         ));
-        report.section("Links", links(&status.links, flags));
+        if !is_removed || !status.links.is_empty() {
+            report.section("Links", links(&status.links, flags));
+        }
         report.section("Problems", shortened(status.problems.iter().map(|problem| problem.text.clone()).collect()));
         report.section("Safety", safety(status, flags));
         let (ours, others): (Vec<_>, Vec<_>) = status.approvals.iter().partition(|approval| approval.needs_us);

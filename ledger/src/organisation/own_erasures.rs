@@ -56,8 +56,11 @@ impl OwnErasures {
         self.of(ledger).iter().flat_map(|erasure| &erasure.ranges).any(|range| range.0 <= last && range.1 >= first)
     }
 
-    /// False if it is invalid, or the partition has too many.
+    /// False if it is invalid, or the partition has too many. A repetition changes nothing.
     pub(super) fn add(&mut self, erasure: OwnErasure) -> bool {
+        if self.of(erasure.ledger).iter().any(|known| known.ranges == erasure.ranges) {
+            return true;
+        }
         let is_valid = (1..=RANGES_MAX).contains(&erasure.ranges.len())
             && erasure.ranges.iter().all(|(first, last)| (0..=*last).contains(first) && *last < Offset::MAX)
             && self.of(erasure.ledger).len() < ERASURES_MAX;

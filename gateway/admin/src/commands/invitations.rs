@@ -39,6 +39,9 @@ pub struct Draft {
 impl Inviter {
     pub(crate) fn of(broker: &Broker) -> Result<Self, InvitationError> {
         let node = &broker.ledgers.consensus;
+        if node.roster().is_alone() {
+            return Err(InvitationError::Removed(node.org().clone()));
+        }
         Ok(Inviter {
             network: Hex(node.network().0),
             node: Hex(node.roster().node(node.id()).cloned().ok_or(InvitationError::NodeLeft)?),
@@ -121,6 +124,9 @@ pub enum InvitationError {
     /// This node was dismissed.
     #[error("this node is not in the network any more")]
     NodeLeft,
+    /// Our organisation was removed.
+    #[error("{0} has been removed from the network, and can invite neither partners nor nodes")]
+    Removed(OrgId),
     /// This node's address changes at each start.
     #[error("the network of `waybill dev` takes no guests: found one with `waybill init`")]
     DevNetwork,

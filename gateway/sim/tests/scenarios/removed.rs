@@ -55,6 +55,7 @@ fn a_removed_member_goes_on_with_its_private_topics_and_receipts_also_after_a_re
             assert!(sim.try_send("globex", Batch::parse("replies", "b=lost"), ACKS_ALL).is_err());
             assert!(sim.try_fetch("globex", "orders", 0).is_err(), "a consumer still reads the partner's topic");
             sim.refuses("globex", "access grant acme notes", ALONE);
+            sim.refuses("globex", "invite initech", ALONE);
             sim.kill_and_restart(&["globex"]);
         }
         sim.reads("globex", "notes", "0:round=0 1:round=1");
@@ -187,6 +188,8 @@ fn each_side_erases_its_own_copies_of_what_it_received_and_sent() {
             sim.refuses(name, &erase(&sent.to_string()), &format!("name the offsets {batch}"));
             sim.refuses(name, &erase("99"), "no batch at these offsets");
             sim.waybill(name, &erase(batch));
+            sim.waybill(name, &erase(batch));
+            assert_eq!(sim.waybill(name, "payload erase --topic invoices --status").matches("asked").count(), 2);
             assert_eq!(sim.read(name, "invoices").as_deref(), Ok("0:a=first 5:f=last"));
             sim.power_cut(name);
             sim.start(&[name]);
