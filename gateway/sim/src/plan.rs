@@ -1,6 +1,7 @@
 //! What a seed decides, and what each fault does. A plan has only faults after which the manual promises to keep every record.
 
 mod accidents;
+mod removal;
 
 use self::accidents::Accident;
 use crate::sim::organisation_of;
@@ -122,6 +123,7 @@ impl Plan {
         for name in sim.machines() {
             assert!(!sim.log(name).contains("KeyLost"), "{name} has logged KeyLost");
         }
+        self.remove_globex(sim);
     }
 
     fn make_network(&self, sim: &mut Sim) {
