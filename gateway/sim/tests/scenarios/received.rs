@@ -184,6 +184,32 @@ fn a_lost_inbox_is_reported_until_the_sender_has_filled_it_again() {
 }
 
 #[test]
+fn recover_takes_lost_batches_from_the_backup_and_aborted_ones_stay_hidden() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.share("globex", "invoices", &[SEALED], &["acme"]);
+        let mut producer = sim.producer("globex", Some("till"));
+        for (record, commits) in [("a=aborted", false), ("b=committed", true)] {
+            producer = sim.send_with(producer, "invoices", record);
+            producer = sim.end_transaction(producer, commits).expect("the transaction's end");
+        }
+        sim.reads("acme", "globex.invoices", "2:b=committed");
+        sim.has_signed("acme", "globex.invoices", 2, "received acme");
+        sim.back_up("acme");
+        remove_globex(sim);
+        sim.stop("acme");
+        ["data/inbox", "data/data-keys"].iter().for_each(|dir| sim.delete("acme", dir));
+        sim.start(&["acme"]);
+        sim.says("acme", "payload lost", "received, and lost");
+
+        sim.stop("acme");
+        assert_has(&sim.recover("acme", ""), &["batch(es) that the backup has"]);
+        sim.reads("acme", "globex.invoices", "2:b=committed");
+        sim.says("acme", "payload lost", "nothing is lost");
+    });
+}
+
+#[test]
 fn nodes_that_join_after_a_suppliers_removal_fill_up_from_the_first() {
     scenario(|sim| {
         sim.two_companies();
