@@ -101,7 +101,9 @@ impl Placer {
             if let Err(error) = self.clone().start_placed().await {
                 tracing::error!(%error, "a partition cannot be started");
             }
-            self.stop_deleted(&mut ending);
+            if self.stop_deleted(&mut ending) {
+                self.keep_evidence().await;
+            }
             let has_former_writers = self.has_former_writers.swap(false, Ordering::Relaxed);
             let is_retiring = !self.retiring.lock().is_empty();
             let new_budgets = async {
@@ -167,8 +169,8 @@ impl Placer {
     }
 
     /// Stops the replicas of deleted topics once their last blocks are certified. `ending` keeps those that wait for
-    /// that, and since when.
-    fn stop_deleted(&self, ending: &mut HashMap<LedgerId, Instant>) {
+    /// that, and since when. Returns whether one has begun to wait, or was stopped.
+    fn stop_deleted(&self, ending: &mut HashMap<LedgerId, Instant>) -> bool {
         let (system, mut ended) = (self.network.system(), Vec::new());
         let before = std::mem::take(ending);
         self.replicas.for_each(|&ReplicaHandle { ledger, ref progress, .. }| {
@@ -183,7 +185,17 @@ impl Placer {
                 ended.push(ledger);
             }
         });
-        ended.into_iter().for_each(|ledger| self.replicas.stop(ledger));
+        ended.iter().for_each(|ledger| self.replicas.stop(*ledger));
+        !ended.is_empty() || ending.keys().any(|ledger| !before.contains_key(ledger))
+    }
+
+    /// Makes the global ledger durable. After a crash only a replica would fill in its newest blocks again, and a deleted topic
+    /// gets none.
+    async fn keep_evidence(&self) {
+        let global = self.network.global().clone();
+        if let Ok(Err(error)) = spawn_blocking("placement", move || global.flush()).await {
+            tracing::warn!(%error, "the evidence of a deleted topic is not durable yet");
+        }
     }
 
     /// Passes on to a replica what only the global ledger knows: the members of a later epoch, which may include this
