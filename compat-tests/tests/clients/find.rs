@@ -83,16 +83,17 @@ fn contents(stories: &[Value]) -> Vec<&str> {
     records.map(|record| record["value"].as_str().unwrap()).collect()
 }
 
-fn has_signed(machine: &Machine, topic: &str, batches: usize) {
-    eventually("the deliveries are on the ledger", LIMIT, || {
-        (machine.says(&format!("audit --topic {topic}")).matches("received").count() >= batches).then_some(())
+fn has_signed(machine: &Machine, topic: &str, offset: i64) {
+    eventually("the delivery is on the ledger", LIMIT, || {
+        let audit = machine.says(&format!("audit --topic {topic} --from {offset} --to {offset}"));
+        audit.contains("received by").then_some(())
     });
 }
 
 #[test]
 fn a_key_is_found_in_all_partitions_and_one_receipt_covers_it() {
     let _turn = turn::take();
-    let (acme, globex) = two_companies();
+    let (acme, mut globex) = two_companies();
     share(&acme, &globex, ("orders", 3), READ, &[("waybill.sealing", "key-on-receipt")]);
     send(&acme, "orders", 0, &["4711=ordered"]);
     send(&acme, "orders", 0, &["47110=between"]);
@@ -136,10 +137,18 @@ fn a_key_is_found_in_all_partitions_and_one_receipt_covers_it() {
     assert_eq!(contents(&whole), ["ordered", "changed", "before", "shipped", "billed", "after"]);
     assert_eq!(contents(&proved(&globex, "--topic orders --key 47110 --with-content")), ["between"]);
 
+    // A certificate of a receipt that exists already marks a key too.
+    globex.says("receipt export --topic orders --partition 2 --with-content -o earlier.receipt");
+    globex.refuses("receipt certificate earlier.receipt --key 9 -o 4711.html", "no record with this key");
+    globex.refuses("receipt certificate earlier.receipt --key 4711 -o 4711.html", "2 record(s) with other keys");
+    globex.says("receipt certificate earlier.receipt --key 4711 --whole-batches -o 4711.html");
+    let page = fs::read_to_string(globex.path("4711.html")).unwrap();
+    assert!(page.contains("shipped") && page.contains("billed"), "{page}");
+    globex.says("receipt verify 4711.html");
+
     // `Write` lets the user see the topic, and as its first ACL takes `Read` away.
     wire::set_write_acl(&globex.kafka(), "User:bob", "orders", true);
     fs::write(globex.path("node/node.toml"), without_super_users(&globex)).unwrap();
-    let mut globex = globex;
     globex.terminate();
     globex.start();
     globex.refuses("find orders --key 4711", "may not Read");
@@ -158,7 +167,7 @@ fn without_super_users(machine: &Machine) -> String {
 #[test]
 fn erasing_by_key_shows_what_would_go_and_needs_a_complete_search() {
     let _turn = turn::take();
-    let (acme, mut globex) = two_companies();
+    let (mut acme, globex) = two_companies();
     share(&acme, &globex, ("people", 2), BOTH, &[]);
     send(&acme, "people", 0, &["bob=ours", "eve=erased", "tom=also ours"]);
     send(&globex, "people", 1, &["eve=theirs", "ann=neighbour"]);
@@ -188,19 +197,18 @@ fn erasing_by_key_shows_what_would_go_and_needs_a_complete_search() {
     finds(&acme, "people --since 2001-01-01", &["ours", "also ours", "apart", "stays"]);
 
     share(&acme, &globex, ("lazy", 1), BOTH, &[("waybill.pull", "lazy")]);
-    send(&acme, "lazy", 0, &["eve=here"]);
-    send(&globex, "lazy", 0, &["eve=at its sender"]);
-    let unpulled = find(&acme, "lazy --key eve");
-    assert_eq!(
-        (values(&unpulled), &unpulled["searched"]["omitted"][0]["reason"]),
-        (vec!["here"], &json!("not-pulled"))
-    );
-    acme.refuses("payload erase --topic lazy --key eve --reason request-9 --yes", "--pull");
-    globex.kill();
-    assert_eq!(find(&acme, "lazy --key eve --pull")["searched"]["omitted"][0]["reason"], "unavailable");
-    acme.says("payload erase --topic lazy --key eve --reason request-9 --yes --allow-incomplete");
-    globex.start();
-    finds(&acme, "lazy --key eve --pull", &["at its sender"]);
+    send(&acme, "lazy", 0, &["eve=at its sender"]);
+    send(&globex, "lazy", 0, &["eve=here"]);
+    let unpulled = find(&globex, "lazy --key eve");
+    assert_eq!(values(&unpulled), ["here"]);
+    assert_eq!(unpulled["searched"]["omitted"][0]["reason"], "not-pulled");
+    let erase = "payload erase --topic lazy --key eve --reason request-9 --yes";
+    globex.refuses(erase, "--pull");
+    globex.says(&format!("{erase} --allow-incomplete"));
+    acme.kill();
+    assert_eq!(find(&globex, "lazy --key eve --pull")["searched"]["omitted"][0]["reason"], "unavailable");
+    acme.start();
+    finds(&globex, "lazy --key eve --pull", &["at its sender"]);
 }
 
 #[test]
@@ -263,7 +271,7 @@ fn transactions_compaction_and_files_are_searched() {
 }
 
 #[test]
-fn what_was_sent_or_signed_for_is_found_without_a_grant() {
+fn what_was_sent_or_signed_for_is_found_without_a_grant_and_erased_after_a_removal() {
     let _turn = turn::take();
     let (acme, globex) = two_companies();
     share(&acme, &globex, ("invoices", 1), WRITE, &[]);
@@ -275,10 +283,20 @@ fn what_was_sent_or_signed_for_is_found_without_a_grant() {
 
     share(&acme, &globex, ("orders", 1), READ, &[]);
     send(&acme, "orders", 0, &["4711=40 bolts"]);
-    read_all(&globex.kafka(), "orders", &[0], 1);
-    has_signed(&globex, "orders", 1);
+    send(&acme, "orders", 0, &["eve=Elm Street", "ann=Mill Lane"]);
+    read_all(&globex.kafka(), "orders", &[0], 3);
+    for offset in [0, 1] {
+        has_signed(&globex, "orders", offset);
+    }
     acme.revoke(("globex", &globex), "orders");
     send(&acme, "orders", 0, &["4711=after the revocation"]);
     finds(&globex, "orders --key 4711", &["40 bolts"]);
     assert_eq!(contents(&proved(&globex, "--topic orders --key 4711 --with-content")), ["40 bolts"]);
+
+    acme.says("remove globex");
+    globex.shows("REMOVED");
+    let plan = globex.says("payload erase --topic orders --key eve --reason request-7 --yes");
+    assert!(plan.contains("\nown copy ") && plan.contains("\nNEIGHBOUR ") && plan.contains("Mill Lane"), "{plan}");
+    finds(&globex, "orders --since 2001-01-01", &["40 bolts"]);
+    finds(&acme, "orders --key eve", &["Elm Street"]);
 }

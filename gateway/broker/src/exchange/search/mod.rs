@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::Topic;
+use waybill_node::holds;
 use waybill_node::payloads::with_records;
 use waybill_protocol::batch::Canonical;
 use waybill_tasks::BoxFuture;
@@ -228,8 +229,8 @@ impl Scan<'_> {
     /// What this search does with a batch.
     fn decide(&self, batch: &Listed) -> Standing {
         let Some(entry) = &batch.entry else { return batch.standing };
-        let may_pull =
-            !self.topic.is_lazy() || self.search.pull_until_ms.is_some_and(|until_ms| entry.time_ms <= until_ms);
+        let is_lazy = holds::pulls_lazily(&self.exchange.ledgers.consensus, entry.ledger);
+        let may_pull = !is_lazy || self.search.pull_until_ms.is_some_and(|until_ms| entry.time_ms <= until_ms);
         let is_absent = self.progress.absent.contains(entry.sender.as_str());
         match batch.standing {
             _ if !self.search.criteria.includes_time(entry.time_ms) => Standing::Empty,

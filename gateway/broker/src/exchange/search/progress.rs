@@ -56,7 +56,7 @@ pub enum Omission {
     Unavailable,
     /// A quarantine, a hold or a contract keeps them from us.
     Withheld,
-    /// They are lost or damaged, or their key is.
+    /// They are lost or damaged, or their key is. A deletion that came after our grant had ended can look the same.
     Unreadable,
     /// This node does not have the partition's ledger up to its end.
     Behind,
@@ -124,7 +124,7 @@ impl Omitted {
             Omission::NotPulled => "of this lazy topic are still at their sender",
             Omission::Unavailable => "cannot be fetched now. Their sender, or your store, may be offline",
             Omission::Withheld => "are withheld by a quarantine, a hold or the topic's contract",
-            Omission::Unreadable => "are lost or damaged, or their key is",
+            Omission::Unreadable => "are no longer on your nodes, are damaged, or have lost their key",
             Omission::Behind => {
                 return format!(
                     "Not searched: what follows offset {offset} of partition {partition}, since this node is catching up."
