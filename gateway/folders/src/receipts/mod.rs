@@ -40,15 +40,13 @@ use waybill_ledger::state_machine::Topic;
 use waybill_ledger::statement::Direction;
 use waybill_node::{kept_files, unarchived};
 use waybill_tasks::{blocking, tick};
-use waybill_types::LedgerId;
+use waybill_types::{LedgerId, Offset};
 use writing::{Receipt, Setback};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// By this age a batch usually has its readers' signatures and a countersignature, so that one receipt will do.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
-/// How long a partition waits for content or evidence that may still come. Then the archive goes on without.
-const PATIENCE: Duration = Duration::from_secs(3600);
-/// A partition that has waited for this long raises an alert.
+/// A partition that still cannot go on after this long raises an alert.
 const ALERT_AFTER: Duration = Duration::from_secs(15);
 const MARKS_PER_REPORT: usize = 1024;
 
@@ -192,6 +190,7 @@ impl Session<'_> {
     async fn round(&mut self, marks: BTreeMap<LedgerId, Mark>) -> io::Result<()> {
         let archive = self.archive;
         let node = &archive.broker.ledgers.consensus;
+        let began = Instant::now();
         archive.destination.check().await?;
         for (ledger, mark) in marks {
             let Some(known) = archive.shared_topic(ledger) else { continue };
@@ -199,7 +198,12 @@ impl Session<'_> {
                 if archive.takes(&known.topic) { self.pass(&known.topic, ledger, mark).await } else { Ok(()) };
             match outcome {
                 Ok(()) => {
-                    self.passed.insert(ledger, mark);
+                    // A deleted topic's last blocks can come after its deletion, and their payloads must stay until the next round.
+                    let is_overtaken =
+                        mark.deleted_before == Offset::MAX && archiving::mark(node.global(), ledger) != mark;
+                    if !is_overtaken {
+                        self.passed.insert(ledger, mark);
+                    }
                     self.stalled.remove(&ledger);
                 }
                 Err(Setback::Destination(error)) => return Err(error),
@@ -220,7 +224,7 @@ impl Session<'_> {
             }
         }
         self.days.close_past(archive).await?;
-        match self.stalled.values().min().filter(|(since, _)| since.elapsed() >= ALERT_AFTER) {
+        match self.stalled.values().min().filter(|(since, _)| began.saturating_duration_since(*since) >= ALERT_AFTER) {
             Some((_, reason)) => archive.status.pause(reason),
             None => archive.status.resume(),
         }
@@ -250,7 +254,7 @@ impl Session<'_> {
                     direction,
                     due,
                     kept_from: reported.unwrap_or(mark).deleted_before,
-                    may_wait: self.stalled.get(&ledger).is_none_or(|(since, _)| since.elapsed() < PATIENCE),
+                    waited: self.stalled.get(&ledger).map(|(since, _)| since.elapsed()).unwrap_or_default(),
                 };
                 if !receipt.due.is_empty() && receipt.write(&mut self.days).await?.lacks_countersignature {
                     cursor.note_unwitnessed(node.global(), ledger, &receipt.due);

@@ -28,6 +28,10 @@ use waybill_types::digest::Hasher;
 use waybill_types::{Digest, LedgerId, Offset, TopicId, hex};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a partition waits for evidence, or for a node that is down. Then the archive goes on without.
+const PATIENCE: Duration = Duration::from_secs(3600);
+/// How long it asks again for content that another of our nodes may be about to serve, or that an erasure's rewrite will bring back.
+const ASKED_AGAIN_FOR: Duration = Duration::from_secs(5);
 const INDEX_COLUMNS: [&str; 6] = ["first_offset", "last_offset", "sent_utc", "sender", "key", "file"];
 /// A batch's rows in the index take at most this many times its own size: a small one can unpack to millions of records.
 const INDEX_GROWTH_MAX: usize = 32;
@@ -63,8 +67,8 @@ pub(super) struct Receipt<'a> {
     pub due: Vec<Due>,
     /// Payloads before this offset were deleted before the archive could keep them.
     pub kept_from: Offset,
-    /// False once the ledger has waited long enough for what may still come.
-    pub may_wait: bool,
+    /// How long the ledger has been unable to go on.
+    pub waited: Duration,
 }
 
 /// Batches by their first offsets.
@@ -75,7 +79,7 @@ impl Receipt<'_> {
         let openings = self.read().await?;
         let (receipt, exported, openings) = match self.export(openings).await {
             Ok(done) => done,
-            Err(error) if self.may_wait || matches!(error, ExportError::Source(_)) => {
+            Err(error) if self.waited < PATIENCE || matches!(error, ExportError::Source(_)) => {
                 return Err(Setback::unavailable(error));
             }
             Err(error) => {
@@ -162,22 +166,24 @@ impl Receipt<'_> {
         blocking(move || export(&global, (id, &selection), extent, openings)).await
     }
 
-    /// Whether the lack of a batch's content is a loss. An error while a node that may have it is down.
+    /// Whether the lack of a batch's content is a loss. An error while it may still come.
     fn is_missed(&self, Due { batch, cause }: &Due) -> Result<bool, Setback> {
         let node = &self.archive.broker.ledgers.consensus;
         let has_had_it = *cause == Cause::TxnEnded || *cause == Cause::Signed && self.direction == Direction::Sent;
-        if has_had_it || batch.base_offset < self.kept_from {
+        if has_had_it {
             return Ok(false);
         }
-        if !Erased::within(node, self.ledger, batch.offsets()).map_err(Setback::unavailable)?.is_empty() {
-            return Ok(false);
+        let offset = batch.base_offset;
+        let is_erased = !Erased::within(node, self.ledger, batch.offsets()).map_err(Setback::unavailable)?.is_empty();
+        let siblings = siblings::connectors(node);
+        if (is_erased || !siblings.is_empty()) && self.waited < ASKED_AGAIN_FOR {
+            return Err(Setback::Unavailable(format!("the content at offset {offset} is not here yet")));
         }
-        match siblings::connectors(node).into_iter().find(|sibling| self.may_wait && !node.responds(*sibling)) {
-            Some(sibling) => Err(Setback::Unavailable(format!(
-                "offset {} may be at node {sibling}, which is down",
-                batch.base_offset
-            ))),
-            None => Ok(true),
+        match siblings.into_iter().find(|sibling| !is_erased && self.waited < PATIENCE && !node.responds(*sibling)) {
+            Some(sibling) => {
+                Err(Setback::Unavailable(format!("offset {offset} may be at node {sibling}, which is down")))
+            }
+            None => Ok(!is_erased && offset >= self.kept_from),
         }
     }
 
