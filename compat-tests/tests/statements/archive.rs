@@ -141,26 +141,26 @@ fn each_day_gets_a_time_stamp_and_an_authority_that_is_down_delays_only_that() {
             format!("[receipt.archive]\npath = '{path}'\ninterval.ms = 200\ntimestamp.url = '{}'", authority.url());
         organisations.configure(name, &table);
     }
-    let start = |days: i64| {
-        let (clock, variables) =
-            (WrongClock::ahead_by(days * DAY_S, &organisations.path().join("clock.so")), s3.variables());
-        let all =
-            Vec::from_iter(variables.iter().map(|(name, value)| (*name, value.as_str())).chain(clock.environment()));
-        let nodes = TWO.map(|(name, _)| organisations.spawn_with(name, &all));
-        nodes.iter().for_each(Process::wait_until_open);
-        nodes
-    };
+    let variables = s3.variables();
+    let variables = variables.each_ref().map(|(name, value)| (*name, value.as_str()));
     authority.serving(|| {
         authority.is_down.store(true, Ordering::Relaxed);
-        let nodes = start(0);
+        let nodes = TWO.map(|(name, _)| organisations.spawn_with(name, &variables));
+        nodes.iter().for_each(Process::wait_until_open);
         send(&organisations.kafka("acme"), "orders", &[("4711", "no content is asked for")]);
-        archives.iter().for_each(|archive| _ = indexed(archive, "\n0,0,"));
+        let receipts = archives.each_ref().map(|archive| indexed(archive, "\n0,0,"));
         nodes.into_iter().for_each(Process::kill);
 
-        let _nodes = start(1);
+        let tomorrow = WrongClock::ahead_by(DAY_S, &organisations.path().join("clock.so"));
+        let acme = organisations.spawn_with("acme", &tomorrow.environment());
+        acme.wait_until_open();
         alerts::expect(&organisations.http("acme"), "time-stamp-delayed", Some("acme"));
         send(&organisations.kafka("acme"), "orders", &[("4712", "on the next day")]);
-        archives.iter().for_each(|archive| _ = indexed(archive, "\n1,1,"));
+        assert_ne!(indexed(&archives[0], "\n1,1,").parent(), receipts[0].parent());
+        // A bucket refuses a wrong clock, so there the day is moved instead.
+        fs::rename(receipts[1].parent().unwrap(), archives[1].join("2020-02-29-node2")).unwrap();
+        let _globex = organisations.spawn_with("globex", &variables);
+        alerts::expect(&organisations.http("globex"), "time-stamp-delayed", Some("globex"));
         assert!(archives.iter().all(|archive| files(archive, "tsr").is_empty()));
         authority.is_down.store(false, Ordering::Relaxed);
         for archive in &archives {

@@ -60,6 +60,42 @@ fn deletion_compaction_and_cuts_wait_at_both_ends_and_erasure_does_not() {
             sim.sleep(LONG);
         }
         assert_lacks(&format!("{:?}", sim.alerts("globex")), &["receipt-archive-incomplete"]);
+        let statement = sim.waybill("acme", "statement --partner globex --month 2027-01");
+        assert_has(&statement, &["acme.gone ", "1 erased", "acme.short, partition 0: cut off: before offset 1"]);
+    });
+}
+
+#[test]
+fn a_statement_names_what_is_not_certified_or_countersigned() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.kill("globex");
+        let mut said = String::new();
+        // A lone block is certified at once, and those that follow it closely are not.
+        for number in 0..10 {
+            sim.send("acme", "orders", "b=unseen");
+            said += &sim.waybill("acme", &format!("statement --partner globex --month 2027-01 -o statement-{number}"));
+        }
+        assert_has(
+            &said,
+            &["not certified: 1 from acme to globex", "not signed for: ", "not countersigned: in 001-sent"],
+        );
+    });
+}
+
+#[test]
+fn the_neighbours_of_an_erased_record_are_archived_once_their_batch_is_rewritten() {
+    scenario(|sim| {
+        ["acme", "globex"].iter().for_each(|name| configure(sim, name));
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.send("acme", "orders", "b=a-private-matter c=neighbour");
+        sim.erase("acme", "orders", 1);
+        for name in ["acme", "globex"] {
+            archives(sim, name, &["\"neighbour\"", "REWRITTEN"]);
+            assert_lacks(&archived(sim, name).concat(), &["a-private-matter"]);
+        }
     });
 }
 
@@ -75,7 +111,7 @@ fn signatures_and_the_end_of_a_transaction_are_archived_when_they_come() {
         sim.kill_and_restart(&["acme"]);
         sim.start(&["globex"]);
         archives(sim, "acme", &["\"late\"", "received ", "by globex"]);
-        archives(sim, "acme", &["Offset 1 of", "Countersigned by globex"]);
+        archives(sim, "acme", &["Countersigned by globex: 2 offsets"]);
 
         let producer = sim.producer("acme", Some("billing"));
         let producer = sim.send_with(producer, "orders", "4712=undecided");
