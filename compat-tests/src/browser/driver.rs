@@ -55,8 +55,13 @@ fn chromium_capabilities() -> Value {
 }
 
 fn firefox_capabilities() -> Value {
-    // No traffic beyond loopback: every name fails without a look-up.
-    let preferences = json!({ "network.dns.disabled": true, "network.trr.mode": 5, "network.proxy.type": 0 });
+    // No traffic beyond loopback: plain.example leads there, and every other name fails without a look-up.
+    let preferences = json!({
+        "network.dns.disabled": true,
+        "network.dns.localDomains": "plain.example",
+        "network.trr.mode": 5,
+        "network.proxy.type": 0,
+    });
     json!({ "acceptInsecureCerts": true, "moz:firefoxOptions": { "args": ["-headless"], "prefs": preferences } })
 }
 

@@ -1,11 +1,11 @@
 //! A certificate and the separate checker, opened from files in Chromium and Firefox.
 
-use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
+use std::{fs, thread};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 use waybill_compat_tests::browser::{Browser, Engine};
@@ -63,6 +63,23 @@ pub fn verdict(browser: &Browser) -> String {
     eventually("a verdict", LIMIT, || {
         (browser.run("return !document.querySelector('#verdict.busy')") == true).then(|| browser.text())
     })
+}
+
+/// Serves a page under a name that browsers do not take for this machine, so they give it no WebCrypto. Returns its address.
+fn over_plain_http(page: &str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = format!("http://plain.example:{}/", listener.local_addr().expect("an address").port());
+    let response = format!("HTTP/1.0 200 OK\r\nContent-Type: text/html\r\n\r\n{page}");
+    thread::spawn(move || {
+        for mut socket in listener.incoming().flatten() {
+            let head = BufReader::new(&socket).lines().map_while(Result::ok).take_while(|line| !line.is_empty());
+            // Browsers also open connections that they never use.
+            if head.count() > 0 && socket.write_all(response.as_bytes()).is_ok() {
+                return;
+            }
+        }
+    });
+    address
 }
 
 /// Somebody who gets acme's certificates.
@@ -138,8 +155,7 @@ impl Reader {
         }
         self.prints_on_one_sheet("order.html");
 
-        // Like a page over plain HTTP, this is no secure context, so it has no WebCrypto.
-        self.browser.open(&format!("data:text/html;base64,{}", STANDARD.encode(&page)));
+        self.browser.open(&over_plain_http(&page));
         let shown = verdict(&self.browser);
         assert!(
             shown.contains("Not checked: browsers check signatures only in a saved file") && shown.contains("40 bolts")
