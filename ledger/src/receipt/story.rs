@@ -203,20 +203,21 @@ impl Story {
 
     /// All warnings.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        self.ledger_warnings().chain(self.receiver_warnings()).chain(self.content_warnings())
-    }
-
-    /// Those about the ledgers.
-    pub fn ledger_warnings(&self) -> impl Iterator<Item = String> {
         const KEYS: &str =
             "KEYS NOT CERTIFIED: the replicas have named keys for which the receipt has no root's signature.";
-        let takeovers = self.handovers.iter().filter(|handover| handover.takeover.is_some()).map(Handover::to_string);
         let keys = (!self.keys_are_certified).then(|| KEYS.to_owned());
-        takeovers.chain(self.time_warning()).chain(self.trust_warnings()).chain(keys)
+        let of_ledgers = self.history_warnings().chain(self.trust_warnings()).chain(keys);
+        of_ledgers.chain(self.receiver_warnings()).chain(self.content_warnings())
+    }
+
+    /// Those about takeovers and contradicting times.
+    pub fn history_warnings(&self) -> impl Iterator<Item = String> {
+        let takeovers = self.handovers.iter().filter(|handover| handover.takeover.is_some()).map(Handover::to_string);
+        takeovers.chain(self.time_warning())
     }
 
     /// Warnings for cases where fewer independent parties were involved than a reader would assume.
-    pub(super) fn trust_warnings(&self) -> impl Iterator<Item = String> {
+    pub fn trust_warnings(&self) -> impl Iterator<Item = String> {
         const SCOPE: &str = "on which offsets, order and times rest";
         let before = self.handovers.iter().map(|handover| (handover.ledger_name(), &handover.witnesses));
         let now = [("partition", &self.witnesses), ("system ledger", &self.system_witnesses)];

@@ -234,6 +234,7 @@ impl Reader {
         let all = ["n", "a", "r", "k", "v", "h", "w"].map(marked);
         self.both_say("markup.html", &all.each_ref().map(String::as_str));
         self.both_say("markup.html", &[GOOD, "[U+202E]😀[U+000D]é", "binary 00ff", "empty: none", "(the start of"]);
+        self.prints_on_one_sheet("markup.html");
         assert!(self.companies.acme.says("receipt verify markup.html").contains("page is unchanged"));
     }
 

@@ -106,7 +106,7 @@ fn comparison(is_shown: bool) -> Markup {
 fn ledger_heading() -> Markup {
     html! {
         h2 { "When, and witnessed by whom" }
-        p.note { "No browser checks this box. Only the command below does." }
+        p.note { "No browser checks this part. Only the command below does." }
     }
 }
 

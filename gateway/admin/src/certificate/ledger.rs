@@ -8,13 +8,16 @@ use waybill_ledger::receipt::{Event, Level, Story, utc};
 use waybill_types::OrgId;
 
 pub(super) fn part(batches: &[Batch]) -> Markup {
-    let warnings: BTreeSet<_> = batches.iter().flat_map(|batch| batch.story.ledger_warnings()).collect();
+    let warnings: BTreeSet<_> = batches.iter().flat_map(|batch| batch.story.history_warnings()).collect();
     html! {
         @for batch in batches {
             p { (position(batch)) " " (witnesses(&batch.story)) }
             table.times { tbody {
                 @for (time_ms, sentence) in timeline(&batch.story) { tr { th { "By " (time(time_ms)) } td { (visible(&sentence)) } } }
             } }
+        }
+        @if batches.iter().any(|batch| batch.story.trust_warnings().next().is_some()) {
+            p.note { "Too few independent organisations keep these records to outvote one that lies about positions or times." }
         }
         @for warning in warnings { p.note { (warning) } }
     }
@@ -37,7 +40,7 @@ fn witnesses(story: &Story) -> String {
         return format!("{ordered}, and NOT WITNESSED by another organisation: order and times are its word.");
     }
     let signers = story.witnesses.organisations.iter().chain(story.countersignatures.iter().map(|signed| &signed.org));
-    format!("{ordered}. Signed as correct by {}.", signers.map(OrgId::as_str).collect::<Vec<_>>().join(", "))
+    format!("{ordered}. Confirmed by {}.", signers.map(OrgId::as_str).collect::<Vec<_>>().join(", "))
 }
 
 fn timeline(story: &Story) -> Vec<(u64, String)> {

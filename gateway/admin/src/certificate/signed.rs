@@ -128,17 +128,18 @@ fn statements(batch: &Batch) -> Vec<Statement> {
 }
 
 fn receiver_statement(batch: &Batch, org: &OrgId, has_read: bool) -> Statement {
+    let alone = format!("That rests on its key and that of {} alone.", batch.sent().org);
     let is_rewritten = matches!(batch.story.content, Some(Content::Rewritten(_)));
     let is_manifest = matches!(&batch.sent().leaf.entry, LedgerEntry::Send(send) if send.is_manifest());
     match (batch.story.signed_for(org).unwrap_or(SignedFor::Offsets), is_rewritten) {
         (SignedFor::Sent, false) if has_read => {
-            Good(format!("{org} signed that it received the whole file, with exactly this size and hash."))
+            Good(format!("{org} signed that it received the whole file, with exactly this size and hash. {alone}"))
         }
         (SignedFor::Sent, false) if is_manifest => {
             Caution(format!("{org} signed for the file's description, not for the whole file."))
         }
         (SignedFor::Sent, false) | (SignedFor::Rewritten, true) => {
-            Good(format!("{org} signed that it received exactly this content."))
+            Good(format!("{org} signed that it received exactly this content. {alone}"))
         }
         (SignedFor::Sent, true) => Caution(format!(
             "{org} signed for the batch as it was first sent. That it had the content below rests on the word of {}.",

@@ -56,6 +56,7 @@ function display(checked, ...remarks) {
     signed.append(button);
   }
   manifests = checked.batches.flatMap(({ file }) => file ?? []);
+  signed.className = "checked";
   signed.hidden = false;
   part("compare").hidden = manifests.length === 0;
   part("compared").replaceChildren();

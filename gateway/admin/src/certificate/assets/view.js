@@ -128,12 +128,13 @@ function statements(batch) {
 
 /** @type {(batch: Batch, org: string, hasRead: boolean) => ["good" | "caution", string]} */
 function receiverStatement(batch, org, hasRead) {
+  const alone = `That rests on its key and that of ${batch.sender} alone.`;
   const sendersWord = `That it had the content below rests on the word of ${batch.sender}.`;
   switch (batch.signedFor(org)) {
     case "shown":
-      if (hasRead) return ["good", `${org} signed that it received the whole file, with exactly this size and hash.`];
+      if (hasRead) return ["good", `${org} signed that it received the whole file, with exactly this size and hash. ${alone}`];
       if (batch.send.piece === "manifest") return ["caution", `${org} signed for the file's description, not for the whole file.`];
-      return ["good", `${org} signed that it received exactly this content.`];
+      return ["good", `${org} signed that it received exactly this content. ${alone}`];
     case "original":
       return ["caution", `${org} signed for the batch as it was first sent. ${sendersWord}`];
     case "other":
