@@ -287,7 +287,7 @@ impl Run {
         let running: BTreeSet<_> = replicas.iter().map(|replica| replica.ledger).collect();
         for (ledger, kept) in self.out.index.received.iter_mut().filter(|(ledger, _)| !running.contains(ledger)) {
             let mut erasures = global.erasures(*ledger, 0..=Offset::MAX - 1)?;
-            erasures.retain(|erasure| erasure.height > kept.erased_through);
+            erasures.retain(|erasure| erasure.height > kept.erased_through || erasure.is_own());
             let is_gone = |batches: &mut Batches| {
                 batches.end <= global.deleted_before(*ledger)
                     || erasures.iter().any(|erasure| erasure.first < batches.end && erasure.last >= batches.first)
