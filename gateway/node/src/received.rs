@@ -117,6 +117,13 @@ pub fn can_come_from(node: &Node, topic: TopicId, sender: &OrgId) -> bool {
         && system.topic(topic).is_some_and(|topic| topic.grants(node.org(), PartnerOperation::Read, now_ms))
 }
 
+/// Whether we may ask for a batch again although no consumer has, and its sender is up.
+pub(crate) fn may_pull_again(node: &Node, replica: &ReplicaHandle, entry: &BatchEntry) -> bool {
+    holds::pulls_ahead(node, replica)
+        && node.roster().nodes_of(&entry.sender).iter().any(|other| node.responds(other.id))
+        && replica.reader.may_fetch(node.org(), entry, node.clock().now_ms()).is_ok()
+}
+
 /// The offsets at which an operator has given up lost batches.
 pub fn given_up(node: &Node, ledger: LedgerId) -> Vec<RangeInclusive<Offset>> {
     let settings = node.organisation().settings(&Configured::Reading(ledger.topic));

@@ -1,8 +1,7 @@
 //! Which of a partition's batches a backup should have, and which of their payloads.
 
 use super::run::Failure;
-use crate::received::Origin;
-use crate::received::{Want, Wants};
+use crate::received::{self, Origin, Want, Wants};
 use crate::{kept_files, siblings};
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,6 +9,7 @@ use waybill_connector::{Connector, Holding};
 use waybill_consensus::node::Node;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::BatchEntry;
+use waybill_ledger::state_machine::authorise_sender;
 use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, Offset};
 
@@ -79,19 +79,34 @@ impl Selection<'_> {
         Ok(self.search(offsets.clone(), |page| page.first_unsettled).await?.unwrap_or(offsets.end))
     }
 
-    /// Has our other nodes supply the received batches that one of them has only just signed for.
+    /// Gets the received batches that this node lacks from our other nodes, or else from their senders. The export shows the outcome.
     pub async fn complete(self, wanted: &[(Arc<BatchEntry>, Commitment)]) -> Result<(), Failure> {
-        let mut absent: Vec<_> = wanted.iter().map(|(entry, _)| entry.clone()).collect();
+        if self.origin == Origin::Sent {
+            return Ok(());
+        }
+        let mut absent = self.absent(wanted.iter().map(|(entry, _)| entry.clone()).collect()).await?;
         for sibling in siblings::connectors(self.node) {
-            if self.origin == Origin::Sent || !self.node.responds(sibling) {
-                continue;
+            if !absent.is_empty() && self.node.responds(sibling) {
+                self.connector.copy_from(sibling, &absent, false).await;
+                absent = self.absent(absent).await?;
             }
-            let mut holdings = self.connector.holdings(&absent).await?.into_iter();
-            absent.retain(|_| holdings.next().is_some_and(|holding| !holding.is_readable()));
-            // The export shows the outcome.
-            self.connector.copy_from(sibling, &absent, false).await;
+        }
+        let Some(config) = self.replica.reader.config() else { return Ok(()) };
+        absent.retain(|entry| {
+            received::may_pull_again(self.node, self.replica, entry) && self.connector.tally().room(&entry.sender) > 0
+        });
+        for of_sender in absent.chunk_by(|left, right| left.sender == right.sender) {
+            // A batch that is withheld has no permit.
+            let permits = of_sender.iter().flat_map(|entry| authorise_sender(&config, self.node.org(), entry));
+            self.connector.obtain(&Vec::from_iter(permits)).await;
         }
         Ok(())
+    }
+
+    async fn absent(self, mut entries: Vec<Arc<BatchEntry>>) -> Result<Vec<Arc<BatchEntry>>, Failure> {
+        let mut holdings = self.connector.holdings(&entries).await?.into_iter();
+        entries.retain(|_| holdings.next().is_some_and(|holding| !holding.is_readable()));
+        Ok(entries)
     }
 
     async fn search(

@@ -7,8 +7,7 @@ use super::fill::page;
 use super::lane::{Attempt, Kind, Lane, Open, Outcome};
 use super::{Shortfall, StepError, Work};
 use crate::payloads::at_once;
-use crate::received::Origin;
-use crate::received::{self, Want, Wants};
+use crate::received::{self, Origin, Want, Wants};
 use crate::{holds, siblings};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
@@ -35,6 +34,8 @@ pub(super) struct Copies {
     noted: Option<Offset>,
     /// At the last look.
     given_up: Vec<RangeInclusive<Offset>>,
+    /// Whether we did not pull ahead then.
+    was_paused: bool,
 }
 
 /// A batch that this node lacks, and what our other nodes have said of it.
@@ -123,6 +124,12 @@ impl Work<'_> {
         if copies.noted.is_none() {
             copies.next = self.connector.progress().copied.read(self.ledger)?.unwrap_or(0);
             copies.noted = Some(copies.next);
+        }
+        // During a decline or a hold, the copy of a rewritten batch is removed instead of replaced.
+        let is_paused = !holds::pulls_ahead(self.node, replica);
+        let is_resumed = std::mem::replace(&mut copies.was_paused, is_paused) && !is_paused;
+        if is_resumed && (reader.rewritten_below() > 0 || !reader.erasures().is_empty()) {
+            (copies.lane, copies.next) = Default::default();
         }
         let end = end.min(reader.log_end_offset());
         if copies.next < end {
@@ -274,16 +281,8 @@ impl Work<'_> {
 
     /// Asks the senders that are up, where we pull ahead and they have room.
     async fn pull_again(self, replica: &ReplicaHandle, absent: &[Absent]) {
-        if !holds::pulls_ahead(self.node, replica) {
-            return;
-        }
-        let roster = self.node.roster();
-        let now_ms = self.node.clock().now_ms();
-        let may_pull = |one: &&Absent| {
-            one.want == Want::Yes
-                && roster.nodes_of(&one.entry.sender).iter().any(|node| self.node.responds(node.id))
-                && replica.reader.may_fetch(self.node.org(), &one.entry, now_ms).is_ok()
-        };
+        let may_pull =
+            |one: &&Absent| one.want == Want::Yes && received::may_pull_again(self.node, replica, &one.entry);
         let mut entries: Vec<_> = absent.iter().filter(may_pull).map(|one| one.entry.clone()).collect();
         entries.sort_by(|left, right| left.sender.cmp(&right.sender));
         for of_sender in entries.chunk_by(|left, right| left.sender == right.sender) {

@@ -316,6 +316,24 @@ fn a_node_that_was_away_during_a_compaction_gets_the_rewritten_batch_from_a_sibl
 }
 
 #[test]
+fn a_batch_that_was_rewritten_during_a_decline_is_pulled_again_afterwards() {
+    scenario(|sim| {
+        sim.two_companies();
+        supply(sim, "invoices", &[], "a=erased-alone b=still-ours");
+        sim.sleep(A_WHILE);
+        sim.waybill("acme", "partner decline globex --topic invoices");
+        sim.sleep(A_WHILE);
+        sim.erase("globex", "invoices", 0);
+        forgets(sim, "acme", "still-ours");
+        sim.back_up("acme");
+        sim.waybill("acme", "partner accept globex --topic invoices");
+        stores(sim, "acme", "still-ours");
+        sim.back_up("acme");
+        assert_has(&sim.restore("acme"), &["1 of the backup's batches were received"]);
+    });
+}
+
+#[test]
 fn a_node_with_the_only_copy_of_a_received_batch_is_not_removed() {
     scenario(|sim| {
         sim.two_companies();
