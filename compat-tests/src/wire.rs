@@ -277,13 +277,18 @@ pub fn set_producer_quota(broker: &str, bytes_per_second: Option<f64>) {
 }
 
 /// The same for any `user` or `client-id`.
-pub fn set_producer_quota_of(broker: &str, (kind, name): (&str, &str), bytes_per_second: Option<f64>) {
+pub fn set_producer_quota_of(broker: &str, entity: (&str, &str), bytes_per_second: Option<f64>) {
+    set_quota(broker, entity, "producer_byte_rate", bytes_per_second);
+}
+
+/// The same for any quota.
+pub fn set_quota(broker: &str, (kind, name): (&str, &str), key: &str, bytes_per_second: Option<f64>) {
     let one = 1_i32.to_be_bytes();
     let mut body = [one, one].concat(); // an entry, whose entity has one part
     put_string(&mut body, kind);
     put_string(&mut body, name);
     body.extend(one);
-    put_string(&mut body, "producer_byte_rate");
+    put_string(&mut body, key);
     body.extend(bytes_per_second.unwrap_or_default().to_be_bytes());
     body.extend([u8::from(bytes_per_second.is_none()), 0]); // remove, validate only
     let response = Wire::ask(broker, &request(api::ALTER_CLIENT_QUOTAS, 0, 1, &body));

@@ -1,12 +1,14 @@
 //! A clerk types an order number: `waybill find`, and `--key` in `receipt export` and `payload erase`.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::librdkafka::{
-    COMPACTED_AT_ONCE, Record, create_topic, keyed, produce_together, read_all, topics,
+    COMPACTED_AT_ONCE, Record, create_shared_topic, create_topic, keyed, produce_together, read_all, topics,
 };
+use waybill_compat_tests::organisations::{Organisations, take};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{transactions, turn, wire};
 
@@ -299,4 +301,75 @@ fn what_was_sent_or_signed_for_is_found_without_a_grant_and_erased_after_a_remov
     assert!(plan.contains("\nown copy ") && plan.contains("\nNEIGHBOUR ") && plan.contains("Mill Lane"), "{plan}");
     finds(&globex, "orders --since 2001-01-01", &["40 bolts"]);
     finds(&acme, "orders --key eve", &["Elm Street"]);
+}
+
+const QUARANTINES_ALL: &str = r#"(module
+    (import "waybill" "hold" (func $hold (param i32 i32 i64)))
+    (memory (export "memory") 1) (data (i32.const 0) "review")
+    (func (export "on_produce") (call $hold (i32.const 0) (i32.const 6) (i64.const 3600000))))"#;
+
+#[test]
+fn quarantines_holds_quotas_and_a_separate_connector_apply_to_a_search() {
+    const STORAGE: &str = "acme-storage";
+    let _turn = turn::take();
+    let all =
+        [("acme", "acme"), ("globex", "globex"), ("notary", "notary"), ("observer", "observer"), (STORAGE, "acme")];
+    let organisations = Organisations::with_connectors(&all, &[STORAGE]);
+    let mut nodes = organisations.start();
+    let (acme, globex) = (&organisations.kafka("acme"), &organisations.kafka("globex"));
+    let operate = |words: &str| {
+        let words = format!("{words} --node {}", organisations.http("globex"));
+        organisations.waybill(&Vec::from_iter(words.split(' ')));
+    };
+    let sees = |broker: &str, topic: &str, expected: &[&str], omitted: Option<&str>| {
+        eventually(&format!("{topic} has {expected:?}, and omits {omitted:?}"), LIMIT, || {
+            let finished = organisations.try_waybill(&[
+                "find",
+                topic,
+                "--key=k",
+                "--pull",
+                "--json",
+                "--bootstrap-server",
+                broker,
+            ]);
+            let found: Value = serde_json::from_slice(&finished.stdout).unwrap();
+            println!("{found}\n{}", finished.stderr);
+            let is_judged =
+                found["complete"] == omitted.is_none() && found["searched"]["omitted"][0]["reason"].as_str() == omitted;
+            (is_judged && values(&found) == expected).then_some(())
+        })
+    };
+
+    create_shared_topic(globex, "held", 1, &[("waybill.pull", "lazy")]);
+    produce_together(globex, "held", &[], &[keyed("k", Some("before"))]);
+    sees(acme, "held", &["before"], None);
+    eventually("acme has signed", LIMIT, || {
+        let audit = organisations.waybill(&["audit", "--topic", "held", "--node", &organisations.http("acme")]);
+        audit.text().contains("received by").then_some(())
+    });
+    operate("hold place acme --topic held --reason review");
+    produce_together(globex, "held", &[], &[keyed("k", Some("during"))]);
+    sees(acme, "held", &["before"], Some("withheld"));
+
+    create_shared_topic(globex, "reviewed", 1, &[]);
+    fs::write(organisations.path().join("review.wasm"), wat::parse_str(QUARANTINES_ALL).unwrap()).unwrap();
+    operate("contract install review.wasm --topic reviewed");
+    produce_together(globex, "reviewed", &[], &[keyed("k", Some("doubtful"))]);
+    sees(globex, "reviewed", &["doubtful"], None);
+    sees(acme, "reviewed", &[], Some("withheld"));
+    operate("contract release --topic reviewed --partition 0 --offsets 0");
+    sees(acme, "reviewed", &["doubtful"], None);
+
+    let large = "x".repeat(30_000);
+    create_topic(acme, "_notes", 1, &[]).expect("a topic that is not shared");
+    produce_together(acme, "_notes", &[], &[keyed("k", Some(&large))]);
+    wire::set_quota(acme, ("client-id", "waybill"), "consumer_byte_rate", Some(2_000.0));
+    let began = Instant::now();
+    sees(acme, "_notes", &[&large], None);
+    assert!(began.elapsed() >= Duration::from_secs(3), "the quota delays it");
+
+    take(&mut nodes, STORAGE).kill();
+    operate("hold release acme --topic held --reason reviewed");
+    // The gateway has the first in its cache.
+    sees(acme, "held", &["before"], Some("unavailable"));
 }
