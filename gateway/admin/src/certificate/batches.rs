@@ -15,9 +15,9 @@ struct Room {
     lines: usize,
 }
 
-const MARKED: Room = Room { records: 10, headers: 6, characters: 800, lines: 10 };
+const MARKED: Room = Room { records: 10, headers: 4, characters: 600, lines: 8 };
 /// Also for keys and headers.
-const OTHERS: Room = Room { records: 3, headers: 0, characters: 80, lines: 1 };
+const OTHERS: Room = Room { records: 2, headers: 0, characters: 80, lines: 1 };
 
 pub(super) struct Batch {
     /// Its first story without the records, and with the events and parties of the others.

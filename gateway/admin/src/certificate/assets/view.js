@@ -15,8 +15,8 @@ import { decodeText, hex } from "./wire.js";
 
 /** @type {Rooms} What fits on a sheet. */
 export const BRIEF = {
-  marked: { records: 10, headers: 6, characters: 800, lines: 10 },
-  others: { records: 3, headers: 0, characters: 80, lines: 1 },
+  marked: { records: 10, headers: 4, characters: 600, lines: 8 },
+  others: { records: 2, headers: 0, characters: 80, lines: 1 },
 };
 const WHOLE = { records: Infinity, headers: Infinity, characters: Infinity, lines: Infinity };
 /** @type {Rooms} */
