@@ -1,11 +1,11 @@
 //! Acme, globex and initech all write to one topic. Globex draws up statements with acme.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::{fs, thread};
 
 use serde_json::Value;
 use waybill_compat_tests::companies::Machine;
-use waybill_compat_tests::librdkafka::{create_topic, delete_topic, topics};
+use waybill_compat_tests::librdkafka::{create_topic, delete_topic, produce, text, topics};
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
@@ -72,6 +72,22 @@ fn a_statement_has_both_directions_names_what_is_missing_and_outlasts_the_partne
     assert!(!globex.path("no").exists());
     let earlier = globex.says("statement --partner acme --month 2020-02");
     assert!(earlier.contains("From acme to globex: nothing") && earlier.contains("Missing: nothing"), "{earlier}");
+
+    // The newest batches of a busy topic are never certified.
+    let (kafka, busy) = (globex.kafka(), vec![text("busy"); 100]);
+    let said = eventually("a statement comes before a certificate", LIMIT, || {
+        let said = thread::scope(|scope| {
+            let producing = scope.spawn(|| produce(&kafka, "notes", &[("batch.num.messages", "1")], &busy));
+            let mut said = String::new();
+            while !producing.is_finished() && !said.contains("not certified") {
+                said = globex.says(&format!("{statement} -o busy"));
+                fs::remove_dir_all(globex.path("busy")).unwrap();
+            }
+            said
+        });
+        said.contains("not certified").then_some(said)
+    });
+    assert!(said.contains("globex.notes, partition 0: not certified: "), "{said}");
 
     acme.start();
     acme.says("access revoke globex orders");

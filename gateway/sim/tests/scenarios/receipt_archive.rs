@@ -66,21 +66,15 @@ fn deletion_compaction_and_cuts_wait_at_both_ends_and_erasure_does_not() {
 }
 
 #[test]
-fn a_statement_names_what_is_not_certified_or_countersigned() {
+fn a_statement_names_what_is_not_countersigned() {
     scenario(|sim| {
         sim.two_companies();
         trade(sim, "acme", "globex", "orders");
         sim.kill("globex");
-        let mut said = String::new();
-        // A lone block is certified at once, and those that follow it closely are not.
-        for number in 0..10 {
-            sim.send("acme", "orders", "b=unseen");
-            said += &sim.waybill("acme", &format!("statement --partner globex --month 2027-01 -o statement-{number}"));
-        }
-        assert_has(
-            &said,
-            &["not certified: 1 from acme to globex", "not signed for: ", "not countersigned: in 001-sent"],
-        );
+        sim.send("acme", "orders", "b=unseen");
+        sim.has_signed("acme", "orders", 1, "sent acme");
+        let said = sim.waybill("acme", "statement --partner globex --month 2027-01");
+        assert_has(&said, &["not signed for: 1 from acme to globex", "not countersigned: in 001-sent-acme.orders-p0"]);
     });
 }
 
