@@ -8,7 +8,7 @@ use super::lane::{Attempt, Kind, Lane, Open, Outcome};
 use super::{Shortfall, StepError, Work};
 use crate::payloads::at_once;
 use crate::received::{self, Origin, Want, Wants};
-use crate::{holds, siblings};
+use crate::siblings;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,8 +34,6 @@ pub(super) struct Copies {
     noted: Option<Offset>,
     /// At the last look.
     given_up: Vec<RangeInclusive<Offset>>,
-    /// Whether we did not pull ahead then.
-    was_paused: bool,
 }
 
 /// A batch that this node lacks, and what our other nodes have said of it.
@@ -124,12 +122,6 @@ impl Work<'_> {
         if copies.noted.is_none() {
             copies.next = self.connector.progress().copied.read(self.ledger)?.unwrap_or(0);
             copies.noted = Some(copies.next);
-        }
-        // During a decline or a hold, the copy of a rewritten batch is removed instead of replaced.
-        let is_paused = !holds::pulls_ahead(self.node, replica);
-        let is_resumed = std::mem::replace(&mut copies.was_paused, is_paused) && !is_paused;
-        if is_resumed && (reader.rewritten_below() > 0 || !reader.erasures().is_empty()) {
-            (copies.lane, copies.next) = Default::default();
         }
         let end = end.min(reader.log_end_offset());
         if copies.next < end {

@@ -322,6 +322,10 @@ impl Work<'_> {
                 } else if self.is_replaced(reader, erasure, entry).await? {
                     pending.payloads.extend(Removal::former_of(entry));
                     staying.push(entry);
+                    if entry.sender != *self.node.org() {
+                        // Our copy went whole if we could not pull its rewrite at the time.
+                        self.reopen_received(Vec::from_iter(Some(entry.base_offset..entry.last_offset() + 1)));
+                    }
                 } else {
                     stage = Stage::Seen;
                 }
