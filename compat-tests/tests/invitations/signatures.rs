@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
 use waybill_compat_tests::companies::Machine;
-use waybill_compat_tests::librdkafka::{keyed, produce_together, read_all};
+use waybill_compat_tests::librdkafka::{keyed, produce_texts, produce_together, read_all};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 use waybill_compat_tests::{binary, command};
 
@@ -24,6 +24,35 @@ fn the_independent_verifier_knows_cards_and_required_roots() {
         python.args(["-S", "-B", VERIFIER]);
         python
     });
+}
+
+#[test]
+fn a_receipt_for_one_reader_does_not_name_another_that_has_countersigned() {
+    let acme = Machine::founder("acme");
+    let [globex, _initech] = ["globex", "initech"].map(|name| Machine::guest(&acme.invite(name), false));
+    acme.trade(("globex", &globex), "orders");
+    acme.says("access grant initech orders");
+    let verified = |offset: i64, more: &str| {
+        acme.says(&format!("receipt export --topic orders --partition 0 --offset {offset} {more} -o r.receipt"));
+        acme.says("receipt verify r.receipt")
+    };
+    // A witness that is late misses a checkpoint.
+    let mut offset = 0;
+    eventually("a receipt for globex leaves initech's countersignature out", LIMIT, || {
+        produce_texts(&acme.kafka(), "orders", &["one more"]);
+        offset += 1;
+        (1..=offset).find(|offset| {
+            let witnesses = |receipt: String| {
+                let line =
+                    receipt.lines().find(|line| line.starts_with("Countersigned")).unwrap_or_default().to_owned();
+                ["globex", "initech"].map(|name| line.contains(name))
+            };
+            witnesses(verified(*offset, "")) == [true; 2]
+                && witnesses(verified(*offset, "--receiver globex")) == [true, false]
+        })
+    });
+    let receipt = fs::read(acme.path("r.receipt")).expect("a receipt");
+    assert!(!String::from_utf8_lossy(&receipt).contains("initech"));
 }
 
 fn two_companies(verifier: fn() -> Command) {

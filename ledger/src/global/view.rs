@@ -9,9 +9,11 @@ use crate::evidence::path::shared_path;
 use crate::evidence::{Deliveries, LedgerSource, Level, SourceError, SystemSource};
 use crate::keyring::Keyring;
 use crate::partition::{Excerpt, Proved, SignedLeaf};
+use crate::state_machine::SystemState;
 use crate::tiles::{inclusion_path, subtree_root};
 use crate::witness::Countersigned;
 use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
 use waybill_types::card::SignedCard;
 use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{Certificate, Digest, Epoch, Height, LedgerId, Offset, OrgId, Rules};
@@ -26,6 +28,11 @@ pub struct LedgerView<'a> {
 impl<'a> LedgerView<'a> {
     pub(super) fn new(global: &'a GlobalLedger, ledger: LedgerId) -> Self {
         LedgerView { global, ledger }
+    }
+
+    /// The network as this node knows it.
+    pub(crate) fn system(&self) -> Arc<SystemState> {
+        self.global.system()
     }
 
     /// Applies `keep` to each envelope that has one of these ascending leaves, reading each block once. None if a leaf is not here.

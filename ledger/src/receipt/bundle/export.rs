@@ -10,7 +10,7 @@ use crate::receipt::carried::Carried;
 use crate::receipt::{
     Deliveries, ExportError, LedgerSource, Level, ParseError, SourceError, Story, SystemSource, VerifyError, received,
 };
-use crate::witness::Countersigned;
+use crate::witness::{Countersignature, Countersigned};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 use waybill_types::{Codec, Epoch, LedgerId, Offset, OrgId};
@@ -303,6 +303,17 @@ impl<'a> Cursor<'a> {
         Ok(unproved)
     }
 
+    /// A receipt for one receiver names another member as a witness only if it would have none otherwise.
+    fn without_other_readers(&self, all: Vec<Countersignature>, spans: &[Span]) -> Vec<Countersignature> {
+        let Some(receiver) = self.receiver else { return all };
+        let system = self.view.system();
+        let is_named_anyway = |org: &OrgId| {
+            org == receiver || system.roster().is_core(org) || spans.iter().any(|span| span.batch.sender == *org)
+        };
+        let named: Vec<_> = all.iter().filter(|each| is_named_anyway(&each.org)).cloned().collect();
+        if named.is_empty() { all } else { named }
+    }
+
     /// The part of these spans' evidence that is certified, if any is.
     fn section(&self, spans: &[Span]) -> Result<Option<Section>, ExportError> {
         let view = &self.view;
@@ -330,7 +341,7 @@ impl<'a> Cursor<'a> {
             steps,
             evidence,
             claims,
-            countersignatures,
+            countersignatures: self.without_other_readers(countersignatures, spans),
             inclusions: Vec::new(),
         }))
     }
