@@ -249,6 +249,7 @@ fn print_json(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> 
 
 /// The file is created with the first bytes, so a refusal leaves an earlier one as it was.
 fn export(arguments: &ExportArguments) -> Result<(), CliError> {
+    certificate::remark_on_name(&arguments.output, arguments.html);
     if arguments.by_key.is_given()? || arguments.with_content {
         return runtime()?.block_on(content::of_records(arguments));
     }

@@ -302,7 +302,7 @@ impl Reader {
         };
         let records = [keyed("4711", Some("40 bolts")), keyed("4712", Some("a person's address"))];
         companies.send("sealed", (&[("waybill.sealing", "key-on-receipt")], &[]), &records);
-        says("sealed", &[RESERVED, "40 bolts", "globex signed only for the ciphertext"]);
+        says("sealed", &[RESERVED, "40 bolts", "in encrypted form", "globex signed only for the ciphertext"]);
         companies.send("unread", (&[("waybill.pull", "lazy")], &[]), &records);
         says("unread", &[RESERVED, "No receiver has signed"]);
 
@@ -311,6 +311,7 @@ impl Reader {
         acme.says("payload erase --topic erased --partition 0 --offsets 1 --reason asked");
         companies.export("receipt export --topic erased", "reserved.html", "globex had compared the rewritten batch");
         says("erased", &[RESERVED, BOTH_SIGNED, "acme has since removed records"]);
+        companies.export("receipt export --topic erased", "reserved.html", "acme had ordered offset 1 erased");
 
         companies.share("txn", &[]);
         let producer = transactions::producer(&acme.kafka(), "clerk");

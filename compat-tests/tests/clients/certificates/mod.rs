@@ -138,6 +138,8 @@ fn a_certificate_survives_mail_and_no_edit() {
         assert_eq!(json(&acme.run("receipt verify mailed.receipt --json").expect_success("verify")), verdict);
     }
     acme.refuses("receipt certificate text.receipt -o other.html", "format 2 or 3");
+    assert!(acme.run(&format!("{export} -o misnamed.html")).stderr.contains("add --html"));
+    acme.refuses("receipt certificate misnamed.html --key 4711 -o other.html", "has no content");
 }
 
 #[test]

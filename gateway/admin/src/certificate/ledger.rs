@@ -5,7 +5,7 @@ use super::signed::visible;
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 use waybill_ledger::receipt::{Event, Level, Story, utc};
-use waybill_types::OrgId;
+use waybill_types::{LedgerEntry, Offset, OrgId};
 
 pub(super) fn part(batches: &[Batch]) -> Markup {
     let warnings: BTreeSet<_> = batches.iter().flat_map(|batch| batch.story.history_warnings()).collect();
@@ -27,9 +27,8 @@ fn position(batch: &Batch) -> String {
     let (first, last) = batch.offsets().into_inner();
     let start = format!("Network {}, partition {}", batch.story.network, batch.story.partition);
     match batch.marked[..] {
-        _ if first == last => format!("{start}, offset {first}."),
-        [marked] => format!("{start}, offset {marked}, in the batch of offsets {first} to {last}."),
-        _ => format!("{start}, offsets {first} to {last}."),
+        [marked] if first != last => format!("{start}, offset {marked}, in the batch of {}.", offsets(first, last)),
+        _ => format!("{start}, {}.", offsets(first, last)),
     }
 }
 
@@ -54,16 +53,40 @@ fn timeline(story: &Story) -> Vec<(u64, String)> {
 }
 
 fn sentence(event: &Event) -> String {
-    match event.level {
-        Level::Sent => format!("{} had sent it.", event.org),
-        Level::Received => format!("{} had received it.", event.org),
-        Level::Checked => format!("{} had checked the whole file.", event.org),
+    let org = &event.org;
+    // An erasure may concern other records of the batch than the marked one, so its sentences name their offsets.
+    match (&event.leaf.entry, event.level) {
+        (_, Level::Sent) => format!("{org} had sent it."),
+        (_, Level::Received) => format!("{org} had received it."),
+        (_, Level::Checked) => format!("{org} had checked the whole file."),
+        (LedgerEntry::Erase(erase), _) => {
+            format!("{org} had ordered {} erased: {:?}.", offsets(erase.first, erase.last), erase.reason)
+        }
+        (LedgerEntry::Destroy(destroy), _) => match (&destroy.kept, offsets(destroy.first, destroy.last)) {
+            (Some(reason), erased) => format!("{org} had declared that it keeps its copies of {erased}: {reason:?}."),
+            (None, erased) => format!("{org} had destroyed its copies of {erased}."),
+        },
         _ => event.sentence(),
     }
 }
 
-/// To the second.
+fn offsets(first: Offset, last: Offset) -> String {
+    if first == last { format!("offset {first}") } else { format!("offsets {first} to {last}") }
+}
+
+/// Rounded up to the second, since it follows "By".
 fn time(time_ms: u64) -> String {
-    let exact = utc(time_ms);
+    let exact = utc(time_ms.saturating_add(999));
     format!("{} UTC", exact.split('.').next().unwrap_or_default().replace('T', " "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::time;
+
+    #[test]
+    fn a_time_after_by_is_never_too_early() {
+        assert_eq!(time(1_000), "1970-01-01 00:00:01 UTC");
+        assert_eq!(time(1_001), "1970-01-01 00:00:02 UTC");
+    }
 }

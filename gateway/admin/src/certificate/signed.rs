@@ -138,6 +138,9 @@ fn receiver_statement(batch: &Batch, org: &OrgId, has_read: bool) -> Statement {
         (SignedFor::Sent, false) if is_manifest => {
             Caution(format!("{org} signed for the file's description, not for the whole file."))
         }
+        (SignedFor::Sent, false) | (SignedFor::Rewritten, true) if batch.story.is_sealed() => {
+            Good(format!("{org} signed that it received this content in encrypted form. {alone}"))
+        }
         (SignedFor::Sent, false) | (SignedFor::Rewritten, true) => {
             Good(format!("{org} signed that it received exactly this content. {alone}"))
         }

@@ -103,6 +103,12 @@ pub(super) fn marks_in(
             None => {}
         }
     }
+    if marks.is_empty() && others == 0 {
+        return Err(CliError::usage(format!(
+            "{} has no content, so it shows no keys: export it --with-content, or leave out the key",
+            path.display()
+        )));
+    }
     if marks.is_empty() {
         return Err(CliError::usage(format!("{} shows no record with this key", path.display())));
     }

@@ -2,6 +2,7 @@
 
 use super::{by_key, genesis_file};
 use crate::cli::find::KeyArguments;
+use crate::cli::output::remark;
 use crate::cli::remote::{Remote, malformed};
 use crate::cli::{CliError, say};
 use std::fs::{self, File};
@@ -53,6 +54,12 @@ pub(super) async fn wrap(
     let agreement = Agreement::parse(&genesis).map_err(|_| malformed())?;
     let page = of_file(spool.path(), &agreement, marks)?;
     fs::write(spool.path(), page).map_err(|error| CliError::file(spool.path(), error))
+}
+
+pub(super) fn remark_on_name(output: &Path, is_certificate: bool) {
+    if !is_certificate && output.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("html")) {
+        remark("This will be a receipt, which no browser shows. For a page, add --html.");
+    }
 }
 
 pub(super) fn of_receipt(

@@ -39,6 +39,7 @@ pub(in crate::cli) struct FileArguments {
 
 pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArguments) -> Result<(), CliError> {
     let FileArguments { topic, name, version, receiver, html, output } = arguments;
+    certificate::remark_on_name(&output, html);
     let receiver = receiver.as_ref().map(OrgId::to_string);
     let request = to_json(&OfFile { topic: topic.clone(), name: name.clone(), offset: version, receiver });
     let path = if version.is_some() { OfFile::VERSION_PATH } else { OfFile::PATH };

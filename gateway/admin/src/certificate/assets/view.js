@@ -134,6 +134,7 @@ function receiverStatement(batch, org, hasRead) {
     case "shown":
       if (hasRead) return ["good", `${org} signed that it received the whole file, with exactly this size and hash. ${alone}`];
       if (batch.send.piece === "manifest") return ["caution", `${org} signed for the file's description, not for the whole file.`];
+      if (batch.send.isSealed) return ["good", `${org} signed that it received this content in encrypted form. ${alone}`];
       return ["good", `${org} signed that it received exactly this content. ${alone}`];
     case "original":
       return ["caution", `${org} signed for the batch as it was first sent. ${sendersWord}`];
