@@ -179,6 +179,8 @@ impl Copier<'_> {
                 || self.replica.reader.erasures().has_own();
             // First, so that the next run looks again at whatever changes during this one.
             let first = if may_differ && origin == Origin::Received { 0 } else { end };
+            // A batch that an erasure took whole is back once we have pulled its rewrite.
+            self.kept(origin).end = first;
             settled = selection.settled_until(first..point.offsets.end.max(end)).await?;
             for offsets in self.outdated(selection, may_differ).await? {
                 awaits |= self.replace(selection, Open::at(offsets.start), offsets.end).await?;
