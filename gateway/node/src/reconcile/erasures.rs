@@ -348,7 +348,7 @@ impl Work<'_> {
         Ok(if is_ours { stage.min(Stage::Destroyed) } else { stage })
     }
 
-    /// The same without a replica. We can neither read the batches nor pull their replacements, so they go whole.
+    /// The same without a replica. We can no longer pull replacements, so a batch goes whole unless we already have one.
     async fn find_unfollowed(
         self,
         source: &Source,
@@ -367,7 +367,9 @@ impl Work<'_> {
         while self.all.keeps_erased.is_none()
             && let Some(page) = source.page(next..end)?
         {
-            pending.payloads.extend(page.payloads.into_iter().filter(goes));
+            let replacements = self.replacements(erasure, next..page.next)?;
+            let erased = page.payloads.into_iter().filter(|payload| !replacements.contains(&payload.commitment));
+            pending.payloads.extend(erased.filter(goes));
             self.destroy(pending, AT_ONCE).await?;
             next = page.next;
         }
@@ -376,6 +378,19 @@ impl Work<'_> {
             self.find_unfollowed_file(erasure, pending).await?;
         }
         Ok(Stage::CarriedOut)
+    }
+
+    /// The payloads that the batches at these offsets have got since an erasure, which have only the records that it leaves.
+    fn replacements(self, erasure: &Erasure, offsets: Range<Offset>) -> Result<HashSet<Commitment>, StepError> {
+        let count = AT_ONCE.min((offsets.end - offsets.start) as usize);
+        let entries = self.node.global().entries(self.ledger, offsets.start, count)?;
+        let has_survivors = |entry: &&Arc<BatchEntry>| {
+            erasure.sender.as_ref() == Some(&entry.sender)
+                && (entry.base_offset < erasure.first || entry.last_offset() > erasure.last)
+        };
+        let versions =
+            entries.iter().filter(has_survivors).flat_map(|it| it.former().iter().copied().chain([it.version()]));
+        Ok(versions.filter(|version| version.erased_through >= erasure.height).map(|it| it.commitment).collect())
     }
 
     /// Gathers all pieces of the file that an erasure names by one of them.

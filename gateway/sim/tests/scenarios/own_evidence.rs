@@ -1,6 +1,7 @@
 //! What an organisation has sent or signed for can be exported with its content, whatever its partner does afterwards.
 
 use crate::common::{BY_NETWORK, BY_OWNER, LAZY, SEALED, SHORT_LIVED, assert_has, assert_lacks, holds, trade};
+use std::time::Duration;
 use waybill_sim::{Sim, scenario};
 
 const FILES: (&str, &str) = ("waybill.content", "files");
@@ -150,6 +151,29 @@ fn an_erasure_after_the_revocation_wins_even_over_copies_that_are_kept() {
         let said = content(sim, "globex", "orders", "");
         assert_has(&said, &["first"]);
         assert_lacks(&said, &["top-secret"]);
+    });
+}
+
+#[test]
+fn the_neighbours_of_an_erased_record_outlast_a_revocation_and_a_restart() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.send("acme", "orders", "b=top-secret c=neighbour d=erased-later");
+        sim.receipt_says("globex", "orders", 1, "received ");
+        sim.erase("acme", "orders", 1);
+        sim.has_signed("globex", "orders", 1, "destroyed globex");
+        sim.revoke("acme", "globex", "orders");
+        sim.kill_and_restart(&["globex"]);
+        sim.sleep(Duration::from_secs(20));
+        let said = content(sim, "globex", "orders", "");
+        assert_has(&said, &["\"neighbour\""]);
+        assert!(!sim.is_on_disk("globex", "top-secret"));
+
+        sim.erase("acme", "orders", 3);
+        sim.eventually("the rewritten batch goes too", |sim| {
+            holds(!sim.is_on_disk("globex", "erased-later"), "it is there")
+        });
     });
 }
 
