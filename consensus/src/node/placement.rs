@@ -59,7 +59,7 @@ pub(super) struct Placer {
     has_former_writers: AtomicBool,
     /// The ledgers whose replicas are retiring.
     retiring: Mutex<Vec<LedgerId>>,
-    /// The ledgers that get a replica although we may be no party to them: only a replica says which received batches to copy and
+    /// The ledgers that get a replica although we may be no party to them: only a replica says which of our batches to copy and
     /// to back up. Each is true until it has started, so that one that is retired stays so.
     kept: Mutex<HashMap<LedgerId, bool>>,
 }
@@ -85,7 +85,7 @@ impl Placer {
         }
     }
 
-    /// Has a replica started for a ledger on which our organisation has received batches, unless that was done before.
+    /// Has a replica started for a ledger on which our organisation has sent or received batches, unless that was done before.
     pub(super) fn keep(&self, ledger: LedgerId) {
         if let Entry::Vacant(new) = self.kept.lock().entry(ledger) {
             new.insert(true);
@@ -254,8 +254,8 @@ impl Placer {
                 }
                 let must_archive = is_unwanted && self.starter.recovered.needs_journal(ledger);
                 let has_work = must_archive || self.has_uncopied_blocks(ledger) || self.may_have_written(topic, ledger);
-                let is_kept = !is_unwanted && self.kept.lock().get(&ledger) == Some(&true);
-                if !placed(ledger, &membership, &learners) && !has_work && !is_kept {
+                let is_kept = || !is_unwanted && self.is_kept(ledger);
+                if !placed(ledger, &membership, &learners) && !has_work && !is_kept() {
                     continue;
                 }
                 let (Some(body), Some(cluster)) =
@@ -275,6 +275,12 @@ impl Placer {
             }
         }
         Ok(())
+    }
+
+    /// Whether a replica is due for the sake of our own batches. A short ledger may be in the journal alone, even after a clean stop.
+    fn is_kept(&self, ledger: LedgerId) -> bool {
+        let is_due = self.kept.lock().get(&ledger) == Some(&true);
+        is_due || self.starter.recovered.certified_height(ledger) > 0 && may_have_evidence(&self.network, ledger)
     }
 
     fn is_party(&self, topic: &Topic) -> bool {
@@ -338,7 +344,13 @@ impl Placer {
     }
 }
 
-/// The archive's ledgers on which our organisation has received batches, and those that a restore has put there.
+/// Whether our organisation has sent or signed for batches of a partner's ledger, or that cannot be read.
+fn may_have_evidence(network: &Network, ledger: LedgerId) -> bool {
+    let is_ours = network.system().topic(ledger.topic).is_some_and(|topic| topic.owner == *network.org());
+    !is_ours && !matches!(network.global().has_evidence_of(ledger, network.org()), Ok(false))
+}
+
+/// The archive's ledgers on which our organisation has sent or received batches, and those that a restore has put there.
 fn with_evidence(network: &Network, starter: &Starter) -> Vec<LedgerId> {
     let global = network.global();
     let archived = applied_heights(&starter.storage.archive).unwrap_or_else(|error| {
@@ -346,7 +358,7 @@ fn with_evidence(network: &Network, starter: &Starter) -> Vec<LedgerId> {
         Vec::new()
     });
     let has_evidence = |(ledger, height): &(LedgerId, Height)| {
-        *height > global.whole_height(*ledger) || !matches!(global.last_received(*ledger, network.org()), Ok(None))
+        *height > global.whole_height(*ledger) || may_have_evidence(network, *ledger)
     };
     archived.into_iter().filter(has_evidence).map(|(ledger, _)| ledger).collect()
 }

@@ -60,12 +60,13 @@ impl Stranded {
         }
     }
 
-    /// Our replicas of stranded ledgers. Of topics that are no longer shared with us, only those on which we have received something.
+    /// Our replicas of stranded ledgers. Of topics that are no longer shared with us, only those with batches that we have sent or
+    /// signed for.
     fn all(&self) -> Vec<ReplicaHandle> {
         let system = self.network.system();
         let connected = self.peers.connected();
-        let has_received =
-            |ledger| matches!(self.network.global().last_received(ledger, self.network.org()), Ok(Some(_)));
+        let has_evidence =
+            |ledger| matches!(self.network.global().has_evidence_of(ledger, self.network.org()), Ok(true));
         let mut replicas = Vec::new();
         self.replicas.for_each(|replica| {
             let Some(is_party) = self.is_party(&system, replica.ledger) else { return };
@@ -78,7 +79,7 @@ impl Stranded {
                 replicas.push((replica.clone(), is_party));
             }
         });
-        replicas.retain(|(replica, is_party)| *is_party || has_received(replica.ledger));
+        replicas.retain(|(replica, is_party)| *is_party || has_evidence(replica.ledger));
         replicas.into_iter().map(|(replica, _)| replica).collect()
     }
 

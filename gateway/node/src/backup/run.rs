@@ -261,6 +261,10 @@ impl Run {
         self.out.index.retain(|ledger| !system.is_deleted(ledger.topic));
         self.out.index.received.retain(|ledger, _| self.has_received && !node.has_dropped(ledger.topic));
         self.remove_erased_without(&replicas)?;
+        for ledger in self.with_evidence_without(&replicas).await? {
+            let what = "it has batches that we sent or signed for, but no replica on this node: see `waybill status`";
+            lacking.push(Lacking { partition: super::describe(&system, ledger), what: what.into() });
+        }
         let mut pauses_left = SETTLING_MAX.div_duration_f32(SETTLING_PAUSE) as u32;
         for (replica, point) in replicas.iter().zip(points) {
             let what = self.copy_ledger(replica, point, &mut pauses_left).await?;
@@ -278,6 +282,26 @@ impl Run {
         self.out.index.statement = Some(node.history().statement().await?);
         self.out.index.state = Some(self.out.piece(state).await?);
         Ok(Frame::Done { index: self.out.index.sign(&self.out.identity), lacking })
+    }
+
+    /// The ledgers with batches that belong into the backup, and none of these replicas to copy them from.
+    async fn with_evidence_without(&self, replicas: &[ReplicaHandle]) -> Result<Vec<LedgerId>, Failure> {
+        let node = &self.of.node;
+        let (global, system) = (node.global(), node.global().system());
+        let running: BTreeSet<_> = replicas.iter().map(|replica| replica.ledger).collect();
+        let mut found = Vec::new();
+        for (ledger, _) in global.ledgers() {
+            if running.contains(&ledger) || system.topic(ledger.topic).is_none() || node.has_dropped(ledger.topic) {
+                continue;
+            }
+            // A replica through which we have sent is never retired.
+            let is_left_out = !self.has_received && global.last_received(ledger, node.org())?.is_some();
+            if !is_left_out && global.has_evidence_of(ledger, node.org())? {
+                found.push(ledger);
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(found)
     }
 
     /// Of the ledgers that have none of these replicas, removes the pieces of received batches that the global ledger shows to have

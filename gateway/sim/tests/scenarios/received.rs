@@ -138,6 +138,63 @@ fn a_former_readers_backup_keeps_what_it_has_received_and_loses_what_is_erased()
 }
 
 #[test]
+fn a_first_backup_after_a_revocation_and_a_restart_has_what_was_received_and_sent() {
+    scenario(|sim| {
+        sim.two_companies();
+        exchange_on_topics_of_globex(sim);
+        ["invoices", "inbound"].iter().for_each(|topic| sim.revoke("globex", "acme", topic));
+        // The second start finds nothing that the global ledger has yet to copy.
+        for _ in 0..2 {
+            sim.sleep(A_WHILE);
+            sim.stop("acme");
+            sim.start(&["acme"]);
+        }
+        sim.back_up("acme");
+        assert_has(&sim.offline("restore acme.backup --root acme.root --check"), &["3 batch(es)"]);
+
+        sim.restore("acme");
+        sim.waybill("acme", "restore --confirm");
+        exports(sim, "globex.invoices", "still-ours");
+        exports(sim, "globex.inbound", "our-order");
+
+        // The successor has these ledgers in its archive.
+        sim.sleep(A_WHILE);
+        sim.stop("acme");
+        sim.start(&["acme"]);
+        sim.waybill("acme", "backup second.backup");
+        assert_has(&sim.offline("restore second.backup --root acme.root --check"), &["3 batch(es)"]);
+    });
+}
+
+#[test]
+fn a_removed_organisations_backup_after_a_restart_loses_only_the_batch_that_it_erases() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.share("acme", "orders", &[BY_OWNER], &["globex"]);
+        for (offset, record) in [(0, "a=erased-later"), (1, "b=still-ours")] {
+            sim.send("acme", "orders", record);
+            sim.has_signed("globex", "acme.orders", offset, "received globex");
+        }
+        sim.waybill("acme", "remove globex");
+        crate::removed::is_alone(sim, "globex");
+        sim.sleep(A_WHILE);
+        sim.stop("globex");
+        sim.start(&["globex"]);
+        let check = "restore globex.backup --root globex.root --check";
+        sim.back_up("globex");
+        assert_has(&sim.try_waybill("globex", check).result().unwrap_or_else(|said| said), &["2 batch(es), and"]);
+
+        sim.erase("globex", "orders", 0);
+        forgets(sim, "globex", "erased-later");
+        sim.back_up("globex");
+        sim.stop("globex");
+        sim.delete("globex", "data/inbox");
+        sim.recover("globex", "");
+        assert!(sim.is_on_disk("globex", "still-ours") && !sim.is_on_disk("globex", "erased-later"));
+    });
+}
+
+#[test]
 fn what_a_backup_leaves_out_is_reported_as_lost_and_can_be_given_up() {
     scenario(|sim| {
         sim.two_companies();
@@ -392,6 +449,27 @@ fn supply(sim: &mut Sim, topic: &str, settings: &[(&str, &str)], records: &str) 
     let expected = records.split(' ').enumerate().map(|(offset, record)| format!("{offset}:{record}"));
     sim.reads("acme", &format!("globex.{topic}"), &Vec::from_iter(expected).join(" "));
     sim.has_signed("acme", &format!("globex.{topic}"), 0, "received acme");
+}
+
+/// acme receives two batches on `invoices`, and sends one to `inbound`, which it may not read.
+#[track_caller]
+fn exchange_on_topics_of_globex(sim: &mut Sim) {
+    supply(sim, "invoices", &[BY_OWNER], "a=amount-due");
+    sim.send("globex", "invoices", "b=still-ours");
+    sim.has_signed("acme", "invoices", 1, "received acme");
+    sim.create("globex", "inbound", &[BY_OWNER]);
+    sim.waybill("globex", "access grant acme inbound --write");
+    sim.send("acme", "globex.inbound", "c=our-order");
+    sim.receipt_says("acme", "globex.inbound", 0, "received ");
+}
+
+#[track_caller]
+fn exports(sim: &mut Sim, topic: &str, text: &str) {
+    sim.eventually(&format!("acme exports {text}"), |sim| {
+        sim.try_waybill("acme", &export(topic)).result()?;
+        let receipt = String::from_utf8_lossy(&std::fs::read("r.receipt").expect("a receipt")).into_owned();
+        holds(receipt.contains(text), receipt)
+    });
 }
 
 #[track_caller]

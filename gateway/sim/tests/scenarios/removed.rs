@@ -18,7 +18,7 @@ fn partners(sim: &mut Sim) {
 
 /// Waits until `/readyz` reports the removal, and nothing else.
 #[track_caller]
-fn is_alone(sim: &mut Sim, name: &str) {
+pub fn is_alone(sim: &mut Sim, name: &str) {
     sim.eventually(&format!("{name} runs on alone"), |sim| {
         let health = sim.get(name, "/readyz");
         holds(health.starts_with("ok") && health.contains(ALONE) && health.lines().count() == 2, health)
