@@ -112,7 +112,7 @@ fn a_deleted_topic_is_exported_by_name_with_content_until_that_is_removed() {
         sim.receipt_says("globex", "orders", 0, "received ");
         sim.receipt_says("globex", "orders", 0, "Countersigned by globex");
         // The archive is flushed by then.
-        sim.sleep(std::time::Duration::from_secs(31));
+        sim.sleep(Duration::from_secs(31));
         sim.revoke("acme", "globex", "orders");
         sim.delete_topic("acme", "orders");
         assert_has(&content(sim, "acme", "orders", ""), &["forty-bolts"]);
@@ -123,7 +123,7 @@ fn a_deleted_topic_is_exported_by_name_with_content_until_that_is_removed() {
         assert_has(&sim.get("globex", "/ui/receipt?former=1"), &["Former topics", ">orders<"]);
         assert_has(&sim.get("globex", "/ui/receipt?topic=orders&partition=0&offset=0"), &["Verified"]);
 
-        sim.sleep(std::time::Duration::from_secs(125));
+        sim.sleep(Duration::from_secs(125));
         sim.refuses("globex", &export("orders", ""), "the topic is deleted");
         assert_has(&sim.receipt_says("globex", "orders", 0, "received "), &["Countersigned by globex"]);
     });
@@ -210,7 +210,7 @@ fn receipts_stay_countersigned_when_the_ledger_is_cut() {
         sim.share("acme", "orders", &[BY_OWNER], &["globex"]);
         sim.send("acme", "orders", "4711=forty-bolts");
         sim.receipt_says("globex", "orders", 0, "received ");
-        sim.sleep(std::time::Duration::from_secs(5));
+        sim.sleep(Duration::from_secs(5));
         let witnessed = |sim: &mut Sim, name| {
             let said = sim.receipt_says(name, "orders", 0, "Countersigned by globex");
             said.lines().find(|line| line.contains("Countersigned by")).map(str::to_owned)
@@ -219,12 +219,25 @@ fn receipts_stay_countersigned_when_the_ledger_is_cut() {
         sim.alter("acme", "orders", &SHORT_LIVED).expect("new settings");
         for round in 0..3 {
             sim.send("acme", "orders", &format!("later={round}"));
-            sim.sleep(std::time::Duration::from_secs(15));
+            sim.sleep(Duration::from_secs(15));
         }
         for name in ["acme", "globex"] {
             sim.counts(name, "waybill_ledger_cut_blocks_total");
             sim.kill_and_restart(&[name]);
             assert_eq!(witnessed(sim, name), before, "at {name}");
         }
+    });
+}
+
+#[test]
+fn a_search_of_a_deleted_topic_is_incomplete_after_a_restore() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.delete_topic("acme", "orders");
+        sim.sleep(Duration::from_secs(60));
+        sim.back_up("acme");
+        sim.restore("acme");
+        sim.refuses("acme", "find orders --key a", "is incomplete");
     });
 }

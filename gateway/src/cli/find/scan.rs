@@ -213,6 +213,9 @@ impl Scan {
             true if progress.has_omitted(Omission::NotPulled) => {
                 "--pull fetches the rest, and your organisation then signs for it".into()
             }
+            true if progress.has_omitted(Omission::NoLedger) => {
+                "ask another node, or search your receipt archive".into()
+            }
             true => "repeat it once what was left out can be read".into(),
         })
     }

@@ -94,6 +94,16 @@ impl<'a> Log<'a> {
         })
     }
 
+    /// Whether the topic has ended, and this node has none of its ledgers. A backup leaves out those of a deleted topic.
+    pub fn is_unknown(&self) -> bool {
+        let node = &self.exchange.ledgers.consensus;
+        let system = node.global().system();
+        let mut ledgers =
+            (0..self.topic.partitions.len() as u32).map(|partition| LedgerId::new(self.topic.id, partition));
+        (system.topic(self.topic.id).is_none() || system.is_frozen(self.topic.id))
+            && ledgers.all(|ledger| node.replica(ledger).is_none() && node.global().head(ledger).is_none())
+    }
+
     /// What begins these offsets, without a hole. It is never nothing.
     pub fn list(&self, offsets: Range<Offset>) -> Result<Vec<Listed>, SearchError> {
         let node = &self.exchange.ledgers.consensus;

@@ -169,6 +169,8 @@ impl Scan<'_> {
                     let end = log.end();
                     if log.is_behind() {
                         self.progress.omit(Omission::Behind, end..end);
+                    } else if self.progress.partition == 0 && log.is_unknown() {
+                        self.progress.omit(Omission::NoLedger, 0..0);
                     }
                     0..end
                 }

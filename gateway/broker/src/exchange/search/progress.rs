@@ -60,6 +60,8 @@ pub enum Omission {
     Unreadable,
     /// This node does not have the partition's ledger up to its end.
     Behind,
+    /// The topic has ended, and this node has none of its ledgers.
+    NoLedger,
 }
 
 impl Omission {
@@ -122,9 +124,14 @@ impl Omitted {
             Omission::Deleted => "are deleted",
             Omission::NotOurs => "were never delivered to your organisation, which cannot get them",
             Omission::NotPulled => "of this lazy topic are still at their sender",
-            Omission::Unavailable => "cannot be fetched now. Their sender, or your store, may be offline",
+            Omission::Unavailable => {
+                "cannot be fetched now. Their sender or your store may be offline, or a restore may await `--confirm`"
+            }
             Omission::Withheld => "are withheld by a quarantine, a hold or the topic's contract",
             Omission::Unreadable => "are no longer on your nodes, are damaged, or have lost their key",
+            Omission::NoLedger => {
+                return "Not searched: the whole topic, since this node lacks its ledger.".into();
+            }
             Omission::Behind => {
                 return format!(
                     "Not searched: what follows offset {offset} of partition {partition}, since this node is catching up."
