@@ -73,6 +73,7 @@ fn route(head: Parts, call: Call, operators: &UserRoutes) -> BoxFuture<'static, 
         receipts::OfRecords::PATH | receipts::OfRecords::LISTED_PATH => Box::pin(receipts::of_records(call)),
         receipts::SignedGenesis::PATH => call.answer(receipts::signed_genesis),
         receipts::OfFile::PATH | receipts::OfFile::VERSION_PATH => Box::pin(receipts::of_file(call)),
+        receipts::OwnCopy::PATH => Box::pin(receipts::own_copy(call)),
         search::Search::PATH => call.answer(search::step),
         _ => operate(head, call, operators),
     }

@@ -4,8 +4,11 @@
 //! length of 0, and then an [`Ending`] in JSON.
 
 mod listed;
+mod own_copy;
 
 pub use listed::Listed;
+pub use own_copy::OwnCopy;
+pub(super) use own_copy::own_copy;
 
 use super::Question;
 use super::call::Call;

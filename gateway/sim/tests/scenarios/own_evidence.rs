@@ -60,6 +60,10 @@ fn a_revoked_member_exports_what_it_signed_for_also_after_a_restart_and_nothing_
             }
             sim.receipt_says("globex", "orders", 0, "received ");
             assert_has(&file_receipt(sim, "globex", "drawings", "plan.pdf"), &["checked "]);
+            sim.waybill("globex", "file get drawings plan.pdf --own-copy -o copies/");
+            assert_eq!(std::fs::read("copies/plan.pdf").expect("a copy"), b"CONTENT OF plan.pdf");
+            std::fs::remove_file("copies/plan.pdf").expect("a file of the run");
+            sim.refuses("globex", "file get drawings other.pdf --own-copy -o other.pdf", "neither sent nor signed");
             sim.refuses("globex", "file receipt drawings other.pdf -o f.receipt", "there is no such file");
             sim.kill_and_restart(&["globex"]);
         }

@@ -6,6 +6,7 @@ use super::inputs::is_dash;
 use super::partial::Partial;
 use super::progress::Progress;
 use crate::cli::CliError;
+use crate::cli::receipt::content;
 use crate::cli::remote::{Remote, RemoteError};
 use indicatif::DecimalBytes;
 use std::fs::{self, File};
@@ -13,6 +14,7 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use waybill_admin::remote::files::{Find, FindVersion};
+use waybill_admin::remote::receipts::OwnCopy;
 use waybill_folders::Root;
 use waybill_protocol::text::plain;
 use waybill_types::Offset;
@@ -26,6 +28,9 @@ pub(super) struct Arguments {
     /// This version, as `ls --versions` shows it, instead of the current one.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(Offset).range(0..))]
     version: Option<Offset>,
+    /// Take one file from your own nodes, if your organisation has sent it or signed for it. That needs no grant.
+    #[arg(long)]
+    own_copy: bool,
     /// The file to write, the folder to write into, or - for standard output.
     #[arg(short, long, value_name = "PATH")]
     output: PathBuf,
@@ -33,8 +38,13 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(
     remote: &mut Remote,
-    Arguments { topic, name, version, output }: &Arguments,
+    Arguments { topic, name, version, own_copy, output }: &Arguments,
 ) -> Result<(), CliError> {
+    if *own_copy {
+        let target = if is_dash(output) { "/dev/stdout".into() } else { target(output, name)? };
+        let file = OwnCopy { topic: topic.clone(), name: name.clone(), offset: *version };
+        return content::own_copy(remote, &file, &target).await;
+    }
     let found = match *version {
         Some(offset) => Some(remote.insist(&FindVersion { topic: topic.clone(), name: name.clone(), offset }).await?),
         None => {
@@ -54,7 +64,16 @@ pub(super) async fn run(
         }
         return download.to_stream(remote, &stream).await.map_err(failed);
     }
-    let target = if output.is_dir() || output.to_string_lossy().ends_with('/') {
+    let target = target(output, name)?;
+    replace(remote, &download, &target).await.map_err(failed)?;
+    progress.clear();
+    println!("Fetched {} ({}).", plain(&target.to_string_lossy()), DecimalBytes(version.size));
+    Ok(())
+}
+
+/// The path to which a file goes.
+fn target(output: &Path, name: &str) -> Result<PathBuf, CliError> {
+    Ok(if output.is_dir() || output.to_string_lossy().ends_with('/') {
         fs::create_dir_all(output).map_err(|error| CliError::file(output, error))?;
         output.join(
             Path::new(name)
@@ -65,12 +84,8 @@ pub(super) async fn run(
         // The user has named it, so it is followed.
         fs::canonicalize(output).map_err(|error| CliError::file(output, error))?
     } else {
-        output.clone()
-    };
-    replace(remote, &download, &target).await.map_err(failed)?;
-    progress.clear();
-    println!("Fetched {} ({}).", plain(&target.to_string_lossy()), DecimalBytes(version.size));
-    Ok(())
+        output.to_owned()
+    })
 }
 
 /// Standard output, a pipe or a device, none of which a rename may replace.

@@ -1,4 +1,4 @@
-//! `receipt export --with-content` and `file receipt`, which ask a node as a user.
+//! `receipt export --with-content`, `file receipt` and `file get --own-copy`, which ask a node as a user.
 
 use super::by_key::Keyed;
 use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments, certificate};
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 use tempfile::NamedTempFile;
 use waybill_admin::certificate::{CertificateError, Mark, RECEIPT_BYTES_MAX};
-use waybill_admin::remote::receipts::{Ending, OfFile, OfRecords};
+use waybill_admin::remote::receipts::{Ending, OfFile, OfRecords, OwnCopy};
 use waybill_ledger::receipt::Exported;
 use waybill_protocol::text::plain;
 use waybill_types::{Offset, OrgId};
@@ -48,7 +48,7 @@ pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArgument
     if html {
         certificate::wrap(remote, &topic, &spool, &[]).await?;
     }
-    save(spool, &output, &format!("{name:?}"))?;
+    save(spool, &output, &format!("receipt for {name:?}"))?;
     if let Some((reason, offset)) = dropped {
         let export = format!("waybill receipt export --topic {} --partition 0 --offset {offset}", word(&topic));
         remark(&plain(&format!("The file was {reason}. This receipt does not show that, and `{export}` does.")));
@@ -57,6 +57,14 @@ pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArgument
     }
     remark("It has the file's name, size, hash and metadata, and erasure does not affect it.");
     Ok(())
+}
+
+/// The node has compared the bytes with the file's manifest before any reach `output`.
+pub(in crate::cli) async fn own_copy(remote: &mut Remote, file: &OwnCopy, output: &Path) -> Result<(), CliError> {
+    let request = to_json(file);
+    let (spool, ..) =
+        remote.retrying(async |remote| download(remote, OwnCopy::PATH, &request, (output, false)).await).await?;
+    save(spool, output, &format!("our copy of {:?}", file.name))
 }
 
 pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), CliError> {
@@ -84,7 +92,7 @@ pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), CliErr
     if let Some(keyed) = &keyed {
         keyed.check(records)?;
         if !keyed.with_content {
-            save(spool, output, &format!("{} offset(s) of {topic}", keyed.offsets().count()))?;
+            save(spool, output, &format!("receipt for {} offset(s) of {topic}", keyed.offsets().count()))?;
             remark("It shows neither keys nor values. --with-content adds those.");
             return Ok(());
         }
@@ -97,7 +105,7 @@ pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), CliErr
         };
         certificate::wrap(&mut remote, topic, &spool, &marks).await?;
     }
-    save(spool, output, &format!("{}, with {records} record(s)", arguments.request().1))?;
+    save(spool, output, &format!("receipt for {}, with {records} record(s)", arguments.request().1))?;
     if without_content > 0 {
         remark(&format!(
             "{without_content} offset(s) have evidence only: consumers do not get them either, or an erasure in their batch is under way."
@@ -148,7 +156,7 @@ fn save(spool: NamedTempFile, output: &Path, what: &str) -> Result<(), CliError>
         false => io::copy(&mut spool.reopen()?, &mut File::create(output)?),
     };
     let bytes = saving().map_err(|error: io::Error| CliError::file(output, error))?;
-    let done = format!("receipt for {what}: {bytes} bytes in {name}");
+    let done = format!("{what}: {bytes} bytes in {name}");
     if is_replaced {
         return say(format_args!("{done}"));
     }
