@@ -117,6 +117,7 @@ async fn confirm(broker: Arc<Broker>) -> Result<String, ConfirmingError> {
         return Ok("this node has caught up, and serves partners already".into());
     }
     broker.restore_catch_up.confirm().await.map_err(ConfirmingError::NotStored)?;
+    broker.files.read_names_again();
     tracing::warn!(
         partitions = count,
         "an operator has confirmed that partners are served before this node has caught up"

@@ -40,6 +40,15 @@ impl Backlog {
         }
     }
 
+    /// Treats what has failed as new, so that [`tried`](Self::tried) waits for another attempt.
+    pub(super) fn renew(&self) {
+        for lane in self.lanes.lock().values_mut() {
+            lane.fresh.append(&mut lane.failed);
+            lane.is_failing = false;
+        }
+        self.changed.send_replace(());
+    }
+
     /// The lowest offset that is not done.
     pub fn first(&self) -> Option<Offset> {
         self.lanes.lock().values().flat_map(|lane| [lane.fresh.first(), lane.failed.first()]).flatten().min().copied()
@@ -125,5 +134,12 @@ mod tests {
             () = backlog.tried(9, &here) => {}
         }
         assert_eq!((backlog.first(), backlog.failed(&here), backlog.failed(&away)), (Some(2), vec![2], vec![]));
+
+        backlog.renew();
+        tokio::select! {
+            () = backlog.drive(2, |_| std::future::ready(Vec::new())) => unreachable!(),
+            () = backlog.tried(10, &here) => {}
+        }
+        assert_eq!(backlog.first(), None);
     }
 }

@@ -107,6 +107,11 @@ impl Files {
         Arc::new(Files { exchange, topics, quotas, room: Arc::new(Semaphore::new(ROOM_BYTES)), logs: Mutex::default() })
     }
 
+    /// Reads the manifests again that could not be read, and makes requests wait for that. For when the cause has just ended.
+    pub fn read_names_again(&self) {
+        self.logs.lock().values().for_each(|log| log.unread.renew());
+    }
+
     /// A topic as a user may use it or, without a session, as the organisation may. Each operation is authorised by itself.
     pub async fn open(self: &Arc<Self>, session: Option<&Session>, name: &str) -> Result<FileTopic, FileError> {
         self.accept_by_use(session, name).await?;

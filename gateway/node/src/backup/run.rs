@@ -262,7 +262,7 @@ impl Run {
         self.out.index.received.retain(|ledger, _| self.has_received && !node.has_dropped(ledger.topic));
         self.remove_erased_without(&replicas)?;
         for ledger in self.with_evidence_without(&replicas).await? {
-            let what = "it has batches that we sent or signed for, but no replica on this node: see `waybill status`";
+            let what = "it has batches that we sent or signed for, but no replica on this node: check its owner's budget of partitions";
             lacking.push(Lacking { partition: super::describe(&system, ledger), what: what.into() });
         }
         let mut pauses_left = SETTLING_MAX.div_duration_f32(SETTLING_PAUSE) as u32;
