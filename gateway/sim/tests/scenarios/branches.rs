@@ -151,6 +151,9 @@ fn a_member_whose_backup_has_the_branch_can_be_restored() {
         sim.back_up("globex");
         restore_without(sim, "globex");
         sim.restore("globex");
+        // Both nodes were lost, so an erasure of the batch in globex's backup may be on no ledger any more.
+        sim.shows("globex", "/readyz", "may withhold the partners' batches");
+        sim.waybill("globex", "restore --confirm");
         sim.reads("globex", "orders", "0:a=first");
     });
 }
