@@ -117,6 +117,30 @@ fn a_lost_erasure_is_confirmed_although_its_record_was_deleted_meanwhile() {
 }
 
 #[test]
+fn a_rewrite_from_a_branch_does_not_outlast_the_erasure_of_its_records() {
+    scenario(|sim| {
+        sim.two_companies();
+        trade(sim, "acme", "globex", "orders");
+        sim.send("acme", "orders", "b=erased-first c=erased-later d=neighbour");
+        sim.has_signed("acme", "orders", 1, "received globex");
+        sim.back_up("acme");
+        sim.erase("acme", "orders", 1);
+        sim.has_signed("globex", "orders", 1, "destroyed globex");
+        restore_without(sim, "globex");
+
+        sim.spawn("globex");
+        sim.says("globex", "recover", "orders, partition 0");
+        sim.waybill("globex", "recover --yes");
+        sim.has_signed("acme", "orders", 1, "destroyed globex");
+        sim.erase("acme", "orders", 2);
+        sim.eventually("globex has destroyed it", |sim| {
+            holds(!sim.is_on_disk("globex", "erased-later"), "it is on its disk")
+        });
+        sim.reads("globex", "orders", "0:a=first 3:d=neighbour");
+    });
+}
+
+#[test]
 fn a_member_that_joined_after_the_backup_gets_back_in_with_its_topics() {
     scenario(|sim| {
         sim.found("acme");
