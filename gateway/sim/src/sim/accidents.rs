@@ -23,10 +23,16 @@ impl Sim {
     /// Boots that copy on another machine, where it must stop for this reason before it serves anybody.
     #[track_caller]
     pub fn boot_snapshot_elsewhere(&mut self, name: &str, reason: &str) -> &'static str {
+        let other = self.copy_snapshot_elsewhere(name);
+        self.fails_to_start(other, reason);
+        other
+    }
+
+    /// Puts a node's snapshot on another machine, and returns the name of that.
+    pub fn copy_snapshot_elsewhere(&mut self, name: &str) -> &'static str {
         let other: &str = format!("{}-copy{}", organisation_of(name), self.now().as_secs()).leak();
         self.add_host(other, Joining::AsMember);
         self.copy(&format!("{name}.snapshot"), other);
-        self.fails_to_start(other, reason);
         other
     }
 
