@@ -378,6 +378,11 @@ impl Connector {
         Box::pin(self.delivery.storage.dispose(payloads, listed, disposal))
     }
 
+    /// Whether what is [listed](Self::list) under `key` is one of these payloads, or its data key.
+    pub fn is_key_of(&self, key: Commitment, payloads: &[Removal]) -> bool {
+        self.delivery.storage.is_key_of(key, payloads)
+    }
+
     /// The stores of outbox, inbox and data keys with their names, for looking at. Writing to them would bypass the connector.
     pub fn stores(&self) -> impl Iterator<Item = (&'static str, &dyn Store)> {
         ["outbox", "inbox", "data-keys"].into_iter().zip(self.delivery.storage.stores())

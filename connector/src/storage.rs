@@ -337,6 +337,11 @@ impl Storage {
         Ok((places.into_iter().map(|place| payloads[place].clone()).collect(), unlabelled))
     }
 
+    /// Whether what is [listed](Self::list) under `key` belongs to one of these payloads.
+    pub fn is_key_of(&self, key: Commitment, payloads: &[Removal]) -> bool {
+        self.keys(payloads).iter().flatten().any(|(own, _)| *own == key)
+    }
+
     /// For each store, the keys under which it may have something of these payloads, each with the payload's place.
     fn keys(&self, payloads: &[Removal]) -> [Vec<(Commitment, usize)>; 3] {
         let [mut sent, mut received, mut slots] = [(); 3].map(|()| Vec::new());

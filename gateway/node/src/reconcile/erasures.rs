@@ -338,6 +338,10 @@ impl Work<'_> {
                 for listed in self.listed_within(offsets..next).await? {
                     let Origin::Ordered { first, .. } = listed.label.origin else { continue };
                     match staying.binary_search_by_key(&first, |entry| entry.base_offset) {
+                        Ok(at) if staying[at].sender != *self.node.org() => {
+                            let is_unnamed = self.is_from_a_branch(reader, staying[at], listed.key)?;
+                            pending.listed.extend(is_unnamed.then_some(listed.key));
+                        }
                         Ok(at) => pending.payloads.extend(self.unused_rewrite(staying[at], listed.key, erasure).await?),
                         Err(_) => pending.listed.push(listed.key),
                     }
@@ -430,7 +434,16 @@ impl Work<'_> {
         }
     }
 
-    /// The payload listed under `key`, if it is a rewrite that was never ordered and has erased records. The batch is replaced already.
+    /// Whether the ledger does not name what is listed under `key` for a partner's batch. We store only what it names, so that is a
+    /// rewrite from blocks that a takeover has left out.
+    fn is_from_a_branch(self, reader: &Reader, entry: &BatchEntry, key: Commitment) -> Result<bool, StepError> {
+        // The batch may have been rewritten again between reading its entry and listing.
+        let newest = reader.entry_at(entry.base_offset)?;
+        let named: Vec<_> = Removal::all_of(newest.as_deref().unwrap_or(entry)).collect();
+        Ok(!self.connector.is_key_of(key, &named))
+    }
+
+    /// Our own payload listed under `key`, if it is a rewrite that was never ordered and has erased records. The batch is replaced already.
     ///
     /// The content decides, because the ledger may still name the payload: the cleaner may have just stored it, or our replica may be
     /// behind after a restore. No later rewrite can contain erased records.
@@ -440,7 +453,7 @@ impl Work<'_> {
         key: Commitment,
         erasure: &Erasure,
     ) -> Result<Option<Removal>, StepError> {
-        if entry.sender != *self.node.org() || Removal::all_of(entry).any(|named| named.commitment == key) {
+        if Removal::all_of(entry).any(|named| named.commitment == key) {
             return Ok(None);
         }
         let goes = match self.connector.unnamed_rewrite(entry, key).await {
