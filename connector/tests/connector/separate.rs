@@ -29,7 +29,7 @@ async fn payload(gateway: &SeparateConnector, permit: ReadPermit) -> Result<Vec<
 
 #[tokio::test]
 async fn a_gateway_keeps_and_reads_through_its_organisations_connector() {
-    let [storage, first, second, globex] = network(["acme", "acme", "acme", "globex"]);
+    let [storage, first, second, globex] = network_with_gateways(["acme", "acme", "acme", "globex"], &[2, 3]);
     let [ours, theirs] = [&storage, &globex].map(|member| Site::serve(member, &["acme", "globex"], quick()));
     let gateways =
         [first, second].map(|member| SeparateConnector::new(&member.context, storage.node(), Reports::new(), quick()));
@@ -150,7 +150,7 @@ async fn while_the_connector_is_away_a_gateway_says_so_in_the_end_and_goes_on_wh
 
 #[tokio::test]
 async fn a_partner_that_is_away_does_not_keep_a_gateway_from_the_rest() {
-    let [storage, gateway, globex] = network(["acme", "acme", "globex"]);
+    let [storage, gateway, globex] = network_with_gateways(["acme", "acme", "globex"], &[2]);
     let (ours, away) = (Site::serve(&storage, &["acme"], quick()), Site::start(&globex, &["acme"], quick()));
     let gateway = SeparateConnector::new(&gateway.context, storage.node(), Reports::new(), quick());
     away.send(0, 1, bytes(1, 100), &[&ours]).await;

@@ -67,6 +67,11 @@ impl Member {
 
 /// Nodes 1, 2, ... of organisations of these names; of one organisation, where a name repeats.
 pub fn network<const N: usize>(names: [&str; N]) -> [Member; N] {
+    network_with_gateways(names, &[])
+}
+
+/// The same, where the nodes with these ids have no connector of their own.
+pub fn network_with_gateways<const N: usize>(names: [&str; N], gateways: &[u32]) -> [Member; N] {
     let (mut authorities, mut nodes, mut parts) = (BTreeMap::new(), Vec::new(), Vec::new());
     for (index, name) in names.into_iter().enumerate() {
         let node = NodeId(index as u32 + 1);
@@ -79,7 +84,7 @@ pub fn network<const N: usize>(names: [&str; N]) -> [Member; N] {
             org: org(name),
             key: identity.public_key(),
             peer_address: String::new(),
-            connector_address: Some(address.clone()),
+            connector_address: (!gateways.contains(&node.0)).then(|| address.clone()),
         });
         parts.push((identity, listener, address));
     }
