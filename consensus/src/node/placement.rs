@@ -60,7 +60,7 @@ pub(super) struct Placer {
     /// The ledgers whose replicas are retiring.
     retiring: Mutex<Vec<LedgerId>>,
     /// The ledgers that get a replica although we may be no party to them: only a replica says which of our batches to copy and
-    /// to back up. Each is true until it has started, so that one that is retired stays so.
+    /// to back up. Each is true until it has started once, which it does whatever its owner's budget: we may have sent through it.
     kept: Mutex<HashMap<LedgerId, bool>>,
 }
 
@@ -229,12 +229,11 @@ impl Placer {
         let me = self.network.me();
         self.retiring.lock().clear();
         for topic in system.topics() {
-            let is_dropped =
-                self.network.has_dropped(topic.id) || overstaying.contains(&topic.owner) && !self.is_party(topic);
+            let is_dropped = self.network.has_dropped(topic.id);
             for ledger in topic.ledgers() {
                 let Some(membership) = system.membership(ledger) else { continue };
                 let mut learners = learners(&self.network, system, ledger);
-                let is_unwanted = (is_dropped || following.is_dormant(ledger))
+                let is_unwanted = (is_dropped || overstaying.contains(&ledger) || following.is_dormant(ledger))
                     && !placed(ledger, &membership, &system.planned(topic, ledger.partition).iter().copied().collect());
                 if is_unwanted {
                     learners.remove(&me);
@@ -279,28 +278,56 @@ impl Placer {
 
     /// Whether a replica is due for the sake of our own batches. A short ledger may be in the journal alone, even after a clean stop.
     fn is_kept(&self, ledger: LedgerId) -> bool {
-        let is_due = self.kept.lock().get(&ledger) == Some(&true);
-        is_due || self.starter.recovered.certified_height(ledger) > 0 && may_have_evidence(&self.network, ledger)
+        let is_listed = self.kept.lock().contains_key(&ledger);
+        is_listed || self.starter.recovered.certified_height(ledger) > 0 && may_have_evidence(&self.network, ledger)
     }
 
     fn is_party(&self, topic: &Topic) -> bool {
         topic.parties().any(|party| party == self.network.org())
     }
 
-    /// The owners whose revoked or declined topics have left more idle replicas here than their budgets. Otherwise granting and
-    /// revoking in turn would fill the memory.
-    fn overstaying(&self, system: &SystemState) -> BTreeSet<OrgId> {
-        let mut idle = HashMap::<&OrgId, u32>::new();
+    /// The ledgers of revoked or declined topics that get no replica, since their owner has left more of them here than its budget.
+    /// Otherwise granting and revoking in turn would fill the memory. Those with our batches stay, as far as the budget goes.
+    fn overstaying(&self, system: &SystemState) -> BTreeSet<LedgerId> {
+        let has_started = |(ledger, is_due): (&LedgerId, &bool)| (!is_due).then_some(*ledger);
+        let mut idle: BTreeSet<_> = self.kept.lock().iter().filter_map(has_started).collect();
         self.replicas.for_each(|replica| {
-            if !replica.progress.borrow().member
-                && let Some(topic) = system.topic(replica.ledger.topic).filter(|topic| !self.is_party(topic))
-            {
-                *idle.entry(&topic.owner).or_default() += 1;
+            if replica.progress.borrow().member {
+                idle.remove(&replica.ledger);
+            } else {
+                idle.insert(replica.ledger);
             }
         });
-        let budgets = self.network.budgets();
-        idle.retain(|owner, count| *count > budgets.partitions_max(owner));
-        idle.into_keys().cloned().collect()
+        let mut by_owner = HashMap::<&OrgId, Vec<LedgerId>>::new();
+        for ledger in idle {
+            if let Some(topic) = system.topic(ledger.topic).filter(|topic| !self.is_party(topic)) {
+                by_owner.entry(&topic.owner).or_default().push(ledger);
+            }
+        }
+        let (budgets, mut overstaying) = (self.network.budgets(), BTreeSet::new());
+        for (owner, ledgers) in by_owner {
+            let mut room = budgets.partitions_max(owner) as usize;
+            if ledgers.len() <= room {
+                continue;
+            }
+            for ledger in ledgers {
+                if !self.network.has_dropped(ledger.topic) && self.keep_if_ours(ledger) && room > 0 {
+                    room -= 1;
+                } else {
+                    overstaying.insert(ledger);
+                }
+            }
+        }
+        overstaying
+    }
+
+    /// Whether a ledger that has had a replica has our batches. It then gets one again when its owner's budget has room.
+    fn keep_if_ours(&self, ledger: LedgerId) -> bool {
+        let is_ours = self.kept.lock().contains_key(&ledger) || may_have_evidence(&self.network, ledger);
+        if is_ours {
+            self.kept.lock().insert(ledger, false);
+        }
+        is_ours
     }
 
     /// Stops the retiring replicas whose blocks are all in the archive, and in the global ledger, where erasures find their payloads.

@@ -36,7 +36,7 @@ use waybill_ledger::organisation::{Answer, Inheritance};
 use waybill_ledger::partition::Reader;
 use waybill_ledger::roster::Roster;
 use waybill_node::backup::{LastBackup, RestoreCatchUp, RestoreState, may_have_sent};
-use waybill_node::received::Origin;
+use waybill_node::received::{self, Origin};
 use waybill_node::{data_dir, kept_files};
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
@@ -354,7 +354,7 @@ async fn finish(
     // The node goes on with what is left.
     let _ = timeout_at(running.deadline(), catch_up.round(node)).await;
 
-    running.await_receipts().await;
+    received::await_receipts(node, &node.replicas()).await;
     source.restore_countersignatures(node.global()).await?;
     if !kept_files::inherit(node, source.lost.id).await {
         return Err(

@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_consensus::node::{Node, Obstacle};
-use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::genesis::Agreement;
 use waybill_node::backup::RestoreCatchUp;
 use waybill_node::health::{Monitor, Startup};
@@ -22,8 +21,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// A member that has not connected by then counts as off.
 const MEMBERS_AWAITED: Duration = Duration::from_secs(10);
-/// The global ledger takes a replica's blocks within this time, unless it cannot.
-const FEED_STALLED_AFTER: Duration = Duration::from_secs(3);
 pub(super) const NEEDS_OTHER_ROOTS: &str = "the system ledger has lost its quorum, and other organisations ordered it too. One of them must run \
      `waybill network found-anew` at its node, and get this root's signature. Then run this again";
 
@@ -134,22 +131,6 @@ impl Running<'_> {
             sleep(LOOK_EVERY).await;
         }
         monitor.catch_up().await;
-    }
-
-    /// Waits until the global ledger has the blocks that the replicas have now, or takes no more. It says what we have received.
-    pub async fn await_receipts(&self) {
-        let global = self.node.global();
-        let certified = |replica: ReplicaHandle| (replica.ledger, replica.progress().borrow().stable);
-        let wanted: Vec<_> = self.node.replicas().into_iter().map(certified).collect();
-        let lacking =
-            || wanted.iter().map(|(ledger, height)| height.saturating_sub(global.whole_height(*ledger))).sum::<u64>();
-        let (mut before, mut since) = (lacking(), Instant::now());
-        while before > 0 && since.elapsed() < FEED_STALLED_AFTER {
-            sleep(LOOK_EVERY).await;
-            if lacking() < before {
-                (before, since) = (lacking(), Instant::now());
-            }
-        }
     }
 
     /// Returns what cannot be taken over in time.

@@ -6,8 +6,9 @@
 use super::format::{Batches, Kept};
 use super::run::{Failure, Output};
 use super::selection::{Page, Selection};
+use crate::participation;
 use crate::payloads::at_once;
-use crate::received::Origin;
+use crate::received::{Origin, await_receipts};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -50,16 +51,22 @@ impl Point {
     pub async fn now(node: &Node, replica: &ReplicaHandle) -> Self {
         let (reader, org) = (&replica.reader, node.org());
         let is_ours = replica.ledger == LedgerId::SYSTEM || reader.membership().is_only_of(org);
-        let has_chain = is_ours
-            || reader.involved().senders.contains(org)
-            || !matches!(node.global().last_received(replica.ledger, org), Ok(None));
+        let has_chain = || {
+            is_ours
+                || reader.involved().senders.contains(org)
+                || !matches!(node.global().last_received(replica.ledger, org), Ok(None))
+        };
         let (height, tree_size) = (reader.executed_height(), reader.tree_size());
         let offsets = reader.log_start_offset()..reader.log_end_offset();
-        let executed = Point { is_ours, has_chain, log_end: offsets.end, height, tree_size, offsets: offsets.clone() };
-        if !has_chain {
+        let executed =
+            Point { is_ours, has_chain: false, log_end: offsets.end, height, tree_size, offsets: offsets.clone() };
+        if !has_chain() && !participation::reads(node, replica) {
             return executed;
         }
         let height = certified(replica).await;
+        // Otherwise a batch that we have just signed for would be left out as unsigned.
+        await_receipts(node, std::slice::from_ref(replica)).await;
+        let executed = Point { has_chain: has_chain(), ..executed };
         match reader.header(height) {
             _ if !is_ours => executed,
             Ok(Some(header)) => {

@@ -260,8 +260,9 @@ impl Run {
         // As everywhere, only evidence removes anything: a replica may be absent because it has not started yet.
         self.out.index.retain(|ledger| !system.is_deleted(ledger.topic));
         self.out.index.received.retain(|ledger, _| self.has_received && !node.has_dropped(ledger.topic));
-        self.remove_erased_without(&replicas)?;
-        for ledger in self.with_evidence_without(&replicas).await? {
+        let running: BTreeSet<_> = replicas.iter().map(|replica| replica.ledger).collect();
+        self.remove_erased_of_stopped(&running)?;
+        for ledger in self.stopped_with_evidence(&running).await? {
             let what = "it has batches that we sent or signed for, but no replica on this node: check its owner's budget of partitions";
             lacking.push(Lacking { partition: super::describe(&system, ledger), what: what.into() });
         }
@@ -284,11 +285,10 @@ impl Run {
         Ok(Frame::Done { index: self.out.index.sign(&self.out.identity), lacking })
     }
 
-    /// The ledgers with batches that belong into the backup, and none of these replicas to copy them from.
-    async fn with_evidence_without(&self, replicas: &[ReplicaHandle]) -> Result<Vec<LedgerId>, Failure> {
+    /// The ledgers with batches that belong into the backup, and no running replica to copy them from.
+    async fn stopped_with_evidence(&self, running: &BTreeSet<LedgerId>) -> Result<Vec<LedgerId>, Failure> {
         let node = &self.of.node;
         let (global, system) = (node.global(), node.global().system());
-        let running: BTreeSet<_> = replicas.iter().map(|replica| replica.ledger).collect();
         let mut found = Vec::new();
         for (ledger, _) in global.ledgers() {
             if running.contains(&ledger) || system.topic(ledger.topic).is_none() || node.has_dropped(ledger.topic) {
@@ -304,11 +304,10 @@ impl Run {
         Ok(found)
     }
 
-    /// Of the ledgers that have none of these replicas, removes the pieces of received batches that the global ledger shows to have
+    /// Of the ledgers that have no running replica, removes the pieces of received batches that the global ledger shows to have
     /// erased or deleted ones. Without a replica they cannot be written again.
-    fn remove_erased_without(&mut self, replicas: &[ReplicaHandle]) -> Result<(), Failure> {
+    fn remove_erased_of_stopped(&mut self, running: &BTreeSet<LedgerId>) -> Result<(), Failure> {
         let global = self.of.node.global();
-        let running: BTreeSet<_> = replicas.iter().map(|replica| replica.ledger).collect();
         for (ledger, kept) in self.out.index.received.iter_mut().filter(|(ledger, _)| !running.contains(ledger)) {
             let mut erasures = global.erasures(*ledger, 0..=Offset::MAX - 1)?;
             erasures.retain(|erasure| erasure.height > kept.erased_through || erasure.is_own());

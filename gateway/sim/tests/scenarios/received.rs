@@ -167,6 +167,49 @@ fn a_first_backup_after_a_revocation_and_a_restart_has_what_was_received_and_sen
 }
 
 #[test]
+fn a_backup_has_a_batch_that_was_signed_for_a_moment_before() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.share("globex", "invoices", &[BY_OWNER], &["acme"]);
+        for offset in 0..3 {
+            sim.send("globex", "invoices", "a=amount-due");
+            sim.has_signed("acme", "globex.invoices", offset, "received acme");
+            sim.back_up("acme");
+            let checked = sim.offline("restore acme.backup --root acme.root --check");
+            assert_has(&checked, &[&format!("{} batch(es)", offset + 1)]);
+        }
+    });
+}
+
+#[test]
+fn revoked_topics_with_received_batches_are_backed_up_as_far_as_their_owners_budget_goes() {
+    scenario(|sim| {
+        sim.two_companies();
+        let revoke = |sim: &mut Sim, topic: &str| {
+            sim.revoke("globex", "acme", topic);
+            sim.sleep(A_WHILE);
+        };
+        let check = "restore acme.backup --root acme.root --check";
+        sim.waybill("acme", "partner limit globex --partitions 1");
+        supply(sim, "invoices", &[BY_OWNER], "a=amount-due");
+        revoke(sim, "invoices");
+        sim.share("globex", "empty", &[BY_OWNER], &["acme"]);
+        sim.reads("acme", "globex.empty", "");
+        revoke(sim, "empty");
+        sim.back_up("acme");
+        assert_has(&sim.offline(check), &["1 batch(es)"]);
+
+        supply(sim, "reminders", &[BY_OWNER], "b=overdue");
+        revoke(sim, "reminders");
+        sim.refuses("acme", "backup acme.backup", "check its owner's budget of partitions");
+        sim.waybill("acme", "partner limit globex --partitions 2");
+        sim.sleep(A_WHILE);
+        sim.back_up("acme");
+        assert_has(&sim.offline(check), &["2 batch(es)"]);
+    });
+}
+
+#[test]
 fn a_removed_organisations_backup_after_a_restart_loses_only_the_batch_that_it_erases() {
     scenario(|sim| {
         sim.two_companies();
