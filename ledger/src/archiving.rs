@@ -7,7 +7,7 @@
 use crate::evidence::{LedgerSource, Level, SourceError};
 use crate::global::{GlobalLedger, News, SentBatch, StoreError, Walk};
 use crate::organisation::sinks::Mark;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use waybill_types::{Epoch, Height, LedgerId, Offset, OrgId, codec_enum, codec_struct};
 
 /// A step ends after this many batches that are due, …
@@ -18,6 +18,8 @@ const DUE_BYTES_MAX: u64 = 16 << 20;
 const READ_MAX: usize = 32_768;
 /// Reading blocks pauses when this many ranges wait.
 const AGAIN_MAX: usize = 1024;
+/// How many of a ledger's batches can wait for their rewrites. Each is looked for in every round.
+const UNREWRITTEN_MAX: usize = 1024;
 
 /// Where a ledger stands now.
 pub fn mark(global: &GlobalLedger, ledger: LedgerId) -> Mark {
@@ -41,12 +43,14 @@ pub enum Cause {
     TxnEnded,
     /// A reader has signed for it.
     Signed,
+    /// Our nodes have got it without its erased records.
+    Rewritten,
     /// Our organisation has checked the file of which it is the manifest.
     Checked,
     /// The archive has come to its offset.
     Reached,
 }
-codec_enum!(Cause { 1 => Countersigned, 2 => Reported, 3 => TxnEnded, 4 => Signed, 5 => Checked, 6 => Reached });
+codec_enum!(Cause { 1 => Countersigned, 2 => Reported, 3 => TxnEnded, 4 => Signed, 5 => Rewritten, 6 => Checked, 7 => Reached });
 
 /// A batch whose receipt is to be written. Of a file that is only the manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,8 +86,20 @@ pub struct Cursor {
     undecided_from: Option<Offset>,
     /// The batches that were written without a countersignature, and the leaf that one has to cover.
     unwitnessed: Option<Again>,
+    /// The batches that were written without content, because an erasure's rewrite had yet to bring back their other records.
+    unrewritten: BTreeSet<Offset>,
 }
-codec_struct!(Cursor { next_offset, height, epoch, again, has_sent, reached, undecided_from, unwitnessed });
+codec_struct!(Cursor {
+    next_offset,
+    height,
+    epoch,
+    again,
+    has_sent,
+    reached,
+    undecided_from,
+    unwitnessed,
+    unrewritten
+});
 
 /// Offsets whose batches are written again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,9 +160,34 @@ impl Cursor {
         }
     }
 
-    /// Whether a countersignature would make batches due, although the ledger stands still.
-    pub fn awaits_witness(&self) -> bool {
-        self.unwitnessed.is_some()
+    /// Notes that the batch at this offset is written without content until its rewrite arrives. False if too many wait.
+    pub fn note_unrewritten(&mut self, offset: Offset) -> bool {
+        if self.unrewritten.len() < UNREWRITTEN_MAX {
+            self.unrewritten.insert(offset);
+        }
+        self.unrewritten.contains(&offset)
+    }
+
+    /// The first offsets of those batches, in order.
+    pub fn unrewritten(&self) -> Vec<Offset> {
+        self.unrewritten.iter().copied().collect()
+    }
+
+    /// Makes one of them due again, since its rewrite is here.
+    pub fn note_rewritten(&mut self, offset: Offset) {
+        self.give_up_rewrite(offset);
+        let (first, last) = (offset, offset);
+        self.again.push(Again { first, last, cause: Cause::Rewritten, leaf_index: 0, is_of_others: false });
+    }
+
+    /// Stops waiting for one of them.
+    pub fn give_up_rewrite(&mut self, offset: Offset) {
+        self.unrewritten.remove(&offset);
+    }
+
+    /// Whether a countersignature or a rewritten payload would make batches due, although the ledger stands still.
+    pub fn is_waiting(&self) -> bool {
+        self.unwitnessed.is_some() || !self.unrewritten.is_empty()
     }
 
     /// A takeover may have left out blocks that were read, and others then have their heights. Offsets are never used twice.

@@ -10,12 +10,14 @@
 //! | module | holds |
 //! |---|---|
 //! | `writing` | one receipt, with its index and its files |
+//! | `rewrites` | waiting for the neighbours of erased records |
 //! | `days` | each day's folder, and its list of checksums |
 //! | `time_stamps` | asking an authority to sign those lists |
 //! | `destination` | writing whole files, and noticing that the archive is away |
 
 mod days;
 mod destination;
+mod rewrites;
 mod time_stamps;
 mod writing;
 
@@ -91,8 +93,8 @@ struct Session<'a> {
     days: Days,
     /// All before these marks is written.
     passed: BTreeMap<LedgerId, Mark>,
-    /// The ledgers with receipts that are written again when a witness has signed.
-    unwitnessed: BTreeSet<LedgerId>,
+    /// The ledgers with receipts that are written again when a witness has signed, or a rewritten batch has arrived.
+    waiting: BTreeSet<LedgerId>,
     /// Since when a ledger has been unable to go on, and why.
     stalled: HashMap<LedgerId, (Instant, String)>,
 }
@@ -102,8 +104,8 @@ impl Archive {
         // First of all, so that payloads are kept while the destination is away.
         self.report(&BTreeMap::new()).await;
         let state = self.open().await?;
-        let (days, passed, unwitnessed, stalled) = Default::default();
-        let mut session = Session { archive: self, state, days, passed, unwitnessed, stalled };
+        let (days, passed, waiting, stalled) = Default::default();
+        let mut session = Session { archive: self, state, days, passed, waiting, stalled };
         let global = self.broker.ledgers.consensus.global();
         let settled_after = SETTLED_AFTER.min(self.settings.interval);
         let mut known_system = None;
@@ -114,9 +116,7 @@ impl Archive {
             deleted.extend(newly_deleted.into_iter().filter(|ledger| self.shared_topic(*ledger).is_some()));
             let ledgers = global.ledgers().into_iter().map(|(ledger, _)| ledger).chain(deleted.iter().copied());
             let mut marks: BTreeMap<_, _> = ledgers.map(|ledger| (ledger, archiving::mark(global, ledger))).collect();
-            marks.retain(|ledger, mark| {
-                session.passed.get(ledger) != Some(&*mark) || session.unwitnessed.contains(ledger)
-            });
+            marks.retain(|ledger, mark| session.passed.get(ledger) != Some(&*mark) || session.waiting.contains(ledger));
             // A deleted topic's last blocks may be late, so it is looked at until it has stood still for a round.
             deleted.retain(|ledger| marks.get(ledger).is_some_and(|mark| session.passed.get(ledger) != Some(mark)));
             sleep(settled_after).await;
@@ -239,6 +239,7 @@ impl Session<'_> {
         let reported =
             node.organisation().receipt_archives().get(&archive.id).and_then(|it| it.marks.get(&ledger).copied());
         let mut cursor = stored.unwrap_or_default();
+        rewrites::look_for(archive, ledger, mark, &mut cursor).await?;
         loop {
             let (global, us) = (node.global().clone(), org.clone());
             let stepping = blocking(move || cursor.step(&global, (ledger, &us), mark).map(|due| (cursor, due)));
@@ -256,15 +257,15 @@ impl Session<'_> {
                     kept_from: reported.unwrap_or(mark).deleted_before,
                     waited: self.stalled.get(&ledger).map(|(since, _)| since.elapsed()).unwrap_or_default(),
                 };
-                if !receipt.due.is_empty() && receipt.write(&mut self.days).await?.lacks_countersignature {
-                    cursor.note_unwitnessed(node.global(), ledger, &receipt.due);
+                if !receipt.due.is_empty() {
+                    receipt.write(&mut self.days, &mut cursor).await?;
                 }
             }
             self.state.write([Row::Archived(ledger).set(&cursor)]);
             if is_done {
-                match cursor.awaits_witness() {
-                    true => self.unwitnessed.insert(ledger),
-                    false => self.unwitnessed.remove(&ledger),
+                match cursor.is_waiting() {
+                    true => self.waiting.insert(ledger),
+                    false => self.waiting.remove(&ledger),
                 };
                 return Ok(());
             }

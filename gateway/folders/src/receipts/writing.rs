@@ -1,7 +1,7 @@
 //! Writes one receipt, the files whose manifests it has, and an index by which a clerk finds it.
 
-use super::Archive;
 use super::days::Days;
+use super::{Archive, rewrites};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use waybill_broker::exchange::disclose::own_openings;
 use waybill_broker::files::OwnContent;
-use waybill_ledger::archiving::{Cause, Due};
+use waybill_ledger::archiving::{Cause, Cursor, Due};
 use waybill_ledger::findings::Check;
 use waybill_ledger::global::{GlobalLedger, SentBatch};
 use waybill_ledger::manifest::Manifest;
@@ -30,7 +30,7 @@ use waybill_types::{Digest, LedgerId, Offset, TopicId, hex};
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a partition waits for evidence, or for a node that is down. Then the archive goes on without.
 const PATIENCE: Duration = Duration::from_secs(3600);
-/// How long it asks again for content that another of our nodes may be about to serve, or that an erasure's rewrite will bring back.
+/// How long it asks again for content that another of our nodes may be about to serve.
 const ASKED_AGAIN_FOR: Duration = Duration::from_secs(5);
 const INDEX_COLUMNS: [&str; 6] = ["first_offset", "last_offset", "sent_utc", "sender", "key", "file"];
 /// A batch's rows in the index take at most this many times its own size: a small one can unpack to millions of records.
@@ -75,8 +75,12 @@ pub(super) struct Receipt<'a> {
 type Openings = BTreeMap<Offset, Opening>;
 
 impl Receipt<'_> {
-    pub async fn write(&self, days: &mut Days) -> Result<Exported, Setback> {
-        let openings = self.read().await?;
+    /// Writes it, and notes in the cursor what it still lacks.
+    pub async fn write(&self, days: &mut Days, cursor: &mut Cursor) -> Result<(), Setback> {
+        let node = &self.archive.broker.ledgers.consensus;
+        let wanted = Vec::from_iter(self.due.iter().filter(|due| self.takes_content(due)));
+        let offsets = Vec::from_iter(wanted.iter().map(|due| due.batch.base_offset));
+        let openings = read_own(self.archive, self.ledger, &offsets).await?;
         let (receipt, exported, openings) = match self.export(openings).await {
             Ok(done) => done,
             Err(error) if self.waited < PATIENCE || matches!(error, ExportError::Source(_)) => {
@@ -84,14 +88,18 @@ impl Receipt<'_> {
             }
             Err(error) => {
                 self.alert(&format!("no receipt can be made: {error}"), &self.due.iter().collect::<Vec<_>>()).await;
-                return Ok(Exported::default());
+                return Ok(());
             }
         };
         let mut lacking = Vec::new();
-        for due in
-            self.due.iter().filter(|due| self.takes_content(due) && !openings.contains_key(&due.batch.base_offset))
-        {
-            lacking.extend(self.is_missed(due)?.then_some(due));
+        for due in wanted.into_iter().filter(|due| !openings.contains_key(&due.batch.base_offset)) {
+            let offset = due.batch.base_offset;
+            let is_missed = if !self.has_had_content(due) && rewrites::is_expected(self.archive, self.ledger, offset)? {
+                !cursor.note_unrewritten(offset)
+            } else {
+                self.is_missed(due)?
+            };
+            lacking.extend(is_missed.then_some(due));
         }
 
         let stem = format!(
@@ -125,7 +133,10 @@ impl Receipt<'_> {
         self.archive.destination.put(&format!("{name}.receipt"), receipt.into()).await?;
         self.archive.destination.put(&format!("{name}.csv"), index.into()).await?;
         metrics::counter!("waybill_receipt_archive_batches_total").increment(self.due.len() as u64);
-        Ok(exported)
+        if exported.lacks_countersignature {
+            cursor.note_unwitnessed(node.global(), self.ledger, &self.due);
+        }
+        Ok(())
     }
 
     fn takes_content(&self, due: &Due) -> bool {
@@ -133,21 +144,9 @@ impl Receipt<'_> {
         settings.has_content && due.wants_content() && (settings.has_sealed || due.batch.send.sealing().is_none())
     }
 
-    /// The batches whose content goes into the receipt, as far as our nodes have them.
-    async fn read(&self) -> Result<Openings, Setback> {
-        let wanted = Vec::from_iter(self.due.iter().filter(|due| self.takes_content(due)));
-        let offsets = Vec::from_iter(wanted.iter().map(|due| due.batch.base_offset));
-        let mut openings = Openings::new();
-        let mut next = 0;
-        while next < offsets.len() {
-            let deadline = Instant::now() + READ_TIMEOUT;
-            let read = Box::pin(own_openings(&self.archive.broker.exchange, self.ledger, &offsets[next..], deadline));
-            for opening in read.await.map_err(|refusal| Setback::Unavailable(format!("our store: {refusal:?}")))? {
-                openings.extend(opening.map(|opening| (offsets[next], opening)));
-                next += 1;
-            }
-        }
-        Ok(openings)
+    /// Whether an earlier receipt was the one for its content.
+    fn has_had_content(&self, due: &Due) -> bool {
+        due.cause == Cause::TxnEnded || due.cause == Cause::Signed && self.direction == Direction::Sent
     }
 
     /// Returns the receipt with the batches that are in it.
@@ -167,23 +166,21 @@ impl Receipt<'_> {
     }
 
     /// Whether the lack of a batch's content is a loss. An error while it may still come.
-    fn is_missed(&self, Due { batch, cause }: &Due) -> Result<bool, Setback> {
-        let node = &self.archive.broker.ledgers.consensus;
-        let has_had_it = *cause == Cause::TxnEnded || *cause == Cause::Signed && self.direction == Direction::Sent;
-        if has_had_it {
+    fn is_missed(&self, due: &Due) -> Result<bool, Setback> {
+        let (node, offset) = (&self.archive.broker.ledgers.consensus, due.batch.base_offset);
+        let erased = Erased::within(node, self.ledger, due.batch.offsets()).map_err(Setback::unavailable)?;
+        if self.has_had_content(due) || !erased.is_empty() {
             return Ok(false);
         }
-        let offset = batch.base_offset;
-        let is_erased = !Erased::within(node, self.ledger, batch.offsets()).map_err(Setback::unavailable)?.is_empty();
         let siblings = siblings::connectors(node);
-        if (is_erased || !siblings.is_empty()) && self.waited < ASKED_AGAIN_FOR {
+        if !siblings.is_empty() && self.waited < ASKED_AGAIN_FOR {
             return Err(Setback::Unavailable(format!("the content at offset {offset} is not here yet")));
         }
-        match siblings.into_iter().find(|sibling| !is_erased && self.waited < PATIENCE && !node.responds(*sibling)) {
+        match siblings.into_iter().find(|sibling| self.waited < PATIENCE && !node.responds(*sibling)) {
             Some(sibling) => {
                 Err(Setback::Unavailable(format!("offset {offset} may be at node {sibling}, which is down")))
             }
-            None => Ok(!is_erased && offset >= self.kept_from),
+            None => Ok(offset >= self.kept_from),
         }
     }
 
@@ -232,6 +229,21 @@ impl Receipt<'_> {
         let offset = Some(("offset", first.unsigned_abs()));
         self.archive.status.record(Check::ReceiptArchiveIncomplete, &reason, offset, lacking.len() as u64).await;
     }
+}
+
+/// Those of the batches at these ascending offsets that our nodes have.
+pub(super) async fn read_own(archive: &Archive, ledger: LedgerId, offsets: &[Offset]) -> Result<Openings, Setback> {
+    let mut openings = Openings::new();
+    let mut next = 0;
+    while next < offsets.len() {
+        let deadline = Instant::now() + READ_TIMEOUT;
+        let read = Box::pin(own_openings(&archive.broker.exchange, ledger, &offsets[next..], deadline));
+        for opening in read.await.map_err(|refusal| Setback::Unavailable(format!("our store: {refusal:?}")))? {
+            openings.extend(opening.map(|opening| (offsets[next], opening)));
+            next += 1;
+        }
+    }
+    Ok(openings)
 }
 
 /// A batch that its sender has made unreadable gets only its evidence.

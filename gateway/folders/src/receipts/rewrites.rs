@@ -1,0 +1,36 @@
+//! A batch with an erased record has no content to archive until its sender has rewritten it, which can take as long as the sender is
+//! away. Its other records are written then.
+
+use super::Archive;
+use super::writing::{Setback, read_own};
+use waybill_ledger::archiving::Cursor;
+use waybill_ledger::organisation::sinks::Mark;
+use waybill_node::own_batches::{self, Erased};
+use waybill_types::{LedgerId, Offset};
+
+/// Whether some of the records of the batch at this offset are erased, and others may be left. Files go whole.
+pub(super) fn is_expected(archive: &Archive, ledger: LedgerId, offset: Offset) -> Result<bool, Setback> {
+    let node = &archive.broker.ledgers.consensus;
+    let Some(entry) = own_batches::entry_at(node, ledger, offset).map_err(Setback::unavailable)? else {
+        return Ok(false);
+    };
+    let erased = Erased::within(node, ledger, offset..=entry.last_offset()).map_err(Setback::unavailable)?;
+    Ok(!erased.is_empty() && !erased.covers(&entry) && entry.file().is_none())
+}
+
+/// Makes the batches due whose rewrites have arrived, and stops waiting for those that are deleted or erased whole.
+pub(super) async fn look_for(
+    archive: &Archive,
+    ledger: LedgerId,
+    mark: Mark,
+    cursor: &mut Cursor,
+) -> Result<(), Setback> {
+    for offset in cursor.unrewritten() {
+        if !read_own(archive, ledger, &[offset]).await?.is_empty() {
+            cursor.note_rewritten(offset);
+        } else if offset < mark.deleted_before || !is_expected(archive, ledger, offset)? {
+            cursor.give_up_rewrite(offset);
+        }
+    }
+    Ok(())
+}
