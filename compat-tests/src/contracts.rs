@@ -12,6 +12,12 @@ use crate::command::{self, Finished};
 const TARGET: &str = "wasm32-unknown-unknown";
 const LIMIT: Duration = Duration::from_secs(600);
 
+/// A contract in WebAssembly's text format that quarantines every batch for an hour.
+pub const QUARANTINES_ALL: &str = r#"(module
+    (import "waybill" "hold" (func $hold (param i32 i32 i64)))
+    (memory (export "memory") 1) (data (i32.const 0) "review")
+    (func (export "on_produce") (call $hold (i32.const 0) (i32.const 6) (i64.const 3600000))))"#;
+
 /// The module of `schema`, `volume` or `second-person`, which has passed its own cases.
 pub fn example(name: &str) -> PathBuf {
     let scratch = tempfile::tempdir_in(directory()).expect("a directory");

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use waybill_compat_tests::companies::Machine;
+use waybill_compat_tests::contracts::QUARANTINES_ALL;
 use waybill_compat_tests::librdkafka::{
     COMPACTED_AT_ONCE, Record, create_shared_topic, create_topic, keyed, produce_together, read_all, topics,
 };
@@ -76,7 +77,11 @@ fn finds(machine: &Machine, words: &str, expected: &[&str]) -> Value {
 /// Exports and verifies a receipt, and returns its stories.
 fn proved(machine: &Machine, words: &str) -> Vec<Value> {
     machine.says(&format!("receipt export {words} -o found.receipt"));
-    let verified = machine.run("receipt verify found.receipt --json").expect_success("verify");
+    stories_in(machine, "found.receipt")
+}
+
+fn stories_in(machine: &Machine, file: &str) -> Vec<Value> {
+    let verified = machine.run(&format!("receipt verify {file} --json")).expect_success("verify");
     serde_json::from_slice::<Value>(&verified.stdout).unwrap()["stories"].as_array().unwrap().clone()
 }
 
@@ -147,6 +152,10 @@ fn a_key_is_found_in_all_partitions_and_one_receipt_covers_it() {
     let page = fs::read_to_string(globex.path("4711.html")).unwrap();
     assert!(page.contains("shipped") && page.contains("billed"), "{page}");
     globex.says("receipt verify 4711.html");
+    // It leaves out that receipt's other batches.
+    globex.says("receipt export --topic orders --with-content -o earlier.receipt");
+    globex.says("receipt certificate earlier.receipt --key 47110 -o 47110.html");
+    assert_eq!(contents(&stories_in(&globex, "47110.html")), ["between"]);
 
     // `Write` lets the user see the topic, and as its first ACL takes `Read` away.
     wire::set_write_acl(&globex.kafka(), "User:bob", "orders", true);
@@ -302,11 +311,6 @@ fn what_was_sent_or_signed_for_is_found_without_a_grant_and_erased_after_a_remov
     finds(&globex, "orders --since 2001-01-01", &["40 bolts"]);
     finds(&acme, "orders --key eve", &["Elm Street"]);
 }
-
-const QUARANTINES_ALL: &str = r#"(module
-    (import "waybill" "hold" (func $hold (param i32 i32 i64)))
-    (memory (export "memory") 1) (data (i32.const 0) "review")
-    (func (export "on_produce") (call $hold (i32.const 0) (i32.const 6) (i64.const 3600000))))"#;
 
 #[test]
 fn quarantines_holds_quotas_and_a_separate_connector_apply_to_a_search() {

@@ -70,18 +70,43 @@ impl Inclusion {
         signed: BatchesRoot,
         sent: BTreeMap<Offset, ReceivedBatch>,
     ) -> Option<BTreeMap<Offset, Commitment>> {
+        let batches = self.as_signed(signed, sent)?;
+        let commitments = batches.iter().map(|(_, batch)| (batch.first, batch.commitment)).collect();
+        (path::root(&leaves(&batches), signed.count.into(), &self.path) == Some(signed.root)).then_some(commitments)
+    }
+
+    /// Of an inclusion that has been [verified](Self::verify) with these batches, the part for those that `is_kept` picks by their
+    /// first offsets.
+    pub(crate) fn narrow(
+        &self,
+        signed: BatchesRoot,
+        sent: BTreeMap<Offset, ReceivedBatch>,
+        is_kept: impl Fn(Offset) -> bool,
+    ) -> Option<Self> {
+        let batches: Vec<_> = self.batches.iter().filter(|batch| is_kept(batch.first)).cloned().collect();
+        let places: Vec<_> = batches.iter().map(|batch| u64::from(batch.place)).collect();
+        let path = path::narrow(&leaves(&self.as_signed(signed, sent)?), signed.count.into(), &self.path, &places)?;
+        Some(Inclusion { leaf_index: self.leaf_index, batches, path })
+    }
+
+    /// These batches in the form that the receiver has signed, with their places. `None` if it lists others.
+    fn as_signed(
+        &self,
+        signed: BatchesRoot,
+        sent: BTreeMap<Offset, ReceivedBatch>,
+    ) -> Option<Vec<(u32, ReceivedBatch)>> {
         if self.batches.len() != sent.len() {
             return None;
         }
-        let (mut leaves, mut commitments) = (Vec::new(), BTreeMap::new());
-        for (included, sent) in self.batches.iter().zip(sent.into_values()) {
-            if included.first != sent.first || included.rewritten.is_some() != (signed.revision > 0) {
-                return None;
-            }
+        let as_signed = |(included, sent): (&Included, ReceivedBatch)| {
+            let is_listed = included.first == sent.first && included.rewritten.is_some() == (signed.revision > 0);
             let commitment = included.rewritten.unwrap_or(sent.commitment);
-            leaves.push((included.place.into(), ReceivedBatch { commitment, ..sent }.hash()));
-            commitments.insert(included.first, commitment);
-        }
-        (path::root(&leaves, signed.count.into(), &self.path) == Some(signed.root)).then_some(commitments)
+            is_listed.then_some((included.place, ReceivedBatch { commitment, ..sent }))
+        };
+        self.batches.iter().zip(sent.into_values()).map(as_signed).collect()
     }
+}
+
+fn leaves(batches: &[(u32, ReceivedBatch)]) -> Vec<(u64, Digest)> {
+    batches.iter().map(|(place, batch)| (u64::from(*place), batch.hash())).collect()
 }

@@ -3,6 +3,7 @@
 //! The tree is walked depth first. The left half comes first, unless it has none of the leaves. For a single leaf that gives the
 //! inclusion path of RFC 6962.
 
+use std::collections::HashMap;
 use std::ops::Range;
 use waybill_types::Digest;
 use waybill_types::merkle::{node_hash, split_point};
@@ -49,6 +50,21 @@ pub(crate) fn root(leaves: &[(u64, Digest)], size: u64, mut path: &[Digest]) -> 
     fold(leaves, 0..size, &mut path).filter(|_| path.is_empty())
 }
 
+/// From the path for these leaves, makes that for some of them. `kept` must be ascending.
+pub(crate) fn narrow(leaves: &[(u64, Digest)], size: u64, path: &[Digest], kept: &[u64]) -> Option<Vec<Digest>> {
+    fn subtree(known: &HashMap<Range<u64>, Digest>, tree: Range<u64>) -> Option<Digest> {
+        if known.contains_key(&tree) || tree.end - tree.start < 2 {
+            return known.get(&tree).copied();
+        }
+        let middle = tree.start + split_point(tree.end - tree.start);
+        Some(node_hash(&subtree(known, tree.start..middle)?, &subtree(known, middle..tree.end)?))
+    }
+    let indices: Vec<_> = leaves.iter().map(|(index, _)| *index).collect();
+    let mut known: HashMap<_, _> = shared_path(&indices, size).into_iter().zip(path.iter().copied()).collect();
+    known.extend(leaves.iter().map(|(index, hash)| (*index..index + 1, *hash)));
+    shared_path(kept, size).into_iter().map(|tree| subtree(&known, tree)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,6 +80,10 @@ mod tests {
                 let path: Vec<_> = shared_path(&indices, size).into_iter().map(subtree).collect();
                 let leaves: Vec<_> = indices.iter().map(|index| (*index, all[*index as usize])).collect();
                 assert_eq!(root(&leaves, size, &path), Some(merkle::root(&all)));
+                for kept in [&indices[..1], &indices[indices.len() / 2..]] {
+                    let direct = shared_path(kept, size).into_iter().map(subtree).collect();
+                    assert_eq!(narrow(&leaves, size, &path, kept), Some(direct));
+                }
                 if let [only] = indices[..] {
                     assert_eq!(path, merkle::path(&all, only as usize));
                 }

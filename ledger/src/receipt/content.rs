@@ -176,7 +176,7 @@ impl Story {
     }
 
     /// The offsets of the whole batch.
-    pub(super) fn batch(&self) -> std::ops::RangeInclusive<Offset> {
+    pub fn batch(&self) -> std::ops::RangeInclusive<Offset> {
         self.events.first().map_or(self.offset..=self.last_offset, |sent| sent.offsets.clone())
     }
 }

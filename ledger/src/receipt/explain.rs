@@ -1,10 +1,10 @@
 //! Renders a [`Story`] as sentences, for readers who know nothing about ledgers.
 
 use super::{Event, Level, Story, refusal};
-use waybill_types::LedgerEntry;
 use waybill_types::calendar::utc;
 use waybill_types::conditions::Ruling;
 use waybill_types::entry::SendEntry;
+use waybill_types::{LedgerEntry, Offset};
 
 impl Story {
     /// Describes what happened, in time order, and who vouches for each part.
@@ -34,6 +34,11 @@ impl Event {
     pub fn sentence(&self) -> String {
         sentences(self).swap_remove(0)
     }
+}
+
+/// `offset 4` or `offsets 4 to 6`.
+pub fn offsets(first: Offset, last: Offset) -> String {
+    if first == last { format!("offset {first}") } else { format!("offsets {first} to {last}") }
 }
 
 /// The sentences for one event. The first continues "By that time,". Text from other parties is quoted and escaped.
@@ -71,10 +76,15 @@ fn sentences(event: &Event) -> Vec<String> {
         (LedgerEntry::Refuse(refuse), _) => {
             vec![format!("{actor} had refused it to {org}: {}.", refusal(refuse.reason))]
         }
-        (LedgerEntry::Erase(erase), _) => vec![format!("{org} had ordered it erased: {:?}.", erase.reason)],
-        (LedgerEntry::Destroy(destroy), _) => match &destroy.kept {
-            Some(reason) => vec![format!("{org} had declared that it keeps its copies: {reason:?}.")],
-            None => vec![format!("{org} had destroyed its copies."), signers_word()],
+        // An erasure may concern other records of the batch than the story's, so these name their offsets.
+        (LedgerEntry::Erase(erase), _) => {
+            vec![format!("{org} had ordered {} erased: {:?}.", offsets(erase.first, erase.last), erase.reason)]
+        }
+        (LedgerEntry::Destroy(destroy), _) => match (&destroy.kept, offsets(destroy.first, destroy.last)) {
+            (Some(reason), erased) => {
+                vec![format!("{org} had declared that it keeps its copies of {erased}: {reason:?}.")]
+            }
+            (None, erased) => vec![format!("{org} had destroyed its copies of {erased}."), signers_word()],
         },
         (LedgerEntry::Rewrite(_), _) => vec![
             format!("{org} had removed records from the batch."),

@@ -48,10 +48,11 @@ mod verify;
 pub use crate::evidence::{Deliveries, Included, Inclusion, LedgerSource, Level, Proof, SourceError, SystemSource};
 pub use arrived::{Arrived, Page};
 pub use bundle::{
-    ContentIo, Exported, Extent, ProvedFork, Selection, Stories, export_bundle, export_content, export_fork, stories,
-    stories_with, verify_fork,
+    ContentIo, Exported, Extent, ProvedFork, Selection, Stories, export_bundle, export_content, export_fork, narrow,
+    stories, stories_with, verify_fork,
 };
 pub use content::{Content, Opening, ReadBatch, Record};
+pub use explain::offsets;
 pub use export::{ExportError, export};
 pub use note::{Cosignature, Note};
 pub use orderers::Orderers;

@@ -3,7 +3,7 @@
 use super::{Deliveries, Event, Level, SourceError, Story, VerifyError};
 use crate::evidence::{Inclusion, signed_batches};
 use std::collections::{BTreeMap, BTreeSet};
-use waybill_types::receive::ReceivedBatch;
+use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{Commitment, LedgerEntry, Offset, OrgId};
 
 pub(super) const NOT_SIGNED_FOR: &str = "the receiver has not signed for this batch, but for another at its offsets";
@@ -37,17 +37,7 @@ pub(super) fn prove(
 
 /// Checks that every root among these stories' events includes the story's batch, and notes in each event what it signs for.
 pub(super) fn check(stories: &mut [Story], inclusions: &[Inclusion]) -> Result<(), VerifyError> {
-    let mut wanted = BTreeMap::new();
-    for story in &*stories {
-        let Some(sent) = story.as_sent() else { continue };
-        for event in &story.events {
-            let Some((_, signed)) = signed_batches(&event.leaf.entry) else { continue };
-            let (.., batches) = wanted.entry(event.leaf_index).or_insert((&event.org, signed, BTreeMap::new()));
-            if *batches.entry(sent.first).or_insert_with(|| sent.clone()) != sent {
-                return Err(error(&event.org));
-            }
-        }
-    }
+    let wanted = roots_in(stories)?;
     if inclusions.len() > wanted.len() {
         return Err(super::ParseError::NotCanonical.into());
     }
@@ -61,6 +51,35 @@ pub(super) fn check(stories: &mut [Story], inclusions: &[Inclusion]) -> Result<(
         event.received = commitments.get(&event.leaf_index).and_then(|all| all.get(event.offsets.start())).copied();
     }
     Ok(())
+}
+
+/// From the inclusions with which these stories have passed the [`check`], makes those for some of them.
+pub(super) fn narrow(stories: &[Story], inclusions: &[Inclusion], kept: &[Story]) -> Option<Vec<Inclusion>> {
+    let (all, kept) = (roots_in(stories).ok()?, roots_in(kept).ok()?);
+    let narrow = |((leaf_index, (_, signed, sent)), inclusion): ((u64, Root<'_>), &Inclusion)| {
+        let (.., kept) = kept.get(&leaf_index)?;
+        Some(inclusion.narrow(signed, sent, |first| kept.contains_key(&first)))
+    };
+    all.into_iter().zip(inclusions).filter_map(narrow).collect()
+}
+
+/// A receiver, the root that it has signed, and the batches that must be under it, by their first offsets.
+type Root<'a> = (&'a OrgId, BatchesRoot, BTreeMap<Offset, ReceivedBatch>);
+
+/// The roots among these stories' events, by their leaves.
+fn roots_in(stories: &[Story]) -> Result<BTreeMap<u64, Root<'_>>, VerifyError> {
+    let mut roots = BTreeMap::new();
+    for story in stories {
+        let Some(sent) = story.as_sent() else { continue };
+        for event in &story.events {
+            let Some((_, signed)) = signed_batches(&event.leaf.entry) else { continue };
+            let (.., batches) = roots.entry(event.leaf_index).or_insert((&event.org, signed, BTreeMap::new()));
+            if *batches.entry(sent.first).or_insert_with(|| sent.clone()) != sent {
+                return Err(error(&event.org));
+            }
+        }
+    }
+    Ok(roots)
 }
 
 fn error(receiver: &OrgId) -> VerifyError {

@@ -2,16 +2,12 @@
 
 use std::fs;
 
+use waybill_compat_tests::contracts::QUARANTINES_ALL;
 use waybill_compat_tests::network::Data;
 use waybill_compat_tests::turn;
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 use super::User;
-
-const HOLDS_ALL: &str = r#"(module
-    (import "waybill" "hold" (func $hold (param i32 i32 i64)))
-    (memory (export "memory") 1) (data (i32.const 0) "review")
-    (func (export "on_produce") (call $hold (i32.const 0) (i32.const 6) (i64.const 3600000))))"#;
 
 #[test]
 fn waiting_ends_with_a_signature_or_with_the_file() {
@@ -39,7 +35,7 @@ fn waiting_ends_with_a_signature_or_with_the_file() {
     unshared.ends(1, "nobody to wait for");
 
     let module = data.beside("review.wasm");
-    fs::write(&module, wat::parse_str(HOLDS_ALL).unwrap()).unwrap();
+    fs::write(&module, wat::parse_str(QUARANTINES_ALL).unwrap()).unwrap();
     let installed = operator(&format!("contract install {}", module.display()));
     let setting =
         installed.split([' ', '\n', '`']).find(|word| word.starts_with("waybill.contract=")).expect(&installed);

@@ -4,8 +4,8 @@ use super::batches::Batch;
 use super::signed::visible;
 use maud::{Markup, html};
 use std::collections::BTreeSet;
-use waybill_ledger::receipt::{Event, Level, Story, utc};
-use waybill_types::{LedgerEntry, Offset, OrgId};
+use waybill_ledger::receipt::{Event, Level, Story, offsets, utc};
+use waybill_types::OrgId;
 
 pub(super) fn part(batches: &[Batch]) -> Markup {
     let warnings: BTreeSet<_> = batches.iter().flat_map(|batch| batch.story.history_warnings()).collect();
@@ -54,24 +54,12 @@ fn timeline(story: &Story) -> Vec<(u64, String)> {
 
 fn sentence(event: &Event) -> String {
     let org = &event.org;
-    // An erasure may concern other records of the batch than the marked one, so its sentences name their offsets.
-    match (&event.leaf.entry, event.level) {
-        (_, Level::Sent) => format!("{org} had sent it."),
-        (_, Level::Received) => format!("{org} had received it."),
-        (_, Level::Checked) => format!("{org} had checked the whole file."),
-        (LedgerEntry::Erase(erase), _) => {
-            format!("{org} had ordered {} erased: {:?}.", offsets(erase.first, erase.last), erase.reason)
-        }
-        (LedgerEntry::Destroy(destroy), _) => match (&destroy.kept, offsets(destroy.first, destroy.last)) {
-            (Some(reason), erased) => format!("{org} had declared that it keeps its copies of {erased}: {reason:?}."),
-            (None, erased) => format!("{org} had destroyed its copies of {erased}."),
-        },
+    match event.level {
+        Level::Sent => format!("{org} had sent it."),
+        Level::Received => format!("{org} had received it."),
+        Level::Checked => format!("{org} had checked the whole file."),
         _ => event.sentence(),
     }
-}
-
-fn offsets(first: Offset, last: Offset) -> String {
-    if first == last { format!("offset {first}") } else { format!("offsets {first} to {last}") }
 }
 
 /// Rounded up to the second, since it follows "By".

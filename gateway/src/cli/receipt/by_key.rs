@@ -5,7 +5,9 @@ use crate::cli::CliError;
 use crate::cli::find::{Matches, lines};
 use crate::cli::output::remark;
 use crate::cli::remote::Remote;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use waybill_admin::certificate::Mark;
 use waybill_admin::remote::receipts::Listed;
@@ -39,11 +41,8 @@ impl Keyed {
         if progress.matches > MATCHES_LISTED as u64 {
             remark(&format!("and {} more", progress.matches - MATCHES_LISTED as u64));
         }
-        let others: u64 = batches.iter().map(|batch| batch.others).sum();
-        if *with_content && !whole_batches && others > 0 {
-            return Err(CliError::usage(format!(
-                "their batches have {others} record(s) with other keys, and can only be proved whole: add --whole-batches to include those"
-            )));
+        if *with_content {
+            check_neighbours(batches.iter().map(|batch| batch.others).sum(), *whole_batches)?;
         }
         Ok(Some(Keyed { batches, with_content: *with_content, is_incomplete_allowed: by_key.allow_incomplete }))
     }
@@ -75,25 +74,32 @@ impl Keyed {
     }
 }
 
-/// The records with a key in a receipt that was exported earlier, as those of the archive are.
-pub(super) fn marks_in(
+/// The part of an earlier receipt, such as one of the archive, that is about the batches with a key. Also returns that key's records.
+pub(super) fn part_of(
     path: &Path,
     genesis: &Path,
     Data(key): &Data,
     whole_batches: bool,
-) -> Result<Vec<Mark>, CliError> {
+) -> Result<(Vec<u8>, Vec<Mark>), CliError> {
     let invalid = |error: VerifyError| CliError::CheckFailed(format!("{} proves nothing: {error}", path.display()));
     let (genesis, changes) = Genesis::load_with_changes(genesis)?;
-    let file = File::open(path).map_err(|error| CliError::file(path, error))?;
-    let arrived = Arrived::read(file).map_err(invalid)?;
-    let mut marks = Vec::new();
-    let mut others = 0_u64;
-    for story in receipt::stories_with(arrived.receipt, &genesis, &changes).map_err(invalid)?.reading(read_for_receipt)
-    {
+    let open = || {
+        let file = File::open(path).map_err(|error| CliError::file(path, error))?;
+        Ok::<_, CliError>(Arrived::read(file).map_err(invalid)?.receipt)
+    };
+    let (mut marks, mut marked) = (Vec::new(), BTreeSet::new());
+    // By each batch's partition and first offset.
+    let mut others = BTreeMap::<(u32, Offset), u64>::new();
+    for story in receipt::stories_with(open()?, &genesis, &changes).map_err(invalid)?.reading(read_for_receipt) {
         let story = story.map_err(invalid)?;
-        let mut note = |offset, found: Option<&[u8]>| match found == Some(&key[..]) {
-            true => marks.push(Mark { partition: Some(story.partition), first: offset, last: offset }),
-            false => others += 1,
+        let batch = (story.partition, *story.batch().start());
+        let mut note = |offset, found: Option<&[u8]>| {
+            if found == Some(&key[..]) {
+                marks.push(Mark { partition: Some(story.partition), first: offset, last: offset });
+                marked.insert(batch);
+            } else {
+                *others.entry(batch).or_default() += 1;
+            }
         };
         match &story.content {
             Some(Content::Sent(records) | Content::Rewritten(records)) => {
@@ -103,7 +109,7 @@ pub(super) fn marks_in(
             None => {}
         }
     }
-    if marks.is_empty() && others == 0 {
+    if marks.is_empty() && others.is_empty() {
         return Err(CliError::usage(format!(
             "{} has no content, so it shows no keys: export it --with-content, or leave out the key",
             path.display()
@@ -112,10 +118,16 @@ pub(super) fn marks_in(
     if marks.is_empty() {
         return Err(CliError::usage(format!("{} shows no record with this key", path.display())));
     }
+    check_neighbours(marked.iter().filter_map(|batch| others.get(batch)).sum(), whole_batches)?;
+    let is_marked = |partition, batch: RangeInclusive<Offset>| marked.contains(&(partition, *batch.start()));
+    Ok((receipt::narrow(open()?, (&genesis, &changes), is_marked).map_err(invalid)?, marks))
+}
+
+fn check_neighbours(others: u64, whole_batches: bool) -> Result<(), CliError> {
     if others > 0 && !whole_batches {
         return Err(CliError::usage(format!(
-            "the receipt has {others} record(s) with other keys, and a certificate contains all of it: add --whole-batches to include those"
+            "their batches have {others} record(s) with other keys, and can only be proved whole: add --whole-batches to include those"
         )));
     }
-    Ok(marks)
+    Ok(())
 }

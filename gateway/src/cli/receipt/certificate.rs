@@ -28,7 +28,7 @@ pub(in crate::cli) struct CertificateArguments {
     dir: Option<PathBuf>,
     #[command(flatten)]
     key: KeyArguments,
-    /// Confirm that the page may contain the receipt's records with other keys. Whoever has it can read them.
+    /// Confirm that the page may contain the other records of the key's batches. Whoever has it can read them.
     #[arg(long, requires = "keyed")]
     whole_batches: bool,
     /// The page to write.
@@ -52,7 +52,7 @@ pub(super) async fn wrap(
 ) -> Result<(), CliError> {
     let genesis = remote.insist(&SignedGenesis { topic: topic.to_owned() }).await?;
     let agreement = Agreement::parse(&genesis).map_err(|_| malformed())?;
-    let page = of_file(spool.path(), &agreement, marks)?;
+    let page = page_of(&read(spool.path())?, &agreement, marks)?;
     fs::write(spool.path(), page).map_err(|error| CliError::file(spool.path(), error))
 }
 
@@ -66,8 +66,11 @@ pub(super) fn of_receipt(
     CertificateArguments { file, genesis, dir, key, whole_batches, output }: &CertificateArguments,
 ) -> Result<(), CliError> {
     let genesis = genesis_file(genesis.as_deref(), dir.as_deref())?;
-    let marks = key.key().map(|key| by_key::marks_in(file, &genesis, &key, *whole_batches)).transpose()?;
-    let page = of_file(file, &Agreement::load(&genesis)?, &marks.unwrap_or_default())?;
+    let (receipt, marks) = match key.key() {
+        Some(key) => by_key::part_of(file, &genesis, &key, *whole_batches)?,
+        None => (read(file)?, Vec::new()),
+    };
+    let page = page_of(&receipt, &Agreement::load(&genesis)?, &marks)?;
     // It may have content, like the file that an export writes.
     let created = File::options().write(true).create(true).truncate(true).mode(0o600).open(output);
     created.and_then(|mut file| file.write_all(page.as_bytes())).map_err(|error| CliError::file(output, error))?;
@@ -79,11 +82,17 @@ pub(super) fn checker(CheckerArguments { output }: &CheckerArguments) -> Result<
     say(format_args!("open {} in a browser, and drop a certificate on it", output.display()))
 }
 
-fn of_file(path: &Path, agreement: &Agreement, marks: &[Mark]) -> Result<String, CliError> {
-    let failed = |error: &dyn ToString| CliError::CheckFailed(error.to_string());
+/// The receipt in a file, or as much of it as shows that it is too large.
+fn read(path: &Path) -> Result<Vec<u8>, CliError> {
     let file = File::open(path).map_err(|error| CliError::file(path, error))?;
-    let (arrived, mut receipt) = (Arrived::read(file).map_err(|error| failed(&error))?, Vec::new());
+    let arrived = Arrived::read(file).map_err(|error| CliError::CheckFailed(error.to_string()))?;
+    let mut receipt = Vec::new();
     let read = arrived.receipt.take(RECEIPT_BYTES_MAX as u64 + 1).read_to_end(&mut receipt);
     read.map_err(|error| CliError::file(path, error))?;
-    certificate::write(&receipt, agreement, marks, read_for_receipt).map_err(|error| failed(&error))
+    Ok(receipt)
+}
+
+fn page_of(receipt: &[u8], agreement: &Agreement, marks: &[Mark]) -> Result<String, CliError> {
+    let page = certificate::write(receipt, agreement, marks, read_for_receipt);
+    page.map_err(|error| CliError::CheckFailed(error.to_string()))
 }

@@ -5,7 +5,7 @@ use crate::evidence::{NOT_IN_ENVELOPE, NOT_IN_TREE, signer};
 use crate::partition::{Excerpt, SignedLeaf};
 use crate::receipt::VerifyError;
 use crate::receipt::verify::Trusted;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use waybill_types::envelope::EnvelopeHeader;
 use waybill_types::{
@@ -87,6 +87,18 @@ impl Certified {
         Ok((certificate, leaves))
     }
 
+    /// Of a proof that has been verified, the part for these leaves.
+    pub(super) fn narrow(&self, cluster: ClusterId, kept: &BTreeSet<u64>) -> Option<Self> {
+        let (mut hashes, mut extracts) = (Vec::new(), Vec::new());
+        for extract in &self.extracts {
+            hashes.extend(extract.leaves(extract.header(cluster)?).map(|(index, leaf)| (index, leaf.hash())));
+            extracts.push(extract.narrow(kept)?);
+        }
+        extracts.retain(|extract| !extract.entries.is_empty());
+        let path = path::narrow(&hashes, self.tree_size, &self.path, &Vec::from_iter(kept.iter().copied()))?;
+        Some(Certified { extracts, path, signatures: self.signatures.clone(), ..*self })
+    }
+
     fn leaves(&self, trusted: &Trusted) -> Result<Leaves, &'static str> {
         let (mut headers, mut hashes) = (Vec::new(), Vec::new());
         for extract in &self.extracts {
@@ -137,11 +149,24 @@ impl Extract {
         Extract { height, time_ms, first_leaf, origin, incarnation, number, count, signature, entries, branch }
     }
 
+    /// With only those of its entries that are these leaves.
+    fn narrow(&self, kept: &BTreeSet<u64>) -> Option<Self> {
+        let mut entries = self.entries.clone();
+        entries.retain(|entry| kept.contains(&(self.first_leaf + u64::from(entry.place))));
+        let places: Vec<_> = entries.iter().map(|entry| u64::from(entry.place)).collect();
+        let branch = path::narrow(&self.hashes(), self.count.into(), &self.branch, &places)?;
+        Some(Extract { entries, branch, ..*self })
+    }
+
     fn header(&self, cluster: ClusterId) -> Option<EnvelopeHeader> {
         let Extract { origin, incarnation, number, count, .. } = *self;
-        let hashes: Vec<_> = self.entries.iter().map(|it| (it.place.into(), hash(&it.entry))).collect();
-        let root = path::root(&hashes, count.into(), &self.branch)?;
+        let root = path::root(&self.hashes(), count.into(), &self.branch)?;
         Some(EnvelopeHeader { cluster, origin, incarnation, number, count, root })
+    }
+
+    /// Of its entries, by their places.
+    fn hashes(&self) -> Vec<(u64, Digest)> {
+        self.entries.iter().map(|it| (it.place.into(), hash(&it.entry))).collect()
     }
 
     fn leaves(&self, header: EnvelopeHeader) -> impl Iterator<Item = (u64, Leaf)> {

@@ -9,6 +9,7 @@ mod content;
 mod export;
 mod fork;
 mod frames;
+mod narrow;
 mod verify;
 
 pub(super) use certified::Certified;
@@ -21,6 +22,7 @@ pub use fork::{ProvedFork, export_fork, verify_fork};
 pub(crate) use frames::with_checksums;
 #[cfg(test)]
 pub(super) use frames::{CONTENT_TITLE, FrameReader, FrameWriter, TITLE};
+pub use narrow::narrow;
 pub use verify::{Stories, stories, stories_with};
 
 use crate::evidence::Inclusion;

@@ -12,7 +12,7 @@ use crate::state_machine::Topic;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::Read;
-use waybill_types::{Certificate, DecodeError, Leaf, Member, NetworkChange, Offset};
+use waybill_types::{Certificate, ClusterId, DecodeError, Leaf, Member, NetworkChange, Offset};
 
 /// The maximum number of claims per section.
 pub(super) const CLAIMS_MAX: usize = 256;
@@ -143,6 +143,11 @@ impl Verifier {
             Topic::from_leaf(&creator.org, &leaf).ok_or_else(|| error(SECTION, "the entry creates no topic"))?;
         let created = Created::new(genesis, topic, system, &certificate, &head.cards)?;
         Ok(Verifier { created, partition: None, reached: None })
+    }
+
+    /// That of the previous section's ledger.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.partition.as_ref().map(|trusted| trusted.cluster)
     }
 
     /// Verifies a section, and returns at least one story.

@@ -7,6 +7,7 @@ use crate::receipt::bundle::{FrameReader, FrameWriter, Section, TITLE};
 use crate::receipt::fixture::{ORDERS, ORDERS_0, anchored, bundle, commit, four_upgraded, marker, send_in_txn};
 use crate::state_machine::{RefuseReason, TXN_OPEN_MAX_MS};
 use bytes::Bytes;
+use std::ops::RangeInclusive;
 use waybill_storage::archive::Archive;
 use waybill_types::LedgerEntry;
 use waybill_types::claims::{Answer, Demand, Dispute, NotServed};
@@ -208,6 +209,16 @@ fn a_topic_is_bundled_section_by_section_across_epochs_and_partitions() {
         stories.iter().flat_map(|story| (story.offset..=story.last_offset).map(|offset| (story.partition, offset)));
     assert!(places.eq((2..616).map(|offset| (0, offset)).chain([(1, 2)])));
     assert!(file.len() < 130 * stories.len(), "{} bytes", file.len());
+
+    // Offset 615 needs the step of the middle section, which is left out.
+    for kept in [&[(0, 305)][..], &[(0, 20), (0, 21), (0, 400)], &[(0, 615), (1, 2)], &[(1, 2)]] {
+        let is_kept =
+            |partition, batch: RangeInclusive<Offset>| kept.iter().any(|it| it.0 == partition && batch.contains(&it.1));
+        let expected = stories.iter().filter(|story| is_kept(story.partition, story.batch()));
+        let part = narrow(&file[..], (&genesis, &[]), is_kept).unwrap();
+        assert!(told(&part, &genesis).unwrap().iter().eq(expected), "{kept:?}");
+        assert!(part.len() < file.len() / 8, "{} bytes for {kept:?}", part.len());
+    }
 
     let mut reader = FrameReader::new(&file[TITLE.len()..]);
     let frames: Vec<_> = std::iter::from_fn(|| reader.read().unwrap()).collect();

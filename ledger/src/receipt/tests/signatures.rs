@@ -214,6 +214,19 @@ fn a_receipt_says_who_signed_for_which_bytes() {
 }
 
 #[test]
+fn a_part_of_a_receipt_is_the_receipt_of_those_batches() {
+    let [_, _, one, _] = payloads();
+    let signed = Vec::from_iter((0..5).map(|offset| batch(offset, offset, &one)));
+    let global = ledger("records", vec![(1, vec![sent(&one, 1, None); 5]), (2, vec![receive_batches(0, &signed)])]);
+    let stocked = Stocked { global, openings: (0..5).map(|offset| (offset, one.clone())).collect() };
+    let whole = stocked.export(0..=4, Extent::Exact).unwrap();
+    for kept in (0..5).map(|offset| offset..=offset).chain([2..=3, 0..=4]) {
+        let part = narrow(&whole[..], (&genesis(), &[]), |_, batch| kept.contains(batch.start())).unwrap();
+        assert!(part == stocked.export(kept.clone(), Extent::Exact).unwrap(), "{kept:?}");
+    }
+}
+
+#[test]
 fn the_receiver_of_a_file_signs_for_its_manifest() {
     let [.., manifest] = payloads();
     let kind = PieceKind::Manifest { guard: Guard { slot: 5, seen: None }, in_place: false };
