@@ -190,7 +190,7 @@ async fn order_all(partition: &Partition, entries: Vec<LedgerEntry>, deadline: I
 
 /// The log start, except that any party may keep what is deleted, for a [sink](crate::kept_files) or a
 /// [receipt archive](crate::unarchived). That can be erased until the ledger is cut.
-fn first_erasable(reader: &Reader) -> Result<Offset, ReadError> {
+pub fn first_erasable(reader: &Reader) -> Result<Offset, ReadError> {
     if reader.rules().is_some_and(Rules::deleted_records_can_be_erased) {
         extended_log_start(reader, 0)
     } else {

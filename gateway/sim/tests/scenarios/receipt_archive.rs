@@ -1,6 +1,6 @@
 //! Nothing goes before the receipt archive has it, except what is erased.
 
-use crate::common::{COMPACTED_AT_ONCE, SEALED, assert_has, assert_lacks, holds, trade};
+use crate::common::{COMPACTED_AT_ONCE, SEALED, assert_has, assert_lacks, forgets, holds, trade};
 use std::fs;
 use std::time::Duration;
 use waybill_sim::{Sim, scenario};
@@ -90,6 +90,48 @@ fn the_neighbours_of_an_erased_record_are_archived_once_their_batch_is_rewritten
             archives(sim, name, &["\"neighbour\"", "REWRITTEN"]);
             assert_lacks(&archived(sim, name).concat(), &["a-private-matter"]);
         }
+    });
+}
+
+#[test]
+fn the_neighbours_of_an_erased_record_are_archived_also_if_the_rewrite_comes_much_later() {
+    scenario(|sim| {
+        configure(sim, "globex");
+        sim.configure("globex", "receipt.archive.mount", "../globex.share");
+        sim.core_of_four();
+        sim.share("acme", "orders", &[], &["globex"]);
+        sim.send("acme", "orders", "b=a-private-matter c=neighbour");
+        sim.has_signed("acme", "orders", 0, "received globex");
+        sim.erase("acme", "orders", 0);
+        sim.kill("acme");
+        sim.has_signed("globex", "orders", 0, "erased acme");
+        sim.configure("globex", "receipt.archive.mount", "");
+        sim.kill_and_restart(&["globex"]);
+        archives(sim, "globex", &["received "]);
+        sim.sleep(LONG);
+        assert_lacks(&archived(sim, "globex").concat(), &["\"neighbour\""]);
+
+        sim.kill_and_restart(&["globex"]);
+        sim.start(&["acme"]);
+        archives(sim, "globex", &["\"neighbour\"", "REWRITTEN"]);
+        assert_lacks(&archived(sim, "globex").concat(), &["a-private-matter"]);
+    });
+}
+
+#[test]
+fn a_deleted_record_that_an_archive_keeps_is_erased_by_its_key() {
+    scenario(|sim| {
+        configure(sim, "acme");
+        sim.configure("acme", "receipt.archive.mount", "../acme.share");
+        sim.two_companies();
+        sim.share("acme", "patients", &[AT_ONCE], &["globex"]);
+        sim.send("acme", "patients", "ann=a-private-matter");
+        sim.has_signed("acme", "patients", 0, "received globex");
+        sim.delete_records("acme", "patients", 1);
+        sim.sleep(LONG);
+        assert!(sim.is_on_disk("acme", "a-private-matter"));
+        sim.waybill("acme", "payload erase --topic patients --key ann --reason asked --yes");
+        forgets(sim, "acme", "a-private-matter");
     });
 }
 

@@ -1,7 +1,7 @@
 //! Runs a search at a node, a step at a time, within the command's limits.
 
 use crate::cli::output::remark;
-use crate::cli::remote::Remote;
+use crate::cli::remote::{Purpose, Remote};
 use crate::cli::{CliError, NodeArguments};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::ffi::OsString;
@@ -135,13 +135,13 @@ impl ByKeyArguments {
 
 impl NodeArguments {
     /// Logs in, for a command that the HTTP port does not serve.
-    pub(in crate::cli) async fn connect_as_user(&self) -> Result<Remote, CliError> {
+    pub(in crate::cli) async fn connect_as_user(&self, purpose: Purpose) -> Result<Remote, CliError> {
         if self.names_port() && !self.login.is_given() {
             return Err(CliError::usage(
                 "content is only for users: name the node's Kafka listener with --bootstrap-server",
             ));
         }
-        self.login.connect(self.dir.as_deref()).await
+        self.login.connect_for(purpose, self.dir.as_deref()).await
     }
 }
 

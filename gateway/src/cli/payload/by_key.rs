@@ -3,7 +3,7 @@
 use super::PATH;
 use crate::cli::find::{ByKeyArguments, Matches, lines};
 use crate::cli::output::complain;
-use crate::cli::remote::{RemoteError, to_json};
+use crate::cli::remote::{Purpose, RemoteError, to_json};
 use crate::cli::{CliError, NodeArguments, say};
 use waybill_admin::http::Erasing;
 use waybill_admin::remote::search::{Matched, Reach};
@@ -18,7 +18,7 @@ pub(super) async fn erase(
     node: &NodeArguments,
 ) -> Result<(), CliError> {
     check_reason(reason).map_err(CliError::usage)?;
-    let mut remote = node.connect_as_user().await?;
+    let mut remote = node.connect_as_user(Purpose::Operating).await?;
     let Matches { batches, owner, .. } = by_key.search(&mut remote, topic, true, "nothing is erased").await?;
     show(&batches)?;
     let ranges = ranges(&batches);

@@ -3,7 +3,7 @@
 use super::by_key::Keyed;
 use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments, certificate};
 use crate::cli::output::{remark, word};
-use crate::cli::remote::{Remote, RemoteError, from_json, malformed, to_json};
+use crate::cli::remote::{Purpose, Remote, RemoteError, from_json, malformed, to_json};
 use crate::cli::{CliError, say};
 use bytes::{Buf, Bytes, BytesMut};
 use std::fs::{self, File};
@@ -71,7 +71,7 @@ pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), CliErr
     let ExportArguments { topic, partition, offset, from, to, receiver, output, whole_batches, node, .. } = arguments;
     let bound = |given: &Option<u64>| offset.or(given.map(|given| given.try_into().unwrap_or(Offset::MAX)));
     let offsets = (bound(from).unwrap_or(0), bound(to).unwrap_or(Offset::MAX));
-    let mut remote = node.connect_as_user().await?;
+    let mut remote = node.connect_as_user(Purpose::Using).await?;
     let keyed = Keyed::find(arguments, &mut remote).await?;
     let path = if keyed.is_some() { OfRecords::LISTED_PATH } else { OfRecords::PATH };
     let request = to_json(&OfRecords {

@@ -5,8 +5,10 @@ use super::trust::Identity;
 use super::{LoginArguments, trust};
 use crate::cli::CliError;
 use crate::cli::client::{DEV_DATA_DIR, find_dir};
+use crate::config::ClientListener;
 use crate::dev::Endpoints;
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use tokio_rustls::TlsConnector;
 use waybill_broker::security::oidc::http::{self, Http};
@@ -25,6 +27,15 @@ pub(super) struct Config {
     pub login: Option<Login>,
 }
 
+/// What a connection is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cli) enum Purpose {
+    /// What a Kafka client could do too. It goes to the advertised address, as that would.
+    Using,
+    /// Also what a node accepts without a login only from its loopback address.
+    Operating,
+}
+
 pub(super) enum Login {
     Password { mechanism: Mechanism, user: String, password: String },
     Token(TokenSource),
@@ -34,7 +45,7 @@ pub(super) enum Login {
 struct Properties(BTreeMap<String, String>);
 
 impl Config {
-    pub fn load(arguments: &LoginArguments, dir: Option<&Path>) -> Result<Self, CliError> {
+    pub fn load(arguments: &LoginArguments, dir: Option<&Path>, purpose: Purpose) -> Result<Self, CliError> {
         let read = |path: &Path| -> Result<_, CliError> {
             let text = text_file::read(path).map_err(CliError::System)?;
             let file = Properties(properties::parse(&text).map_err(CliError::Usage)?);
@@ -47,15 +58,21 @@ impl Config {
             None => Default::default(),
         };
         let list = arguments.bootstrap_server.as_deref().or(file.any(&["bootstrap.servers", "metadata.broker.list"]));
-        let list =
-            list.map_or_else(|| default_server(dir, tls.is_some(), login.is_some()), |list| Ok(list.to_owned()))?;
+        let list = list.map_or_else(
+            || default_server(dir, (tls.is_some(), login.is_some()), purpose),
+            |list| Ok(list.to_owned()),
+        )?;
         let servers = list.trim_end_matches(',').split(',').map(address);
         Ok(Config { servers: servers.collect::<Result<_, _>>()?, tls, login })
     }
 }
 
 /// Finds the node as other commands do. The usual port may be another organisation's.
-fn default_server(dir: Option<&Path>, uses_tls: bool, uses_sasl: bool) -> Result<String, CliError> {
+fn default_server(
+    dir: Option<&Path>,
+    (uses_tls, uses_sasl): (bool, bool),
+    purpose: Purpose,
+) -> Result<String, CliError> {
     if let (None, Ok(dev)) = (dir, Endpoints::load(Path::new(DEV_DATA_DIR)))
         && let Some(trader) = dev.organisations.iter().find(|endpoint| endpoint.trades)
     {
@@ -68,11 +85,13 @@ fn default_server(dir: Option<&Path>, uses_tls: bool, uses_sasl: bool) -> Result
         .listeners;
     let fitting =
         listeners.iter().find(|it| (it.protocol.uses_tls(), it.protocol.uses_sasl()) == (uses_tls, uses_sasl));
-    Ok(fitting
-        .or(listeners.first())
-        .ok_or_else(|| CliError::usage("name a listener with --bootstrap-server"))?
-        .advertised
-        .to_string())
+    let ClientListener { bind, advertised, .. } =
+        fitting.or(listeners.first()).ok_or_else(|| CliError::usage("name a listener with --bootstrap-server"))?;
+    let is_on_loopback = bind.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    if purpose == Purpose::Operating && !uses_tls && !uses_sasl && is_on_loopback {
+        return Ok(format!("{}:{}", Ipv4Addr::LOCALHOST, bind.port));
+    }
+    Ok(advertised.to_string())
 }
 
 impl Properties {

@@ -24,6 +24,8 @@ use waybill_admin::remote::Question;
 use waybill_protocol::text::plain;
 use waybill_tasks::{Backoff, Tasks};
 
+pub(super) use config::Purpose;
+
 /// An answer may take any time, as under a quota. After this long we check that the node still takes connections.
 const PROBE_EVERY: Duration = Duration::from_secs(30);
 
@@ -85,15 +87,19 @@ impl Drop for Link {
 impl LoginArguments {
     /// Logs in at the first server that answers. Where none is named, `dir` says which node is meant.
     pub async fn connect(&self, dir: Option<&Path>) -> Result<Remote, CliError> {
-        let mut remote = self.load(dir)?;
+        self.connect_for(Purpose::Using, dir).await
+    }
+
+    /// The same, at the address that suits this purpose.
+    pub async fn connect_for(&self, purpose: Purpose, dir: Option<&Path>) -> Result<Remote, CliError> {
+        let mut remote = Remote::new(Config::load(self, dir, purpose)?);
         remote.link = Some(remote.dial().await?);
         Ok(remote)
     }
 
-    /// The same, but the first request logs in.
+    /// Like [`connect`](Self::connect), but the first request logs in.
     pub fn load(&self, dir: Option<&Path>) -> Result<Remote, CliError> {
-        let config = Arc::new(Config::load(self, dir)?);
-        Ok(Remote { patience: Duration::ZERO, config, server: 0, link: None, failing_since: None })
+        Config::load(self, dir, Purpose::Using).map(Remote::new)
     }
 
     /// Whether the command line asks for a login.
@@ -110,6 +116,10 @@ impl UserArguments {
 }
 
 impl Remote {
+    fn new(config: Config) -> Self {
+        Remote { patience: Duration::ZERO, config: Arc::new(config), server: 0, link: None, failing_since: None }
+    }
+
     /// The same login, for a further connection.
     pub fn another(&self) -> Remote {
         Remote { config: self.config.clone(), link: None, failing_since: None, ..*self }

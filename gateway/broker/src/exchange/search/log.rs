@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::{BatchEntry, Withheld};
 use waybill_ledger::state_machine::{Topic, authorise_sender};
-use waybill_node::deletion::erase_own;
+use waybill_node::deletion::{erase, erase_own};
 use waybill_node::ledgers::Partition;
 use waybill_node::own_batches::{self, Erased};
 use waybill_node::participation;
@@ -199,14 +199,20 @@ impl<'a> Log<'a> {
         let offsets = entry.base_offset..=entry.last_offset();
         let is_alone =
             erase_own::is_the_only_way(ledgers, self.topic, self.ledger, &offsets).await.map_err(internal)?;
+        // A sink or a receipt archive can keep a deleted batch for any time.
+        let is_deleted = entry.last_offset() < self.deleted_before() && !entry.is_manifest();
+        let first_erasable = self.replica.as_ref().map(|replica| erase::first_erasable(&replica.reader));
+        let is_erasable = first_erasable.transpose().map_err(internal)?.is_some_and(|it| it <= entry.base_offset);
         Ok(if is_alone {
             Reach::OwnCopy
-        } else if entry.last_offset() < self.deleted_before() && !entry.is_manifest() {
+        } else if is_deleted && !is_erasable {
             Reach::Deleted
         } else if entry.sender == ledgers.org {
             Reach::Records
         } else if self.topic.owner == ledgers.org {
             Reach::WholeBatch
+        } else if is_deleted {
+            Reach::Deleted
         } else {
             Reach::Nothing
         })
