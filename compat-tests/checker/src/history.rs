@@ -41,6 +41,8 @@ pub enum Kind {
     Unsigned,
     /// A receipt lacks a delivery that the audit has.
     Unproved,
+    /// A receipt archive lacks a record.
+    Unarchived,
     /// An importer gets something other than a finished file.
     Incomplete,
     /// A source has deleted an original that had not arrived, or that it was to keep.
@@ -210,13 +212,22 @@ impl Log {
 
     /// Whether only one of a reader's nodes has a record that is meant to stay. `stores` has the markers of each such node.
     pub fn uncopied(&self, reader: &str, stores: &[BTreeSet<String>]) -> Option<Finding> {
-        let is_lasting = !self.is_deleted && !self.topic.is_compacted && self.topic.deletion == Deletion::Never;
-        if !is_lasting || stores.len() < 2 {
+        if stores.len() < 2 {
             return None;
         }
-        let mut alone = self.markers(|write| write.outcome == Outcome::Kept && write.erasure == Erasure::None);
+        let mut alone = self.lasting_markers();
         alone.retain(|marker| stores.iter().filter(|store| store.contains(marker)).count() == 1);
         Some(Kind::Uncopied.at(format!("{} records at {reader}, first {}", alone.len(), alone.first()?)))
+    }
+
+    /// Whether a party's receipt archive, which has these markers, lacks a record that is meant to stay.
+    pub fn unarchived(&self, party: &str, archive: &BTreeSet<String>) -> Option<Finding> {
+        if self.topic.is_private() || self.topic.sealing != "none" {
+            return None;
+        }
+        let mut lacking = self.lasting_markers();
+        lacking.retain(|marker| !archive.contains(marker));
+        Some(Kind::Unarchived.at(format!("{} records at {party}, first {}", lacking.len(), lacking.first()?)))
     }
 
     /// What is wrong with the records that a consumer has got at a node. `seen` is the whole topic, and `log_start` its first offset.
@@ -226,6 +237,14 @@ impl Log {
             kind.at(format!("{} records of {} at {node}, first {first:?}", numbers.len(), self.topic.name))
         };
         self.judge(seen, log_start).into_iter().map(describe).collect()
+    }
+
+    /// The values that nothing removes.
+    fn lasting_markers(&self) -> Vec<String> {
+        let is_lasting = !self.is_deleted && !self.topic.is_compacted && self.topic.deletion == Deletion::Never;
+        self.markers(|write| {
+            is_lasting && write.outcome == Outcome::Kept && write.erasure == Erasure::None && !write.is_tombstone
+        })
     }
 
     fn markers(&self, is_meant: impl Fn(&Write) -> bool) -> Vec<String> {
@@ -330,7 +349,7 @@ fn each_broken_promise_is_found_and_nothing_else() {
 }
 
 #[test]
-fn a_lasting_record_on_one_of_several_nodes_is_uncopied() {
+fn a_lasting_record_belongs_on_two_of_several_nodes_and_into_an_archive() {
     use crate::topics::Writer;
     let write = |erasure| Write {
         partition: 0,
@@ -350,4 +369,6 @@ fn a_lasting_record_on_one_of_several_nodes_is_uncopied() {
         let found = log.uncopied("globex", &Vec::from_iter(stores.iter().map(markers)));
         assert_eq!(found.is_some(), is_uncopied, "{stores:?}");
     }
+    assert!(log.unarchived("globex", &[marker("t", 0)].into()).is_none());
+    assert!(log.unarchived("globex", &[marker("t", 1)].into()).is_some());
 }

@@ -22,6 +22,8 @@ pub struct Plan {
     network: Network,
     /// Whether each trader has three nodes.
     has_three_nodes: [bool; 2],
+    /// Whether the traders have receipt archives.
+    has_archives: bool,
     topics: Vec<Topic>,
     /// One poll of a task in so many may be paused.
     preemption: usize,
@@ -82,7 +84,8 @@ impl Plan {
         topics.extend(brief.into_iter().filter(|topic| topic.name == BRIEF[0]));
         topics.iter_mut().for_each(|topic| topic.is_ordered_by_owner = random.below(3) == 0);
         let preemption = [64, 32, 16, 8, 2][(seed % 5) as usize];
-        let mut plan = Plan { network, has_three_nodes, topics, preemption, faults: Vec::new() };
+        let has_archives = seed % 4 == 3;
+        let mut plan = Plan { network, has_three_nodes, has_archives, topics, preemption, faults: Vec::new() };
         for _ in 0..FAULTS {
             let (pause, fault) = (random.millis(0, 4_000), plan.draw_fault(&mut random));
             plan.faults.push((pause, fault));
@@ -129,6 +132,9 @@ impl Plan {
     fn make_network(&self, sim: &mut Sim) {
         sim.configure("*", "log.cleaner.backoff.ms", "1000");
         sim.configure("*", "log.retention.check.interval.ms", "2000");
+        for (trader, has_three) in TRADERS.into_iter().zip(self.has_three_nodes).filter(|_| self.has_archives) {
+            sim.add_archive(nodes_of(trader)[if has_three { 2 } else { 0 }]);
+        }
         if self.network == Network::CoreOfFour {
             sim.core_of_four();
         } else {

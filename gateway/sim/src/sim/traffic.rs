@@ -78,6 +78,18 @@ impl Sim {
         self.run(self.workload.clone().begin(flow));
     }
 
+    /// Gives a machine that has yet to start a receipt archive with content. It must get all shared topics' records.
+    pub(crate) fn add_archive(&mut self, name: &'static str) {
+        let organisation = organisation_of(name);
+        let folder = format!("{organisation}.share/receipts");
+        self.configure(name, "receipt.archive.path", &format!("../{folder}"));
+        self.configure(name, "receipt.archive.content", "true");
+        self.configure(name, "receipt.archive.interval.ms", "2000");
+        // A partition waits for the nodes that may have its batches.
+        self.allow_alert("receipt-archive-paused");
+        self.workload.archives.lock().push((organisation, folder.into()));
+    }
+
     /// Erases some of the newest records now and then, until the writers end.
     pub(crate) fn keep_erasing(&mut self) {
         self.run(self.workload.clone().begin_erasing());

@@ -8,6 +8,7 @@ use crate::kafka::Client;
 use crate::sim::organisation_of;
 use crate::system::Machine;
 use parking_lot::Mutex;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::OwnedMutexGuard;
@@ -25,6 +26,8 @@ pub struct Workload {
     is_over: AtomicBool,
     /// The kinds of alert that the faults justify.
     pub allowed_alerts: Mutex<Vec<&'static str>>,
+    /// The organisations that have a receipt archive with content, each with its folder.
+    pub archives: Mutex<Vec<(&'static str, PathBuf)>>,
 }
 
 /// One topic with its parties, and what has been written to it.

@@ -7,6 +7,7 @@ use crate::sim::organisation_of;
 use crate::system::{Machine, disk, trace};
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -44,6 +45,7 @@ pub async fn judge(workload: Arc<Workload>, machines: Vec<&'static Machine>, sto
         findings.extend(search_disks(&flows, &machines, &signed).await);
         findings.extend(compare_ledgers(&kept).await);
         findings.extend(unproved(&kept).await);
+        findings.extend(unarchived(&workload, &kept).await);
     }
     let allowed = workload.allowed_alerts.lock().clone();
     for machine in machines {
@@ -117,10 +119,30 @@ async fn count_copies(flows: &[Arc<Flow>], machines: &[&Machine]) -> Vec<Finding
     }
 }
 
-/// The record markers on a machine's disk, each with the file that holds it.
+/// Waits until each receipt archive has its organisation's records.
+async fn unarchived(workload: &Workload, flows: &[Arc<Flow>]) -> Vec<Finding> {
+    let (archives, deadline) = (workload.archives.lock().clone(), Instant::now() + LIMIT);
+    loop {
+        let mut findings = Vec::new();
+        for (party, folder) in &archives {
+            let archive = markers_below(folder).into_iter().map(|(marker, _)| marker).collect();
+            findings.extend(flows.iter().filter_map(|flow| flow.log.lock().unarchived(party, &archive)));
+        }
+        if findings.is_empty() || Instant::now() >= deadline {
+            return findings;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
 fn markers_on(machine: &Machine) -> BTreeSet<(String, String)> {
+    markers_below(machine.name.as_ref())
+}
+
+/// The record markers in a folder, each with the file that holds it.
+fn markers_below(folder: &Path) -> BTreeSet<(String, String)> {
     let mut found = BTreeSet::new();
-    for file in disk::files_below(machine.name.as_ref()) {
+    for file in disk::files_below(folder) {
         for (_, bytes) in disk::extents(&file) {
             for start in memchr::memmem::find_iter(&bytes, b"marker-") {
                 let length = memchr::memmem::find(&bytes[start..], b"-end").map_or(0, |end| end + 4);
