@@ -131,9 +131,14 @@ impl BatchEntry {
         self.versions.as_deref().and_then(<[_]>::split_last).map_or(&[], |(_, former)| former)
     }
 
+    /// All its payloads, from the one that was sent to the current one.
+    pub fn all_versions(&self) -> impl Iterator<Item = Version> {
+        self.former().iter().copied().chain([self.version()])
+    }
+
     /// What a receiver signs for the payload that the batch had after so many rewrites.
     pub fn received(&self, revision: usize) -> Option<ReceivedBatch> {
-        let commitment = self.former().iter().copied().chain([self.version()]).nth(revision)?.commitment;
+        let commitment = self.all_versions().nth(revision)?.commitment;
         Some(ReceivedBatch {
             sender: self.sender.clone(),
             first: self.base_offset,

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_broker::exchange::disclose::{self, openings_in, own_openings};
+use waybill_broker::exchange::disclose::{self, openings, own_openings};
 use waybill_broker::files::FileError;
 use waybill_broker::observe::detector::Signal;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
@@ -18,7 +18,7 @@ use waybill_node::lookup;
 use waybill_protocol::batch::read_for_receipt;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::blocking;
-use waybill_types::{LedgerId, Offset, OrgId};
+use waybill_types::{LedgerId, Offset, OrgId, TopicId};
 
 /// How long reading a few batches may take, and how long a new file may take to be certified.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
@@ -110,7 +110,7 @@ async fn find_file(
     }
     let ledger = LedgerId::new(found.topic.id, 0);
     let own = disclose::own_file(&broker.exchange, ledger, (name, version), is_senders, TIMEOUT).await;
-    own.map_err(|refusal| unread_in(broker, ledger, refusal))?.ok_or(failure)
+    own.map_err(|refusal| unread_in(broker, ledger, refusal))?.map(|(entry, _)| entry).ok_or(failure)
 }
 
 async fn prove_file(
@@ -123,7 +123,7 @@ async fn prove_file(
     let selection =
         Selection { topic: topic.to_owned(), partition: Some(0), offsets: offset..=offset, receiver, only: None };
     loop {
-        let manifest = Box::pin(openings_in(&broker.exchange, entry.ledger, &[offset], began + TIMEOUT)).await;
+        let manifest = Box::pin(openings(&broker.exchange, entry.ledger, &[offset], began + TIMEOUT)).await;
         let manifest = manifest.map_err(|refusal| unread_in(broker, entry.ledger, refusal))?;
         let (global, selection) = (broker.ledgers.consensus.global().clone(), selection.clone());
         let exporting = move || {
@@ -138,6 +138,12 @@ async fn prove_file(
         }
         sleep(PAUSE).await;
     }
+}
+
+/// Counts exported bytes as a fetch would, and waits as long as the user's quota asks for.
+pub(crate) async fn charge_read(broker: &Broker, session: &Session, topic: TopicId, bytes: usize) {
+    session.count(Some(topic), Signal::ReadBytes, bytes as u64);
+    sleep(broker.quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes)).await;
 }
 
 /// The receipt of the batch that has an offset, with all its records, if the organisation has sent or signed for it. It pulls nothing.
@@ -161,8 +167,7 @@ pub async fn export_own_batch(
     };
     let change = Change::export("topic", "receipt", &found.name).with("partition", partition).with("first", offset);
     session.begin(change.with("last", offset).with("whole_batches", true)).end_with(None);
-    session.count(Some(ledger.topic), Signal::ReadBytes, bytes as u64);
-    sleep(broker.quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes)).await;
+    charge_read(broker, session, ledger.topic, bytes).await;
 
     let selection = Selection {
         topic: found.name.clone(),

@@ -50,8 +50,7 @@ impl Erased {
 
     /// Whether one of a batch's payloads is free of erased records.
     pub fn spares(&self, entry: &BatchEntry, payload: Commitment) -> bool {
-        let mut versions = entry.former().iter().copied().chain([entry.version()]);
-        let version = versions.find(|version| version.commitment == payload);
+        let version = entry.all_versions().find(|version| version.commitment == payload);
         let needed = self.newest_in(entry);
         version.zip(needed).is_some_and(|(version, needed)| version.erased_through >= needed)
     }

@@ -97,7 +97,7 @@ fn is_gone(node: &Node, ledger: LedgerId, sender: &OrgId, batch: &Exported) -> R
 }
 
 fn payloads(entry: &BatchEntry) -> impl Iterator<Item = Commitment> {
-    entry.former().iter().map(|version| version.commitment).chain([entry.send.commitment])
+    entry.all_versions().map(|version| version.commitment)
 }
 
 pub(super) async fn missing(

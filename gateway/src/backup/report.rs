@@ -84,8 +84,8 @@ impl Report<'_> {
                 }
                 if let Some((first, last)) = offsets.clone().map(|offsets| offsets.into_inner()) {
                     lines.insert(format!(
-                    "{name}: {lost} {batches} within offsets {first} to {last} are LOST. `waybill payload lost` lets consumers skip them."
-                ));
+                        "{name}: {lost} {batches} within offsets {first} to {last} are LOST. `waybill payload lost` lets consumers skip them."
+                    ));
                 }
             }
         }
@@ -103,7 +103,7 @@ impl Report<'_> {
             let since = if source.has_own_disk { SINCE_THE_COPY.to_owned() } else { format!("after {time}") };
             say(format!(
                 "Lost: what only the node knew {since}. That is changes to users, ACLs and offsets, new records and erasures in private \
-             topics, and revocations that were still pending. Make those again, and restart transactional producers."
+                 topics, and revocations that were still pending. Make those again, and restart transactional producers."
             ));
         }
         if !obstacles.is_empty() {

@@ -12,7 +12,7 @@ pub(super) use own_copy::own_copy;
 
 use super::Question;
 use super::call::Call;
-use crate::content::{FileReceipt, TIMEOUT, WhichFile, export_file, unexported, unread, unread_in};
+use crate::content::{FileReceipt, TIMEOUT, WhichFile, charge_read, export_file, unexported, unread, unread_in};
 use crate::reply::{Refused, Reply, typed};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
@@ -20,14 +20,13 @@ use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_broker::exchange::disclose::{openings_in, readable};
+use waybill_broker::exchange::disclose::{openings, readable};
 use waybill_broker::files::FileError;
-use waybill_broker::observe::detector::Signal;
-use waybill_ledger::organisation::{AclOperation, QuotaKey};
+use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::receipt::{
     ContentIo, ExportError, Exported, Extent, Opening, Selection, SourceError, export_content,
 };
@@ -212,10 +211,9 @@ impl Export {
         if session.evidence_topic(&self.topic, AclOperation::Read)?.topic.id != self.id {
             return Err(Refusal::UnknownTopicOrPartition.into());
         }
-        let opened = Box::pin(openings_in(&broker.exchange, ledger, offsets, Instant::now() + TIMEOUT)).await?;
+        let opened = Box::pin(openings(&broker.exchange, ledger, offsets, Instant::now() + TIMEOUT)).await?;
         let bytes = opened.iter().flatten().map(|opening| opening.batch.len()).sum::<usize>();
-        session.count(Some(self.id), Signal::ReadBytes, bytes as u64);
-        sleep(broker.quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes)).await;
+        charge_read(broker, session, self.id, bytes).await;
         Ok(opened)
     }
 }

@@ -37,21 +37,11 @@ pub struct OwnBatch {
     payload: Verified,
 }
 
-/// [`openings_in`] a partition that this node serves.
-pub async fn openings(
-    exchange: &Exchange,
-    partition: &Partition,
-    offsets: &[Offset],
-    deadline: Instant,
-) -> Result<Vec<Option<Opening>>, Refusal> {
-    openings_in(exchange, partition.replica.ledger, offsets, deadline).await
-}
-
 /// The batches that begin at these ascending offsets, with their salts: the first, and as many more as fit into memory. It pulls
 /// those that a consumer could get now and that are not here.
 ///
 /// A payload can only be proved whole, so it is `None` if any of it is erased or must not be shown.
-pub async fn openings_in(
+pub async fn openings(
     exchange: &Exchange,
     ledger: LedgerId,
     offsets: &[Offset],
@@ -71,7 +61,7 @@ pub async fn openings_in(
     Ok(openings)
 }
 
-/// Like [`openings_in`], with only the batches that we have sent or signed for. It asks no partner, and signs for nothing.
+/// Like [`openings`], with only the batches that we have sent or signed for. It asks no partner, and signs for nothing.
 pub async fn own_openings(
     exchange: &Exchange,
     ledger: LedgerId,
@@ -147,7 +137,7 @@ pub async fn own_file(
     (name, version): (Option<&str>, Option<Offset>),
     is_senders: bool,
     timeout: Duration,
-) -> Result<Option<Arc<BatchEntry>>, Refusal> {
+) -> Result<Option<(Arc<BatchEntry>, Manifest)>, Refusal> {
     let (mut next, last) = version.map_or((0, Offset::MAX), |offset| (offset, offset));
     let mut found = None;
     while next <= last {
@@ -164,8 +154,8 @@ pub async fn own_file(
             for (entry, copy) in some.iter().zip(own_copies(exchange, some, Instant::now() + timeout).await?) {
                 let manifest =
                     copy.and_then(|copy| copy.batch.as_single()).and_then(|it| Manifest::parse(&it.0, &it.1).ok());
-                if manifest.is_some_and(|manifest| name.is_none_or(|name| manifest.name == name)) {
-                    found = Some(entry.clone());
+                if let Some(manifest) = manifest.filter(|manifest| name.is_none_or(|name| manifest.name == name)) {
+                    found = Some((entry.clone(), manifest));
                 }
             }
         }

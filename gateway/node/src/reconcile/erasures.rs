@@ -392,8 +392,7 @@ impl Work<'_> {
             erasure.sender.as_ref() == Some(&entry.sender)
                 && (entry.base_offset < erasure.first || entry.last_offset() > erasure.last)
         };
-        let versions =
-            entries.iter().filter(has_survivors).flat_map(|it| it.former().iter().copied().chain([it.version()]));
+        let versions = entries.iter().filter(has_survivors).flat_map(|it| it.all_versions());
         Ok(versions.filter(|version| version.erased_through >= erasure.height).map(|it| it.commitment).collect())
     }
 

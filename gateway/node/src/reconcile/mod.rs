@@ -56,6 +56,7 @@ use parking_lot::Mutex;
 use source::Source;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -281,7 +282,10 @@ impl Reconciler {
         for missed in self.connector.take_missed().chunk_by(|left, right| left.0 == right.0) {
             let ledger = missed[0].0;
             let Some((partition, replica)) = self.partition(ledger).zip(self.node.replica(ledger)) else { continue };
-            let is_received = |offsets: &std::ops::Range<Offset>| matches!(replica.reader.entry_at(offsets.start), Ok(Some(entry)) if entry.sender != *self.node.org());
+            let is_received = |offsets: &Range<Offset>| {
+                let entry = replica.reader.entry_at(offsets.start).ok().flatten();
+                entry.is_some_and(|entry| entry.sender != *self.node.org())
+            };
             let (received, sent): (Vec<_>, Vec<_>) =
                 missed.iter().map(|(_, first, last)| *first..last + 1).partition(is_received);
             self.work(&partition).reopen(sent.into_iter().map(|offsets| (offsets, Lack::Unavailable)).collect());

@@ -68,8 +68,7 @@ impl Source {
             let mut entries = replica.reader.entries(offsets.start, AT_ONCE)?;
             entries.retain(|entry| entry.last_offset() < offsets.end);
             let sized = entries.iter().filter(|entry| !entry.is_marker()).flat_map(|entry| {
-                let versions = entry.former().iter().cloned().chain([entry.version()]);
-                versions.map(|version| (Removal::of(entry, &version), version.size_bytes))
+                entry.all_versions().map(|version| (Removal::of(entry, &version), version.size_bytes))
             });
             let (payloads, sizes_bytes) = sized.unzip();
             return Ok(entries.last().map(|last| Page { payloads, sizes_bytes, next: last.last_offset() + 1 }));

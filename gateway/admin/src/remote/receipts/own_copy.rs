@@ -1,7 +1,7 @@
 //! The bytes of a file that the organisation has sent or signed for, which need no grant. They are framed like a receipt.
 
 use super::{BINARY, Ending, ending, piece};
-use crate::content::{TIMEOUT, unread, unread_in};
+use crate::content::{TIMEOUT, charge_read, unread, unread_in};
 use crate::remote::call::Call;
 use crate::reply::{Reply, typed};
 use axum::body::Body;
@@ -10,15 +10,12 @@ use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::future::ready;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
-use waybill_broker::exchange::disclose::{own_copies, own_file};
+use waybill_broker::exchange::disclose::own_file;
 use waybill_broker::files::{FileError, OwnContent};
-use waybill_broker::observe::detector::Signal;
-use waybill_ledger::manifest::Manifest;
-use waybill_ledger::organisation::{AclOperation, QuotaKey};
+use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::receipt::Exported;
 use waybill_types::{LedgerId, Offset};
 
@@ -64,17 +61,13 @@ async fn send(
         return Err(FileError::NotOfFiles(topic.clone()));
     }
     let (exchange, ledger) = (&broker.exchange, LedgerId::new(found.topic.id, 0));
-    let failed = |refusal| unread_in(broker, ledger, refusal);
     let lacking = || {
         let org = &broker.ledgers.org;
         FileError::Invalid(format!("{org} has neither sent nor signed for all of it, or it is deleted or erased"))
     };
-    let entry = Box::pin(own_file(exchange, ledger, (Some(name.as_str()), *offset), false, TIMEOUT)).await;
-    let entry = [entry.map_err(failed)?.ok_or_else(lacking)?];
-    let copy = Box::pin(own_copies(exchange, &entry, Instant::now() + TIMEOUT)).await.map_err(failed)?.pop().flatten();
-    let manifest = copy.and_then(|copy| copy.batch.as_single()).and_then(|it| Manifest::parse(&it.0, &it.1).ok());
-    let batch = broker.ledgers.consensus.global().sent_at(ledger, entry[0].base_offset)?;
-    let (batch, manifest) = batch.zip(manifest).ok_or_else(lacking)?;
+    let file = Box::pin(own_file(exchange, ledger, (Some(name.as_str()), *offset), false, TIMEOUT)).await;
+    let (entry, manifest) = file.map_err(|refusal| unread_in(broker, ledger, refusal))?.ok_or_else(lacking)?;
+    let batch = broker.ledgers.consensus.global().sent_at(ledger, entry.base_offset)?.ok_or_else(lacking)?;
     let mut content = Box::pin(OwnContent::open(exchange, ledger, &batch, &manifest)).await?.ok_or_else(lacking)?;
 
     // Before any content leaves: whoever reads it may then cut the export off.
@@ -83,8 +76,7 @@ async fn send(
         // A change of the ACLs also reaches an export that is under way.
         session.evidence_topic(topic, AclOperation::Read).map_err(unread)?;
         for bytes in Box::pin(content.next()).await?.ok_or_else(lacking)? {
-            session.count(Some(ledger.topic), Signal::ReadBytes, bytes.len() as u64);
-            sleep(broker.quotas.charge(&session.context, QuotaKey::ConsumerByteRate, bytes.len())).await;
+            charge_read(broker, session, ledger.topic, bytes.len()).await;
             // An empty piece would end the response.
             if !bytes.is_empty() {
                 _ = pieces.send(piece(&bytes)).await;
