@@ -233,8 +233,7 @@ impl<'a> Cursor<'a> {
 
     /// When its next batch was sent, in milliseconds since 1970. The largest number if there is none.
     fn first_sent_ms(&self) -> Result<u64, ExportError> {
-        let spans = self.view.spans(self.next..=self.last, 1)?;
-        Ok(spans.first().map_or(u64::MAX, |span| span.batch.time_ms))
+        Ok(self.next_spans(1)?.first().map_or(u64::MAX, |span| span.batch.time_ms))
     }
 
     fn next_section(&mut self) -> Result<Option<Section>, ExportError> {
@@ -244,13 +243,7 @@ impl<'a> Cursor<'a> {
     /// The candidates for the next section.
     pub fn spans(&self) -> Result<Vec<Span>, ExportError> {
         use Level::{Committed, Dropped, Retrieved};
-        let mut spans = Vec::new();
-        for range in &self.ranges[self.ranges.partition_point(|range| *range.end() < self.next)..] {
-            spans = self.view.spans(self.next.max(*range.start())..=self.last.min(*range.end()), CLAIMS_MAX)?;
-            if !spans.is_empty() {
-                break;
-            }
-        }
+        let mut spans = self.next_spans(CLAIMS_MAX)?;
         for span in &mut spans {
             span.evidence.retain(|(level, org, leaf)| *leaf < self.tree_size && level.concerns(org, self.receiver));
             if self.is_of_file {
@@ -258,6 +251,17 @@ impl<'a> Cursor<'a> {
             }
         }
         Ok(spans)
+    }
+
+    /// Up to `count` spans of the next range that has any.
+    fn next_spans(&self, count: usize) -> Result<Vec<Span>, ExportError> {
+        for range in &self.ranges[self.ranges.partition_point(|range| *range.end() < self.next)..] {
+            let spans = self.view.spans(self.next.max(*range.start())..=self.last.min(*range.end()), count)?;
+            if !spans.is_empty() {
+                return Ok(spans);
+            }
+        }
+        Ok(Vec::new())
     }
 
     /// Moves past as many of these spans as make one section.

@@ -369,6 +369,15 @@ fn a_receipt_has_the_cards_that_its_parties_had_then_and_no_other() {
     };
     assert_eq!(cards(0), ["acme 1", "globex 1"]);
     assert_eq!(cards(1), ["acme 2"]);
+    let (offsets, only) = (0..=Offset::MAX, Some(vec![(0, 1..=1)]));
+    let (selection, mut listed) =
+        (Selection { topic: "orders".into(), partition: None, offsets, receiver: None, only }, Vec::new());
+    let write = |piece| {
+        listed.extend(piece);
+        Ok(())
+    };
+    export_bundle(&global, &selection, write).unwrap();
+    assert!(listed == fixture::bundle(&global, 1..=1), "listed offsets get another card");
     assert!(!fixture::bundle(&global, 0..=1).windows(7).any(|bytes| bytes == b"Initech"));
 }
 
