@@ -102,6 +102,11 @@ impl Keyring {
         found.map_or(&[], |(roots, certifier)| &roots[..=*certifier])
     }
 
+    /// The roots that an organisation has replaced, oldest first.
+    pub fn earlier_roots(&self, org: &OrgId) -> &[PublicKey] {
+        self.roots.get(org).and_then(|roots| roots.split_last()).map_or(&[], |(_, earlier)| earlier)
+    }
+
     fn has_had_root(&self, org: &OrgId, root: PublicKey) -> bool {
         self.roots.get(org).is_some_and(|roots| roots.contains(&root))
     }

@@ -30,6 +30,7 @@ pub(super) fn run(Arguments { name, address, register, json, signing }: Argument
     let desk = Desk::open(&signing)?;
     let all: Vec<Identified> = desk.runtime.block_on(get_json(&desk.address, Publishing::PATH))?;
     let ours = all.into_iter().find(|each| each.organisation == desk.org.as_str());
+    let earlier = ours.iter().map(|ours| earlier_lines(&ours.earlier_fingerprints)).collect::<String>();
     let card = Card {
         org: desk.org.clone(),
         revision: ours.and_then(|ours| ours.card).map_or(0, |card| card.revision).saturating_add(1),
@@ -44,7 +45,17 @@ pub(super) fn run(Arguments { name, address, register, json, signing }: Argument
     let signature = root.sign(&card.signed(&desk.roster().founding_digest(), &root_key).0);
     let command = Publishing { card: Hex(SignedCard { card, root: root_key, signature }) };
     let done = desk.runtime.block_on(post_json(&desk.address, Publishing::PATH, &command))?;
-    say(format_args!("{}\nIts root's fingerprint, for your contracts: {}", done.trim_end(), root_key.fingerprint()))
+    say(format_args!(
+        "{}\nIts root's fingerprint, for your contracts: {}{earlier}",
+        done.trim_end(),
+        root_key.fingerprint()
+    ))
+}
+
+/// A contract needs these too: a node stays certified by the root that admitted it first.
+fn earlier_lines(fingerprints: &[String]) -> String {
+    let parsed = fingerprints.iter().filter_map(|text| text.parse::<Fingerprint>().ok());
+    parsed.map(|earlier| format!("\n    earlier root {earlier}, which receipts of its older nodes show")).collect()
 }
 
 fn list(signing: &Signing, json: bool) -> Result<(), CliError> {
@@ -53,14 +64,15 @@ fn list(signing: &Signing, json: bool) -> Result<(), CliError> {
     if json {
         return say(format_args!("{}", serde_json::json!(all)));
     }
-    for Identified { organisation, root_fingerprint, card } in all {
+    for Identified { organisation, root_fingerprint, earlier_fingerprints, card } in all {
         let invalid = |reason: &str| AskError::InvalidResponse(address.to_string(), reason.into());
         let org = super::node::organisation(&organisation)?;
         let fingerprint: Fingerprint = root_fingerprint.parse().map_err(invalid)?;
         let stated = card.map_or("no card".into(), |Stated { revision, legal_name, address, register_number }| {
             Card { org, revision, legal_name, address, register_number }.to_string()
         });
-        say(format_args!("{organisation}: {stated}\n    fingerprint {fingerprint}"))?;
+        let earlier = earlier_lines(&earlier_fingerprints);
+        say(format_args!("{organisation}: {stated}\n    fingerprint {fingerprint}{earlier}"))?;
     }
     Ok(())
 }

@@ -10,13 +10,14 @@ use tokio::time::Instant;
 use waybill_broker::access::Session;
 use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
+use waybill_ledger::receipt::SystemSource;
 use waybill_ledger::state_machine::CARDS_PER_ORGANISATION_MAX;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;
 use waybill_protocol::error::Failure;
 use waybill_types::card::{CardError, SignedCard};
 use waybill_types::entry::SystemChange;
-use waybill_types::{OrganisationNodes, Outcome, Rejection};
+use waybill_types::{LedgerId, OrganisationNodes, Outcome, PublicKey, Rejection};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -27,6 +28,8 @@ pub struct Identified {
     pub organisation: String,
     /// That of its current root, in hexadecimal.
     pub root_fingerprint: String,
+    /// Those of the roots that it has replaced, oldest first. Receipts show them for the nodes that they have certified.
+    pub earlier_fingerprints: Vec<String>,
     /// Its newest card, if it has one.
     pub card: Option<Stated>,
 }
@@ -120,9 +123,12 @@ async fn publish(ledgers: &Ledgers, signed: SignedCard) -> Result<String, Publis
 
 pub(super) async fn tell(call: Call) -> Reply {
     let system = call.ledgers().system();
+    let keyring = call.ledgers().consensus.global().view(LedgerId::SYSTEM).keyring();
+    let fingerprint = |root: &PublicKey| root.fingerprint().0.to_string();
     let identified = |OrganisationNodes { org, .. }: &OrganisationNodes| Identified {
         organisation: org.id.to_string(),
-        root_fingerprint: org.root_key.fingerprint().0.to_string(),
+        root_fingerprint: fingerprint(&org.root_key),
+        earlier_fingerprints: keyring.earlier_roots(&org.id).iter().map(fingerprint).collect(),
         card: system.card(&org.id).map(|SignedCard { card, .. }| Stated {
             revision: card.revision,
             legal_name: card.legal_name.clone(),

@@ -46,6 +46,7 @@ fn an_organisation_gets_another_root() {
         sim.copy("next.root", "globex.root");
         sim.reload("globex");
         sim.goes_on();
+        assert_eq!(sim.waybill("acme", "org card").matches("earlier root").count(), 1);
         let before = sim.read("globex", "orders").unwrap_or_default().len();
         sim.eventually("globex reads on", |sim| {
             holds(sim.read("globex", "orders").unwrap_or_default().len() > before, before)
