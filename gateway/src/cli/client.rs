@@ -4,7 +4,7 @@ use super::error::AskError;
 use super::output::word;
 use super::remote::Remote;
 use super::{CliError, NodeArguments};
-use crate::config::NodeConfig;
+use crate::config::{ConnectorConfig, NodeConfig, ProcessConfig};
 use crate::dev::{Endpoint, Endpoints};
 use crate::setup::NodeDir;
 use bytes::Bytes;
@@ -71,8 +71,11 @@ impl NodeArguments {
         if let Some(node) = &self.node {
             return Ok(Target::Port(node.clone()));
         }
-        if self.found_dir()?.is_some() {
-            return Ok(self.configured()?.1);
+        if let Some(dir) = self.found_dir()? {
+            return match dir.connector_config() {
+                Some(path) => Ok(Target::Port(http_address(&ConnectorConfig::load(&path)?.process))),
+                None => Ok(self.configured()?.1),
+            };
         }
         let endpoints = Endpoints::load(&self.data_dir).map_err(|error| {
             CliError::Usage(format!(
@@ -103,11 +106,8 @@ impl NodeArguments {
         let config = find_dir(self.dir.as_deref())?
             .ok_or_else(|| CliError::usage("name the node's directory with --dir"))?
             .load()?;
-        let mut address = config.process.http_listener.clone();
-        if address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
-            address.host = Ipv4Addr::LOCALHOST.to_string();
-        }
-        Ok((config, Target::Port(self.node.clone().unwrap_or_else(|| address.to_string()))))
+        let address = self.node.clone().unwrap_or_else(|| http_address(&config.process));
+        Ok((config, Target::Port(address)))
     }
 
     /// The directory of the node that is asked. `None` for one that is named by its address, or is of `waybill dev`.
@@ -119,6 +119,15 @@ impl NodeArguments {
             find_dir(self.dir.as_deref())
         }
     }
+}
+
+/// Where this machine reaches a process's HTTP port.
+fn http_address(process: &ProcessConfig) -> String {
+    let mut address = process.http_listener.clone();
+    if address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
+        address.host = Ipv4Addr::LOCALHOST.to_string();
+    }
+    address.to_string()
 }
 
 /// The directory that is named, or else the current one, the only one that this user has set up, or the system's.

@@ -90,6 +90,11 @@ impl NodeDir {
         self.0.join("node.toml")
     }
 
+    /// The configuration of a separate connector, if that is what the directory has.
+    pub fn connector_config(&self) -> Option<PathBuf> {
+        Some(self.0.join("connector.toml")).filter(|path| path.exists() && !self.is_finished())
+    }
+
     /// The network's genesis, unless the configuration says otherwise.
     pub fn genesis(&self) -> PathBuf {
         self.0.join("genesis.json")
