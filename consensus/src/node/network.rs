@@ -5,7 +5,7 @@ use super::partners::partners;
 use super::replicas::Replicas;
 use crate::events::EventSender;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -53,6 +53,8 @@ pub(super) struct Network {
     generations: Generations,
     replicas: Arc<Replicas>,
     changed: watch::Sender<u64>,
+    /// The heights of the [stranded](super::stranded) ledgers that each of our other nodes has last reported.
+    pub(super) stranded: Mutex<HashMap<NodeId, HashMap<LedgerId, Height>>>,
 }
 
 impl Network {
@@ -86,6 +88,7 @@ impl Network {
             directory,
             replicas,
             changed: watch::Sender::new(0),
+            stranded: Mutex::default(),
         };
         network.follow_partners();
         network

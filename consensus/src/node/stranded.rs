@@ -4,6 +4,7 @@
 //! A new or restored node needs it to serve what its organisation has received. Our other nodes may have the blocks, and so may the
 //! core. Each range comes with its certificate, so it does not matter who supplies it.
 
+use super::Node;
 use super::network::Network;
 use super::placement::Placer;
 use super::replicas::Replicas;
@@ -42,6 +43,7 @@ impl Stranded {
         for turn in 0.. {
             waybill_tasks::tick(LOOK_EVERY).await;
             let roster = self.network.roster();
+            self.network.stranded.lock().retain(|node, _| roster.member(*node).is_some());
             let connected = self.peers.connected();
             for sibling in connected.iter().filter(|node| roster.owner(**node) == Some(self.network.org())) {
                 self.follow_sibling(*sibling).await;
@@ -97,12 +99,22 @@ impl Stranded {
         let Ok(answer) = self.peers.call(sibling, Service::Stranded, true.to_bytes(), ANSWER_TIMEOUT).await else {
             return;
         };
-        for (ledger, height) in Vec::<(LedgerId, Height)>::from_bytes(&answer).unwrap_or_default() {
+        let heights = Vec::<(LedgerId, Height)>::from_bytes(&answer).unwrap_or_default();
+        self.network.stranded.lock().insert(sibling, heights.iter().copied().collect());
+        for (ledger, height) in heights {
             match self.replicas.get(ledger) {
                 Some(replica) => fetch(&replica, sibling, height).await,
                 None => self.placer.keep(ledger),
             }
         }
+    }
+}
+
+impl Node {
+    /// Whether another of our nodes has blocks of a stranded ledger that the global ledger here still lacks.
+    pub fn lacks_stranded_blocks(&self, ledger: LedgerId) -> bool {
+        let reported = self.0.network.stranded.lock().values().filter_map(|it| it.get(&ledger)).max().copied();
+        reported.is_some_and(|height| height > self.global().whole_height(ledger))
     }
 }
 

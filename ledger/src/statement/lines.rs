@@ -3,7 +3,7 @@
 //! A batch belongs there if one of the two has sent it, and the other has pulled it, could read the topic when it was sent, or can
 //! read it now. A file has one line, that of its manifest.
 
-use super::{Direction, Query, csv};
+use super::{Direction, Local, Query, csv};
 use crate::audit::{self, PermissionQuery};
 use crate::epochs::takeover_in;
 use crate::evidence::{LedgerSource, Level, SourceError};
@@ -189,7 +189,7 @@ impl Lines<'_> {
     }
 
     /// Why this node may not know of all batches of the month.
-    pub fn gaps(&self, has_replica: bool) -> Result<Vec<String>, SourceError> {
+    pub fn gaps(&self, local: &Local) -> Result<Vec<String>, SourceError> {
         let (global, ledger, month) = (self.global, self.ledger, &self.query.month.times_ms);
         let was_used = |sends| {
             let mut periods = self.access.periods(self.topic).iter().filter(|period| period.sends == sends);
@@ -206,7 +206,8 @@ impl Lines<'_> {
             ));
         }
         let known_until_ms = global.head(ledger).map_or(self.topic.created_ms, |tip| tip.time_ms);
-        if !has_replica && known_until_ms < month.end && global.whole_height(ledger) < global.height(ledger) {
+        let lacks_blocks = global.whole_height(ledger) < global.height(ledger).max(1);
+        if known_until_ms < month.end && (local.is_behind || local.replica.is_none() && lacks_blocks) {
             gaps.push(format!("not here: this node has none of the blocks after {}", utc(known_until_ms)));
         }
         Ok(gaps)

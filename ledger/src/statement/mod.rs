@@ -69,11 +69,19 @@ impl Direction {
 /// Takes the next bytes of the file with this name, which is no path.
 pub type Files<'a> = &'a mut dyn FnMut(&str, Vec<u8>) -> Result<(), SourceError>;
 
-/// Writes the files of a statement. `replica_of` gives this node's replica of a ledger, which may have batches that are not certified.
+/// What a node knows of a ledger beyond its global ledger.
+pub struct Local {
+    /// Its replica, which may have batches that are not certified.
+    pub replica: Option<Reader>,
+    /// Whether it has yet to get blocks that another of the organisation's nodes has.
+    pub is_behind: bool,
+}
+
+/// Writes the files of a statement.
 pub fn write(
     global: &GlobalLedger,
     query: &Query,
-    replica_of: &dyn Fn(LedgerId) -> Option<Reader>,
+    local_of: &dyn Fn(LedgerId) -> Local,
     files: Files<'_>,
 ) -> Result<(), SourceError> {
     files(TABLE_FILE, csv::header(&Line::COLUMNS).into())?;
@@ -94,12 +102,12 @@ pub fn write(
                 waiting.push(line);
                 if waiting.len() < BATCHES_PER_RECEIPT { Ok(()) } else { writer.flush(topic, ledger, waiting) }
             };
+            let local = local_of(ledger);
             let end = lines.certified(&mut add)?;
-            let replica = replica_of(ledger);
-            replica.iter().try_for_each(|reader| lines.uncertified(reader, end, &mut add))?;
+            local.replica.iter().try_for_each(|reader| lines.uncertified(reader, end, &mut add))?;
             writer.flush(topic, ledger, &mut sent)?;
             writer.flush(topic, ledger, &mut received)?;
-            for gap in lines.gaps(replica.is_some())? {
+            for gap in lines.gaps(&local)? {
                 writer.summary.note(topic, ledger.partition, &gap);
             }
         }

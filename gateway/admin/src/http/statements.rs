@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
 use tokio::sync::{Semaphore, mpsc};
 use waybill_ledger::receipt::SourceError;
-use waybill_ledger::statement::{self, Month, Query};
+use waybill_ledger::statement::{self, Local, Month, Query};
 use waybill_node::ledgers::Ledgers;
 use waybill_tasks::{block_on, spawn_blocking};
 
@@ -31,8 +31,11 @@ pub(super) async fn send(call: Call) -> Reply {
             let piece = [&length(name.as_bytes()), name.as_bytes(), &length(&bytes), &bytes].concat();
             block_on(sender.send(Ok(Bytes::from(piece)))).map_err(|_| "the client disconnected".into())
         };
-        let replica_of = |ledger| node.replica(ledger).map(|replica| replica.reader);
-        if let Err(error) = statement::write(node.global(), &query, &replica_of, &mut send) {
+        let local_of = |ledger| Local {
+            replica: node.replica(ledger).map(|replica| replica.reader),
+            is_behind: node.lacks_stranded_blocks(ledger),
+        };
+        if let Err(error) = statement::write(node.global(), &query, &local_of, &mut send) {
             let _ = block_on(sender.send(Err(error)));
         }
     });

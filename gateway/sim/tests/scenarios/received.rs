@@ -3,7 +3,7 @@
 use crate::common::{BY_OWNER, COMPACTED_AT_ONCE, LAZY, SEALED};
 use crate::common::{assert_has, assert_lacks, forgets, holds, is_healthy, trade};
 use std::time::Duration;
-use waybill_sim::{Sim, scenario};
+use waybill_sim::{Joining, Sim, scenario};
 
 const ON_RECEIPT: (&str, &str) = ("waybill.sealing", "key-on-receipt");
 const SIBLINGS: [&str; 2] = ["acme-2", "acme-3"];
@@ -395,6 +395,31 @@ fn siblings_copy_without_a_grant() {
 }
 
 #[test]
+fn a_new_node_says_that_it_lacks_a_revoked_topic_until_it_has_that() {
+    scenario(|sim| {
+        sim.found("acme");
+        sim.join("globex", Joining::AsMember);
+        sim.share("acme", "orders", &[BY_OWNER], &["globex"]);
+        sim.send("acme", "orders", "a=still-ours");
+        sim.has_signed("globex", "acme.orders", 0, "received globex");
+        sim.revoke("acme", "globex", "orders");
+        sim.add_node("globex-2");
+        let (mut was_lacking, mut statements) = (false, 0);
+        sim.eventually("the record is found", |sim| {
+            statements += 1;
+            let line = format!("statement --partner acme --month 2027-01 -o statement-{statements}");
+            let statement = sim.waybill("globex-2", &line);
+            assert_has(&statement, &["acme.orders"]);
+            was_lacking |= statement.contains("not here");
+            let found = sim.try_waybill("globex-2", "find acme.orders --key a").result()?;
+            assert_has(&found, &["still-ours"]);
+            Ok(())
+        });
+        assert!(was_lacking, "the node has caught up too soon for this test");
+    });
+}
+
+#[test]
 fn a_node_that_was_away_during_a_compaction_gets_the_rewritten_batch_from_a_sibling() {
     scenario(|sim| {
         sim.configure("*", "log.cleaner.backoff.ms", "200");
@@ -456,6 +481,8 @@ fn a_separate_connector_serves_and_backs_up_what_was_received() {
         sim.stop("globex");
         sim.kill_and_restart(&["acme", "acme-2"]);
         sim.reads("acme-2", "invoices", "0:a=amount-due");
+        // A restored connector's directory has only `connector.toml`.
+        std::fs::remove_file("acme/node.toml").expect("the node's former configuration");
         sim.back_up("acme");
         assert_has(&sim.offline("restore acme.backup --root acme.root --check"), &["1 batch(es)"]);
     });

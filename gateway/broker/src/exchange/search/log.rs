@@ -87,21 +87,21 @@ impl<'a> Log<'a> {
 
     /// Whether this node knows that batches which concern us may follow that.
     pub fn is_behind(&self) -> bool {
-        self.replica.as_ref().map_or(self.is_granted, |replica| {
-            let progress = replica.progress();
-            let progress = progress.borrow();
+        let is_catching_up = |replica: &ReplicaHandle| {
+            let progress = *replica.progress().borrow();
             progress.behind || progress.halted || replica.reader.config().is_none()
-        })
+        };
+        self.replica.as_ref().map_or(self.is_granted, is_catching_up)
+            || self.exchange.ledgers.consensus.lacks_stranded_blocks(self.ledger)
     }
 
-    /// Whether the topic has ended, and this node has none of its ledgers. A backup leaves out those of a deleted topic.
+    /// Whether this node has none of the topic's ledgers. A backup leaves out those of a deleted topic, and a new node gets those of
+    /// a revoked one only from our other nodes.
     pub fn is_unknown(&self) -> bool {
         let node = &self.exchange.ledgers.consensus;
-        let system = node.global().system();
         let mut ledgers =
             (0..self.topic.partitions.len() as u32).map(|partition| LedgerId::new(self.topic.id, partition));
-        (system.topic(self.topic.id).is_none() || system.is_frozen(self.topic.id))
-            && ledgers.all(|ledger| node.replica(ledger).is_none() && node.global().head(ledger).is_none())
+        ledgers.all(|ledger| node.replica(ledger).is_none() && node.global().head(ledger).is_none())
     }
 
     /// What begins these offsets, without a hole. It is never nothing.
