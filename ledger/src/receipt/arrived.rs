@@ -41,6 +41,7 @@ impl<R: Read> Arrived<R> {
         let (receipt, page) = match text_file::decode(&start) {
             Ok(text) if text.starts_with(TEXT_TITLE) => (format!("{}\n", text.trim_ascii_end()).into(), None),
             Ok(text) if text.contains(&Page::opening(Page::RECEIPT)) => {
+                drop(start);
                 let page = Page(text);
                 (page.block(Page::RECEIPT)?, Some(page))
             }

@@ -1,5 +1,6 @@
 //! Text files that people edit or send, however an editor saved them.
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -22,17 +23,24 @@ pub fn read(path: &Path) -> io::Result<String> {
 /// Other encodings are refused with the line of the first invalid byte: a wrong guess could change a path or a name.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
     // Without a mark, UTF-16 shows by its first character, which is ASCII in all our formats.
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf_16(bytes, u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf_16(bytes, u16::from_be_bytes)?,
-        _ => utf_8(bytes)?.to_owned(),
+    let text: Cow<str> = match bytes {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf_16(bytes, u16::from_le_bytes)?.into(),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf_16(bytes, u16::from_be_bytes)?.into(),
+        _ => utf_8(bytes)?.into(),
     };
     if text.contains('\0') {
         return Err(invalid("it is not a text file, or is in an unknown encoding: save it as UTF-8".into()));
     }
-    // Files that were concatenated, such as a key and its certificates, have a mark before each part.
-    let text = text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n");
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    // In one pass, since an uploaded certificate has many megabytes.
+    let (mut rest, mut decoded) = (&*text, String::with_capacity(text.len()));
+    loop {
+        // Files that were concatenated, such as a key and its certificates, have a mark before each part.
+        rest = rest.trim_start_matches('\u{feff}');
+        let Some(end) = rest.bytes().position(|byte| matches!(byte, b'\r' | b'\n')) else { return Ok(decoded + rest) };
+        decoded.push_str(&rest[..end]);
+        decoded.push('\n');
+        rest = rest[end..].strip_prefix("\r\n").unwrap_or(&rest[end + 1..]);
+    }
 }
 
 fn utf_8(bytes: &[u8]) -> io::Result<&str> {
