@@ -30,9 +30,10 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
     let organisations = Organisations::with_nodes(&[&ORGANISATIONS.map(|name| (name, name))[..], &further].concat());
     let mut nodes = organisations.start();
     let (slow, brokers) = (take(&mut nodes, "acme"), organisations.brokers("acme"));
-    for (topic, partitions) in [("orders", 3), ("payments", 1), ("archive", 1)] {
+    let lazy = [("waybill.pull", "lazy")];
+    for (topic, partitions, settings) in [("orders", 3, &[][..]), ("payments", 1, &[]), ("archive", 1, &lazy)] {
         let members = [&[SLOW, 2, 3, 4][..]; 3];
-        create_partitions_on(&brokers, topic, &members[..partitions], &[]).expect("a new topic");
+        create_partitions_on(&brokers, topic, &members[..partitions], settings).expect("a new topic");
     }
     let last_named = RefCell::default();
     let all_name_now = |topic: &str, is_wanted: &dyn Fn(i32) -> bool| {
@@ -80,7 +81,7 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
     assert_all_there(&organisations.kafka("acme-2"), sent, "acme");
     assert_eq!(texts(&read_all(&organisations.kafka("globex"), "payments", &[0], committed.len())), committed);
 
-    // Globex's second node has never led this partition, so it has not pulled the batch.
+    // The topic is lazy, so none of globex's nodes has the batch.
     slow.kill();
     eventually("a partner gets the batch from another node of its sender", LIMIT, || {
         wire::fetch_batches(&organisations.kafka("globex-2"), "archive", 0, 0).ok().filter(|batch| !batch.is_empty())
