@@ -6,6 +6,9 @@
 use super::catch_up::RestoreCatchUp;
 use super::format::{BackupRequest, Batches, Frame, Index, IndexError, Lacking, Piece, Signed, State};
 use super::partition::{Copier, Point};
+use super::selection::Selection;
+use crate::participation;
+use crate::received::Origin;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -254,6 +257,7 @@ impl Run {
         self.out.index.organisation_entries = node.organisation_entries();
         let mut replicas = node.replicas();
         replicas.retain(|replica| replica.ledger == LedgerId::SYSTEM || system.topic(replica.ledger.topic).is_some());
+        self.await_signatures(&replicas).await;
         let points = join_all(replicas.iter().map(|replica| Point::now(&node, replica))).await;
         let state = self.state(organisation).await?;
 
@@ -283,6 +287,15 @@ impl Run {
         self.out.index.statement = Some(node.history().statement().await?);
         self.out.index.state = Some(self.out.piece(state).await?);
         Ok(Frame::Done { index: self.out.index.sign(&self.out.identity), lacking })
+    }
+
+    /// Waits for all partitions together. What cannot be read is reported when it is copied.
+    async fn await_signatures(&self, replicas: &[ReplicaHandle]) {
+        let Some(connector) = self.of.connector.as_deref().filter(|_| self.has_received) else { return };
+        let node = &self.of.node;
+        let read = replicas.iter().filter(|replica| participation::reads(node, replica));
+        let selections = read.map(|replica| Selection { node, connector, replica, origin: Origin::Received });
+        join_all(selections.map(Selection::await_signatures)).await;
     }
 
     /// The ledgers with batches that belong into the backup, and no running replica to copy them from.

@@ -167,13 +167,23 @@ fn a_first_backup_after_a_revocation_and_a_restart_has_what_was_received_and_sen
 }
 
 #[test]
-fn a_backup_has_a_batch_that_was_signed_for_a_moment_before() {
+fn a_backup_has_a_batch_that_was_pulled_or_signed_for_a_moment_before() {
     scenario(|sim| {
         sim.two_companies();
         sim.share("globex", "invoices", &[BY_OWNER], &["acme"]);
-        for offset in 0..3 {
-            sim.send("globex", "invoices", "a=amount-due");
-            sim.has_signed("acme", "globex.invoices", offset, "received acme");
+        for offset in 0..4 {
+            let value = format!("amount-{offset}");
+            sim.send("globex", "invoices", &format!("a={value}"));
+            if offset % 2 == 0 {
+                // In steps far shorter than the time for which signatures are gathered.
+                let is_pulled = (0..1000).any(|_| {
+                    sim.sleep(Duration::from_millis(10));
+                    sim.is_on_disk("acme", &value)
+                });
+                assert!(is_pulled);
+            } else {
+                sim.has_signed("acme", "globex.invoices", offset, "received acme");
+            }
             sim.back_up("acme");
             let checked = sim.offline("restore acme.backup --root acme.root --check");
             assert_has(&checked, &[&format!("{} batch(es)", offset + 1)]);
