@@ -98,7 +98,7 @@ impl Report {
 
 /// Its sites have three nodes on disks, and one with a bucket.
 #[test]
-#[ignore = "slow: takes about five minutes"]
+#[ignore = "slow: takes about ten minutes"]
 fn acknowledged_means_kept_and_erased_means_gone() {
     let (_turn, mut report) = (turn::take(), Report::default());
     report.run(0, Orderings::Mixed);
