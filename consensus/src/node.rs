@@ -21,7 +21,8 @@
 //! | `feed`, `anchor`, `sharing` | copies certified blocks into our copy of the global ledger; and from there to the core |
 //! | `succession`, `admission`, `rules` | votes for a ledger's next epoch, and on who may submit; decides when newer rules apply |
 //! | `oversight` | countersigns what one organisation orders alone; proves forks; takes over from lost replicas |
-//! | `router`, `services`, `serving` | passes on what peers send; knows who answers a call; answers calls about ledgers |
+//! | `extract` | at a hidden member, follows and changes the system ledger without a replica; in the core, serves that |
+//! | `router`, `services`, `serving`, `disclosure` | passes on what peers send; knows who answers a call; answers calls about ledgers; withholds calls from hidden members |
 //! | `pings`, `contacts`, `presence` | finds out which peers respond, and which of our own nodes serve clients |
 //! | `probes`, `hand_over`, `reclaim` | measures load; gives up views under load; asks for the views of our own partitions back |
 //! | `activity`, `selection` | finds the replicas that periodic work of upper layers concerns |
@@ -31,7 +32,9 @@ mod admission;
 mod anchor;
 mod contacts;
 mod copies;
+mod disclosure;
 mod ending;
+mod extract;
 mod feed;
 mod following;
 mod gateways;
@@ -136,6 +139,7 @@ struct Parts {
     presence: Arc<Presence>,
     upgrades: Arc<Upgrades>,
     oversight: Oversight,
+    submitter: Arc<extract::Submitter>,
     load: Arc<Load>,
     events: EventSender,
     directory: Arc<Directory>,

@@ -207,9 +207,9 @@ impl Node {
             directory,
             tls,
         ));
-        let is_successor = broker.restore_catch_up.predecessor().is_some();
+
         let removal = crate::backup::Removal::new(&agreement, &config.data_dir);
-        crate::backup::start(broker.ledgers.clone(), identity.clone(), (is_successor, removal), &port, serving).await;
+        crate::backup::start(broker, identity.clone(), removal, &port, serving).await;
         if let Some(reason) = broker.ledgers.consensus.superseded() {
             node.shutdown().await;
             return Err(BrokerError::Node(reason.into()).into());

@@ -38,6 +38,10 @@ pub fn reset(archive: &Archive, ledger: LedgerId, last: Height) -> Result<(), Ta
     // Without this row Raft applies its snapshot and its log again, and what is stored already is skipped.
     archive.write([(vec![global::APPLIED], None)]);
     for kind in (keys::GLOBAL..keys::ORGANISATION).filter(|kind| is_per_ledger(*kind)) {
+        // A hidden member has these in place of the system ledger's blocks.
+        if [global::EXTRACT_LEAF, global::ATTESTATION].contains(&kind) && last > 0 {
+            continue;
+        }
         let mut rows = rows_of(kind, ledger);
         if [keys::BLOCK, global::COUNTERSIGNED].contains(&kind) {
             last.saturating_add(1).encode(&mut rows.start);

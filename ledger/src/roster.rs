@@ -16,11 +16,14 @@
 //! a new node starts from ([`Agreement`](crate::genesis::Agreement)).
 
 mod departure;
+mod partial;
 mod roles;
 
 pub use departure::Departure;
+pub use partial::changes_shown_to;
 
 use departure::Former;
+use partial::Extent;
 use roles::Roles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,8 +34,13 @@ use waybill_types::{
     Digest, Member, Membership, NetworkChange, NodeEntry, NodeId, OrgId, OrganisationNodes, PublicKey, Rules,
 };
 
-/// How many organisations a network can have.
-pub const ORGANISATIONS_MAX: usize = 1024;
+/// How many organisations a network can have at a time. Before rules 0.4, those that have left count too.
+pub fn organisations_max(rules: Rules) -> usize {
+    if rules.fit_large_networks() { 4096 } else { 1024 }
+}
+
+/// How many it can ever have had. Their names and roots are remembered, since they stay on ledgers.
+pub const ORGANISATIONS_EVER_MAX: usize = 32_768;
 /// How many organisations the core can be given. One that has grown by changes without a role may be larger.
 pub const CORE_MAX: usize = 7;
 /// How many nodes an organisation can have at a time.
@@ -109,6 +117,7 @@ pub struct Roster {
     /// Derived: the core, in ascending order.
     core: Vec<OrgId>,
     former: Former,
+    extent: Extent,
     /// Where this is the network as a removed organisation [sees](Self::alone) it: its nodes then, and after each change since.
     since_removal: Vec<Arc<OrganisationNodes>>,
 }
@@ -129,6 +138,7 @@ impl Roster {
             members: Vec::new(),
             core: Vec::new(),
             former: Former::default(),
+            extent: Extent::Whole,
             since_removal: Vec::new(),
         };
         roster.derive();
@@ -238,6 +248,11 @@ impl Roster {
         &self.generations
     }
 
+    /// Whether a node is or was one of the core's.
+    pub fn was_in_core(&self, node: NodeId) -> bool {
+        self.generations.iter().any(|nodes| nodes.contains(&node))
+    }
+
     /// An organisation's nodes after each change that added or removed some, and left it any.
     pub fn generations_of(&self, org: &OrgId) -> Vec<Vec<NodeId>> {
         if let Some(generations) = self.roles.generations_of(org) {
@@ -310,7 +325,7 @@ impl Roster {
 
     /// Like [`check`](Self::check), in a network that follows these rules.
     pub fn check_under(&self, rules: Rules, change: &NetworkChange) -> Result<(), ChangeError> {
-        self.check_content(change)?;
+        self.check_content(rules, change)?;
         if !rules.know_members() && (change.role.is_some() || !change.part.nodes.iter().all(NodeEntry::is_reachable)) {
             return Err(ChangeError::Invalid(format!(
                 "roles, and nodes without an address, need rules 0.3, and {rules} are in force: see `waybill network rules`"
@@ -348,9 +363,12 @@ impl Roster {
             return MissingSignatures { own, others: 0, of: Vec::new() };
         }
         let (approving, of): (Vec<OrgId>, Vec<OrgId>) = self.core().cloned().partition(|org| signers.contains(org));
-        let all = approving.len() + of.len();
-        let needed = (all * usize::from(self.approval_percent) / 100 + 1).min(all);
-        MissingSignatures { own, others: needed.saturating_sub(approving.len()), of }
+        MissingSignatures { own, others: self.approvals_needed().saturating_sub(approving.len()), of }
+    }
+
+    /// How many organisations of the core make a decision.
+    pub fn approvals_needed(&self) -> usize {
+        (self.core.len() * usize::from(self.approval_percent) / 100 + 1).min(self.core.len())
     }
 
     /// Applies a change that has passed [`check`](Self::check).
@@ -382,9 +400,9 @@ impl Roster {
         self.parts.get(org).map(Arc::as_ref).or(newcomer).map(|part| part.org.root_key)
     }
 
-    fn check_content(&self, change: &NetworkChange) -> Result<(), ChangeError> {
+    fn check_content(&self, rules: Rules, change: &NetworkChange) -> Result<(), ChangeError> {
         let next = self.next_of(change);
-        if change.revision != next {
+        if change.revision != next && !(change.revision > next && self.may_skip_to(change)) {
             return Err(ChangeError::Stale { found: change.revision, next });
         }
         let (org, nodes) = (&change.part.org.id, &change.part.nodes);
@@ -395,8 +413,17 @@ impl Roster {
         if nodes.is_empty() && self.part(org).is_none() {
             return invalid(format!("{org} is not in the network, and would bring no node"));
         }
-        if self.parts.len() >= ORGANISATIONS_MAX && !self.parts.contains_key(org) {
-            return invalid(format!("the network cannot have more than {ORGANISATIONS_MAX} organisations"));
+        let is_full = match rules.fit_large_networks() {
+            true => self.part(org).is_none() && self.parts().count() >= organisations_max(rules),
+            false => !self.has_known(org) && self.parts.len() >= organisations_max(rules),
+        };
+        if is_full {
+            return invalid(format!("the network cannot have more than {} organisations", organisations_max(rules)));
+        }
+        if !self.has_known(org) && self.parts.len() >= ORGANISATIONS_EVER_MAX {
+            return invalid(format!(
+                "the network has had {ORGANISATIONS_EVER_MAX} organisations, and takes no new name"
+            ));
         }
         if nodes.len() > NODES_PER_ORGANISATION_MAX || change.part.org.ca_certificate.len() > CERTIFICATE_BYTES_MAX {
             return invalid(format!("{org} has too many nodes, or too long a CA certificate"));

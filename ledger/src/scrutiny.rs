@@ -105,6 +105,12 @@ impl Scrutiny {
         }
     }
 
+    /// Replaces all that it knows of keys. A keyring takes changes only in their order, and an extract can gain earlier ones.
+    pub(crate) fn begin_anew(&self, keyring: Keyring) {
+        *self.shared.keyring.write() = keyring;
+        self.shared.certified_at.write().clear();
+    }
+
     /// See [`Keyring::learn_own`].
     pub(crate) fn learn_own(&self, part: &waybill_types::OrganisationNodes) {
         self.shared.keyring.write().learn_own(part);

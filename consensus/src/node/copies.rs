@@ -7,6 +7,8 @@ use super::starter::CHECKPOINT_INTERVAL;
 use bytes::Bytes;
 use std::error::Error;
 use std::path::Path;
+use std::sync::Arc;
+use waybill_ledger::genesis::Genesis;
 use waybill_ledger::global::{Anchor, GlobalLedger};
 use waybill_ledger::partition::{Cut, Partition, Reader};
 use waybill_ledger::rebuild;
@@ -74,6 +76,19 @@ impl Seeding {
         Ok(Seeded { partition, reader })
     }
 
+    /// Gives the archive a hidden member's extract of the system ledger, unless it has a later one.
+    pub fn import_extract(&self, exported: &Bytes) -> Result<(), Failure> {
+        Ok(GlobalLedger::import_extract(&self.archive, exported)?)
+    }
+
+    /// The global ledger in the archive, if it goes by an extract.
+    pub fn extract(&self, genesis: &Genesis) -> Result<Option<GlobalLedger>, Failure> {
+        if !GlobalLedger::has_stored_extract(&self.archive)? {
+            return Ok(None);
+        }
+        Ok(Some(GlobalLedger::open(self.archive.clone(), Arc::new(genesis.clone()))?).filter(GlobalLedger::has_extract))
+    }
+
     /// Takes a ledger back to this block. It must not be open.
     pub fn rewind(&self, ledger: LedgerId, last: Height) -> Result<(), Failure> {
         Ok(rebuild::reset(&self.archive, ledger, last)?)
@@ -97,6 +112,11 @@ impl Seeding {
 }
 
 impl Seeded {
+    /// Whether this is the system ledger, and it hides its members.
+    pub fn hides_members(&self) -> bool {
+        self.partition.system().is_some_and(|system| system.hides_members())
+    }
+
     /// The ledger as far as it has come.
     pub fn reader(&self) -> &Reader {
         &self.reader

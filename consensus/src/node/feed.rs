@@ -113,6 +113,9 @@ impl Feed {
     /// Copies the next range. Returns true if there are more.
     fn step(&self, reader: &Reader) -> Result<bool> {
         let (global, ledger) = (self.network.global(), reader.ledger());
+        if ledger == LedgerId::SYSTEM && self.network.is_hidden() {
+            return Ok(false);
+        }
         // Until the rules change, release 0.2 may open our copy again. It would take these blocks for ones that all nodes have.
         if !global.system().rules().know_owner_ordering() && global.visibility(ledger) == Visibility::Network {
             return Ok(false);

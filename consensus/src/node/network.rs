@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tracing::Span;
 use waybill_identity::{Directory, Identity};
 use waybill_ledger::genesis::Genesis;
@@ -17,8 +17,11 @@ use waybill_ledger::organisation::Organisation;
 use waybill_ledger::organisation::partners::Partners;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::state_machine::SystemState;
+use waybill_ledger::state_machine::home::Home;
 use waybill_types::digest::Hasher;
-use waybill_types::{Height, LedgerId, Member, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey, TopicId};
+use waybill_types::{
+    Height, LedgerId, Member, Membership, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey, Rules, TopicId,
+};
 
 /// Organisations that joined after the genesis get a prefix in this upper range, derived from their name.
 const LATER_PREFIXES: u16 = 0x4000;
@@ -53,6 +56,9 @@ pub(super) struct Network {
     generations: Generations,
     replicas: Arc<Replicas>,
     changed: watch::Sender<u64>,
+    renewal: Notify,
+    /// The rules in force, if this program cannot read the extract that has them.
+    newer_rules: Mutex<Option<Rules>>,
     /// The heights of the [stranded](super::stranded) ledgers that each of our other nodes has last reported.
     pub(super) stranded: Mutex<HashMap<NodeId, HashMap<LedgerId, Height>>>,
 }
@@ -88,6 +94,8 @@ impl Network {
             directory,
             replicas,
             changed: watch::Sender::new(0),
+            renewal: Notify::new(),
+            newer_rules: Mutex::default(),
             stranded: Mutex::default(),
         };
         network.follow_partners();
@@ -118,6 +126,42 @@ impl Network {
     /// Whether our organisation is in the network, and not in the core.
     pub(super) fn is_member(&self) -> bool {
         self.roster().is_member(self.org())
+    }
+
+    /// See [`Node::is_hidden`](super::Node::is_hidden).
+    pub(super) fn is_hidden(&self) -> bool {
+        self.global.has_extract() && self.global.system().is_hidden(self.org())
+    }
+
+    /// See [`Node::renew_extract`](super::Node::renew_extract).
+    pub(super) fn renew_extract(&self) {
+        if self.is_hidden() {
+            self.renewal.notify_one();
+        }
+    }
+
+    pub(super) async fn renewal_wanted(&self) {
+        self.renewal.notified().await;
+    }
+
+    pub(super) fn note_newer_rules(&self, rules: Rules) {
+        *self.newer_rules.lock() = Some(rules);
+    }
+
+    /// The rules of the system ledger. This program may not know them.
+    pub(super) fn rules(&self) -> Rules {
+        self.newer_rules.lock().unwrap_or_else(|| self.system().rules())
+    }
+
+    /// See [`Node::system_replicas`](super::Node::system_replicas).
+    pub(super) fn system_replicas(&self) -> Arc<Membership> {
+        let own = self.replicas.get(LedgerId::SYSTEM).filter(|_| !self.is_hidden()).map(|replica| replica.membership());
+        let known = own.or_else(|| self.global.membership_of(LedgerId::SYSTEM));
+        known.unwrap_or_else(|| Arc::new(self.global.genesis().system_membership()))
+    }
+
+    pub(super) fn home(&self) -> Arc<Home> {
+        self.organisation.home()
     }
 
     /// This node, and those that it should have a link to.
@@ -246,15 +290,21 @@ impl Network {
     /// newly joined node.
     pub(super) fn roster(&self) -> Arc<Roster> {
         let (ledgered, told) = (self.global.system().roster().clone(), self.told.lock().clone());
-        if ledgered.is_alone() || ledgered.revision() >= told.revision() { ledgered } else { told }
+        if ledgered.is_alone() || !ledgered.is_behind(&told) { ledgered } else { told }
     }
 
     pub(super) fn adopt_roster(&self, roster: Roster) {
         {
             let mut told = self.told.lock();
-            if (roster.is_alone(), roster.revision()) <= (told.is_alone(), told.revision())
-                || only_dismisses_siblings(self.system().roster(), &roster, &self.identity)
-            {
+            let ledgered = self.system().roster().clone();
+            let is_newer = match (roster.is_alone(), told.is_alone()) {
+                // A hidden member's file may have organisations that it no longer hears of.
+                (false, false) if ledgered.viewer().is_some() && !ledgered.is_behind(&told) => {
+                    ledgered.is_behind(&roster)
+                }
+                (is_alone, was_alone) => (is_alone, roster.revision()) > (was_alone, told.revision()),
+            };
+            if !is_newer || only_dismisses_siblings(&ledgered, &roster, &self.identity) {
                 return;
             }
             *told = Arc::new(roster);

@@ -5,7 +5,8 @@
 //! limited number wait for their first block at a time. Every node starts them in the same order, so the same ones are
 //! in progress everywhere.
 //!
-//! A replica that has never voted is *retired* when its partition is [dormant](super::following) or dropped: it stops learning,
+//! A replica that has never voted is *retired* when its partition is [dormant](super::following) or dropped, and a hidden member's
+//! of the system ledger: it stops learning,
 //! moves its blocks to the archive, and ends. It can start again from there.
 
 use super::NodeError;
@@ -128,6 +129,7 @@ impl Placer {
     pub(super) async fn start_placed(self: Arc<Self>) -> Result<(), NodeError> {
         let started = spawn_blocking("placement", move || {
             let system = self.network.system();
+            self.retiring.lock().clear();
             self.start_system(&system)?;
             self.start_topics(&system)?;
             self.stop_retired();
@@ -138,13 +140,21 @@ impl Placer {
 
     fn start_system(&self, system: &SystemState) -> Result<(), NodeError> {
         let learners = learners(&self.network, system, LedgerId::SYSTEM);
+        let is_hidden = self.network.is_hidden();
+        let tell = |replica: &ReplicaHandle, learners| {
+            self.retiring.lock().extend(is_hidden.then_some(LedgerId::SYSTEM));
+            self.tell_learners(replica, learners);
+        };
         if let Some(replica) = self.replicas.get(LedgerId::SYSTEM) {
-            self.tell_placement(&replica, learners);
+            tell(&replica, learners);
+            return Ok(());
+        }
+        if is_hidden && !self.starter.recovered.needs_journal(LedgerId::SYSTEM) {
             return Ok(());
         }
         let origin = (self.genesis.system_cluster(), self.genesis.system_membership(), self.genesis.system_body());
         let Some(replica) = self.start(LedgerId::SYSTEM, origin, learners.clone())? else { return Ok(()) };
-        self.tell_placement(&replica, learners);
+        tell(&replica, learners);
         let newer = replica.reader.rules().filter(|rules| replica.progress.borrow().halted && !rules.are_known());
         newer.map_or(Ok(()), |newer| Err(NodeError::Outdated(newer)))
     }
@@ -227,7 +237,6 @@ impl Placer {
         let following = self.network.following();
         let overstaying = self.overstaying(system);
         let me = self.network.me();
-        self.retiring.lock().clear();
         for topic in system.topics() {
             let is_dropped = self.network.has_dropped(topic.id);
             for ledger in topic.ledgers() {
@@ -346,7 +355,10 @@ impl Placer {
             if member || halted {
                 return false;
             }
-            let kept = archived.get(ledger).copied().unwrap_or(0).min(self.network.global().whole_height(*ledger));
+            // A hidden member's global ledger has its extract in place of the system ledger's blocks.
+            let copied =
+                if *ledger == LedgerId::SYSTEM { executed } else { self.network.global().whole_height(*ledger) };
+            let kept = archived.get(ledger).copied().unwrap_or(0).min(copied);
             if learner || kept < executed {
                 // No segment is that old, so this only flushes.
                 replica.inbox.leave_segments_before(0);

@@ -78,7 +78,9 @@ impl Replicas {
     /// Queues a peer's message. It is dropped if the cluster has not started here yet, or has stopped. Once it runs,
     /// the status exchange recovers what matters.
     pub(super) fn deliver(&self, from: NodeId, cluster: ClusterId, message: Bytes, room: QueuePermit) {
-        if let Some(replica) = self.by_cluster.get(&cluster).filter(|replica| replica.concerns(from)) {
+        // Hidden members submit to the system ledger without being its learners.
+        let takes_it = |replica: &ReplicaHandle| replica.ledger == LedgerId::SYSTEM || replica.concerns(from);
+        if let Some(replica) = self.by_cluster.get(&cluster).filter(|replica| takes_it(replica)) {
             replica.inbox.put(from, message, room);
         }
     }

@@ -1,6 +1,8 @@
 //! Passes on what the links receive.
 
+use super::disclosure;
 use super::history::Announcer;
+use super::network::Network;
 use super::pings::Liveness;
 use super::replicas::Replicas;
 use super::rules::Upgrades;
@@ -8,6 +10,7 @@ use super::services::Services;
 use crate::peers::{BoxFuture, Handler, QueuePermit, Service};
 use bytes::Bytes;
 use std::sync::Arc;
+use tokio::sync::watch;
 use waybill_identity::Peer;
 use waybill_types::{ClusterId, NodeId};
 
@@ -17,6 +20,9 @@ pub(super) struct Router {
     pub(super) liveness: Arc<Liveness>,
     pub(super) upgrades: Arc<Upgrades>,
     pub(super) announcer: Arc<Announcer>,
+    pub(super) network: Arc<Network>,
+    /// Told of each link that comes up.
+    pub(super) connected: watch::Sender<()>,
 }
 
 impl Handler for Router {
@@ -26,6 +32,9 @@ impl Handler for Router {
     }
 
     fn on_call(&self, from: Peer, service: Service, request: Bytes) -> BoxFuture<'_, Option<Bytes>> {
+        if !disclosure::allows(&self.network, disclosure::Peer::Caller(from.node), service, &request) {
+            return Box::pin(std::future::ready(None));
+        }
         Box::pin(self.services.answer(from, service, request))
     }
 
@@ -33,6 +42,7 @@ impl Handler for Router {
         self.liveness.on_connected(peer);
         self.upgrades.count_again(peer);
         self.announcer.on_connected(peer);
+        self.connected.send_replace(());
         self.replicas.for_each(|replica| {
             if replica.concerns(peer) {
                 replica.inbox.connected(peer);

@@ -157,19 +157,19 @@ impl Upgrades {
     pub(super) fn outdated(&self) -> Option<String> {
         // Check our replica too: it finds out first, and the global ledger learns nothing while it has no quorum.
         let halted = self.replicas.get(LedgerId::SYSTEM).filter(|replica| replica.progress.borrow().halted);
-        let rules = halted.and_then(|replica| replica.reader.rules()).max(Some(self.network.system().rules()))?;
+        let rules = halted.and_then(|replica| replica.reader.rules()).max(Some(self.network.rules()))?;
         (!rules.are_known()).then(|| rules.needed_by("the network"))
     }
 
     pub(super) fn status(&self, peers: &Peers) -> RulesStatus {
         let (connected, roster) = (BTreeSet::from_iter(peers.connected()), self.network.roster());
-        let ordering = self.replicas.get(LedgerId::SYSTEM).map(|replica| replica.membership());
+        let ordering = self.network.system_replicas();
         let left_out = self.left_out.lock();
         let status = |node: &Member| NodeStatus {
             node: node.node,
             org: node.org.clone(),
             is_core: roster.is_core(&node.org),
-            orders_system_ledger: ordering.as_ref().is_some_and(|replicas| replicas.index_of(node.node).is_some()),
+            orders_system_ledger: ordering.index_of(node.node).is_some(),
             about: peers.about(node.node),
             is_there: node.node == self.network.me() || connected.contains(&node.node),
             is_left_out: left_out.contains(&node.node),
@@ -217,8 +217,7 @@ impl Upgrades {
                 return Err(LeaveOutError::IsThere(*node));
             }
         }
-        let ordering = self.replicas.get(LedgerId::SYSTEM).map(|replica| replica.membership());
-        let ordering: Vec<NodeId> = ordering.iter().flat_map(|all| &all.members).map(|member| member.node).collect();
+        let ordering: Vec<NodeId> = self.network.system_replicas().members.iter().map(|member| member.node).collect();
         let known = status.nodes.iter().filter(|node| knows(node) && ordering.contains(&node.node)).count();
         let needed = quorum(ordering.len());
         if known < needed {

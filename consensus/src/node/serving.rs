@@ -1,5 +1,6 @@
 //! Answers other nodes' calls about the ledgers that this node keeps.
 
+use super::network::Network;
 use super::replicas::Replicas;
 use super::services::Services;
 use crate::peers::Service;
@@ -12,8 +13,9 @@ use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::state_machine::Visibility;
 use waybill_types::{Codec, LedgerId, NodeId, OrgId};
 
-pub(super) fn register(services: &Services, org: &OrgId, replicas: &Arc<Replicas>, global: &Arc<GlobalLedger>) {
-    let serving = Serving { org: org.clone(), replicas: replicas.clone(), global: global.clone() };
+pub(super) fn register(services: &Services, network: &Arc<Network>, replicas: &Arc<Replicas>) {
+    let (org, global) = (network.org().clone(), network.global().clone());
+    let serving = Serving { org, replicas: replicas.clone(), global, network: network.clone() };
     let [blocks, cut, snapshot, height] = std::array::from_fn(|_| serving.clone());
     services.register_blocking(Service::Blocks, move |from, request| blocks.blocks(&from, &request));
     services.register_blocking(Service::Cut, move |from, request| cut.cut(&from, &request));
@@ -27,6 +29,7 @@ struct Serving {
     org: OrgId,
     replicas: Arc<Replicas>,
     global: Arc<GlobalLedger>,
+    network: Arc<Network>,
 }
 
 impl Serving {
@@ -39,6 +42,13 @@ impl Serving {
             && !replica.may_copy(from.node, request.from)
             && !replica.may_be_taken_over_by(&from.org)
         {
+            return None;
+        }
+        // The list of learners follows the decision to hide members only after a moment.
+        let is_withheld = request.ledger == LedgerId::SYSTEM
+            && self.global.system().is_hidden(&from.org)
+            && replica.reader.membership_at(request.from).index_of(from.node).is_none();
+        if is_withheld {
             return None;
         }
         let cut_height = replica.reader.skipped_height().max(self.global.cut_at(request.ledger).height);
@@ -66,7 +76,13 @@ impl Serving {
     }
 
     fn height(&self, request: &Bytes) -> Option<Bytes> {
-        let progress = *self.replicas.get(LedgerId::from_bytes(request).ok()?)?.progress.borrow();
+        let ledger = LedgerId::from_bytes(request).ok()?;
+        if ledger == LedgerId::SYSTEM && self.network.is_hidden() {
+            // The caller waits for a block that may not concern us.
+            self.network.renew_extract();
+            return Some(self.global.height(ledger).to_bytes());
+        }
+        let progress = *self.replicas.get(ledger)?.progress.borrow();
         (!progress.halted).then(|| progress.executed.to_bytes())
     }
 }

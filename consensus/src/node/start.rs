@@ -24,7 +24,7 @@ use super::stranded::Stranded;
 use super::succession::Succession;
 use super::time::{self, Time};
 use super::waits::Waits;
-use super::{Node, Parts, hand_over, probes, reclaim, serving};
+use super::{Node, Parts, disclosure, extract, hand_over, probes, reclaim, serving};
 use crate::events::EventSender;
 use crate::load::Load;
 use crate::peers::{Limits, Peers};
@@ -33,7 +33,7 @@ use crate::replica::{self, Turns};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tracing::Instrument;
 use waybill_identity::{Directory, Identity};
@@ -210,7 +210,8 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         std::future::pending().await
     });
     presence.register(&services);
-    serving::register(&services, &identity.org, &replicas, network.global());
+    serving::register(&services, &network, &replicas);
+    extract::register(&services, &network, &identity, &findings);
     probes::register(&services, &network, &load);
     hand_over::register(&services, &replicas);
     reclaim::register(&services, &replicas);
@@ -219,7 +220,10 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         Arc::new(History::open(&dir, network.id(), identity.clone(), storage.journal.clone(), ending.clone()));
     let announcer = Announcer::new(history.clone(), network.clone());
     let peer_statements = PeerStatements::open(&dir, &services);
+    let (connections, connected) = watch::channel(());
     let router = Router {
+        network: network.clone(),
+        connected: connections,
         announcer: announcer.clone(),
         replicas: replicas.clone(),
         services: services.clone(),
@@ -232,7 +236,11 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         }
         Mode::Alone => Peers::none(identity.node, &tasks),
     };
-    let is_new = recovery.ledgers.is_empty();
+    let ours = network.clone();
+    peers.filter_calls(move |to, service, request| {
+        disclosure::allows(&ours, disclosure::Peer::Called(to), service, request)
+    });
+    let is_new = recovery.ledgers.is_empty() && !network.global().has_extract();
     let time = Arc::new(Time::open(&dir, liveness.clock(), is_new));
     let asked_at = Instant::now();
     if !is_new && !history_wait.is_zero() {
@@ -290,11 +298,23 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         findings: findings.clone(),
         diverged: Arc::default(),
     };
+    let extract_follower = extract::Follower {
+        network: network.clone(),
+        replicas: replicas.clone(),
+        peers: peers.clone(),
+        connected,
+        events: events.clone(),
+        findings: findings.clone(),
+        diverged: context.diverged.clone(),
+    };
+    let submitter = extract::Submitter::new(network.clone(), identity.clone(), peers.clone());
     let oversight = Oversight::start(context, identity, &dir, &services, &work);
     work.restarting("roster", network.clone(), Network::follow);
     work.restarting("presence", (presence.clone(), peers.clone()), |(presence, peers)| presence.poll(peers));
     let succession = Succession::new(network.clone(), replicas.clone(), upgrades.clone(), peers.clone());
     if mode == Mode::Linked {
+        work.restarting("extract", extract_follower, extract::Follower::drive);
+        work.restarting("system-changes", submitter.clone(), extract::Submitter::drive);
         work.restarting("succession", succession, Succession::drive);
         work.restarting("history", (announcer.clone(), peers.clone()), |(announcer, peers)| announcer.drive(peers));
         work.restarting("history-of-peers", peer_statements.clone(), PeerStatements::drive);
@@ -351,6 +371,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         presence,
         upgrades,
         oversight,
+        submitter,
         load,
         events,
         directory,

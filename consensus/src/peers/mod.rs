@@ -43,6 +43,7 @@ pub(crate) mod unlinked;
 pub use about::About;
 pub use inbound::Received;
 pub use outbound::Traffic;
+pub(crate) use protocol::Disclosed;
 pub use protocol::Service;
 pub use room::QueuePermit;
 pub use waybill_tasks::BoxFuture;
@@ -54,8 +55,8 @@ use frame::Frame;
 use outbound::Outbound;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use waybill_identity::{Directory, Identity, IdentityError, Peer};
@@ -114,6 +115,8 @@ pub struct Peers {
     shared: Arc<Shared>,
 }
 
+type CallFilter = Box<dyn Fn(NodeId, Service, &Bytes) -> bool + Send + Sync>;
+
 pub(crate) struct Shared {
     me: NodeId,
     /// Locked for writing only when nodes join or leave.
@@ -124,6 +127,7 @@ pub(crate) struct Shared {
     /// The peers that have dialled us since they were added to the directory.
     dialled: DashMap<NodeId, Arc<inbound::Dialled>>,
     about_changed: watch::Sender<()>,
+    may_call: OnceLock<CallFilter>,
     tasks: Tasks,
 }
 
@@ -175,7 +179,8 @@ impl Peers {
         timeout: Duration,
     ) -> Result<Bytes, CallError> {
         let link = self.shared.link(to).ok_or(CallError::NoLink)?;
-        if link.protocol().is_some_and(|protocol| protocol < service.since()) {
+        let is_withheld = self.shared.may_call.get().is_some_and(|may_call| !may_call(to, service, &request));
+        if is_withheld || link.protocol().is_some_and(|protocol| protocol < service.since()) {
             return Err(CallError::Refused);
         }
         let id = self.shared.next_call.fetch_add(1, Ordering::Relaxed);
@@ -193,6 +198,11 @@ impl Peers {
             () = lost => Err(CallError::NoAnswer),
             () = tokio::time::sleep(timeout) => Err(CallError::NoAnswer),
         }
+    }
+
+    /// From now on, a call that `may_call` does not pass is refused without being sent. Only the first filter counts.
+    pub(crate) fn filter_calls(&self, may_call: impl Fn(NodeId, Service, &Bytes) -> bool + Send + Sync + 'static) {
+        let _ = self.shared.may_call.set(Box::new(may_call));
     }
 
     /// This node.
@@ -258,6 +268,7 @@ impl Shared {
             next_call: AtomicU64::new(0),
             dialled: DashMap::new(),
             about_changed: watch::Sender::new(()),
+            may_call: OnceLock::new(),
             tasks,
         }
     }

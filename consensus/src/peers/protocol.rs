@@ -104,6 +104,25 @@ pub enum Service {
     Folders = 49,
     /// How far the node has the ledgers whose replicas give it no blocks, for others of its organisation.
     Stranded = 53,
+    /// The leaves of the system ledger that concern the caller, a hidden member.
+    Listing = 54,
+    /// Some of those leaves, with their proofs.
+    Leaves = 55,
+    /// The node's signature that such a list is complete.
+    Complete = 56,
+}
+
+/// What a call can tell a hidden member about others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Disclosed {
+    /// Nothing, or only what its handler allows.
+    Nothing,
+    /// Facts about the ledger whose id the request begins with.
+    Ledger,
+    /// How much the called organisation exchanges with all its partners.
+    Volumes,
+    /// The blocks of all shared topics.
+    GlobalLedger,
 }
 
 impl Service {
@@ -139,7 +158,51 @@ impl Service {
             | Service::Branch
             | Service::Reclaim
             | Service::NetworkChange
+            | Service::Listing
+            | Service::Leaves
+            | Service::Complete
             | Service::OnlyCopies => false,
+        }
+    }
+
+    /// What the request or its answer tells of other organisations.
+    pub(crate) fn discloses(self) -> Disclosed {
+        match self {
+            Service::GlobalRaft => Disclosed::GlobalLedger,
+            Service::OnlyCopies => Disclosed::Volumes,
+            Service::Blocks
+            | Service::Snapshot
+            | Service::Height
+            | Service::Cut
+            | Service::HandOver
+            | Service::Witnessed
+            | Service::Headers
+            | Service::Standing => Disclosed::Ledger,
+            // These are for the organisation's own nodes.
+            Service::OrganisationRaft
+            | Service::Presence
+            | Service::Erased
+            | Service::Detector
+            | Service::Proposals
+            | Service::Folders
+            | Service::Stranded
+            | Service::Holdings => Disclosed::Nothing,
+            // These are about the two nodes, or need a certificate or a part in the topic.
+            Service::About
+            | Service::Load
+            | Service::History
+            | Service::DialBack
+            | Service::Countersign
+            | Service::Countersigned
+            | Service::Fork
+            | Service::Reclaim
+            | Service::Share
+            | Service::Branch
+            | Service::Deletions
+            | Service::NetworkChange
+            | Service::Listing
+            | Service::Leaves
+            | Service::Complete => Disclosed::Nothing,
         }
     }
 
@@ -175,6 +238,9 @@ impl Service {
             | Service::Holdings
             | Service::Folders
             | Service::Stranded
+            | Service::Listing
+            | Service::Leaves
+            | Service::Complete
             | Service::OnlyCopies => Protocol::Second,
         }
     }

@@ -186,7 +186,7 @@ pub enum SubmitError {
 
 /// The largest entry that can be submitted. It fits in an envelope along with others, and that envelope fits in a
 /// block.
-const ENTRY_BYTES_MAX: usize = 512 << 10;
+pub(crate) const ENTRY_BYTES_MAX: usize = 512 << 10;
 
 /// A running replica, as the rest of the node sees it.
 #[derive(Clone, Debug)]

@@ -27,6 +27,9 @@ pub struct Status {
     pub network: String,
     /// How many organisations that has.
     pub organisations: usize,
+    /// Whether members see only the core and the parties of their topics. At a member, only those are counted.
+    #[serde(default)]
+    pub hides_members: bool,
     /// Whether `/readyz` answers 200.
     pub ready: bool,
     /// Where Kafka clients connect.
@@ -54,6 +57,9 @@ pub struct Status {
     /// What the loss of one disk would cost.
     #[serde(default)]
     pub disk_loss: Option<String>,
+    /// What to do because no other node has the system ledger.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub system_ledger: Option<String>,
     /// This node's last backup.
     #[serde(default)]
     pub last_backup: Option<LastBackup>,
@@ -218,6 +224,7 @@ impl Status {
             role: roster.role(&ledgers.org).filter(|_| !roster.is_alone()).map(|role| role.to_string()),
             network: node.global().genesis().name.clone(),
             organisations: roster.organisations().count(),
+            hides_members: system.hides_members(),
             ready: health.is_ready(),
             listeners: broker.settings.listeners.iter().map(|listener| listener.address.to_string()).collect(),
             links: health::peers(node).into_iter().filter(|peer| !peer.is_self).map(link).collect(),
@@ -229,6 +236,7 @@ impl Status {
             upgrade: upgrade(broker),
             outgoing_names: outgoing_names(broker),
             disk_loss: Some(health::cost_of_a_lost_disk(node, broker.last_backup.get().is_some())),
+            system_ledger: health::risk_to_system_ledger(node, broker.last_backup.get().map(|last| last.time_ms)),
             last_backup: broker.last_backup.get().map(|last| LastBackup {
                 time: utc(last.time_ms),
                 age_s: ledgers.now_ms().saturating_sub(last.time_ms) / 1000,

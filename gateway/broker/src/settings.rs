@@ -53,6 +53,8 @@ pub struct Settings {
     pub plain_names: PlainNames,
     /// The organisation that invited ours, which is therefore accepted.
     pub inviter: Option<OrgId>,
+    /// Whether this node votes that members do not see each other, and admits no guest before that is decided.
+    pub hides_members: bool,
     /// Authorisation settings that apply alongside the organisation's ACLs.
     pub permissions: Permissions,
     /// The audit log.
@@ -100,6 +102,7 @@ impl Settings {
             load_policy: Policy::default(),
             plain_names: PlainNames::Unset,
             inviter: None,
+            hides_members: false,
             permissions: Permissions::default(),
             audit: audit::Settings::default(),
             connections_max: 10_000,

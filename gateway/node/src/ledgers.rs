@@ -169,7 +169,8 @@ impl Ledgers {
 
     /// Waits until [`Ledgers::system`] shows all that our replica of the system ledger has executed so far.
     pub async fn system_loaded(&self, deadline: Instant) -> Result<(), Refusal> {
-        let executed = self.consensus.replica(LedgerId::SYSTEM).map_or(0, |replica| replica.reader.executed_height());
+        let replica = self.consensus.replica(LedgerId::SYSTEM).filter(|_| !self.consensus.is_hidden());
+        let executed = replica.map_or(0, |replica| replica.reader.executed_height());
         let shows = || (self.consensus.global().height(LedgerId::SYSTEM) >= executed).then_some(());
         let shown = self.watch(self.consensus.global_status(), shows);
         tokio::time::timeout_at(deadline, shown).await.map_err(|_| Refusal::RequestTimedOut)
@@ -219,8 +220,13 @@ pub(crate) async fn submit_when_ready(
     replica: &ReplicaHandle,
     entry: impl Fn() -> LedgerEntry,
 ) -> Result<oneshot::Receiver<Executed>, SubmitError> {
+    when_ready(|| replica.submit(entry())).await
+}
+
+/// Repeats a submission for as long as its queue is full.
+pub(crate) async fn when_ready<T>(submit: impl Fn() -> Result<T, SubmitError>) -> Result<T, SubmitError> {
     loop {
-        match replica.submit(entry()) {
+        match submit() {
             Err(SubmitError::Busy) => tokio::time::sleep(BUSY_PAUSE).await,
             submitted => return submitted,
         }

@@ -26,6 +26,7 @@ pub(crate) async fn await_global(node: &Node, timeout: Duration) -> Option<()> {
     };
     let (mut before, mut since) = (reached(), Instant::now());
     while before < wanted {
+        node.renew_extract();
         sleep(PROGRESS_INTERVAL).await;
         if reached() > before {
             (before, since) = (reached(), Instant::now());

@@ -5,6 +5,7 @@ mod removal;
 
 use self::accidents::Accident;
 use crate::sim::organisation_of;
+use crate::workload::Flow;
 use crate::{Joining, Sim};
 use std::time::Duration;
 use waybill_checker::Random;
@@ -20,6 +21,8 @@ const FAULTS: usize = 6;
 #[derive(Debug)]
 pub struct Plan {
     network: Network,
+    /// Whether acme has founded it with `--hide-members`. In a hub, umbrella then reads nothing, and must learn nothing.
+    hides_members: bool,
     /// Whether each trader has three nodes.
     has_three_nodes: [bool; 2],
     /// Whether the traders have receipt archives.
@@ -85,7 +88,9 @@ impl Plan {
         topics.iter_mut().for_each(|topic| topic.is_ordered_by_owner = random.below(3) == 0);
         let preemption = [64, 32, 16, 8, 2][(seed % 5) as usize];
         let has_archives = seed % 4 == 3;
-        let mut plan = Plan { network, has_three_nodes, has_archives, topics, preemption, faults: Vec::new() };
+        let hides_members = network != Network::CoreOfFour && seed % 11 % 2 == 1;
+        let mut plan =
+            Plan { network, hides_members, has_three_nodes, has_archives, topics, preemption, faults: Vec::new() };
         for _ in 0..FAULTS {
             let (pause, fault) = (random.millis(0, 4_000), plan.draw_fault(&mut random));
             plan.faults.push((pause, fault));
@@ -98,11 +103,14 @@ impl Plan {
     /// Makes the network, inflicts the faults under the workload, and checks the promises.
     pub fn run(&self, sim: &mut Sim) {
         sim.note(format_args!("{:?}, with three nodes at {:?}", self.network, self.organisations_of_three()));
+        sim.note(format_args!("members are hidden: {}", self.hides_members));
         sim.preempt(self.preemption);
         self.make_network(sim);
         for topic in &self.topics {
             let (owner, readers) = (TRADERS[topic.site], self.readers_of(topic));
-            sim.create_with_partitions(owner, topic.name, topic.partitions(), &topic.settings());
+            let mut settings = topic.settings();
+            settings.extend((self.hides_members && readers.len() > 1).then_some(("waybill.members", "together")));
+            sim.create_with_partitions(owner, topic.name, topic.partitions(), &settings);
             readers.iter().for_each(|reader| sim.grant(owner, reader, topic.name));
         }
         if self.grows_late() {
@@ -126,7 +134,15 @@ impl Plan {
         for name in sim.machines() {
             assert!(!sim.log(name).contains("KeyLost"), "{name} has logged KeyLost");
         }
+        self.check_umbrella_is_ignorant(sim);
         self.remove_globex(sim);
+    }
+
+    fn check_umbrella_is_ignorant(&self, sim: &mut Sim) {
+        if self.hides_members && self.network == Network::Hub {
+            let secrets = [sim.identifiers("globex"), sim.identifiers("initech")].concat();
+            assert_eq!(sim.finds("umbrella", &secrets, &[]), Vec::<String>::new());
+        }
     }
 
     fn make_network(&self, sim: &mut Sim) {
@@ -138,11 +154,18 @@ impl Plan {
         if self.network == Network::CoreOfFour {
             sim.core_of_four();
         } else {
-            sim.found("acme");
+            if self.hides_members {
+                sim.found_hidden("acme")
+            } else {
+                sim.found("acme")
+            }
             sim.join("globex", if self.has_three_nodes[1] { Joining::AsMember } else { Joining::BehindFirewall });
         }
         if self.network == Network::Hub {
             sim.join("initech", Joining::BehindFirewall);
+            if self.hides_members {
+                sim.record_traffic();
+            }
             sim.join("umbrella", Joining::AsMember);
         }
         if !self.grows_late() {
@@ -302,6 +325,7 @@ impl Plan {
     fn readers_of(&self, topic: &Topic) -> Vec<&'static str> {
         match (TRADERS[topic.site], self.network) {
             _ if topic.is_private() => Vec::new(),
+            ("acme", Network::Hub) if self.hides_members => vec!["globex", "initech"],
             ("acme", Network::Hub) => vec!["globex", "initech", "umbrella"],
             _ => vec![TRADERS[1 - topic.site]],
         }
@@ -313,10 +337,13 @@ impl Plan {
 fn after_a_backup(sim: &mut Sim, name: &str, lose_node: impl FnOnce(&mut Sim)) {
     wait_until_all_are_ready(sim);
     let _writes = sim.pause_writes(|flow| flow.owner() == name);
-    let _private = sim.pause_erasures(|flow| flow.owner() == name && flow.topic.is_private());
+    // So does the deletion of a topic, which hidden members cannot bring back.
+    let waits_at_once =
+        |flow: &Flow| flow.owner() == name && flow.topic.is_private() || flow.topic.writer == Writer::Once;
+    let _private = sim.pause_erasures(waits_at_once);
     sim.eventually("a complete backup", |sim| sim.try_waybill(name, &format!("backup {name}.backup")).result());
     sim.sleep(Duration::from_secs(6));
-    let _shared = sim.pause_erasures(|flow| flow.owner() == name && !flow.topic.is_private());
+    let _shared = sim.pause_erasures(|flow| flow.owner() == name && !waits_at_once(flow));
     sim.sleep(Duration::from_secs(5));
     lose_node(sim);
 }

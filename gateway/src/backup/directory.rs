@@ -18,7 +18,7 @@ use waybill_broker::settings::Settings;
 use waybill_consensus::node::NodeParts;
 use waybill_identity::key_file;
 use waybill_ledger::genesis::{Agreement, Genesis};
-use waybill_node::backup::{REMOVAL_FILE, RestoreState, S3_KEY_FILE};
+use waybill_node::backup::{EXTRACT_FILE, REMOVAL_FILE, RestoreState, S3_KEY_FILE};
 use waybill_node::data_dir;
 use waybill_storage::files::{self, Readers};
 use waybill_storage::text_file;
@@ -47,6 +47,7 @@ impl Directory {
         files.remove("genesis");
         files.remove(S3_KEY_FILE);
         files.remove(REMOVAL_FILE);
+        files.remove(EXTRACT_FILE);
         let found = ["node.toml", "connector.toml"].into_iter().find_map(|name| files.remove_entry(name));
         let (name, text) = found.ok_or("the backup has no configuration")?;
         let file = dir.join(&name);

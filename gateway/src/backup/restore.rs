@@ -11,7 +11,7 @@ use super::Failure;
 use super::backup_files::BackupFiles;
 use super::directory::Directory;
 use super::payloads::{self, Imported};
-use super::rejoin::client::{RejoinClient, with_successor};
+use super::rejoin::client::{RejoinClient, SystemCopy, with_successor};
 use super::rejoin::protocol;
 use super::report::Report;
 use super::running::{NEEDS_OTHER_ROOTS, Running};
@@ -36,14 +36,15 @@ use waybill_ledger::organisation::{Answer, Inheritance};
 use waybill_ledger::partition::Reader;
 use waybill_ledger::roster::Roster;
 use waybill_node::backup::{LastBackup, RestoreCatchUp, RestoreState, may_have_sent};
+use waybill_node::health::some_of;
 use waybill_node::received::{self, Origin};
 use waybill_node::{data_dir, kept_files};
 use waybill_tasks::Tasks;
 use waybill_transport::Port;
+use waybill_types::Rules;
 use waybill_types::calendar::utc;
 use waybill_types::takeover::{GAP, GAP_MAX};
 use waybill_types::{Codec, LedgerId, NetworkChange, NodeEntry, NodeId, OrgId};
-use waybill_types::{Membership, Rules};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -73,6 +74,8 @@ pub struct Restore {
     pub later_nodes: Vec<NodeId>,
     /// Whether what damaged pieces held is given up.
     pub skips_damaged: bool,
+    /// Whether changes of the system ledger that only hidden members know of are given up.
+    pub loses_changes: bool,
     /// How long each step waits for other nodes.
     pub patience: Duration,
 }
@@ -119,6 +122,7 @@ impl Restore {
             "{} other organisation(s) have answered. Those without an address are not called.{failures}",
             rejoin.heard().len()
         ));
+        loss_to_system_ledger(&rejoin).into_iter().for_each(say);
         say(format!(
             "A restore would lose what only the node knows after {}. Nothing was changed.",
             utc(source.index.time_ms)
@@ -186,7 +190,7 @@ impl Restore {
         if !has_run
             && !rejoin.is_alone()
             && !rejoin.must_found_anew(&successor)
-            && rejoin.agreement().roster().count_among(&seed.system) < seed.system.quorum()
+            && rejoin.agreement().roster().count_among(&seed.system.replicas) < seed.system.replicas.quorum()
         {
             // The system ledger may have been founded anew without the end of our copy, so all of it is fetched.
             let seeding = Seeding::open(data, source.index.network).await?;
@@ -250,7 +254,7 @@ impl Restore {
         (GAP_MAX - GAP).unbounded_shr(self.later_nodes.len() as u32)
     }
 
-    pub(super) fn client(&self, source: &Source, system: Membership) -> Result<Arc<RejoinClient>, Failure> {
+    pub(super) fn client(&self, source: &Source, system: SystemCopy) -> Result<Arc<RejoinClient>, Failure> {
         Ok(Arc::new(RejoinClient::new(Root::load(&self.root)?, source.kept.clone(), source.agreement.clone(), system)))
     }
 
@@ -277,7 +281,14 @@ impl Restore {
         if rejoin.must_found_anew(successor) && !rejoin.system().has_quorum(|member| member.org == successor.org) {
             return Err(NEEDS_OTHER_ROOTS.into());
         }
-        Ok(())
+        match loss_to_system_ledger(rejoin).filter(|_| rejoin.must_found_anew(successor) && !self.loses_changes) {
+            Some(loss) => Err(format!(
+                "{loss} Nothing was changed. Use a later backup if there is one. Otherwise add --lose-changes, and repeat afterwards \
+                 every grant, revocation, hold and removal since the backup"
+            )
+            .into()),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn check_gap(&self, rules: Option<Rules>, say: Say<'_>) -> Result<(), Failure> {
@@ -398,6 +409,16 @@ async fn inherit(node: &Node, source: &Source, state: RestoreState) -> Result<Re
         }
     }
     Ok(RestoreState { first_producer_id: node.organisation().next_producer_id(), committed, ..state })
+}
+
+/// What hidden members have shown to be missing.
+fn loss_to_system_ledger(rejoin: &RejoinClient) -> Option<String> {
+    let ahead = rejoin.members_ahead();
+    let (missing, members) = (ahead.values().max()?, some_of(ahead.keys().map(OrgId::to_string).collect()));
+    Some(format!(
+        "{members} can prove that the system ledger had {missing} more change(s) than this copy. Hidden members have no copy from \
+         which to get them back."
+    ))
 }
 
 fn admits(change: &NetworkChange, node: &NodeEntry) -> bool {

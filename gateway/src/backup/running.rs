@@ -10,11 +10,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_consensus::node::{Node, Obstacle};
+use waybill_consensus::replica::executed_by;
 use waybill_ledger::genesis::Agreement;
 use waybill_node::backup::RestoreCatchUp;
 use waybill_node::health::{Monitor, Startup};
 use waybill_node::ledgers::Ledgers;
 use waybill_transport::Port;
+use waybill_types::entry::SystemChange;
 use waybill_types::{LedgerId, NodeEntry, OrgId, Takeover};
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -82,6 +84,10 @@ impl Running<'_> {
             () = admitted => {}
             failed = trying => failed?,
         }
+        // The decision itself may be among the changes that are lost.
+        if rejoin.hides_members() && !node.global().system().hides_members() && node.roster().is_core(node.org()) {
+            executed_by(self.deadline(), node.submit_change(SystemChange::HideMembers(true))?).await?;
+        }
         let mut agreement = rejoin.agreement();
         if rejoin.is_alone() {
             // No ledger tells the nodes that stay.
@@ -104,8 +110,7 @@ impl Running<'_> {
             Ok(step) => self.sign(step),
             Err(obstacle) => return Ok(Some(obstacle)),
         };
-        let lost = self.node.replica(LedgerId::SYSTEM).ok_or("the system ledger has not started")?.reader.membership();
-        if !step.lacking_consent(&lost).is_empty() {
+        if !step.lacking_consent(&self.node.system_replicas()).is_empty() {
             return Err(NEEDS_OTHER_ROOTS.into());
         }
         // Our replica may have fetched more than the global ledger has yet. The state machine rejects what it has already.

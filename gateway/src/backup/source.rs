@@ -1,5 +1,6 @@
 //! What a successor is made from: a backup as its root reads it, or what `waybill recover` has found on the node's own disk.
 
+use super::rejoin::client::SystemCopy;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -13,12 +14,12 @@ use waybill_ledger::genesis::Agreement;
 use waybill_ledger::global::GlobalLedger;
 use waybill_ledger::keyring::Keyring;
 use waybill_ledger::witness::Countersigned;
-use waybill_node::backup::{Completed, Index, Piece, REMOVAL_FILE, Signed, State};
+use waybill_node::backup::{Completed, EXTRACT_FILE, Index, Piece, REMOVAL_FILE, Signed, State};
 use waybill_node::received::Origin;
 use waybill_storage::text_file;
 use waybill_types::calendar::utc;
 use waybill_types::{Codec, NetworkChange, NodeEntry};
-use waybill_types::{LedgerId, Membership, NodeId, OrgId, Rules};
+use waybill_types::{LedgerId, NodeId, OrgId, Rules};
 
 /// The state of a node of this root's organisation.
 pub(super) struct Source {
@@ -49,8 +50,8 @@ pub(super) struct Pieces {
 
 /// What an archive has after [`Source::seed`].
 pub(super) struct Seed {
-    /// The replicas and the rules of the system ledger.
-    pub system: Membership,
+    /// The system ledger, and its rules.
+    pub system: SystemCopy,
     pub rules: Option<Rules>,
     /// The ledgers that end at a damaged piece.
     pub shortened: Vec<LedgerId>,
@@ -184,9 +185,19 @@ impl Source {
             );
         }
         let genesis = &self.agreement.genesis;
-        let system = seeding.ledger(LedgerId::SYSTEM, genesis.system_cluster(), genesis.system_membership())?;
-        let seed =
-            Seed { system: system.reader().membership().as_ref().clone(), rules: system.reader().rules(), shortened };
+        if let Some(extract) = self.state.files.get(EXTRACT_FILE).filter(|_| wanted(LedgerId::SYSTEM)) {
+            seeding.import_extract(extract)?;
+        }
+        let seed = match seeding.extract(genesis)? {
+            Some(global) => Seed { system: SystemCopy::of(&global), rules: Some(global.system().rules()), shortened },
+            None => {
+                let seeded = seeding.ledger(LedgerId::SYSTEM, genesis.system_cluster(), genesis.system_membership())?;
+                let (reader, hides_members) = (seeded.reader(), seeded.hides_members());
+                let size = reader.header(reader.executed_height())?.map_or(0, |last| last.tree_size);
+                let system = SystemCopy { replicas: reader.membership().as_ref().clone(), size, hides_members };
+                Seed { system, rules: reader.rules(), shortened }
+            }
+        };
         seeding.finish()?;
         Ok(seed)
     }

@@ -55,11 +55,17 @@ enum AccessCommand {
         /// A description of their content.
         #[arg(long)]
         description: String,
+        /// Offer them to this partner only. A hidden member sees no other offers.
+        #[arg(long, value_name = "PARTNER")]
+        to: Option<String>,
     },
     /// Withdraw an offer. Partners that have access keep it.
     Withdraw {
         /// The topics, exactly as they were offered.
         topics: String,
+        /// The partner to which they were offered.
+        #[arg(long, value_name = "PARTNER")]
+        to: Option<String>,
     },
     /// Ask a partner for access.
     Ask {
@@ -147,8 +153,8 @@ fn change(command: AccessCommand) -> Result<AccessChange, CliError> {
         AccessCommand::Revoke { partner, topics, read, write } => {
             AccessChange::Revoke { partner, topics, read: !write, write: !read }
         }
-        AccessCommand::Offer { topics, description } => AccessChange::Offer { topics, description },
-        AccessCommand::Withdraw { topics } => AccessChange::Withdraw { topics },
+        AccessCommand::Offer { topics, description, to } => AccessChange::Offer { topics, description, partner: to },
+        AccessCommand::Withdraw { topics, to } => AccessChange::Withdraw { topics, partner: to },
         AccessCommand::Ask { topics, write, purpose } => {
             let (owner, topics) = partners(topics)?;
             AccessChange::Ask { owner, topics, write, purpose }

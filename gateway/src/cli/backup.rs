@@ -71,6 +71,9 @@ pub(super) struct TakeoverArguments {
     /// Skip damaged files in the backup, and lose their content.
     #[arg(long)]
     skip_damaged: bool,
+    /// Go on although hidden members prove changes of the system ledger that no copy has, and take back those that have joined since.
+    #[arg(long)]
+    lose_changes: bool,
     /// How long each step waits for other organisations' nodes.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=604_800))]
     wait: u64,
@@ -91,6 +94,7 @@ impl TakeoverArguments {
             gap: self.gap.gap,
             later_nodes: Vec::new(),
             skips_damaged: self.skip_damaged,
+            loses_changes: self.lose_changes,
             patience: Duration::from_secs(self.wait),
         })
     }

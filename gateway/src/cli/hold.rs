@@ -41,7 +41,7 @@ struct Target {
     /// A topic of this organisation.
     #[arg(long)]
     topic: String,
-    /// The reason. It stays on the ledger, where every organisation can read it, so do not include personal data.
+    /// The reason. It stays on the ledger, where other organisations can read it, so do not include personal data.
     #[arg(long)]
     reason: String,
 }

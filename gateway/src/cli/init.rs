@@ -4,7 +4,7 @@ use super::node::organisation;
 use super::output::word;
 use super::{CliError, runtime};
 use crate::joining::{Guest, Joined, Progress};
-use crate::setup::{Listening, NodeDir, Ports};
+use crate::setup::{Beginning, Listening, NodeDir, Ports};
 use std::io::Read;
 use std::path::PathBuf;
 use waybill_consensus::wall_ms;
@@ -23,6 +23,9 @@ pub(super) struct InitArguments {
     /// The network's name. By default, the organisation's.
     #[arg(long, value_name = "NAME")]
     network: Option<String>,
+    /// Members see only you and the parties of their own topics, not each other. This cannot be undone.
+    #[arg(long)]
+    hide_members: bool,
     #[command(flatten)]
     listening: Listening,
 }
@@ -43,7 +46,9 @@ pub(super) struct JoinArguments {
 }
 
 /// Founds a network of one.
-pub(super) fn init(InitArguments { org, dir, network, listening }: InitArguments) -> Result<(), CliError> {
+pub(super) fn init(
+    InitArguments { org, dir, network, hide_members, listening }: InitArguments,
+) -> Result<(), CliError> {
     let (org, dir) = (organisation(&org)?, NodeDir::new(dir));
     let network = network.map_or(Ok(org.clone()), |name| organisation(&name))?.to_string();
     split_address(listening.address.as_deref().unwrap_or_default()).map_err(|_| {
@@ -53,11 +58,20 @@ pub(super) fn init(InitArguments { org, dir, network, listening }: InitArguments
     let founded = dir.check_unfinished().and_then(|()| {
         let _lock = NodeDir::lock_known();
         let ports = listening.choose()?;
-        dir.finish(&dir.found(&org, network.clone(), &listening, wall_ms())?, &ports, None)?;
+        dir.finish(
+            &dir.found(&org, network.clone(), &listening, wall_ms())?,
+            &ports,
+            Beginning::Founder { hides_members: hide_members },
+        )?;
         Ok(ports)
     });
     let ports = founded?;
     println!("{org} has founded the network {network}, with node 1.");
+    if hide_members {
+        println!(
+            "Its members will not see each other. Clients here name their topics in full, as in `partner.invoices`."
+        );
+    }
     tell_next(&dir, listening.address.as_deref().unwrap_or_default(), &ports);
     println!("Then invite a partner:\n  waybill invite NAME --dir {}", word(dir.path()));
     Ok(())

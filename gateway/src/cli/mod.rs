@@ -302,6 +302,8 @@ enum NetworkCommand {
     Rules(RulesArguments),
     /// Show how much each member may make the core hold or, in the core, change that.
     Limit(member_limits::Arguments),
+    /// Vote, in the core, that members no longer see each other. Lists the topics in which they still do.
+    HideMembers(network::HideArguments),
     /// Continue the partitions that lost nodes of this organisation ordered. Dismiss those nodes first.
     TakeOver(take_over::Arguments),
     /// Continue the system ledger on one node of the core, after its quorum is permanently lost.
@@ -524,6 +526,7 @@ fn execute(command: Command) -> ExitCode {
         Command::Network(NetworkCommand::Sync { genesis, force, node }) => network::sync(&genesis, force, &node),
         Command::Network(NetworkCommand::Rules(arguments)) => network::rules(&arguments),
         Command::Network(NetworkCommand::Limit(arguments)) => member_limits::run(arguments),
+        Command::Network(NetworkCommand::HideMembers(arguments)) => network::hide_members(&arguments),
         Command::Network(NetworkCommand::TakeOver(arguments)) => take_over::run(&arguments),
         Command::Init(arguments) => init::init(arguments),
         Command::Invite(arguments) => invite::run(arguments),

@@ -1,6 +1,6 @@
 //! `waybill network`: how organisations make a network together, and how others join and leave it.
 
-use super::client::{Preferred, get, get_text, post};
+use super::client::{Preferred, get, get_text, post, post_json};
 use super::error::AskError;
 use super::node::organisation;
 use super::{CliError, NodeArguments};
@@ -8,6 +8,7 @@ use crate::credentials::Root;
 use hyper::StatusCode;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use waybill_admin::http::Hiding;
 use waybill_consensus::wall_ms;
 use waybill_ledger::genesis::{Agreement, Genesis, GenesisError, load_part, parse_changes, render_changes};
 use waybill_types::NodeEntry;
@@ -173,6 +174,28 @@ pub(super) fn rules(arguments: &super::RulesArguments) -> Result<(), CliError> {
         if error.has_status(StatusCode::NOT_FOUND) { AskError::KnowsNoRules(address.to_string()).into() } else { error }
     })?;
     super::say(format_args!("{answer}"))
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct HideArguments {
+    /// Only show the votes so far, and the topics that bring members together.
+    #[arg(long)]
+    dry_run: bool,
+    /// Take this organisation's vote back, before the decision.
+    #[arg(long, conflicts_with = "dry_run")]
+    withdraw: bool,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+/// Votes that members no longer see each other.
+pub(super) fn hide_members(HideArguments { dry_run, withdraw, node }: &HideArguments) -> Result<(), CliError> {
+    let (address, runtime) = (node.address(Preferred::Trader)?, super::runtime()?);
+    let told = match dry_run {
+        true => runtime.block_on(get_text(&address, Hiding::PATH))?,
+        false => runtime.block_on(post_json(&address, Hiding::PATH, &Hiding { withdraw: *withdraw }))?,
+    };
+    super::say(format_args!("{}", told.trim_end()))
 }
 
 /// Reads an `organisation.json`, or the one in a root's directory.

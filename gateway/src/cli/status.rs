@@ -95,6 +95,12 @@ impl Report {
         let is_removed = status.problems.iter().any(|problem| problem.kind == "removed");
         let standing = match is_removed {
             true => format!("{we} has been REMOVED from the network {network}, and this node runs on alone."),
+            false if status.hides_members && place != "in the core" => {
+                format!("It is {place} of the network {network}, which hides its members from each other.")
+            }
+            false if status.hides_members => format!(
+                "It is {place} of the network {network}, which has {organisations} organisation(s) and hides its members from each other."
+            ),
             false => format!("It is {place} of the network {network}, which has {organisations} organisation(s)."),
         };
         let mut report = Report(format!(
@@ -151,7 +157,10 @@ fn safety(status: &Status, flags: &str) -> Vec<String> {
         ),
         None => format!("this node knows of no backup\n  to take one: waybill backup DEST{flags}"),
     };
-    vec![format!("the loss of one disk would cost {cost}"), backup]
+    [format!("the loss of one disk would cost {cost}"), backup]
+        .into_iter()
+        .chain(status.system_ledger.clone())
+        .collect()
 }
 
 fn age(seconds: u64) -> String {

@@ -80,7 +80,8 @@ impl ConnectorConfig {
         settings.detector = self.process.detector;
         settings.load_policy = self.process.load_policy;
         settings.payloads.cache_bytes_limit = self.cache_bytes;
-        settings.payloads.serve.connections_limit = CONNECTIONS_MAX;
+        settings.payloads.serve.connections_limit =
+            CONNECTIONS_MAX + waybill_broker::server::further_partner_connections();
         settings.payloads.serve.handed_over_bytes_limit = self.gateways_bytes;
         settings.payloads.pull.bytes_per_second_limit = self.pull_bytes_per_second;
         settings
@@ -100,7 +101,7 @@ mod tests {
     fn the_defaults_are_those_of_the_connector() {
         let none = parse("").unwrap();
         let (ours, mut defaults) = (none.settings().payloads, waybill_connector::Options::default());
-        defaults.serve.connections_limit = CONNECTIONS_MAX;
+        defaults.serve.connections_limit = CONNECTIONS_MAX + waybill_broker::server::further_partner_connections();
         assert_eq!(format!("{ours:?}"), format!("{defaults:?}"));
     }
 

@@ -56,7 +56,7 @@ use waybill_groups::group;
 use waybill_ledger::state_machine::Ordering;
 use waybill_node::listener::{Address, Listener, SecurityProtocol};
 use waybill_node::names::PlainNames;
-use waybill_node::policy::reachability::is_hidden;
+use waybill_node::policy::reachability::lacks_address;
 use waybill_types::{NodeId, OrgId};
 
 const WEEK_MS: i64 = 7 * 24 * 60 * 60 * 1000;
@@ -85,6 +85,7 @@ pub struct NodeConfig {
     default_ordering: Ordering,
     plain_names: PlainNames,
     inviter: Option<OrgId>,
+    hides_members: bool,
     permissions: Permissions,
     connections_max: usize,
     queued_requests_bytes_max: usize,
@@ -152,6 +153,7 @@ impl NodeConfig {
             "" => Ok(None),
             text => OrgId::new(text).map(Some).map_err(|error| error.to_string()),
         });
+        let hides_members = values.read("hide.members", "false", flag);
         let has_plain_names = values.is_given("plain.names.of.partners");
         let plain_names = values.read("plain.names.of.partners", "", |text| match text {
             _ if !has_plain_names => Ok(PlainNames::Unset),
@@ -199,6 +201,7 @@ impl NodeConfig {
                 default_ordering: default_ordering?,
                 plain_names: plain_names?,
                 inviter: inviter?,
+                hides_members: hides_members?,
                 permissions: Permissions {
                     super_users: super_users?,
                     anyone_shares: false,
@@ -267,8 +270,8 @@ impl NodeConfig {
             let reason = "without a connector address or connector.node, this node is a witness and creates no topics";
             warnings.extend(process.without_effect(&["default.ordering", "default.readers", "num.partitions"], reason));
         }
-        let (own, is_hidden) = (&prepared.identity.org, |org: &OrgId| is_hidden(&prepared.roster, org));
-        for org in self.default_readers.iter().filter(|org| *org != own && is_hidden(own) && is_hidden(org)) {
+        let (own, lacks_address) = (&prepared.identity.org, |org: &OrgId| lacks_address(&prepared.roster, org));
+        for org in self.default_readers.iter().filter(|org| *org != own && lacks_address(own) && lacks_address(org)) {
             let what = format!(
                 "default.readers names {org}, but it and {own} both have a node without an address that partners can dial: new \
                  topics are not shared with it"
@@ -309,7 +312,9 @@ impl NodeConfig {
 
     /// The gateway's settings.
     pub fn settings(&self, listeners: Vec<Arc<Listener>>) -> Settings {
-        let payloads = waybill_connector::Options { store: self.process.payload_store.clone(), ..Default::default() };
+        let mut payloads =
+            waybill_connector::Options { store: self.process.payload_store.clone(), ..Default::default() };
+        payloads.serve.connections_limit += waybill_broker::server::further_partner_connections();
         Settings {
             payloads,
             keeps_erased: self.process.keeps_erased.clone(),
@@ -327,6 +332,7 @@ impl NodeConfig {
             default_ordering: self.default_ordering,
             plain_names: self.plain_names.clone(),
             inviter: self.inviter.clone(),
+            hides_members: self.hides_members,
             permissions: self.permissions.clone(),
             logins: self.logins.clone(),
             connections_max: self.connections_max,

@@ -7,6 +7,7 @@ use tokio::sync::Mutex;
 use waybill_consensus::node::Node;
 use waybill_ledger::genesis::{Agreement, is_same_change};
 use waybill_tasks::blocking;
+use waybill_types::OrgId;
 
 /// After a failure to write the file.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
@@ -25,10 +26,16 @@ impl Current {
     /// Reads the system ledger if the network has changed since the last call.
     pub async fn agreement(&self) -> Result<Arc<Agreement>, String> {
         let (mut known, global) = (self.agreement.lock().await, self.node.global().clone());
-        if known.roster().revision() < global.system().roster().revision() {
+        if known.roster().revision() != global.system().roster().revision() {
             let mut next = Agreement::clone(&known);
             let read = blocking(move || {
                 let changes = global.network_changes().map_err(|error| error.to_string())?;
+                // A hidden member hears of an organisation's earlier changes when it meets it.
+                if changes.len() < next.changes().len()
+                    || !next.changes().iter().zip(&changes).all(|(ours, new)| is_same_change(ours, new))
+                {
+                    next = next.unchanged();
+                }
                 let mut new = changes.into_iter().skip(next.changes().len());
                 new.try_for_each(|change| next.propose(change)).map_err(|error| error.to_string())?;
                 Ok::<_, String>(next)
@@ -36,6 +43,20 @@ impl Current {
             *known = Arc::new(read.await?);
         }
         Ok(known.clone())
+    }
+
+    /// The same with only the changes that an organisation may know. It need not have joined.
+    pub async fn shown_to(&self, org: &OrgId) -> Result<Arc<Agreement>, String> {
+        let (global, org) = (self.node.global().clone(), org.clone());
+        if !global.system().is_hidden(&org) {
+            return self.agreement().await;
+        }
+        let founded = self.agreement.lock().await.unchanged();
+        blocking(move || {
+            let changes = global.network_changes_for(&org).map_err(|error| error.to_string())?;
+            founded.with_changes(changes).map(Arc::new).map_err(|error| error.to_string())
+        })
+        .await
     }
 
     /// Adds each change to a genesis file, until the node stops.

@@ -4,7 +4,7 @@
 
 use super::wire::{self, INVITER_BYTES_MAX};
 use crate::credentials::{CredentialsError, NodeKeys, Request, Root};
-use crate::setup::{Listening, NodeDir, Ports, SetupError};
+use crate::setup::{Beginning, Listening, NodeDir, Ports, SetupError};
 use std::convert::Infallible;
 use std::time::Duration;
 use std::{env, io};
@@ -19,6 +19,7 @@ use waybill_identity::proposal;
 use waybill_ledger::genesis::Agreement;
 use waybill_node::health::CLOCK_OFFSET_MS_MAX;
 use waybill_protocol::text::plain;
+use waybill_storage::files;
 use waybill_transport::{DialError, Route, TcpListener, TcpStream, dial};
 use waybill_types::address::{split_address, to_dial};
 use waybill_types::network::Role;
@@ -132,6 +133,9 @@ impl Guest {
                     is_waiting = true;
                 }
                 Ok(Some((_, Answer::Open { .. }))) => {}
+                // `check_unfinished` has made sure that they have never run.
+                Ok(Some((_, Answer::NumberTaken))) => files::remove_dir(&self.dir.keys())
+                    .map_err(|source| CredentialsError::File { path: self.dir.keys(), source })?,
                 Ok(Some((_, Answer::Later(reason)))) => tell(Progress::Waiting(format!("waiting: {}", plain(&reason)))),
                 Ok(Some((_, Answer::Unreachable(reason)))) => return Err(JoinError::Unreachable(plain(&reason))),
                 Ok(Some((_, Answer::Refused(reason)))) => return Err(JoinError::Refused(plain(&reason))),
@@ -251,7 +255,7 @@ impl Guest {
         let inviter = roster.members().iter().find(|member| Pin::new(network, &member.key) == self.code.pin);
         // The core is accepted anyway.
         let inviter = inviter.map(|member| &member.org).filter(|inviter| **inviter != org && !roster.is_core(inviter));
-        self.dir.finish(&agreement, &ports, inviter)?;
+        self.dir.finish(&agreement, &ports, Beginning::Guest { inviter })?;
         Ok(Joined { agreement, node, ports })
     }
 

@@ -20,7 +20,7 @@ use waybill_tasks::{Tasks, blocking};
 use waybill_transport::{Route, TcpStream, dial};
 use waybill_types::address::to_dial;
 use waybill_types::calendar::utc;
-use waybill_types::{Digest, NetworkChange, NodeEntry, NodeId, PublicKey};
+use waybill_types::{Digest, NetworkChange, NodeEntry, NodeId, OrgId, PublicKey};
 
 /// For a whole talk.
 const TALK_TIMEOUT: Duration = Duration::from_secs(45);
@@ -91,14 +91,18 @@ impl Host {
                 "this code was used at {}. If that was you, repeat the command with the same --dir. If not, tell {inviter} at once",
                 utc(at_ms)
             ),
-            Usage::Used { node, key, change, .. } => return self.outcome(node, key, change).await,
-            Usage::Unused => return self.with_agreement(|agreement| Answer::Open { agreement }).await,
+            Usage::Used { node, key, change, .. } => {
+                return self.outcome(&issued.invitation.org, node, key, change).await;
+            }
+            Usage::Unused => {
+                return self.with_agreement(&issued.invitation.org, |agreement| Answer::Open { agreement }).await;
+            }
         };
         Answer::Refused(refusal)
     }
 
     /// What has become of a guest's application. If another change has overtaken it, the guest may apply again.
-    async fn outcome(&self, node: NodeId, key: PublicKey, change: Digest) -> Answer {
+    async fn outcome(&self, guest: &OrgId, node: NodeId, key: PublicKey, change: Digest) -> Answer {
         let (proposals, ledgers) = (&self.broker.proposals, &self.broker.ledgers);
         // In this order, or a change that comes into force in between would seem to have vanished.
         let (all, roster) = (proposals.all(), ledgers.system().roster().clone());
@@ -110,7 +114,7 @@ impl Host {
             if certificate.is_none() && filed.is_some_and(|filed| filed.proposal.admission.is_some()) {
                 return Answer::Later("the certificate has not arrived from the node at which the root signed".into());
             }
-            return self.with_agreement(|agreement| Answer::Admitted { agreement, certificate }).await;
+            return self.with_agreement(guest, |agreement| Answer::Admitted { agreement, certificate }).await;
         }
         match filed {
             _ if roster.owner(node).is_some() => Answer::Refused(format!(
@@ -124,15 +128,22 @@ impl Host {
                 let pending = proposals.explain(filed);
                 Answer::Waiting { change: Box::new(pending.filed.proposal.change), waits_for: pending.waits_for }
             }
-            None => self.with_agreement(|agreement| Answer::Open { agreement }).await,
+            None => self.with_agreement(guest, |agreement| Answer::Open { agreement }).await,
         }
     }
 
-    async fn with_agreement(&self, answer: impl FnOnce(String) -> Answer) -> Answer {
+    async fn with_agreement(&self, guest: &OrgId, answer: impl FnOnce(String) -> Answer) -> Answer {
         if !self.broker.health.has_joined() {
             return Answer::Later("the inviter's node is still starting, or cannot reach the core".into());
         }
-        match self.current.agreement().await {
+        let (ledgers, hides_members) = (&self.broker.ledgers, self.broker.ledgers.system().hides_members());
+        if self.broker.settings.hides_members && !hides_members && *guest != ledgers.org {
+            return Answer::Later("the core has yet to decide that members do not see each other".into());
+        }
+        if ledgers.consensus.is_hidden() && *guest != ledgers.org {
+            return Answer::Refused("the network hides its members, so only its core invites".into());
+        }
+        match self.current.shown_to(guest).await {
             Ok(agreement) => answer(agreement.to_json()),
             Err(reason) => Answer::Later(format!("the inviter's node cannot read its ledger: {reason}")),
         }
@@ -149,9 +160,16 @@ impl Host {
         let Broker { ledgers, invitations, proposals, .. } = &*self.broker;
         let (Application::Organisation { listens, .. } | Application::Node { listens, .. }) = application;
         let roster = ledgers.system().roster().clone();
+        let key = match &application {
+            Application::Organisation { change, .. } => change.part.nodes.first().map(|node| node.key),
+            Application::Node { node, .. } => Some(node.key),
+        };
+        // First, since the other answers could tell whose key it is.
+        if key.is_some_and(|key| !has_key(&key)) {
+            return Err(Answer::Refused("the node's key is not yours".into()));
+        }
         let Fitting { node, change, admission } = self.fit(&roster, &issued.invitation, application)?;
         let at_ms = match issued.usage {
-            _ if !has_key(&node.key) => return Err(Answer::Refused("the node's key is not yours".into())),
             Usage::Used { key, .. } if key != node.key => return Err(Answer::Refused("this code is used".into())),
             Usage::Used { at_ms, .. } => at_ms,
             Usage::Unused | Usage::Withdrawn => ledgers.now_ms(),
@@ -172,7 +190,7 @@ impl Host {
             self.sign(&id, roster).await;
         }
         proposals.settled(&id, Instant::now() + SETTLE_TIMEOUT).await;
-        Ok(self.outcome(node.id, node.key, signed).await)
+        Ok(self.outcome(&node.org, node.id, node.key, signed).await)
     }
 
     /// Checks that a guest asks for exactly what it is invited to, since the root may sign it unseen.
@@ -212,6 +230,9 @@ impl Host {
                 Fitting { node, change: roster.change_with_role(part, role), admission }
             }
         };
+        if ledgers.system().hides_members() && roster.owner(fitting.node.id).is_some_and(|owner| owner != org) {
+            return Err(Answer::NumberTaken);
+        }
         match roster.check_under(ledgers.system().rules(), &fitting.change) {
             Ok(()) | Err(ChangeError::NotApproved { .. }) => Ok(fitting),
             Err(error @ ChangeError::Stale { .. }) => Err(Answer::Later(error.to_string())),

@@ -28,6 +28,29 @@ use waybill_types::{NodeId, OrgId, OrganisationNodes};
 /// who choose by hand.
 const NUMBERS: Range<u32> = 100_000..1_000_000;
 
+/// The settings of the founder of a network that hides its members.
+const HIDING: &str = "
+# Members do not see each other.
+hide.members = true
+# Partners' topics have only their full names, so that a pattern finds each of them once.
+plain.names.of.partners = []
+";
+
+/// How a node has come into its network.
+#[derive(Clone, Copy, Debug)]
+pub enum Beginning<'a> {
+    /// It has founded it.
+    Founder {
+        /// Whether members are not to see each other.
+        hides_members: bool,
+    },
+    /// It was invited.
+    Guest {
+        /// The inviter, if that is not accepted anyway.
+        inviter: Option<&'a OrgId>,
+    },
+}
+
 /// Why a directory cannot be set up or used.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
@@ -191,11 +214,11 @@ impl NodeDir {
     }
 
     /// Writes the genesis and the configuration, and remembers the directory for commands that are not given one.
-    pub fn finish(&self, agreement: &Agreement, ports: &Ports, inviter: Option<&OrgId>) -> Result<(), SetupError> {
+    pub fn finish(&self, agreement: &Agreement, ports: &Ports, beginning: Beginning<'_>) -> Result<(), SetupError> {
         self.check_genesis(agreement)?;
         agreement.save(&self.genesis())?;
         let path = self.config();
-        files::replace(&path, configuration(ports, inviter).as_bytes(), Readers::All)
+        files::replace(&path, configuration(ports, beginning).as_bytes(), Readers::All)
             .map_err(|source| CredentialsError::File { path, source })?;
         self.remember();
         Ok(())
@@ -238,9 +261,12 @@ pub fn key_command() -> Option<String> {
     std::env::var(key_file::VARIABLE).ok().map(|line| line.trim().to_owned())
 }
 
-fn configuration(Ports { peer, kafka, http, uses_proxy }: &Ports, inviter: Option<&OrgId>) -> String {
-    let inviter =
-        inviter.map_or_else(String::new, |org| format!("\n# What it shares is accepted.\ninvited.by = \"{org}\"\n"));
+fn configuration(Ports { peer, kafka, http, uses_proxy }: &Ports, beginning: Beginning<'_>) -> String {
+    let partners = match beginning {
+        Beginning::Guest { inviter: Some(org) } => format!("\n# What it shares is accepted.\ninvited.by = \"{org}\"\n"),
+        Beginning::Founder { hides_members: true } => HIDING.to_owned(),
+        Beginning::Guest { inviter: None } | Beginning::Founder { hides_members: false } => String::new(),
+    };
     let peer = match peer {
         Some(peer) => {
             format!("# Where other nodes connect. The node's address must lead here.\npeer.listener = \"{peer}\"")
@@ -275,6 +301,6 @@ super.users = "User:ANONYMOUS"
 # While the organisation's root is here, the node signs for those whom you invite.
 root.dir = "root"
 follow.genesis = true
-{inviter}{key_command}"#
+{partners}{key_command}"#
     )
 }

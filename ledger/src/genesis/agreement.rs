@@ -140,7 +140,7 @@ pub struct Agreement {
 impl Agreement {
     /// Starts with an unsigned genesis.
     pub fn new(genesis: Genesis) -> Self {
-        let roster = genesis.roster();
+        let roster = genesis.roster().allowing_gaps();
         Agreement {
             genesis,
             consents: BTreeMap::new(),
@@ -270,9 +270,16 @@ impl Agreement {
         }
         let same = self.changes.iter().zip(known).take_while(|(own, known)| is_same_change(own, known)).count();
         let own: Vec<NetworkChange> = self.changes.drain(..).skip(same).chain(self.proposed.take()).collect();
-        self.roster = self.genesis.roster();
+        self.roster = self.genesis.roster().allowing_gaps();
         known.iter().try_for_each(|change| self.propose(change.clone()))?;
         Ok(own.into_iter().filter(|change| self.propose(change.clone()).is_err()).collect())
+    }
+
+    /// The genesis with its signatures, and these changes in place of its own.
+    pub fn with_changes(&self, changes: Vec<NetworkChange>) -> Result<Self, GenesisError> {
+        let mut agreement = self.unchanged();
+        changes.into_iter().try_for_each(|change| agreement.propose(change))?;
+        Ok(agreement)
     }
 
     /// Signs the genesis or the proposed change on behalf of an organisation.

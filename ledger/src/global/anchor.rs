@@ -93,16 +93,20 @@ impl GlobalLedger {
         let mut memory = self.memory.write();
         memory.topics.extend(change.topics.into_iter().map(|known| (known.topic.id, known)));
         change.epochs.into_iter().for_each(|epoch| memory.know_epoch(epoch));
+        let has_new_state = change.system.is_some();
         if let Some(system) = change.system {
-            self.scrutiny.follow(system.rules());
+            self.scrutiny.follow(system.rules().max(memory.system.rules()));
             memory.ledgered = system;
-            memory.renew_directory();
         }
         if let Some(row) = change.ledger {
             if row.tip.ledger == LedgerId::SYSTEM && row.headers.is_none() {
                 memory.shared = memory.ledgered.clone();
             }
             memory.know_ledger(row);
+        }
+        // After the ledger's row, whose height says whether its blocks have overtaken an extract.
+        if has_new_state {
+            memory.renew_directory();
         }
         if let Some(shared) = change.shared_system {
             memory.shared = shared;
@@ -362,7 +366,13 @@ impl GlobalLedger {
         let ledger = before.ledger;
         let hashes = verified.iter().flat_map(|block| &block.leaves).map(Leaf::hash);
         stage_hashes(stage, ledger, before.tree.clone(), hashes);
-        let system = self.memory.read().ledgered.clone();
+        let memory = self.memory.read();
+        let extracted = memory.extracted().filter(|state| {
+            ledger != LedgerId::SYSTEM
+                && (state.owner_of(ledger.topic).is_some() || memory.system.is_at_home(ledger.topic))
+        });
+        let system = extracted.unwrap_or(&memory.ledgered).clone();
+        drop(memory);
         let mut replayed = (before.height > 0).then(|| system.as_ref().clone());
         let mut indexer = Indexer::new(ledger, &system, terms);
         for (block, verified) in blocks.iter().zip(verified) {

@@ -98,7 +98,7 @@ impl GlobalLedger {
         }
         let mut stage = Stage::new(&self.archive);
         // A home still lists a published topic that the system ledger has deleted, and must not make it look private again.
-        let system = memory.ledgered.clone();
+        let system = memory.newest().clone();
         for topic in home.topics().filter(|topic| !system.is_deleted(topic.id)) {
             let known = memory.home_topics.get(&topic.id);
             if known.is_none_or(|known| known.topic.partitions.len() != topic.partitions.len()) {

@@ -31,6 +31,8 @@ pub(crate) const COUNTERSIGNED: u8 = GLOBAL + 27;
 pub(super) const EXCESS: u8 = GLOBAL + 28;
 pub(super) const WRITERS: u8 = GLOBAL + 29;
 const HEARD: u8 = GLOBAL + 30;
+pub(crate) const EXTRACT_LEAF: u8 = GLOBAL + 31;
+pub(crate) const ATTESTATION: u8 = GLOBAL + 32;
 
 /// A key of the global ledger. Except for the first four kinds, a row is written once and stays unchanged until its
 /// ledger is cut.
@@ -92,6 +94,10 @@ pub(super) enum Key<'a> {
     Writers(LedgerId, u64),
     /// The erasures that others have [proved](super::deletions) after the last block here. Rewritten when more are.
     Heard(LedgerId),
+    /// A leaf of a hidden member's [extract](super::extract), with its proof.
+    ExtractLeaf(u64),
+    /// The core's word that this extract was complete, by a running number. The last may be rewritten.
+    Attestation(u64),
 }
 
 /// One organisation's evidence of one level on a ledger.
@@ -129,6 +135,7 @@ impl Key<'_> {
                 number.encode(&mut key);
             }
             Key::Excess(_, number) | Key::Writers(_, number) => number.encode(&mut key),
+            Key::ExtractLeaf(number) | Key::Attestation(number) => number.encode(&mut key),
             Key::Epoch(_, epoch) => u64::from(*epoch).encode(&mut key),
             // Offsets of batches are never negative.
             Key::Sent(_, offset) | Key::Delivered(_, _, offset) | Key::Own(_, offset) => offset.encode(&mut key),
@@ -165,6 +172,8 @@ impl Key<'_> {
             Key::Succession(ledger, _) => of(SUCCESSION, ledger),
             Key::Rewritten(ledger, offset, _) => keys::rewritten_batch(*ledger, *offset),
             Key::Heard(ledger) => of(HEARD, ledger),
+            Key::ExtractLeaf(_) => of(EXTRACT_LEAF, &LedgerId::SYSTEM),
+            Key::Attestation(_) => of(ATTESTATION, &LedgerId::SYSTEM),
             Key::Cut(ledger) => of(CUT, ledger),
             Key::Gap(ledger, _) => of(GAP, ledger),
             Key::Own(ledger, _) => of(OWN, ledger),

@@ -3,6 +3,7 @@
 //! A deleted topic's blocks may still arrive and must stay provable, but few ask for them. So its rows are only in the archive.
 
 use super::epochs::KnownEpoch;
+use super::extract::Extract;
 use super::keys::{self, Key};
 use super::own::Standpoint;
 use super::rows::{KnownTopic, LedgerRow};
@@ -28,13 +29,15 @@ pub(super) struct Memory {
     pub ledgered: Arc<SystemState>,
     /// The state after its last [shared](super::sharing) block.
     pub shared: Arc<SystemState>,
+    /// What a hidden member has in place of that ledger.
+    pub extract: Arc<Extract>,
     /// Told anew after each start, since the organisation's ledger keeps it.
     pub home: Arc<Home>,
-    /// Likewise.
+    /// Told anew after each start, as the home is.
     pub own_erasures: Arc<OwnErasures>,
     /// `None` until the node has said whose copy this is.
     pub standpoint: Option<Standpoint>,
-    /// The directory: `ledgered` with `home`.
+    /// The directory: the [newest](Self::newest) state with `home`.
     pub system: Arc<SystemState>,
     /// Counts the changes of ledgers' rows.
     pub revision: u64,
@@ -44,6 +47,16 @@ pub(super) struct Memory {
 }
 
 impl Memory {
+    /// The extract's state, if this node goes by that.
+    pub fn extracted(&self) -> Option<&Arc<SystemState>> {
+        self.extract.state_beside(self.ledgers.get(&LedgerId::SYSTEM).map_or(0, |row| row.tip.height))
+    }
+
+    /// The system ledger's state, as far as this node knows it.
+    pub fn newest(&self) -> &Arc<SystemState> {
+        self.extracted().unwrap_or(&self.ledgered)
+    }
+
     pub fn know_ledger(&mut self, row: LedgerRow) {
         self.revision += 1;
         if !self.system.is_deleted(row.tip.ledger.topic) {
@@ -63,8 +76,8 @@ impl Memory {
 
     /// Follows a change of the system ledger or the home, and forgets the topics that it has deleted.
     pub fn renew_directory(&mut self) {
-        let mut system = self.ledgered.with_home(&self.home);
-        if let Some(roster) = self.standpoint.as_ref().and_then(|it| it.alone(self.ledgered.roster())) {
+        let mut system = self.newest().with_home(&self.home);
+        if let Some(roster) = self.standpoint.as_ref().and_then(|it| it.alone(self.newest().roster())) {
             system = system.alone(roster);
         }
         for id in system.deleted_since(Some(&self.system)) {

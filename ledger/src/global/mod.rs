@@ -13,6 +13,8 @@
 //! For topics with `waybill.visibility=parties` (*parties-only* ledgers), commands carry only headers and certificates:
 //! see [`parties`].
 //!
+//! A hidden member has only an [`extract`] of the system ledger.
+//!
 //! # What is kept
 //! Blocks, certificates, each chain's tip, the hashes of the Merkle trees, and all topics including deleted ones. For
 //! receipts and audits there are indices of sends, deliveries, equivocations and reconfigurations. Each command is
@@ -28,6 +30,7 @@ mod deletions;
 mod deliveries;
 mod epochs;
 mod equivocations;
+mod extract;
 mod feed;
 mod hashes;
 pub(crate) mod keys;
@@ -42,6 +45,7 @@ mod sizes;
 mod snapshot;
 mod spans;
 mod stage;
+mod system_leaves;
 mod view;
 mod walk;
 
@@ -53,6 +57,7 @@ pub use deletions::{Deletions, DeletionsWanted, Heard};
 pub use deliveries::{Covered, SentBatch};
 pub use epochs::KnownEpoch;
 pub use equivocations::RecordedEquivocation;
+pub use extract::{CheckedListing, Completeness, EARLIER_CONTRACTS, ExtractError, Listing, ListingWanted};
 pub(crate) use news::News;
 pub use rows::KnownTopic;
 pub use snapshot::SnapshotError;
@@ -74,14 +79,11 @@ use parking_lot::{Mutex, RwLock};
 use rows::LedgerRow;
 use stage::Stage;
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use waybill_storage::archive::Archive;
 use waybill_storage::table::TableError;
-use waybill_types::entry::SystemChange;
 use waybill_types::{
-    Block, Certificate, Codec, DecodeError, Header, Height, Leaf, LedgerEntry, LedgerId, NetworkChange, NetworkId,
-    Outcome, Rules,
+    Block, Certificate, Codec, DecodeError, Header, Height, Leaf, LedgerId, NetworkChange, NetworkId, Rules,
 };
 
 /// Called with the directory after each block of the system ledger and each change of the home, and after each reconfiguration of a ledger.
@@ -149,6 +151,9 @@ pub struct GlobalLedger {
     scrutiny: Scrutiny,
     /// Held while countersignatures are merged.
     countersigning: Mutex<()>,
+    audience: Mutex<extract::Audience>,
+    /// The changes of the network in the system ledger's blocks up to a height.
+    changes: Mutex<(Height, Vec<NetworkChange>)>,
 }
 
 impl GlobalLedger {
@@ -173,6 +178,7 @@ impl GlobalLedger {
             home_topics: BTreeMap::new(),
             ledgered: system.clone(),
             shared: system.clone(),
+            extract: Arc::default(),
             home: Arc::default(),
             own_erasures: Arc::default(),
             standpoint: None,
@@ -199,6 +205,8 @@ impl GlobalLedger {
             archive,
             scrutiny: Scrutiny::new(Keyring::new(&genesis.founding())),
             countersigning: Mutex::new(()),
+            audience: Mutex::default(),
+            changes: Mutex::default(),
             genesis,
             network,
             writer: Mutex::new(()),
@@ -216,6 +224,7 @@ impl GlobalLedger {
         (memory.shared, memory.ledgered) = (shared, ledgered);
         memory.renew_directory();
         drop(memory);
+        ledger.load_extract()?;
         Ok(ledger)
     }
 
@@ -269,9 +278,10 @@ impl GlobalLedger {
     }
 
     /// A ledger's latest known height, or 0 before its first block. For a parties-only ledger the blocks may be
-    /// missing: see [`whole_height`](Self::whole_height).
+    /// missing, as may those of the system ledger at a hidden member: see [`whole_height`](Self::whole_height).
     pub fn height(&self, ledger: LedgerId) -> Height {
-        self.row(ledger).map_or(0, |row| row.height())
+        let extract = (ledger == LedgerId::SYSTEM).then(|| self.extract_in_use()).flatten();
+        extract.map_or_else(|| self.row(ledger).map_or(0, |row| row.height()), |extract| extract.height())
     }
 
     /// Every ledger that has blocks here and is not [deleted](Self::deleted_ledgers), with its height.
@@ -347,8 +357,16 @@ impl GlobalLedger {
         Stage::new(&self.archive).get(&Key::Block(ledger, height))
     }
 
-    /// The leaves of a block, in order.
-    pub fn leaves(&self, ledger: LedgerId, height: Height) -> Result<Option<Vec<waybill_types::Leaf>>, StoreError> {
+    /// The leaves of a block, in order. Of the system ledger, a hidden member has only those that concern it.
+    pub fn leaves(&self, ledger: LedgerId, height: Height) -> Result<Option<Vec<Leaf>>, StoreError> {
+        match (ledger == LedgerId::SYSTEM).then(|| self.extract_in_use()).flatten() {
+            Some(extract) if height > extract.height() => Ok(None),
+            Some(extract) => Ok(Some(extract.leaves().filter(|leaf| leaf.height == height).cloned().collect())),
+            None => self.stored_leaves(ledger, height),
+        }
+    }
+
+    fn stored_leaves(&self, ledger: LedgerId, height: Height) -> Result<Option<Vec<Leaf>>, StoreError> {
         let leaves = self.block_row(ledger, height)?.map(|row| row.leaves());
         leaves.transpose().map_err(|_| StoreError::missing(ledger, height))
     }
@@ -373,52 +391,6 @@ impl GlobalLedger {
     /// One ledger's blocks as a source of receipts.
     pub fn view(&self, ledger: LedgerId) -> LedgerView<'_> {
         LedgerView::new(self, ledger)
-    }
-
-    /// The leaves of each block of the system ledger here, in order, read as the iterator advances.
-    pub(crate) fn system_leaves(&self) -> impl Iterator<Item = Result<Vec<Leaf>, StoreError>> + '_ {
-        (1..=self.whole_height(LedgerId::SYSTEM)).map(|height| {
-            Ok(self
-                .block_row(LedgerId::SYSTEM, height)?
-                .ok_or_else(|| StoreError::missing(LedgerId::SYSTEM, height))?
-                .leaves()?)
-        })
-    }
-
-    /// Every change of the network so far, in order, with its signatures.
-    pub fn network_changes(&self) -> Result<Vec<NetworkChange>, StoreError> {
-        let mut changes = Vec::new();
-        for leaves in self.system_leaves() {
-            changes.extend(leaves?.into_iter().filter_map(|leaf| match (leaf.entry, leaf.outcome) {
-                (LedgerEntry::System(SystemChange::ChangeNetwork(change)), Outcome::Recorded) => Some(change),
-                _ => None,
-            }));
-        }
-        Ok(changes)
-    }
-
-    /// The state after an earlier block of the system ledger. It executes all blocks up to there.
-    pub fn system_at(&self, height: Height) -> Result<Arc<SystemState>, StoreError> {
-        self.replay_system(&self.system(), 1..=height)
-    }
-
-    /// The system's state after these stored blocks, given the state before them.
-    fn replay_system(
-        &self,
-        before: &Arc<SystemState>,
-        heights: RangeInclusive<Height>,
-    ) -> Result<Arc<SystemState>, StoreError> {
-        if heights.is_empty() {
-            return Ok(before.clone());
-        }
-        let mut state = (*heights.start() > 1).then(|| (**before).clone());
-        for height in heights {
-            let leaves =
-                self.leaves(LedgerId::SYSTEM, height)?.ok_or_else(|| StoreError::missing(LedgerId::SYSTEM, height))?;
-            self.scrutiny.learn(&leaves);
-            SystemState::replay(&mut state, &leaves);
-        }
-        Ok(state.map_or_else(|| before.clone(), Arc::new))
     }
 }
 

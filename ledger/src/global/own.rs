@@ -9,6 +9,7 @@ use crate::evidence::Level;
 use crate::organisation::own_erasures::OwnErasures;
 use crate::partition::{BatchEntry, InTxn};
 use crate::roster::Roster;
+use crate::scrutiny::Scrutiny;
 use crate::state_machine::ReadPermit;
 use crate::versions::Claims;
 use std::collections::BTreeMap;
@@ -30,12 +31,17 @@ pub(super) struct Standpoint {
 }
 
 impl Standpoint {
+    /// Has the keys count that our root has certified since our removal.
+    pub fn teach(&self, scrutiny: &Scrutiny) {
+        self.told.since_removal().for_each(|part| scrutiny.learn_own(part));
+    }
+
     /// The roster to go by, if the organisation has been removed while this was one of its nodes.
     pub fn alone(&self, ledgered: &Roster) -> Option<Arc<Roster>> {
         if self.told.is_alone() {
             return Some(self.told.clone());
         }
-        let newest = if ledgered.revision() >= self.told.revision() { ledgered } else { &self.told };
+        let newest = if ledgered.is_behind(&self.told) { &self.told } else { ledgered };
         newest.alone(&self.org).filter(|alone| alone.member(self.node).is_some()).map(Arc::new)
     }
 }
@@ -44,9 +50,10 @@ impl GlobalLedger {
     /// Says which node has this copy, and what it knows of the network from elsewhere. If either shows that its organisation has been
     /// removed, [`system`](Self::system) is [alone](crate::state_machine::SystemState::alone).
     pub fn stand_for(&self, org: OrgId, node: NodeId, told: Arc<Roster>) {
-        told.since_removal().for_each(|part| self.scrutiny.learn_own(part));
+        let standpoint = Standpoint { org, node, told };
+        standpoint.teach(&self.scrutiny);
         let mut memory = self.memory.write();
-        memory.standpoint = Some(Standpoint { org, node, told });
+        memory.standpoint = Some(standpoint);
         memory.renew_directory();
         drop(memory);
         self.notify();

@@ -12,6 +12,7 @@ use super::stage::{Stage, stored};
 use super::{CutError, GlobalLedger, StoreError};
 use crate::epochs::{Term, Terms};
 use crate::partition::ChainEnd;
+use crate::state_machine::SystemState;
 use crate::state_machine::Visibility;
 use waybill_types::{Certificate, Height, LedgerId};
 
@@ -35,7 +36,7 @@ impl GlobalLedger {
     /// The command that shares what follows a height. `None` if there is nothing, if we lack it, or if the other nodes do not know the
     /// ledger yet.
     pub fn next_command(&self, ledger: LedgerId, after: Height) -> Result<Option<Command>, CutError> {
-        let Some((row, terms)) = self.known_to_all(ledger) else { return Ok(None) };
+        let Some((row, terms)) = self.known_to_core(ledger) else { return Ok(None) };
         let is_for_all = self.visibility(ledger) == Visibility::Network;
         if is_for_all && after < row.cut.height {
             return Ok(self.cut_of(ledger)?.map(|cut| Command::Skip(Box::new(Skip { ledger, cut }))));
@@ -93,11 +94,20 @@ impl GlobalLedger {
 
     /// At a member: notes that the core has taken a command of ours, and has its ledger up to a height.
     pub fn note_taken(&self, command: Command, height: Height) -> Result<(), StoreError> {
-        if !matches!(command, Command::Succession(_)) {
-            return self.note_shared(command.ledger(), height);
-        }
+        let Command::Succession(succession) = &command else { return self.note_shared(command.ledger(), height) };
         let _one_at_a_time = self.writer.lock();
-        self.apply_decoded(None, Some(command)).map(drop)
+        let Some((row, terms)) = self.known_to_core(succession.ledger) else { return Ok(()) };
+        let (mut stage, mut change) = (Stage::new(&self.archive), Change::default());
+        if self.succeed(succession, (&row, &terms), &mut stage, &mut change)?.is_ok() {
+            self.commit_locally(row, stage, change);
+        }
+        Ok(())
+    }
+
+    /// Like [`known_to_all`](Self::known_to_all). At a hidden member, if its extract has the ledger.
+    fn known_to_core(&self, ledger: LedgerId) -> Option<(LedgerRow, Terms)> {
+        let Some(system) = self.memory.read().extracted().cloned() else { return self.known_to_all(ledger) };
+        has_ledger(&system, ledger).then(|| self.known(ledger)).flatten()
     }
 
     /// Like [`known`](Self::known), if the shared part of the system ledger has the ledger.
@@ -107,9 +117,7 @@ impl GlobalLedger {
 
     pub(super) fn is_known_to_all(&self, ledger: LedgerId) -> bool {
         let system = self.memory.read().shared.clone();
-        ledger == LedgerId::SYSTEM
-            || system.is_deleted(ledger.topic)
-            || system.topic(ledger.topic).is_some_and(|topic| (ledger.partition as usize) < topic.partitions.len())
+        ledger == LedgerId::SYSTEM || has_ledger(&system, ledger)
     }
 
     /// The newest epoch of a ledger that all nodes know.
@@ -128,4 +136,10 @@ impl GlobalLedger {
         let told = told.and_then(|told| terms.of(told.membership.epoch.min(next.membership.epoch)));
         Ok(told.unwrap_or(terms.at(0)))
     }
+}
+
+/// Whether a partition is on the system ledger, or its topic was.
+fn has_ledger(system: &SystemState, ledger: LedgerId) -> bool {
+    system.is_deleted(ledger.topic)
+        || system.topic(ledger.topic).is_some_and(|topic| (ledger.partition as usize) < topic.partitions.len())
 }

@@ -112,8 +112,11 @@ impl<'a> LedgerView<'a> {
         index < self.global.cut_at(self.ledger).tree_size
     }
 
-    /// The proof for a leaf before the cut that ended an epoch.
-    fn epoch_end(&self, index: u64) -> Result<Option<Proved>, StoreError> {
+    /// The proof that is kept with a leaf whose block is not here: one of an extract, or one before the cut that ended an epoch.
+    fn kept_proof(&self, index: u64) -> Result<Option<Proved>, StoreError> {
+        if let Some(extract) = self.global.extract_in_use().filter(|_| self.ledger == LedgerId::SYSTEM) {
+            return Ok(extract.proved(index).cloned());
+        }
         let cut = if self.is_cut_off(index) { self.global.cut_of(self.ledger)? } else { None };
         Ok(cut.and_then(|cut| cut.epoch_ends.into_iter().find(|end| end.index == index)))
     }
@@ -136,8 +139,8 @@ impl LedgerSource for LedgerView<'_> {
     }
 
     fn signed_leaf(&self, index: u64) -> Result<Option<SignedLeaf>, SourceError> {
-        if let Some(end) = self.epoch_end(index)? {
-            return Ok(Some(end.signed));
+        if let Some(kept) = self.kept_proof(index)? {
+            return Ok(Some(kept.signed));
         }
         // Try the block first: an excerpt is written before its block is removed.
         if let Some((_, height)) = self.block_of_leaf(index)?
@@ -150,22 +153,24 @@ impl LedgerSource for LedgerView<'_> {
     }
 
     fn inclusion(&self, index: u64, tree_size: u64) -> Result<Option<Vec<Digest>>, SourceError> {
+        if let Some(kept) = self.kept_proof(index)? {
+            return Ok((kept.certificate.checkpoint.tree_size == tree_size).then_some(kept.path));
+        }
         if self.global.head(self.ledger).is_none_or(|tip| tree_size > tip.tree.size()) {
             return Ok(None);
-        }
-        if let Some(end) = self.epoch_end(index)? {
-            return Ok((end.certificate.checkpoint.tree_size == tree_size).then_some(end.path));
         }
         let stage = Stage::new(&self.global.archive);
         Ok(inclusion_path(&self.tiles(&stage, index)?, index, tree_size)?)
     }
 
     fn certificate_covering(&self, index: u64) -> Result<Option<Certificate>, SourceError> {
+        if let Some(kept) = self.kept_proof(index)? {
+            return Ok(Some(kept.certificate));
+        }
         if self.is_cut_off(index) {
-            return Ok(match (self.epoch_end(index)?, self.gap_after(index)?) {
-                (Some(end), _) => Some(end.certificate),
-                (None, Some(gap)) => gap.before.filter(|before| before.checkpoint.tree_size > index),
-                (None, None) => self.global.cut_of(self.ledger)?.map(|cut| cut.certificate),
+            return Ok(match self.gap_after(index)? {
+                Some(gap) => gap.before.filter(|before| before.checkpoint.tree_size > index),
+                None => self.global.cut_of(self.ledger)?.map(|cut| cut.certificate),
             });
         }
         let Some((_, height)) = self.block_of_leaf(index)? else { return Ok(None) };
@@ -178,7 +183,7 @@ impl LedgerSource for LedgerView<'_> {
     }
 
     fn best_covering(&self, index: u64) -> Result<Option<Countersigned>, SourceError> {
-        if self.epoch_end(index)?.is_none()
+        if self.kept_proof(index)?.is_none()
             && let Some(height) = self.height_of(index)?
             && let Some(found) = self.global.countersigned_from(self.ledger, height, index)?
         {

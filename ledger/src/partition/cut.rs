@@ -190,7 +190,7 @@ impl Proved {
     }
 
     /// Checks the origin's signature. Receipts include it, but the leaf's hash does not cover it.
-    fn is_signed_by(&self, replicas: &Membership) -> bool {
+    pub(crate) fn is_signed_by(&self, replicas: &Membership) -> bool {
         let Some((signature, branch)) = self.signed.signed.clone() else { return false };
         let proof =
             Proof { leaf: self.signed.leaf.to_bytes(), signature, branch, index: self.index, path: self.path.clone() };

@@ -25,7 +25,7 @@ impl Departure {
     pub fn find(founders: Roster, org: &OrgId, changes: &[NetworkChange]) -> Option<Self> {
         let removes = |change: &NetworkChange| change.part.org.id == *org && change.part.nodes.is_empty();
         let (until_removal, later) = changes.split_at(changes.iter().rposition(removes)? + 1);
-        let mut network = founders;
+        let mut network = founders.allowing_gaps();
         if !until_removal.iter().all(|change| network.try_apply(change)) {
             return None;
         }

@@ -42,6 +42,7 @@ impl SystemState {
         recorded
             .or_else(|| self.roster().is_core(owner).then_some(Response::Core))
             .or_else(|| (!self.needs_acceptance()).then_some(Response::Earlier))
+            .or_else(|| self.may_be_unseen(receiver, owner).then_some(Response::Accepted))
     }
 
     /// The same for one topic, by its owner's name for it.
@@ -65,6 +66,12 @@ impl SystemState {
                 && self.response_to_topic(receiver, &topic.owner, &topic.name).is_none()
                 && self.roster().part(&topic.owner).is_some()
         })
+    }
+
+    /// Whether this is a hidden member's state, and the response is between two others. An entry that does not concern the member may
+    /// have implied it. The partitions' configurations have only those that accept.
+    fn may_be_unseen(&self, receiver: &OrgId, owner: &OrgId) -> bool {
+        self.roster().viewer().is_some_and(|member| member != receiver && member != owner)
     }
 
     pub(super) fn needs_acceptance(&self) -> bool {
@@ -205,7 +212,9 @@ impl SystemState {
     }
 
     fn renew_grants(&mut self, receiver: &OrgId, owner: &OrgId) {
-        self.renew_policies(|_, topic| topic.owner == *owner && topic.grantees().any(|org| org == receiver));
+        self.renew_policies(
+            self.topics_where(|topic| topic.owner == *owner && topic.grantees().any(|org| org == receiver)),
+        );
     }
 }
 

@@ -5,7 +5,6 @@
 //! is empty it is left out of the state root, so the root is the same as under rules 0.1.
 
 use super::partner_holds::PartnerHolds;
-use super::rights::ORGANISATIONS_MAX;
 use super::topic::Topic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,18 +14,42 @@ use waybill_types::access::{
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::digest::Hasher;
 use waybill_types::entry::Policy;
-use waybill_types::{Digest, Height, OrgId, Rejection, TopicId, codec_struct};
+use waybill_types::{Digest, Height, OrgId, Rejection, Rules, TopicId, codec_struct};
 
 /// How many grants one organisation can have.
-pub const GRANTS_MAX: usize = 10_000;
-/// How many of those grants can be patterns. Each pattern is matched against all of the organisation's topics.
-pub const PARTNER_PATTERNS_MAX: usize = 250;
+pub(super) fn grants_max(rules: Rules) -> usize {
+    if rules.fit_large_networks() { 50_000 } else { 10_000 }
+}
+
+/// How many of those grants can be patterns.
+pub(super) fn patterns_max(rules: Rules) -> usize {
+    if rules.fit_large_networks() { 20_000 } else { 250 }
+}
+
 /// The maximum total size of the changed settings of one organisation's topics.
 pub const CHANGED_SETTINGS_BYTES_MAX: usize = 4 << 20;
 /// How many offers one organisation can make, and how many requests it can have open.
 pub const OFFERS_MAX: usize = 1_000;
+/// How many offers with an addressee one organisation can make.
+const ADDRESSED_OFFERS_MAX: usize = 10_000;
 /// The longest description, purpose or reason, in bytes.
 pub const EXPLANATION_BYTES_MAX: usize = 4096;
+
+/// Each partner's operations, and when they end in milliseconds since 1970, if they do.
+pub(super) type Allowed = BTreeMap<(OrgId, PartnerOperation), Option<u64>>;
+
+/// Topics that others may ask for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Offer<'a> {
+    /// Who offers them.
+    pub owner: &'a OrgId,
+    /// The topics.
+    pub topics: &'a TopicPattern,
+    /// What they have.
+    pub description: &'a String,
+    /// The only organisation that may ask, if there is one.
+    pub to: Option<&'a OrgId>,
+}
 
 /// A request that an owner has not approved.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +83,8 @@ pub(super) struct Access {
     /// Derived: the size of `settings`, by owner.
     settings_bytes: BTreeMap<OrgId, usize>,
     offers: BTreeMap<(OrgId, TopicPattern), String>,
+    /// By owner and addressee.
+    addressed_offers: BTreeMap<((OrgId, OrgId), TopicPattern), String>,
     /// Keyed by the requesting organisation.
     requests: BTreeMap<(OrgId, AccessRequest), Request>,
     partner_holds: PartnerHolds,
@@ -73,8 +98,16 @@ impl Access {
         self.grants.get(owner).into_iter().flatten().map(|(grant, height)| (grant, *height))
     }
 
-    pub fn offers(&self) -> impl Iterator<Item = (&OrgId, &TopicPattern, &str)> {
-        self.offers.iter().map(|((owner, topics), description)| (owner, topics, description.as_str()))
+    pub fn offers(&self) -> impl Iterator<Item = Offer<'_>> {
+        let open =
+            self.offers.iter().map(|((owner, topics), description)| Offer { owner, topics, description, to: None });
+        let addressed = self.addressed_offers.iter();
+        open.chain(addressed.map(|(((owner, to), topics), description)| Offer {
+            owner,
+            topics,
+            description,
+            to: Some(to),
+        }))
     }
 
     pub fn requests(&self) -> impl Iterator<Item = (&OrgId, &AccessRequest, &Request)> {
@@ -94,34 +127,30 @@ impl Access {
         self.grants.contains_key(owner)
     }
 
-    /// An owner's grants that match a topic: those that name it, found by lookup, and matching patterns.
+    /// An owner's grants that match a topic: those that name it, and then the patterns.
     pub fn grants_about<'a>(&'a self, owner: &OrgId, name: &'a str) -> impl Iterator<Item = (&'a Grant, Height)> {
         let grants = self.grants.get(owner);
-        let first = Grant {
-            topics: TopicPattern::Literal(name.to_owned()),
-            partner: None,
-            operation: PartnerOperation::Read,
-            allow: false,
-            until_ms: None,
+        let has_prefixes = |grants: &&BTreeMap<Grant, Height>| {
+            grants.last_key_value().is_some_and(|(last, _)| matches!(last.topics, TopicPattern::Prefixed(_)))
         };
-        let own = grants.into_iter().flat_map(move |grants| grants.range(first.clone()..));
-        let own = own.take_while(move |(grant, _)| matches!(&grant.topics, TopicPattern::Literal(own) if own == name));
-        own.chain(self.patterns(owner).filter(|(grant, _)| grant.topics.matches(name)))
-            .map(|(grant, height)| (grant, *height))
+        let with_prefixes = grants.filter(has_prefixes).is_some();
+        let of_pattern = move |topics: TopicPattern| {
+            let first =
+                Grant { topics, partner: None, operation: PartnerOperation::Read, allow: false, until_ms: None };
+            let from = grants.map(|grants| grants.range(&first..)).into_iter().flatten();
+            from.take_while(move |(grant, _)| grant.topics == first.topics)
+        };
+        let patterns = patterns_matching(name);
+        let patterns = patterns.take_while(move |topics| with_prefixes || matches!(topics, TopicPattern::Literal(_)));
+        patterns.flat_map(of_pattern).map(|(grant, height)| (grant, *height))
     }
 
-    /// An owner's grants that can match several topics.
-    fn patterns(&self, owner: &OrgId) -> impl Iterator<Item = (&Grant, &Height)> {
-        let grants = self.grants.get(owner);
-        let from =
-            |topics| Grant { topics, partner: None, operation: PartnerOperation::Read, allow: false, until_ms: None };
-        let all = from(TopicPattern::Literal(TopicPattern::ALL.to_owned()));
-        let prefixed = from(TopicPattern::Prefixed(String::new()));
-        let all = grants
-            .into_iter()
-            .flat_map(move |grants| grants.range(all.clone()..))
-            .take_while(|(grant, _)| is_all(grant));
-        all.chain(grants.into_iter().flat_map(move |grants| grants.range(prefixed.clone()..)))
+    /// The topics of each owner that its grants for an organisation select, including those for every organisation.
+    pub fn granted_to<'a>(&'a self, org: &'a OrgId) -> impl Iterator<Item = (&'a OrgId, &'a TopicPattern)> {
+        self.grants.iter().flat_map(move |(owner, grants)| {
+            let for_it = grants.keys().filter(move |grant| grant.partner.as_ref().is_none_or(|partner| partner == org));
+            for_it.map(move |grant| (owner, &grant.topics))
+        })
     }
 
     /// The partners that a topic was created with, and whose initial access has not been withdrawn.
@@ -136,45 +165,71 @@ impl Access {
         })
     }
 
-    /// Computes the topic's current policy for these organisations and stores it in `topic`.
-    pub fn apply<'a>(&self, topic: &mut Topic, organisations: impl Iterator<Item = &'a OrgId>) {
-        let settings = self.settings.get(&topic.id);
-        let mut allowed: BTreeMap<(OrgId, PartnerOperation), Option<u64>> =
+    /// Who may do what with a topic under these grants about it, and until when. A grant counts for a partner that it names if that
+    /// `is_there`, and one for every organisation counts for those in `everyone`.
+    pub fn allowed<'a>(
+        &self,
+        topic: &Topic,
+        grants: impl Iterator<Item = &'a Grant>,
+        is_there: impl Fn(&OrgId) -> bool,
+        everyone: impl Iterator<Item = &'a OrgId>,
+    ) -> Allowed {
+        let mut allowed: Allowed =
             self.first_partners(topic).map(|(org, operation)| ((org.clone(), operation), None)).collect();
-        // Combine the grants per partner, with `None` for grants about everyone. Denied access ends up without an entry.
-        let mut by_partner: BTreeMap<(Option<&OrgId>, PartnerOperation), Decision> = BTreeMap::new();
-        for (grant, _) in self.grants_about(&topic.owner, &topic.name) {
-            let decision = by_partner.entry((grant.partner.as_ref(), grant.operation)).or_default();
-            decision.add(grant);
-        }
-        if !by_partner.is_empty() {
-            for org in organisations.filter(|org| **org != topic.owner) {
-                for operation in [PartnerOperation::Read, PartnerOperation::Write] {
-                    let of_all = by_partner.get(&(None, operation)).copied().unwrap_or_default();
-                    let own = by_partner.get(&(Some(org), operation)).copied().unwrap_or_default();
-                    let decision = own.or(of_all);
-                    let key = (org.clone(), operation);
-                    match decision {
-                        Decision { denied: true, .. } => drop(allowed.remove(&key)),
-                        Decision { until_ms: Some(until_ms), .. } => {
-                            let first = allowed.get(&key).copied();
-                            allowed.insert(key, first.map_or(until_ms, |first| latest(first, until_ms)));
-                        }
-                        Decision { until_ms: None, .. } => {}
-                    }
+        let mut by_partner: BTreeMap<(&OrgId, PartnerOperation), Decision> = BTreeMap::new();
+        let mut of_all: BTreeMap<PartnerOperation, Decision> = BTreeMap::new();
+        for grant in grants {
+            match &grant.partner {
+                Some(partner) if is_there(partner) => {
+                    by_partner.entry((partner, grant.operation)).or_default().add(grant)
                 }
+                Some(_) => {}
+                None => of_all.entry(grant.operation).or_default().add(grant),
             }
         }
+        if !of_all.is_empty() {
+            for org in everyone {
+                for (operation, decision) in &of_all {
+                    let own = by_partner.entry((org, *operation)).or_default();
+                    *own = own.or(*decision);
+                }
+            }
+            // A denial for every organisation also reaches those that a grant for all would not.
+            let is_denied = |operation| of_all.get(&operation).is_some_and(|decision| decision.denied);
+            by_partner.iter_mut().for_each(|((_, operation), own)| own.denied |= is_denied(*operation));
+            allowed.retain(|(org, operation), _| !is_denied(*operation) || *org == topic.owner || !is_there(org));
+        }
+        for ((org, operation), decision) in by_partner.into_iter().filter(|((org, _), _)| **org != topic.owner) {
+            let key = (org.clone(), operation);
+            match decision {
+                Decision { denied: true, .. } => drop(allowed.remove(&key)),
+                Decision { until_ms: Some(until_ms), .. } => {
+                    let first = allowed.get(&key).copied();
+                    allowed.insert(key, first.map_or(until_ms, |first| latest(first, until_ms)));
+                }
+                Decision { until_ms: None, .. } => {}
+            }
+        }
+        allowed
+    }
+
+    /// A topic's current settings.
+    pub fn settings_of<'a>(&'a self, topic: &'a Topic) -> &'a [(String, String)] {
+        self.settings.get(&topic.id).unwrap_or(&topic.created_with.settings)
+    }
+
+    /// Gives a topic its current settings and holds, and the partners that are allowed.
+    pub fn apply(&self, topic: &mut Topic, allowed: Allowed) {
         let of = |operation: PartnerOperation, first: &[OrgId]| -> Vec<OrgId> {
             let is_allowed = |org: &&OrgId| allowed.contains_key(&((*org).clone(), operation));
             let later = allowed.keys().filter(|(org, of)| *of == operation && !first.contains(org));
-            first.iter().filter(is_allowed).chain(later.map(|(org, _)| org)).take(ORGANISATIONS_MAX).cloned().collect()
+            first.iter().filter(is_allowed).chain(later.map(|(org, _)| org)).cloned().collect()
         };
         let first = &topic.created_with;
         let policy = Policy {
             readers: of(PartnerOperation::Read, &first.readers),
             writers: of(PartnerOperation::Write, &first.writers),
-            settings: settings.unwrap_or(&first.settings).clone(),
+            settings: self.settings_of(topic).to_vec(),
         };
         topic.policy = if policy == **first { first.clone() } else { Arc::new(policy) };
         topic.partner_holds = Arc::new(self.partner_holds.of(topic).cloned().unwrap_or_default());
@@ -195,6 +250,7 @@ impl Access {
         &self,
         owner: &OrgId,
         change: &AlterAccess,
+        rules: Rules,
         is_known: impl Fn(&OrgId) -> bool,
     ) -> Result<(), Rejection> {
         let is_valid = |grant: &Grant| {
@@ -203,11 +259,11 @@ impl Access {
         };
         let count = self.grants.get(owner).map_or(0, BTreeMap::len) + change.added.len();
         let is_pattern = |grant: &&Grant| is_all(grant) || matches!(grant.topics, TopicPattern::Prefixed(_));
-        let patterns = self.patterns(owner).count() + change.added.iter().filter(is_pattern).count();
+        let patterns = self.grants(owner).map(|(grant, _)| grant).chain(&change.added).filter(is_pattern).count();
         let valid = change.added.iter().all(is_valid)
-            && patterns <= PARTNER_PATTERNS_MAX
-            && count <= GRANTS_MAX
-            && change.removed.len() <= GRANTS_MAX
+            && patterns <= patterns_max(rules)
+            && count <= grants_max(rules)
+            && change.removed.len() <= grants_max(rules)
             && change.added.len() + change.removed.len() > 0;
         if valid { Ok(()) } else { Err(Rejection::Invalid) }
     }
@@ -298,35 +354,43 @@ impl Access {
         }
     }
 
-    pub fn check_offer(&self, owner: &OrgId, offer: &OfferTopics) -> Result<(), Rejection> {
-        let count = self.offers.keys().filter(|(offering, _)| offering == owner).count();
-        let key = (owner.clone(), offer.topics.clone());
-        match &offer.description {
-            None if self.offers.contains_key(&key) => Ok(()),
-            Some(description)
-                if is_pattern(&offer.topics) && description.len() <= EXPLANATION_BYTES_MAX && count < OFFERS_MAX =>
-            {
-                Ok(())
+    pub fn check_offer(&self, owner: &OrgId, to: Option<&OrgId>, offer: &OfferTopics) -> Result<(), Rejection> {
+        let mut alike = self.offers().filter(|other| other.owner == owner && other.to.is_some() == to.is_some());
+        let is_valid = match &offer.description {
+            None => alike.any(|other| other.to == to && *other.topics == offer.topics),
+            Some(description) => {
+                is_pattern(&offer.topics)
+                    && description.len() <= EXPLANATION_BYTES_MAX
+                    && alike.count() < if to.is_some() { ADDRESSED_OFFERS_MAX } else { OFFERS_MAX }
             }
-            _ => Err(Rejection::Invalid),
-        }
+        };
+        if is_valid { Ok(()) } else { Err(Rejection::Invalid) }
     }
 
-    pub fn offer(&mut self, owner: &OrgId, offer: &OfferTopics) {
-        let key = (owner.clone(), offer.topics.clone());
-        match &offer.description {
-            Some(description) => self.offers.insert(key, description.clone()),
-            None => self.offers.remove(&key),
-        };
+    pub fn offer(&mut self, owner: &OrgId, to: Option<&OrgId>, offer: &OfferTopics) {
+        fn set<K: Ord>(offers: &mut BTreeMap<K, String>, key: K, description: Option<String>) {
+            match description {
+                Some(description) => offers.insert(key, description),
+                None => offers.remove(&key),
+            };
+        }
+        let OfferTopics { topics, description } = offer.clone();
+        match to {
+            Some(to) => set(&mut self.addressed_offers, ((owner.clone(), to.clone()), topics), description),
+            None => set(&mut self.offers, (owner.clone(), topics), description),
+        }
         self.digest = None;
     }
 
-    pub fn check_ask(&self, partner: &OrgId, ask: &AskAccess) -> Result<(), Rejection> {
+    /// Only offered topics can be requested. With `needs_addressed`, the offer must name the partner.
+    pub fn check_ask(&self, partner: &OrgId, ask: &AskAccess, needs_addressed: bool) -> Result<(), Rejection> {
         let count = self.requests.keys().filter(|(asking, _)| asking == partner).count();
         let key = (partner.clone(), ask.request.clone());
-        // Only topics that the owner has offered can be requested.
-        let mut offers = self.offers.keys().filter(|(owner, _)| *owner == ask.request.owner);
-        let is_offered = offers.any(|(_, topics)| topics.covers(&ask.request.topics));
+        let is_offered = self.offers().any(|offer| {
+            *offer.owner == ask.request.owner
+                && offer.to.map_or(!needs_addressed, |to| to == partner)
+                && offer.topics.covers(&ask.request.topics)
+        });
         match &ask.purpose {
             None if self.requests.contains_key(&key) => Ok(()),
             Some(purpose)
@@ -368,6 +432,7 @@ impl Access {
             && self.withdrawn.is_empty()
             && self.settings.is_empty()
             && self.offers.is_empty()
+            && self.addressed_offers.is_empty()
             && self.requests.is_empty()
             && self.partner_holds.is_empty()
     }
@@ -388,6 +453,7 @@ impl PartialEq for Access {
             && self.withdrawn == other.withdrawn
             && self.settings == other.settings
             && self.offers == other.offers
+            && self.addressed_offers == other.addressed_offers
             && self.requests == other.requests
             && self.partner_holds == other.partner_holds
     }
@@ -418,6 +484,14 @@ impl Decision {
 /// The later of two expiry times, where `None` means never.
 fn latest(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.zip(other).map(|(one, other)| one.max(other))
+}
+
+/// Every pattern that matches a topic's name: the name itself, `*`, and then its prefixes from the shortest on.
+pub(crate) fn patterns_matching(name: &str) -> impl Iterator<Item = TopicPattern> {
+    let literals = [name, TopicPattern::ALL].into_iter().skip(usize::from(name == TopicPattern::ALL));
+    let prefixes = (0..=name.len()).filter_map(|length| name.get(..length));
+    let literals = literals.map(|text| TopicPattern::Literal(text.to_owned()));
+    literals.chain(prefixes.map(|prefix| TopicPattern::Prefixed(prefix.to_owned())))
 }
 
 fn is_all(grant: &Grant) -> bool {
@@ -457,11 +531,14 @@ fn is_pattern(topics: &TopicPattern) -> bool {
 
 /// Set in the number of owners with grants where holds on partners follow the rest.
 const PARTNER_HOLDS_FOLLOW: u32 = 0x8000_0000;
+/// The same for offers with an addressee, which come last.
+const ADDRESSED_OFFERS_FOLLOW: u32 = 0x4000_0000;
 
 impl Codec for Access {
     fn encode(&self, out: &mut Vec<u8>) {
         let mark = if self.partner_holds.is_empty() { 0 } else { PARTNER_HOLDS_FOLLOW };
-        (self.grants.len() as u32 | mark).encode(out);
+        let offers_mark = if self.addressed_offers.is_empty() { 0 } else { ADDRESSED_OFFERS_FOLLOW };
+        (self.grants.len() as u32 | mark | offers_mark).encode(out);
         for (owner, grants) in &self.grants {
             owner.encode(out);
             grants.encode(out);
@@ -473,11 +550,14 @@ impl Codec for Access {
         if mark != 0 {
             self.partner_holds.encode(out);
         }
+        if offers_mark != 0 {
+            self.addressed_offers.encode(out);
+        }
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let mut access = Access::default();
         let owners = u32::decode(input)?;
-        for _ in 0..owners & !PARTNER_HOLDS_FOLLOW {
+        for _ in 0..owners & !(PARTNER_HOLDS_FOLLOW | ADDRESSED_OFFERS_FOLLOW) {
             let (owner, grants) = (OrgId::decode(input)?, BTreeMap::decode(input)?);
             if grants.is_empty() || access.grants.last_key_value().is_some_and(|(last, _)| *last >= owner) {
                 return Err(DecodeError::Invalid("owners are not in ascending order"));
@@ -490,6 +570,12 @@ impl Codec for Access {
         access.requests = Codec::decode(input)?;
         if owners & PARTNER_HOLDS_FOLLOW != 0 {
             access.partner_holds = PartnerHolds::decode(input)?;
+        }
+        if owners & ADDRESSED_OFFERS_FOLLOW != 0 {
+            access.addressed_offers = Codec::decode(input)?;
+            if access.addressed_offers.is_empty() {
+                return Err(DecodeError::Invalid("an empty list of addressed offers must be left out"));
+            }
         }
         Ok(access)
     }

@@ -136,7 +136,7 @@ impl SystemState {
             return self.described_topic(topic).is_some_and(|described| !described.is_at_home());
         }
         topic.grantees().next().is_some()
-            || self.offers().any(|(owner, topics, _)| *owner == topic.owner && topics.matches(&topic.name))
+            || self.offers().any(|offer| *offer.owner == topic.owner && offer.topics.matches(&topic.name))
             || self.access.has_grants(&topic.owner) && self.as_granted(topic.clone()).grantees().next().is_some()
     }
 }

@@ -680,7 +680,7 @@ impl Exchange {
         }
         let is_of_this_ledger =
             (config.ledger, &config.topic, config.rules) == (self.config.ledger, &self.config.topic, self.config.rules);
-        if !is_of_this_ledger || config.has_files != self.config.has_files || !well_formed(config) {
+        if !is_of_this_ledger || config.has_files != self.config.has_files || !well_formed(config, self.rules) {
             return Err(Rejection::Invalid);
         }
         if self.config.version.checked_add(1) != Some(config.version) {

@@ -232,6 +232,7 @@ impl SystemState {
             SystemChange::AlterAccess(change) if change.removed.is_empty() => Purpose::Adds { partitions: 0 },
             SystemChange::InstallContract(_) => Purpose::Adds { partitions: 0 },
             SystemChange::OfferTopics(offer) => adds_if(offer.description.is_some()),
+            SystemChange::OfferTo(addressed) => adds_if(addressed.offer.description.is_some()),
             SystemChange::AskAccess(ask) => adds_if(ask.purpose.is_some()),
             _ => Purpose::LooksAfter,
         }

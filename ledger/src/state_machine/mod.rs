@@ -25,6 +25,7 @@ mod epochs;
 mod erasures;
 mod evidence;
 pub mod exchange;
+mod hiding;
 pub mod home;
 mod member_limits;
 mod modules;
@@ -54,7 +55,8 @@ mod unaccepted;
 mod uploads;
 
 pub use acceptance::TOPIC_RESPONSES_MAX;
-pub use access::{EXPLANATION_BYTES_MAX, GRANTS_MAX, Request};
+pub(crate) use access::patterns_matching;
+pub use access::{EXPLANATION_BYTES_MAX, Offer, Request};
 pub use admissions::Submitters;
 pub use cards::CARDS_PER_ORGANISATION_MAX;
 pub(crate) use custom::Custom;
@@ -64,6 +66,7 @@ pub use erasures::{ERASURES_MAX, Erasure, Erasures};
 pub use exchange::{
     BATCHES_PER_REWRITE_MAX, ERASE_REASON_BYTES_MAX, Exchange, Involved, RECORDS_PER_BATCH_MAX, TIMESTAMP_AFTER_MAX_MS,
 };
+pub use hiding::{MEMBERS, Meeting, allows_meeting};
 pub use member_limits::Usage;
 pub use modules::{MODULE_BYTES_PER_ORGANISATION_MAX, Modules};
 pub use notice::{Notice, NoticeKind};
@@ -186,7 +189,7 @@ impl StateMachine {
         if config.version != 1 {
             return Err(BeginError::NotTheFirst);
         }
-        if !rights::well_formed(&config) {
+        if !rights::well_formed(&config, config.rules) {
             return Err(BeginError::Malformed);
         }
         if !config.rules.are_known() {

@@ -60,6 +60,7 @@ impl SystemState {
         self.apply_policy(&mut topic);
         let topic = Arc::new(topic);
         Arc::make_mut(&mut self.topics).add(topic.clone());
+        self.renewed.push(topic.id);
         self.renew_schema_topic(&topic);
         topic
     }

@@ -1,12 +1,11 @@
 //! The rights that a ledger's configuration gives each organisation.
 
+use crate::roster::organisations_max;
 use std::collections::{BTreeMap, BTreeSet};
 use waybill_types::digest::Hasher;
 use waybill_types::entry::Config;
-use waybill_types::{Codec, Digest, Member, NodeId, OrgId};
+use waybill_types::{Codec, Digest, Member, NodeId, OrgId, Rules};
 
-/// How many organisations a configuration can name as readers, and as writers.
-pub(crate) const ORGANISATIONS_MAX: usize = 1024;
 /// How many nodes a configuration can name as origins.
 pub(crate) const ORIGINS_MAX: usize = 4096;
 
@@ -22,9 +21,8 @@ pub fn may_write(config: &Config, org: &OrgId) -> bool {
 }
 
 /// Whether a configuration is within its limits and unambiguous.
-pub(super) fn well_formed(config: &Config) -> bool {
-    config.readers.len() <= ORGANISATIONS_MAX
-        && config.writers.len() <= ORGANISATIONS_MAX
+pub(super) fn well_formed(config: &Config, rules: Rules) -> bool {
+    config.readers.len().max(config.writers.len()) <= organisations_max(rules)
         && config.origins.len() <= ORIGINS_MAX
         && config
             .held_partners

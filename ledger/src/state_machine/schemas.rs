@@ -51,7 +51,10 @@ impl SystemState {
 
     /// Computes a topic's policy.
     pub(super) fn apply_policy(&self, topic: &mut Topic) {
-        self.access.apply(topic, self.roster().organisations());
+        let grants = self.access.grants_about(&topic.owner, &topic.name).map(|(grant, _)| grant);
+        let everyone = self.reached_by_wildcard(topic.id, self.access.settings_of(topic));
+        let allowed = self.access.allowed(topic, grants, |org| self.roster().part(org).is_some(), everyone);
+        self.access.apply(topic, allowed);
         if !self.is_schema_topic(topic) {
             return self.withhold_unaccepted(topic);
         }
@@ -74,6 +77,7 @@ impl SystemState {
         if let Some(schemas) = self.topic_of(&topic.owner, &schema_topic_name(topic.id)) {
             let mut renewed = (**schemas).clone();
             self.apply_policy(&mut renewed);
+            self.renewed.push(renewed.id);
             Arc::make_mut(&mut self.topics).replace(Arc::new(renewed));
         }
     }

@@ -6,15 +6,16 @@
 //! [replays](SystemState::replay) certified blocks.
 
 use super::acceptance::Responses;
-use super::access::{Access, Request};
+use super::access::{Access, Offer, Request};
 use super::cards::Cards;
 use super::directory::Local;
+use super::hiding::Hiding;
 use super::member_limits::Account;
 use super::modules::Modules;
 use super::moves::Moves;
 use super::ordering::Consents;
 use super::partner_holds::PartnerHolds;
-use super::rights::{ORGANISATIONS_MAX, config_digest};
+use super::rights::config_digest;
 use super::sharded::Sharded;
 use super::topic::Topic;
 use super::topic_table::{Living, Topics, Totals};
@@ -22,13 +23,15 @@ use super::topics::check_topic_name;
 use super::{Call, Settings, conditions};
 use crate::epochs::wanted_rules;
 use crate::placement::BFT_FACTOR_MIN;
-use crate::roster::{ChangeError, Roster};
+use crate::roster::{ChangeError, Roster, organisations_max};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use waybill_types::access::{AccessRequest, AlterSettings, Grant, PartnerOperation, TopicPattern};
+use waybill_types::access::{AccessRequest, AlterSettings, Grant, OfferTo, PartnerOperation, TopicPattern};
 use waybill_types::codec::{Codec, DecodeError, Reader, decode_items};
 use waybill_types::digest::Hasher;
-use waybill_types::entry::{AddPartitions, Beginning, Config, CreateTopic, Founders, MovePartitions, SystemChange};
+use waybill_types::entry::{
+    AddPartitions, Beginning, Config, CreateTopic, Founders, MovePartitions, Policy, SystemChange,
+};
 use waybill_types::membership::Member;
 use waybill_types::network::Founding;
 use waybill_types::sealing::SealingKey;
@@ -128,6 +131,9 @@ pub struct SystemState {
     pub(super) cards: Arc<Cards>,
     /// Their cached digest.
     cards_root: Option<Digest>,
+    pub(super) hiding: Arc<Hiding>,
+    /// The topics whose policy or placement the last change has set. Neither encoded nor compared.
+    pub(super) renewed: Vec<TopicId>,
     /// The cached digest of the state. Cleared by any change.
     pub(super) root: Option<Digest>,
 }
@@ -167,8 +173,21 @@ impl SystemState {
             accounts: Arc::default(),
             cards: Arc::default(),
             cards_root: None,
+            hiding: Arc::default(),
+            renewed: Vec::new(),
             root: None,
         }
+    }
+
+    /// The same for a hidden member, which replays only the leaves that concern it.
+    pub(crate) fn seen_by(config: Arc<Config>, member: OrgId) -> Self {
+        let state = SystemState::new(config);
+        SystemState { roster: Arc::new(Roster::clone(&state.roster).seen_by(member)), ..state }
+    }
+
+    /// The topics whose policy or placement the last change has set, whether or not it differs.
+    pub(crate) fn renewed_topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.renewed.iter().filter_map(|id| self.topic(*id))
     }
 
     /// The system ledger's own configuration.
@@ -332,9 +351,14 @@ impl SystemState {
         grants.chain(first).collect()
     }
 
-    /// All offers, with their owners and descriptions.
-    pub fn offers(&self) -> impl Iterator<Item = (&OrgId, &TopicPattern, &str)> {
+    /// All offers.
+    pub fn offers(&self) -> impl Iterator<Item = Offer<'_>> {
         self.access.offers()
+    }
+
+    /// The offers that an organisation has made, or can take up.
+    pub fn offers_for<'a>(&'a self, org: &'a OrgId) -> impl Iterator<Item = Offer<'a>> {
+        self.offers().filter(move |offer| offer.owner == org || offer.to.map_or(!self.is_hidden(org), |to| to == org))
     }
 
     /// All access requests that have not been approved, with their requesters.
@@ -383,6 +407,12 @@ impl SystemState {
 
     /// Checks a change that an organisation makes.
     pub fn check_change(&self, org: &OrgId, call: &Call, change: &SystemChange) -> Result<(), Rejection> {
+        self.check_names_are_known(org, change)?;
+        self.check_content(org, call, change)?;
+        self.meeting_by(org, change).map_or(Ok(()), |_| Err(Rejection::BringsMembersTogether))
+    }
+
+    fn check_content(&self, org: &OrgId, call: &Call, change: &SystemChange) -> Result<(), Rejection> {
         match change {
             SystemChange::CreateTopic(create) => self.check_create(org, create),
             SystemChange::DeleteTopic(id) => self.check_delete(org, *id),
@@ -398,7 +428,7 @@ impl SystemState {
             // Under older rules, replicas accept none of the following.
             _ if !self.rules.policies_can_change() => Err(Rejection::Invalid),
             SystemChange::AlterAccess(change) => {
-                self.access.check_grants(org, change, |partner| self.roster.part(partner).is_some())
+                self.access.check_grants(org, change, self.rules, |partner| self.roster.part(partner).is_some())
             }
             SystemChange::PublishSealingKey(key) => {
                 if self.sealing_key(call.origin) == Some(*key) {
@@ -408,8 +438,8 @@ impl SystemState {
                 }
             }
             SystemChange::AlterSettings(change) => self.check_settings(org, change, call.time_ms),
-            SystemChange::OfferTopics(offer) => self.access.check_offer(org, offer),
-            SystemChange::AskAccess(ask) => self.access.check_ask(org, ask),
+            SystemChange::OfferTopics(offer) => self.access.check_offer(org, None, offer),
+            SystemChange::AskAccess(ask) => self.access.check_ask(org, ask, self.is_hidden(org)),
             SystemChange::DeclineAccess(decline) => self.access.check_decline(org, decline),
             SystemChange::InstallContract(install) => self.modules.check(org, install),
             SystemChange::HoldPartner(hold) => {
@@ -422,13 +452,20 @@ impl SystemState {
             SystemChange::LimitMember(limit) => self.check_statement(org, &limit.member),
             SystemChange::MeasureMember(measured) => self.check_statement(org, &measured.member),
             SystemChange::PublishCard(signed) => self.check_card(org, signed),
+            SystemChange::HideMembers(is_given) => self.check_vote_to_hide(org, *is_given),
+            SystemChange::OfferTo(OfferTo { partner, offer }) => {
+                if !self.rules.can_hide_members() || partner == org || !self.roster.has_known(partner) {
+                    return Err(Rejection::Invalid);
+                }
+                self.access.check_offer(org, Some(partner), offer)
+            }
             SystemChange::PublishTopic(publish) => self.check_publish(org, publish),
             SystemChange::Consent(consent) => self.check_consent(org, *consent),
             SystemChange::Respond(respond) => self.check_response(org, respond),
             SystemChange::Numbered(numbered) if numbered.number <= self.last_numbered(org).0 => {
                 Err(Rejection::StaleVersion)
             }
-            SystemChange::Numbered(numbered) => self.check_change(org, call, &numbered.change),
+            SystemChange::Numbered(numbered) => self.check_content(org, call, &numbered.change),
         }
     }
 
@@ -438,6 +475,7 @@ impl SystemState {
         let mut events = Vec::new();
         for leaf in leaves {
             if let Some(state) = state {
+                state.renewed.clear();
                 state.replay_charge(leaf);
             }
             match (state.as_mut(), &leaf.origin, &leaf.entry, leaf.outcome) {
@@ -543,6 +581,9 @@ impl SystemState {
             let cards_root =
                 self.cards_root.get_or_insert_with(|| Hasher::digest(b"waybill-cards-v1", &self.cards.to_bytes()));
             root.update(&cards_root.0);
+        }
+        if let Some(hiding) = Hiding::root(&mut self.hiding) {
+            root.update(&hiding.0);
         }
         *self.root.insert(root.finish())
     }
@@ -678,7 +719,7 @@ impl SystemState {
 
     fn known_and_distinct(&self, orgs: &[OrgId]) -> bool {
         let distinct: BTreeSet<_> = orgs.iter().collect();
-        orgs.len() <= ORGANISATIONS_MAX
+        orgs.len() <= organisations_max(self.rules)
             && distinct.len() == orgs.len()
             && distinct.iter().all(|org| self.roster.part(org).is_some())
     }
@@ -709,6 +750,13 @@ impl SystemState {
 
     pub(super) fn change_by(&mut self, owner: OrgId, call: &Call, change: &SystemChange) -> Option<SystemEvent> {
         self.root = None;
+        self.renewed.clear();
+        let event = self.carry_out(owner, call, change);
+        self.note_parties();
+        event
+    }
+
+    fn carry_out(&mut self, owner: OrgId, call: &Call, change: &SystemChange) -> Option<SystemEvent> {
         if self.rules_of(call).know_acceptance() {
             self.imply_responses(&owner, change);
         }
@@ -718,6 +766,7 @@ impl SystemState {
                 self.apply_policy(&mut topic);
                 let topic = Arc::new(topic);
                 Arc::make_mut(&mut self.topics).add(topic.clone());
+                self.renewed.push(topic.id);
                 self.renew_schema_topic(&topic);
                 Some(SystemEvent::TopicCreated(topic))
             }
@@ -735,6 +784,7 @@ impl SystemState {
             }
             SystemChange::MovePartitions(moves) => {
                 Arc::make_mut(&mut self.moves).want(moves.topic, &moves.placements);
+                self.renewed.push(moves.topic);
                 self.topic(moves.topic).cloned().map(SystemEvent::PartitionsMoved)
             }
             SystemChange::AddPartitions(add) => {
@@ -743,6 +793,7 @@ impl SystemState {
                 let (topic, topics) = (Arc::new(topic), Arc::make_mut(&mut self.topics));
                 topics.remove(topic.id);
                 topics.add(topic.clone());
+                self.renewed.push(topic.id);
                 Some(SystemEvent::PartitionsAdded(topic))
             }
             SystemChange::ChangeNetwork(change) => {
@@ -752,9 +803,19 @@ impl SystemState {
                     self.keep_accepting(&owner);
                 }
                 self.roster_root = None;
-                Arc::make_mut(&mut self.sealing_keys).retain(|node, _| self.roster.member(*node).is_some());
+                if self.sealing_keys.keys().any(|node| self.roster.member(*node).is_none()) {
+                    Arc::make_mut(&mut self.sealing_keys).retain(|node, _| self.roster.member(*node).is_some());
+                }
                 // A grant may name an organisation that joins or leaves, and one that joins the core is accepted.
-                self.renew_policies(|access, topic| access.has_grants(&topic.owner) || topic.owner == owner);
+                let granted = self.access.granted_to(&owner).collect::<BTreeSet<_>>();
+                let granted = granted.into_iter().flat_map(|(by, topics)| self.topics_matching(by, topics));
+                let mut differing: BTreeSet<_> = granted.map(|topic| topic.id).collect();
+                let is_its = |topic: &Topic| {
+                    let Policy { readers, writers, .. } = &*topic.created_with;
+                    topic.owner == owner || readers.contains(&owner) || writers.contains(&owner)
+                };
+                differing.extend(self.topics_where(is_its));
+                self.renew_policies(differing);
                 Some(SystemEvent::NetworkChanged)
             }
             SystemChange::AlterAccess(change) => {
@@ -762,10 +823,9 @@ impl SystemState {
                 let topic =
                     |name: &str| before.colliding(name).find(|topic| topic.name == name && topic.owner == owner);
                 let changed = Arc::make_mut(&mut self.access).alter(&owner, change, call.height, topic);
-                if !changed.is_empty() {
-                    let differs = |topic: &Topic| changed.iter().any(|topics| topics.matches(&topic.name));
-                    self.renew_policies(|_, topic| topic.owner == owner && differs(topic));
-                }
+                drop(before);
+                let differing = changed.iter().flat_map(|topics| self.topics_matching(&owner, topics));
+                self.renew_policies(differing.map(|topic| topic.id).collect::<BTreeSet<_>>());
                 Some(SystemEvent::AccessChanged)
             }
             SystemChange::AlterSettings(change) => {
@@ -776,7 +836,7 @@ impl SystemState {
                     Consents::forget(&mut self.consents, change.topic);
                 }
                 Arc::make_mut(&mut self.access).set(&owner, change.topic, settings);
-                self.renew_policies(|_, topic| topic.id == change.topic);
+                self.renew_policies([change.topic]);
                 Some(SystemEvent::AccessChanged)
             }
             SystemChange::PublishSealingKey(key) => {
@@ -797,8 +857,16 @@ impl SystemState {
                 None
             }
             SystemChange::OfferTopics(offer) => {
-                Arc::make_mut(&mut self.access).offer(&owner, offer);
+                Arc::make_mut(&mut self.access).offer(&owner, None, offer);
                 Some(SystemEvent::AccessChanged)
+            }
+            SystemChange::OfferTo(OfferTo { partner, offer }) => {
+                Arc::make_mut(&mut self.access).offer(&owner, Some(partner), offer);
+                Some(SystemEvent::AccessChanged)
+            }
+            SystemChange::HideMembers(is_given) => {
+                self.note_vote_to_hide(owner, *is_given);
+                None
             }
             SystemChange::InstallContract(install) => {
                 Arc::make_mut(&mut self.modules).install(owner, install);
@@ -812,12 +880,12 @@ impl SystemState {
                 let holds = Arc::make_mut(&mut self.access).partner_holds_mut();
                 holds.hold(&owner, hold, call.time_ms);
                 let trimmed = holds.trim(&owner);
-                self.renew_policies(|_, topic| topic.id == hold.topic || Some(topic.id) == trimmed);
+                self.renew_policies([hold.topic].into_iter().chain(trimmed));
                 Some(SystemEvent::AccessChanged)
             }
             SystemChange::EndPartnerHold(end) => {
                 Arc::make_mut(&mut self.access).partner_holds_mut().end(&owner, end, call.time_ms);
-                self.renew_policies(|_, topic| topic.id == end.topic);
+                self.renew_policies([end.topic]);
                 Some(SystemEvent::AccessChanged)
             }
             SystemChange::DeclineAccess(decline) => {
@@ -835,29 +903,40 @@ impl SystemState {
             }
             SystemChange::Numbered(numbered) => {
                 Arc::make_mut(&mut self.numbers).insert(owner.clone(), (numbered.number, call.height));
-                self.change_by(owner, call, &numbered.change)
+                self.carry_out(owner, call, &numbered.change)
             }
         }
     }
 
-    /// Recomputes the policies of the topics for which `may_differ` is true.
-    pub(super) fn renew_policies(&mut self, may_differ: impl Fn(&Access, &Topic) -> bool) {
-        if !self.needs_acceptance()
-            && self.access.is_empty()
-            && self.topics().all(|topic| Arc::ptr_eq(&topic.policy, &topic.created_with))
-        {
-            return;
+    /// An owner's topics that a pattern selects.
+    pub fn topics_matching<'a>(
+        &'a self,
+        owner: &'a OrgId,
+        topics: &'a TopicPattern,
+    ) -> impl Iterator<Item = &'a Arc<Topic>> {
+        let name =
+            Some(topics.text()).filter(|text| matches!(topics, TopicPattern::Literal(_)) && *text != TopicPattern::ALL);
+        let named = name.into_iter().flat_map(|name| self.topics_named(name));
+        let all = name.is_none().then(|| self.topics()).into_iter().flatten();
+        named.chain(all).filter(move |topic| topics.matches(&topic.name) && topic.owner == *owner)
+    }
+
+    pub(super) fn topics_where(&self, fits: impl Fn(&Topic) -> bool) -> Vec<TopicId> {
+        self.topics().filter(|topic| fits(topic)).map(|topic| topic.id).collect()
+    }
+
+    /// Recomputes the policies of these topics, and of their schema topics.
+    pub(super) fn renew_policies(&mut self, ids: impl IntoIterator<Item = TopicId>) {
+        let renew = |topic: &Arc<Topic>| {
+            let mut renewed = (**topic).clone();
+            self.apply_policy(&mut renewed);
+            Arc::new(renewed)
+        };
+        let renewed: Vec<Arc<Topic>> = ids.into_iter().filter_map(|id| self.topic(id)).map(renew).collect();
+        for topic in &renewed {
+            self.renewed.push(topic.id);
+            Arc::make_mut(&mut self.topics).replace(topic.clone());
         }
-        let differing = self.topics().filter(|topic| may_differ(&self.access, topic));
-        let renewed: Vec<Arc<Topic>> = differing
-            .map(|topic| {
-                let mut renewed = (**topic).clone();
-                self.apply_policy(&mut renewed);
-                Arc::new(renewed)
-            })
-            .collect();
-        let topics = Arc::make_mut(&mut self.topics);
-        renewed.iter().for_each(|topic| topics.replace(topic.clone()));
         renewed.iter().for_each(|topic| self.renew_schema_topic(topic));
     }
 }
@@ -892,6 +971,7 @@ impl PartialEq for SystemState {
             && self.modules == other.modules
             && self.accounts == other.accounts
             && self.cards == other.cards
+            && self.hiding == other.hiding
             && self.moves == other.moves
             && self.access == other.access
             && self.consents == other.consents
@@ -908,6 +988,8 @@ const MODULES_FOLLOW: u32 = 0x8000_0000;
 const THIRD_FOLLOWS: u32 = 0x4000_0000;
 /// Another flag there: the responses to grants follow.
 const RESPONSES_FOLLOW: u32 = 0x2000_0000;
+/// Another flag there: what is kept for hiding members follows.
+const HIDING_FOLLOWS: u32 = 0x1000_0000;
 
 impl Codec for SystemState {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -929,6 +1011,7 @@ impl Codec for SystemState {
         self.topics().for_each(|topic| topic.encode(out));
         let (third, mark) = (self.encode_third(), if self.modules.is_empty() { 0 } else { MODULES_FOLLOW });
         let mark = if self.responses.is_empty() { mark } else { mark | RESPONSES_FOLLOW };
+        let mark = if self.hiding.is_empty() { mark } else { mark | HIDING_FOLLOWS };
         (self.topics.deleted.len() as u32 | mark | if third.is_some() { THIRD_FOLLOWS } else { 0 }).encode(out);
         for (id, owner) in self.topics.deleted.iter() {
             id.encode(out);
@@ -940,6 +1023,9 @@ impl Codec for SystemState {
         out.extend_from_slice(&third.unwrap_or_default());
         if !self.responses.is_empty() {
             self.responses.encode(out);
+        }
+        if !self.hiding.is_empty() {
+            self.hiding.encode(out);
         }
         self.moves.encode_before(!self.access.is_empty(), out);
         if !self.access.is_empty() {
@@ -971,8 +1057,11 @@ impl Codec for SystemState {
         let topics =
             decode_items(input, length & !(SEALING_KEYS_FOLLOW | ACCOUNTS_FOLLOW | CARDS_FOLLOW), Topic::decode)?;
         let deleted_count = u32::decode(input)?;
-        let deleted: Vec<(TopicId, OrgId)> =
-            decode_items(input, deleted_count & !(MODULES_FOLLOW | THIRD_FOLLOWS | RESPONSES_FOLLOW), Codec::decode)?;
+        let deleted: Vec<(TopicId, OrgId)> = decode_items(
+            input,
+            deleted_count & !(MODULES_FOLLOW | THIRD_FOLLOWS | RESPONSES_FOLLOW | HIDING_FOLLOWS),
+            Codec::decode,
+        )?;
         if deleted_count & MODULES_FOLLOW != 0 {
             state.modules = Arc::new(Modules::decode(input)?);
         }
@@ -982,6 +1071,9 @@ impl Codec for SystemState {
         }
         if deleted_count & RESPONSES_FOLLOW != 0 {
             state.responses = Codec::decode(input)?;
+        }
+        if deleted_count & HIDING_FOLLOWS != 0 {
+            state.hiding = Codec::decode(input)?;
         }
         if !topics.is_sorted_by(|left, right| left.id < right.id)
             || !deleted.is_sorted_by(|left, right| left.0 < right.0)
@@ -1004,8 +1096,9 @@ impl Codec for SystemState {
             access.count_settings(|id| state.topic(id).map(|topic| topic.owner.clone()));
             state.access = Arc::new(access);
         }
-        state.renew_policies(|_, _| true);
+        state.renew_policies(state.topics_where(|_| true));
         state.renew_schema_topics();
+        state.renewed = Vec::new();
         Ok(state)
     }
 }

@@ -133,6 +133,16 @@ pub struct OfferTopics {
 }
 codec_struct!(OfferTopics { topics, description });
 
+/// An offer that only one organisation can take up. Needs rules 0.4.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OfferTo {
+    /// The addressee.
+    pub partner: OrgId,
+    /// What is offered, or withdrawn.
+    pub offer: OfferTopics,
+}
+codec_struct!(OfferTo { partner, offer });
+
 /// An organisation asks an owner for access.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccessRequest {

@@ -165,6 +165,8 @@ pub enum Rejection {
     NameChanged = 27,
     /// A member has reached one of its [limits](crate::limits).
     OverLimit = 28,
+    /// The network hides its members, and two of them would become parties of a topic that does not allow that.
+    BringsMembersTogether = 29,
 }
 
 impl Codec for Rejection {

@@ -481,6 +481,11 @@ pub fn sample_entries() -> Vec<LedgerEntry> {
             topics: sample_rule().topics,
             description: Some(String::from("orders")),
         })),
+        LedgerEntry::System(SystemChange::OfferTo(crate::access::OfferTo {
+            partner: org("globex"),
+            offer: OfferTopics { topics: sample_rule().topics, description: None },
+        })),
+        LedgerEntry::System(SystemChange::HideMembers(true)),
         LedgerEntry::System(SystemChange::AskAccess(AskAccess {
             request: AccessRequest {
                 owner: org("acme"),

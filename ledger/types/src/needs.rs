@@ -31,7 +31,9 @@ impl Rules {
             | LedgerEntry::LoadContract(_)
             | LedgerEntry::Decide(_) => true,
             LedgerEntry::System(SystemChange::LimitMember(_) | SystemChange::MeasureMember(_)) => return Rules::FOURTH,
-            LedgerEntry::System(SystemChange::PublishCard(_)) => return Rules::FOURTH,
+            LedgerEntry::System(
+                SystemChange::PublishCard(_) | SystemChange::HideMembers(_) | SystemChange::OfferTo(_),
+            ) => return Rules::FOURTH,
             LedgerEntry::ApplyRetention(_) | LedgerEntry::ReceiveAgain(_) => return Rules::FOURTH,
             LedgerEntry::Receive(receive) if receive.batches.is_some() => return Rules::FOURTH,
             LedgerEntry::TakeOver(takeover) if takeover.has_options() => return Rules::FOURTH,

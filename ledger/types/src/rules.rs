@@ -9,7 +9,7 @@
 //! | 0.1 | the baseline that every release supports |
 //! | 0.2 | topic names per organisation; changes to a topic's access rules and settings, after which a former reader can still confirm earlier deliveries; retention, erasure and compaction; cutting ledgers; throttling of origins whose transactions are rejected; delayed checkpoints; Kafka transactions and KIP-848 groups; contracts, events, sealing and delivery deadlines; signed requests in `Retrieve`, and disputes; holds on partners; work avoids slow nodes; a ledger's first block names its initial rules |
 //! | 0.3 | takeovers; an erasure can be confirmed after the log start has passed it; every node takes copies of its organisation's batches; batches of 100 MiB, topics' own codecs, and timestamps more than an hour ahead; quotas without effect; settings of up to 32,767 bytes; throttling of origins whose accepted entries append nothing; owners order their own topics, on one node or three, and keep private ones at home; numbered changes of access; keys count only with their root's certificate; countersignatures; pushed blocks and open pulls; core and members; nodes without an address; origins change without an epoch; topics of files, and access keys for S3; schema topics; unsigned votes among one owner's replicas; rarer checkpoints on busy nodes |
-//! | 0.4 | organisations accept and decline what partners share, and reserve names; limits on what one organisation adds to the system ledger; retention is checked against the block's time; takeovers with a non-default gap or an earlier time; producer ids follow the clock; partitions grow to three replicas unasked; deleted records can be erased; nodes keep dropped files for sinks; receivers sign for commitments; cards |
+//! | 0.4 | organisations accept and decline what partners share, and reserve names; limits on what one organisation adds to the system ledger; retention is checked against the block's time; takeovers with a non-default gap or an earlier time; producer ids follow the clock; partitions grow to three replicas unasked; deleted records can be erased; nodes keep dropped files for sinks; receivers sign for commitments; cards; hidden members, and offers with an addressee; more organisations, grants and readers |
 //!
 //! # How a ledger switches to newer rules
 //! Its replicas [vote](crate::Reconfiguration) for an epoch with newer rules, as they do for a change of members, and
@@ -280,6 +280,16 @@ impl Rules {
 
     /// Organisations can publish [cards](crate::card).
     pub fn know_cards(self) -> bool {
+        self >= Rules::FOURTH
+    }
+
+    /// The core can decide that members do not see each other, and offers can have an addressee.
+    pub fn can_hide_members(self) -> bool {
+        self >= Rules::FOURTH
+    }
+
+    /// The limits on organisations, grants and a topic's readers fit a network of some thousand members.
+    pub fn fit_large_networks(self) -> bool {
         self >= Rules::FOURTH
     }
 

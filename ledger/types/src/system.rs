@@ -3,7 +3,7 @@
 mod ordering;
 
 use crate::acceptance::Respond;
-use crate::access::{AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTopics};
+use crate::access::{AlterAccess, AlterSettings, AskAccess, DeclineAccess, OfferTo, OfferTopics};
 use crate::card::SignedCard;
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::conditions::InstallContract;
@@ -64,6 +64,10 @@ pub enum SystemChange {
     MeasureMember(MeasureMember),
     /// An organisation says which legal entity it is.
     PublishCard(Box<SignedCard>),
+    /// An organisation of the core votes that members no longer see each other, or takes its vote back.
+    HideMembers(bool),
+    /// The owner advertises topics to one organisation.
+    OfferTo(OfferTo),
 }
 codec_enum!(SystemChange {
     1 => CreateTopic(it),
@@ -87,6 +91,8 @@ codec_enum!(SystemChange {
     20 => LimitMember(it),
     21 => MeasureMember(it),
     22 => PublishCard(it),
+    23 => HideMembers(it),
+    24 => OfferTo(it),
 });
 
 /// A new topic: its name, settings and placement.

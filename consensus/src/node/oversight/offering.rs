@@ -98,7 +98,7 @@ impl Offering {
         for (_, replica, topic) in due {
             let Some(certificate) = replica.reader.latest_certificate() else { continue };
             let (height, state) = (certificate.checkpoint.height, self.ledgers.entry(replica.ledger).or_default());
-            let mut witnesses = witnesses(topic, &roster, network.org(), responding);
+            let mut witnesses = witnesses(topic, &roster, network.org(), responding, system.hides_members());
             let parties = topic.parties().flat_map(|org| roster.nodes_of(org)).map(|node| node.id);
             let keepers: BTreeSet<_> =
                 parties.filter(|node| responding.contains(node)).chain(witnesses.clone()).collect();
@@ -223,12 +223,21 @@ fn place(checkpoint: &Checkpoint) -> (Height, u64) {
 }
 
 /// One responding node each of some other organisations: readers, then writers, then those of the core in an order that varies by topic.
-fn witnesses(topic: &Topic, roster: &Roster, own: &OrgId, responding: &BTreeSet<NodeId>) -> Vec<NodeId> {
+///
+/// With `is_core_first`, one of the core comes before all, so that a receipt has a witness which is no other member.
+fn witnesses(
+    topic: &Topic,
+    roster: &Roster,
+    own: &OrgId,
+    responding: &BTreeSet<NodeId>,
+    is_core_first: bool,
+) -> Vec<NodeId> {
     let mut others: Vec<&OrgId> = roster.core().collect();
     let turn = usize::from(topic.id.0[0]) % others.len().max(1);
     others.rotate_left(turn);
+    let node_of = |org: &OrgId| roster.nodes_of(org).iter().map(|node| node.id).find(|node| responding.contains(node));
+    let first = others.iter().copied().find(|org| is_core_first && *org != own && node_of(org).is_some());
     let mut seen = BTreeSet::from([own]);
-    let organisations = topic.parties().chain(others).filter(|org| seen.insert(*org));
-    let node_of = |org| roster.nodes_of(org).iter().map(|node| node.id).find(|node| responding.contains(node));
+    let organisations = first.into_iter().chain(topic.parties()).chain(others).filter(|org| seen.insert(*org));
     organisations.filter_map(node_of).take(WITNESSES_MAX).collect()
 }

@@ -17,6 +17,7 @@ use waybill_identity::Peer;
 use waybill_ledger::epochs::taken_over;
 use waybill_ledger::evidence::LedgerSource;
 use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::global::CheckedListing;
 use waybill_types::{Certificate, Codec, Epoch, Header, Height, LedgerId, Membership, NodeId, Takeover};
 
 /// How many ledgers are asked about concurrently.
@@ -32,6 +33,8 @@ pub struct Diverged {
     pub takeover: Takeover,
     /// The last block that the successor has too.
     pub shared: Height,
+    /// At a hidden member whose system ledger was taken over: the extract that is to replace its own.
+    pub extract: Option<Arc<CheckedListing>>,
 }
 
 /// Our replicas of orphans, each with its lost replicas.
@@ -71,7 +74,7 @@ pub(super) async fn drive(context: Context) {
 }
 
 async fn look_for_founder(context: &Context) {
-    let Some(replica) = context.replicas.get(LedgerId::SYSTEM) else { return };
+    let Some(replica) = context.replicas.get(LedgerId::SYSTEM).filter(|_| !context.network.is_hidden()) else { return };
     let (lost, roster) = (replica.reader.membership(), context.network.roster());
     if context.reaches_quorum(&lost)
         || !may_follow(context, &replica)
@@ -156,7 +159,7 @@ async fn follow(context: &Context, node: NodeId, replica: &ReplicaHandle, takeov
     if replica.ledger != LedgerId::SYSTEM {
         replica.stop_on_branch();
     }
-    context.diverged.lock().insert(replica.ledger, Diverged { takeover, shared });
+    context.diverged.lock().insert(replica.ledger, Diverged { takeover, shared, extract: None });
 }
 
 /// Asks a node how far it has a ledger, and tells it the same.

@@ -88,9 +88,9 @@ impl Task {
         }
     }
 
-    /// As a replica: a learner submits an envelope, which must be its own.
+    /// As a replica: a learner submits an envelope, which must be its own. On the system ledger, so may a hidden member.
     fn on_learners_message(&mut self, from: NodeId, bytes: &Bytes) {
-        if !self.participants.is_learner(from) {
+        if !self.participants.is_learner(from) && self.execution.ledger().system().is_none() {
             return;
         }
         if let Ok((_, Message::Submit(envelope) | Message::Complain(envelope))) = Message::from_wire(bytes)
@@ -129,17 +129,26 @@ impl Task {
     /// As a replica: sends a certificate to all learners.
     fn tell_learners(&self, certificate: &Certificate) {
         if self.voting.is_member() {
-            self.announcing.tell_learners(self.participants.learners_only(), certificate);
+            self.announcing.tell_learners(self.entitled_learners(), certificate);
         }
     }
 
     /// The same with the blocks after the height of the certificate before, where the rules allow that.
     pub(super) fn push_to_learners(&self, after: Height, certificate: &Certificate) {
         if self.voting.is_member() && self.voting.config().rules.deliver_at_once() {
-            self.announcing.push_to_learners(self.participants.learners_only(), after, certificate);
+            self.announcing.push_to_learners(self.entitled_learners(), after, certificate);
         } else {
             self.tell_learners(certificate);
         }
+    }
+
+    /// The learners that are not replicas. The decision to hide members counts from its own block on, before the placement follows it.
+    fn entitled_learners(&self) -> Vec<NodeId> {
+        let mut learners = self.participants.learners_only();
+        if let Some(system) = self.execution.ledger().system().filter(|system| system.hides_members()) {
+            learners.retain(|node| system.org_of(*node).is_some_and(|org| !system.is_hidden(org)));
+        }
+        learners
     }
 
     /// As a learner: sends one of our envelopes to replicas for ordering.

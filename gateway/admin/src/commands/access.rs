@@ -16,11 +16,11 @@ use waybill_ledger::state_machine::Unaccepted;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::lookup;
 use waybill_node::names::{Naming, events_topic};
-use waybill_node::policy::reachability::{NoPath, is_hidden};
+use waybill_node::policy::reachability::{NoPath, lacks_address};
 use waybill_node::registry;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{
-    AccessRequest, AlterAccess, AskAccess, DeclineAccess, Grant, OfferTopics, PartnerOperation, TopicPattern,
+    AccessRequest, AlterAccess, AskAccess, DeclineAccess, Grant, OfferTo, OfferTopics, PartnerOperation, TopicPattern,
 };
 use waybill_types::entry::Consent;
 use waybill_types::entry::SystemChange;
@@ -60,11 +60,17 @@ pub enum AccessChange {
         topics: String,
         /// A description of their content.
         description: String,
+        /// The only partner that sees the offer. Without one, all do, apart from hidden members.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        partner: Option<String>,
     },
     /// Withdraw an offer.
     Withdraw {
         /// As they were offered.
         topics: String,
+        /// To whom they were offered, if to one partner.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        partner: Option<String>,
     },
     /// Ask a partner for access.
     Ask {
@@ -141,7 +147,7 @@ impl AdminCommand for AccessChange {
             Self::Grant { topics, .. } => ("access", "grant", topics),
             Self::Revoke { topics, .. } => ("access", "revoke", topics),
             Self::Offer { topics, .. } => ("access", "offer", topics),
-            Self::Withdraw { topics } => ("access", "withdraw", topics),
+            Self::Withdraw { topics, .. } => ("access", "withdraw", topics),
             Self::Ask { topics, .. } => ("access", "ask", topics),
             Self::Approve { topics, .. } => ("access", "approve", topics),
             Self::Decline { topics, .. } => ("access", "decline", topics),
@@ -185,8 +191,12 @@ async fn change_access(naming: &Naming, change: AccessChange) -> Result<String, 
             let operations: Vec<_> = operations.into_iter().flatten().collect();
             revoke(ledgers, &organisation(partner)?, &own(ledgers, &topics), &operations)?
         }
-        AccessChange::Offer { topics, description } => offer(ledgers, topics, description)?,
-        AccessChange::Withdraw { topics } => withdraw(ledgers, own(ledgers, &topics)),
+        AccessChange::Offer { topics, description, partner } => {
+            addressed(ledgers, partner, offer(ledgers, topics, description)?)?
+        }
+        AccessChange::Withdraw { topics, partner } => {
+            addressed(ledgers, partner, withdraw(ledgers, own(ledgers, &topics)))?
+        }
         AccessChange::Ask { owner, topics, write, purpose } => {
             let (owner, topics) = (organisation(owner)?, TopicPattern::from(&*topics));
             ask(ledgers, AccessRequest { owner, topics, operation: operation(write) }, purpose)?
@@ -240,11 +250,29 @@ fn withdraw(ledgers: &Ledgers, topics: TopicPattern) -> Proposal {
     }
 }
 
+/// An offer or its withdrawal, for one partner if there is one.
+fn addressed(ledgers: &Ledgers, partner: Option<String>, proposal: Proposal) -> Result<Proposal, AccessError> {
+    let (system, SystemChange::OfferTopics(offer)) = (ledgers.system(), &proposal.change) else { return Ok(proposal) };
+    let Some(partner) = partner.map(organisation).transpose()? else {
+        let is_unseen = system.hides_members() && offer.description.is_some();
+        let remark = if is_unseen { " to the core only: a hidden member sees what --to offers it" } else { "" };
+        return Ok(Proposal { done: proposal.done + remark, ..proposal });
+    };
+    if !system.rules().can_hide_members() {
+        return Err(AccessError::RulesTooOld);
+    }
+    if !system.roster().has_known(&partner) || partner == ledgers.org {
+        return Err(AccessError::NoPartner(partner));
+    }
+    let done = proposal.done.replacen(" offered", &format!(" offered to {partner}"), 1);
+    Ok(Proposal { change: SystemChange::OfferTo(OfferTo { partner, offer: offer.clone() }), done, ..proposal })
+}
+
 fn ask(ledgers: &Ledgers, request: AccessRequest, purpose: String) -> Result<Proposal, AccessError> {
     if request.owner == ledgers.org {
         return Err(AccessError::AsksItself(request.owner));
     }
-    if [&request.owner, &ledgers.org].into_iter().all(|org| is_hidden(ledgers.system().roster(), org)) {
+    if [&request.owner, &ledgers.org].into_iter().all(|org| lacks_address(ledgers.system().roster(), org)) {
         let AccessRequest { owner: other, topics, .. } = request;
         let reason = NoPath { partner: ledgers.org.clone(), other, topics, is_by_wildcard: false };
         return Err(AccessError::InvalidRule(Failure::new(Refusal::InvalidRequest, reason)));

@@ -30,6 +30,9 @@ pub enum AccessError {
     /// The system ledger has rejected the offer.
     #[error("the topic name is invalid, or there are too many offers")]
     OfferRejected,
+    /// The operator has named an organisation that is not one of our partners.
+    #[error("there is no other organisation {0} in the network")]
+    NoPartner(OrgId),
     /// There is no such offer to withdraw.
     #[error("{0} is not offered")]
     NotOffered(TopicPattern),

@@ -109,6 +109,9 @@ pub enum InvitationError {
     /// The guest has used an earlier code.
     #[error("{0} has asked to join already, and waits for approval: see `waybill status`")]
     AlreadyApplied(OrgId),
+    /// A hidden member would know its guest.
+    #[error("the network hides its members, so only its core invites other organisations")]
+    OnlyCore,
     /// The core has no room for this guest.
     #[error("the core takes no more than {CORE_MAX} organisations: invite {0} without --core")]
     CoreFull(OrgId),
@@ -201,8 +204,23 @@ fn issue(broker: &Broker, invitation: Invitation, signature: Option<Signature>) 
         check_newcomer(broker, &roster, &invitation)?;
     }
     let pin = Pin::new(ledgers.consensus.network(), &key);
+    let outlook = is_newcomer.then(|| what_it_will_see(broker, &invitation));
     let has_replaced = broker.invitations.issue((invitation, is_signed), &pin, is_newcomer, ledgers.now_ms())?;
-    Ok(if has_replaced { format!("The earlier code for {org} is withdrawn.") } else { String::new() })
+    let replaced = has_replaced.then(|| format!("The earlier code for {org} is withdrawn."));
+    Ok(Vec::from_iter(outlook.into_iter().chain(replaced)).join("\n"))
+}
+
+fn what_it_will_see(broker: &Broker, Invitation { org, role, .. }: &Invitation) -> String {
+    match (broker.ledgers.system().hides_members() || broker.settings.hides_members, role) {
+        (true, Role::Core) => {
+            format!("As part of the core, {org} will see all members, and their shared topics and grants.")
+        }
+        (true, _) => format!("{org} will see the core and the parties of its own topics, and no other member."),
+        (false, _) => format!(
+            "The code shows every organisation of the network with its addresses. Once it has joined, {org} also sees the names, \
+             grants and holds of all shared topics. `waybill network hide-members` changes that."
+        ),
+    }
 }
 
 fn check_newcomer(
@@ -210,6 +228,9 @@ fn check_newcomer(
     roster: &Roster,
     Invitation { org, role, .. }: &Invitation,
 ) -> Result<(), InvitationError> {
+    if broker.ledgers.system().is_hidden(&broker.ledgers.org) {
+        return Err(InvitationError::OnlyCore);
+    }
     if roster.part(org).is_some() {
         return Err(InvitationError::AlreadyMember(org.clone()));
     }

@@ -10,11 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use waybill_ledger::audit::{self, PermissionQuery};
 use waybill_ledger::receipt::utc;
+use waybill_ledger::state_machine;
 use waybill_ledger::state_machine::Unaccepted;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry::forwarding;
 use waybill_protocol::text::plain;
 use waybill_tasks::spawn_blocking;
+use waybill_types::OrgId;
 use waybill_types::access::PartnerOperation;
 
 #[derive(Serialize)]
@@ -24,6 +26,9 @@ struct Offer {
     description: String,
     /// Whether the organisation can read or write one of them now.
     allowed: bool,
+    /// The only partner that may ask.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    to: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -113,14 +118,14 @@ struct Name {
 
 fn listed(ledgers: &Ledgers) -> Listed {
     let (system, now_ms) = (ledgers.system(), ledgers.now_ms());
-    let offers = system.offers().map(|(owner, topics, description)| Offer {
+    let offers = system.offers_for(&ledgers.org).map(|state_machine::Offer { owner, topics, description, to }| Offer {
+        to: to.map(OrgId::to_string),
         owner: owner.to_string(),
         topics: topics.to_string(),
         description: description.to_owned(),
-        allowed: system.topics().any(|topic| {
+        allowed: system.topics_matching(owner, topics).any(|topic| {
             let uses = |operation| topic.allows(&ledgers.org, operation, now_ms);
-            let used = uses(PartnerOperation::Read) || uses(PartnerOperation::Write);
-            topic.owner == *owner && topics.matches(&topic.name) && used
+            uses(PartnerOperation::Read) || uses(PartnerOperation::Write)
         }),
     });
     let ours = system
@@ -173,13 +178,14 @@ fn table(listed: &Listed) -> String {
     } else {
         let _ = writeln!(out, "{:<32} {:<12} DESCRIPTION", "OFFERED", "ACCESS");
     }
-    for Offer { owner, topics, description, allowed } in offers {
+    for Offer { owner, topics, description, allowed, to } in offers {
+        let to = to.as_ref().map(|to| format!(" (only to {to})")).unwrap_or_default();
         let state = match (owner == organisation, allowed) {
             (true, _) => "yours",
             (false, true) => "allowed",
             (false, false) => "ask for it",
         };
-        let _ = writeln!(out, "{:<32} {state:<12} {}", format!("{owner}.{topics}"), plain(description));
+        let _ = writeln!(out, "{:<32} {state:<12} {}{to}", format!("{owner}.{topics}"), plain(description));
     }
     if !requests.is_empty() {
         let _ = writeln!(out, "\n{:<20} {:<6} {:<32} {:<24}  PURPOSE", "ASKED BY", "TO", "TOPICS", "ON (UTC)");

@@ -31,6 +31,7 @@ pub(super) async fn status(call: Call) -> Reply {
             grants: Vec::new(),
             outgoing_names: Vec::new(),
             disk_loss: None,
+            system_ledger: None,
             last_backup: None,
             ..status
         }

@@ -59,6 +59,10 @@ pub(super) async fn take(mut call: Call) -> Reply {
     }
     for change in changes.into_iter().skip(known.len()) {
         let org = change.part.org.id.clone();
+        // A hidden member's file may have others from before the decision.
+        if ledgers.consensus.is_hidden() && org != ledgers.org {
+            continue;
+        }
         let (broker, is_forced) = (&call.port.broker, call.query() == "force");
         let begun = call.session.begin(noted(broker, "submit", &change).with("force", is_forced));
         begun

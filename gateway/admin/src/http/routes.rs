@@ -5,9 +5,9 @@ use super::cards::{self, Publishing};
 use super::member_limits::{self, Limiting};
 use super::{
     AccessChange, BACKUP_PATH, BackedUp, Confirming, Deciding, DeliveryCommand, Erasing, Expecting, Founding, GivingUp,
-    HoldCommand, Installing, InvitationCommand, Planned, ProposalCommand, Recovering, Unbinding, access, alerts, audit,
-    backups, contracts, delivery, detector, erasures, events, health, losses, metrics, network, partner_holds,
-    proposals, receipts, rules, statements, takeovers, unpulled,
+    Hiding, HoldCommand, Installing, InvitationCommand, Planned, ProposalCommand, Recovering, Unbinding, access,
+    alerts, audit, backups, contracts, delivery, detector, erasures, events, health, hiding, losses, metrics, network,
+    partner_holds, proposals, receipts, rules, statements, takeovers, unpulled,
 };
 use crate::commands::{AdminCommand, PartnerCommand};
 use crate::partners::Partner;
@@ -19,7 +19,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_tasks::BoxFuture;
 
 /// The body of a 404.
-pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/cards, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/partners, /v1/network, /v1/proposals, /v1/rules, /v1/statement, /v1/status, /v1/takeovers, /v1/unpulled/ORG";
+pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/cards, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/hidden-members, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/partners, /v1/network, /v1/proposals, /v1/rules, /v1/statement, /v1/status, /v1/takeovers, /v1/unpulled/ORG";
 
 /// One method at one path.
 pub struct Route {
@@ -110,6 +110,8 @@ pub fn routes() -> Vec<Route> {
         get("/v1/detector", HttpPort, detector::tell),
         get(Limiting::PATH, Cluster, member_limits::tell),
         command::<Limiting>(Limiting::PATH),
+        get(Hiding::PATH, Cluster, hiding::tell),
+        command::<Hiding>(Hiding::PATH),
         get(Publishing::PATH, Cluster, cards::tell),
         command::<Publishing>(Publishing::PATH),
         get("/v1/rules", Cluster, rules::tell),

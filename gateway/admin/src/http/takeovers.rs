@@ -81,11 +81,8 @@ impl Founding {
 pub(super) async fn plan_founding(call: Call) -> Reply {
     let node = &call.ledgers().consensus;
     let step = node.plan_founding(without(&call)?).await.map_err(Refused::conflict)?;
-    let system = node.replica(LedgerId::SYSTEM).ok_or_else(|| Refused::conflict("the node is stopping"))?;
-    json(&Founding {
-        step: hex::encode(&step.to_bytes()),
-        replicas: hex::encode(&system.reader.membership().to_bytes()),
-    })
+
+    json(&Founding { step: hex::encode(&step.to_bytes()), replicas: hex::encode(&node.system_replicas().to_bytes()) })
 }
 
 /// The organisations in the query.

@@ -42,6 +42,9 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
     tasks.restarting("ordering", ledgers.clone(), waybill_node::policy::ordering::follow);
     tasks.restarting("schema-topics", ledgers.clone(), waybill_node::policy::schema_topics::follow);
     tasks.restarting("forwarding", ledgers.clone(), waybill_node::registry::forwarding::follow);
+    if settings.hides_members {
+        tasks.restarting_job("hiding", ledgers.clone(), waybill_node::registry::hiding::follow);
+    }
     tasks.restarting("names", broker.clone(), |it| async move {
         it.health.serves_reads().await;
         waybill_node::names::upkeep::follow(it.naming.clone()).await

@@ -149,7 +149,7 @@ pub struct Broker {
     /// Ids for idempotent producers.
     pub producer_ids: ProducerIds,
     /// The codes that this node has issued.
-    pub invitations: Invitations,
+    pub invitations: Arc<Invitations>,
     /// Changes of the network that wait for signatures.
     pub proposals: Arc<Proposals>,
     /// Failed checks and unusual behaviour.
@@ -310,7 +310,7 @@ impl Broker {
             quotas,
             producer_ids: ProducerIds::new(ledgers.clone()),
             alerts: Alerts::new(ledgers.clone()),
-            invitations: Invitations::open(&dir),
+            invitations: Arc::new(Invitations::open(&dir)),
             proposals,
             backups: Backups::new(
                 consensus.clone(),

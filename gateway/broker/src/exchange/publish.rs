@@ -153,6 +153,7 @@ pub fn acknowledge(outcome: Outcome) -> Result<i64, Refusal> {
             | Rejection::UploadNotOpen
             | Rejection::NameChanged
             | Rejection::OverLimit
+            | Rejection::BringsMembersTogether
             | Rejection::TopicExists
             | Rejection::NotRequested
             | Rejection::NotOverdue

@@ -7,6 +7,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Descriptors reserved for a process's stores, node links, pulls and HTTP port.
 const RESERVED_MAX: u64 = 2_048;
+/// Of the descriptors beyond this many, half are reserved for the links and pulls of many partners, …
+const PLENTY: u64 = 16_384;
+/// … up to this many.
+const FOR_PARTNERS_MAX: u64 = 32_768;
 
 /// How many clients the nodes of this process can have together. The soft limit is raised to the hard one, as JVMs do.
 pub(super) static CLIENTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
@@ -22,7 +26,16 @@ pub fn client_descriptor() -> Option<OwnedSemaphorePermit> {
 
 /// Under a small limit, the stores' reserve still comes first: three quarters of it.
 fn clients_max(descriptors: u64) -> u64 {
-    descriptors - (descriptors / 4 * 3).min(RESERVED_MAX)
+    descriptors - (descriptors / 4 * 3).min(RESERVED_MAX) - for_partners(descriptors)
+}
+
+/// How many more connections than its default a connector can take, by this process's limit of open files.
+pub fn further_partner_connections() -> usize {
+    (for_partners(getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)) / 2) as usize
+}
+
+fn for_partners(descriptors: u64) -> u64 {
+    (descriptors.saturating_sub(PLENTY) / 2).min(FOR_PARTNERS_MAX)
 }
 
 fn raised_limit() -> u64 {
@@ -41,8 +54,9 @@ mod tests {
     #[test]
     fn clients_leave_descriptors_to_the_stores() {
         assert_eq!([0, 1, 200, 1_024].map(clients_max), [0, 1, 50, 256]);
-        assert_eq!(clients_max(20_000), 20_000 - RESERVED_MAX);
-        assert_eq!(clients_max(u64::MAX), u64::MAX - RESERVED_MAX);
+        assert_eq!(clients_max(16_000), 16_000 - RESERVED_MAX);
+        assert_eq!([65_536, u64::MAX].map(for_partners), [24_576, FOR_PARTNERS_MAX]);
+        assert_eq!(clients_max(65_536), 65_536 - RESERVED_MAX - 24_576);
     }
 
     #[test]

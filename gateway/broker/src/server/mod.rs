@@ -1,6 +1,6 @@
 //! Accepts Kafka clients, up to a limit, and gives each connection its task.
 
-pub use descriptors::client_descriptor;
+pub use descriptors::{client_descriptor, further_partner_connections};
 
 use rustls::ServerConfig;
 use std::sync::Arc;

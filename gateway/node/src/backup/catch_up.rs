@@ -185,7 +185,7 @@ impl RestoreCatchUp {
             is_confirmed || takeovers.is_ok_and(|takeovers| takeovers.iter().all(|it| it.without.is_empty()))
         };
         let (knows_revocations, mut barriers) =
-            (node.replica(LedgerId::SYSTEM).is_some_and(|it| is_whole(&it)), Vec::new());
+            (node.is_hidden() || node.replica(LedgerId::SYSTEM).is_some_and(|it| is_whole(&it)), Vec::new());
         for replica in self.behind(node).into_iter().filter(is_whole) {
             if !knows_revocations && !self.withholds_received(replica.ledger) {
                 continue;

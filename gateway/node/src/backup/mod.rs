@@ -27,7 +27,7 @@ pub use format::{
     REQUEST_BYTES_MAX, Signed, State,
 };
 pub use last::{Completed, LastBackup};
-pub use run::{Backups, BeginError, OwnFile, REMOVAL_FILE, Run, S3_KEY_FILE};
+pub use run::{Backups, BeginError, EXTRACT_FILE, OwnFile, REMOVAL_FILE, Run, S3_KEY_FILE};
 
 use waybill_ledger::state_machine::SystemState;
 use waybill_types::LedgerId;

@@ -55,6 +55,9 @@ pub const S3_KEY_FILE: &str = "s3.key";
 /// lacks any of them. A backup has them under this name too.
 pub const REMOVAL_FILE: &str = "removal";
 
+/// The name under which a backup has a hidden member's extract of the system ledger.
+pub const EXTRACT_FILE: &str = "extract";
+
 /// Takes backups of one node, one at a time.
 #[derive(Clone)]
 pub struct Backups {
@@ -250,13 +253,16 @@ impl Run {
         // Without a majority of our nodes, this copy is as good as any.
         let _ = node.organisation_barrier(ORGANISATION_WITHIN).await;
         self.out.index.time_ms = node.clock().now_ms();
-        if node.replica(LedgerId::SYSTEM).is_none_or(|system| system.lost_blocks().is_some()) {
+        if !node.is_hidden() && node.replica(LedgerId::SYSTEM).is_none_or(|system| system.lost_blocks().is_some()) {
             return Err("this node lacks blocks of the system ledger: see `waybill status`".into());
         }
         let (organisation, system) = (node.organisation().snapshot(), node.global().system());
         self.out.index.organisation_entries = node.organisation_entries();
         let mut replicas = node.replicas();
-        replicas.retain(|replica| replica.ledger == LedgerId::SYSTEM || system.topic(replica.ledger.topic).is_some());
+        let is_kept = |ledger: LedgerId| {
+            if ledger == LedgerId::SYSTEM { !node.is_hidden() } else { system.topic(ledger.topic).is_some() }
+        };
+        replicas.retain(|replica| is_kept(replica.ledger));
         self.await_signatures(&replicas).await;
         let points = join_all(replicas.iter().map(|replica| Point::now(&node, replica))).await;
         let state = self.state(organisation).await?;
@@ -383,6 +389,7 @@ impl Run {
             if let Some(noted) = waybill_storage::files::load(&removal)? {
                 files.insert(REMOVAL_FILE.into(), noted.into());
             }
+            files.extend(global.export_extract()?.map(|extract| (EXTRACT_FILE.into(), extract)));
             Ok(State { organisation, changes: global.network_changes()?, files })
         });
         reading.await?

@@ -121,7 +121,7 @@ pub(super) fn restriction(entry: LedgerEntry, end: Offset) -> Option<LedgerEntry
 }
 
 /// What we submit again of an entry of ours.
-fn repeated(node: &Node, entry: LedgerEntry, end: Offset) -> Option<LedgerEntry> {
+pub(super) fn repeated(node: &Node, entry: LedgerEntry, end: Offset) -> Option<LedgerEntry> {
     let LedgerEntry::System(change) = &entry else { return restriction(entry, end) };
     match change {
         // The organisation's ledger forwards these again by itself, in their order.
@@ -134,6 +134,8 @@ fn repeated(node: &Node, entry: LedgerEntry, end: Offset) -> Option<LedgerEntry>
         | SystemChange::AlterSettings(_)
         | SystemChange::InstallContract(_)
         | SystemChange::OfferTopics(_)
+        | SystemChange::OfferTo(_)
+        | SystemChange::HideMembers(_)
         | SystemChange::AskAccess(_) => Some(entry),
         _ => restriction(entry, end),
     }

@@ -1,16 +1,19 @@
 //! Decides when a running node leaves a branch.
 
+use super::branch::repeated;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use waybill_ledger::global::CheckedListing;
+use waybill_ledger::state_machine::SystemState;
 
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use waybill_consensus::node::{Diverged, Node, REWINDS_FILE, Rewinds, SmallFile};
 use waybill_consensus::peers::Service;
 use waybill_tasks::{Tasks, blocking};
-use waybill_types::{Codec, LedgerId};
+use waybill_types::{Codec, LedgerEntry, LedgerId};
 
 use super::{Branch, Branches, Failure};
 use crate::health::{Kind, Notices, Problem};
@@ -34,7 +37,7 @@ pub struct Follower {
 
 struct Pending {
     diverged: Diverged,
-    /// The branch of the ledger that was taken over, and then those that go with it.
+    /// The branch of the ledger that was taken over, and then those that go with it. An extract has only the latter.
     branches: Vec<Branch>,
 }
 
@@ -42,12 +45,26 @@ impl Pending {
     async fn read(node: &Node, diverged: Diverged) -> Result<Self, Failure> {
         let node = node.clone();
         blocking(move || {
-            let Diverged { takeover, shared } = &diverged;
+            let Diverged { takeover, shared, extract } = &diverged;
+            if let Some(extract) = extract {
+                return Ok(Pending { branches: unknown_to(&node, extract.state())?, diverged });
+            }
             let replica = node.replica(takeover.last.ledger).ok_or("the topic was deleted")?;
             let branch = Branch::of_takeover(&node, &replica.reader, *shared, takeover.certified)?;
             Ok(Pending { branches: with_dependants(&node, branch)?, diverged })
         })
         .await
+    }
+
+    /// Our own changes that a takeover has left out of our extract of the system ledger.
+    fn own_changes(&self) -> impl Iterator<Item = &LedgerEntry> {
+        self.diverged.extract.iter().flat_map(|extract| extract.own_left_out())
+    }
+
+    fn describe(&self) -> impl Iterator<Item = String> {
+        let own = Some(self.own_changes().count()).filter(|count| *count > 0);
+        let own = own.map(|count| format!("the system ledger: {count} change(s) of ours"));
+        own.into_iter().chain(self.branches.iter().map(Branch::to_string))
     }
 
     /// Halts its partitions. Those that go with the system ledger have taken writes so far.
@@ -77,14 +94,16 @@ pub fn with_dependants(node: &Node, branch: Branch) -> Result<Vec<Branch>, Failu
     let (ledger, shared) = (branch.reader.ledger(), branch.shared);
     let mut branches = vec![branch];
     if ledger == LedgerId::SYSTEM {
-        let before = node.global().system_at(shared)?.with_home(&node.organisation().home());
-        for replica in node.replicas() {
-            if replica.ledger != ledger && before.membership(replica.ledger).is_none() {
-                branches.push(Branch::after(node, &replica.reader, 0)?);
-            }
-        }
+        branches.extend(unknown_to(node, &node.global().system_at(shared)?)?);
     }
     Ok(branches)
+}
+
+/// Our partitions that a state of the system ledger lacks, each as a whole.
+fn unknown_to(node: &Node, system: &Arc<SystemState>) -> Result<Vec<Branch>, Failure> {
+    let (system, mut replicas) = (system.with_home(&node.organisation().home()), node.replicas());
+    replicas.retain(|replica| replica.ledger != LedgerId::SYSTEM && system.membership(replica.ledger).is_none());
+    Ok(replicas.iter().map(|replica| Branch::after(node, &replica.reader, 0)).collect::<Result<_, _>>()?)
 }
 
 impl Follower {
@@ -146,17 +165,20 @@ impl Follower {
         let node = self.node();
         let mut guard = self.pending.lock().await;
         let Some(pending) = guard.as_mut() else { return Ok(()) };
-        pending.retain(|ledger, _| node.replica(*ledger).is_some());
+        let exists = |ledger| ledger == LedgerId::SYSTEM || node.replica(ledger).is_some();
+        pending.retain(|ledger, _| exists(*ledger));
         let known = pending.len();
         for diverged in node.diverged() {
             let (ledger, successor) = (diverged.takeover.last.ledger, diverged.takeover.successor.node);
-            if !pending.contains_key(&ledger) && node.replica(ledger).is_some() {
+            if !pending.contains_key(&ledger) && exists(ledger) {
                 let found = Pending::read(node, diverged).await?;
-                self.branches.note_restrictions(successor, found.branches[0].clone()).await?;
+                if found.diverged.extract.is_none() {
+                    self.branches.note_restrictions(successor, found.branches[0].clone()).await?;
+                }
                 pending.insert(ledger, found);
             }
         }
-        let all: Vec<_> = pending.values().flat_map(|it| &it.branches).map(Branch::to_string).collect();
+        let all: Vec<_> = pending.values().flat_map(Pending::describe).collect();
         self.notices.set(Kind::LeftOut, (!all.is_empty()).then(|| Problem::left_out(all)));
         // One restart should do for all partitions of a successor.
         let is_complete = pending.len() == known;
@@ -168,21 +190,32 @@ impl Follower {
             // Rewinding a ledger that is cut also drops the receipts that we have kept from before the cut.
             let is_free =
                 |branch: &Branch| branch.own_entries == 0 && node.global().cut_at(branch.reader.ledger()).height == 0;
-            self.leave(|pending| pending.branches.iter().all(is_free)).await?;
+            self.leave(|pending| pending.own_changes().next().is_none() && pending.branches.iter().all(is_free))
+                .await?;
         }
         Ok(())
+    }
+
+    /// Replaces our extract of the system ledger, and notes which of our changes are to be submitted again.
+    async fn follow_extract(&self, extract: Arc<CheckedListing>) -> Result<(), Failure> {
+        let again = extract.own_left_out().filter_map(|entry| repeated(self.node(), entry.clone(), 0));
+        let again: Vec<_> = again.map(|entry| (LedgerId::SYSTEM, entry)).collect();
+        self.branches.change(|state| state.repeated.extend(again)).await?;
+        let global = self.node().global().clone();
+        Ok(blocking(move || global.adopt(&extract)).await?)
     }
 
     /// True if any branch was chosen. The node then starts again.
     async fn leave(&self, is_chosen: impl Fn(&Pending) -> bool) -> Result<bool, Failure> {
         let mut guard = self.pending.lock().await;
-        let (mut branches, mut rewinds) = (Vec::new(), Rewinds::new());
+        let (mut branches, mut rewinds, mut extract) = (Vec::new(), Rewinds::new(), None);
         for pending in guard.iter_mut().flat_map(BTreeMap::values_mut).filter(|pending| is_chosen(pending)) {
             pending.halt(self.node()).await?;
             *pending = Pending::read(self.node(), pending.diverged.clone()).await?;
             if !is_chosen(pending) {
                 continue;
             }
+            extract = extract.or(pending.diverged.extract.clone());
             branches.extend(pending.branches.iter().cloned());
             rewinds.extend(
                 pending
@@ -191,7 +224,7 @@ impl Follower {
                     .map(|it| (it.reader.ledger(), it.shared.min(pending.diverged.takeover.certified))),
             );
         }
-        if branches.is_empty() {
+        if branches.is_empty() && extract.is_none() {
             return Ok(false);
         }
         self.branches.keep(&branches).await?;
@@ -204,6 +237,9 @@ impl Follower {
             })
             .await?;
         self.rewinds.store(&rewinds).await?;
+        if let Some(extract) = extract {
+            self.follow_extract(extract).await?;
+        }
         *guard = None;
         let destroyed = self.branches.destroy_exported().await;
         branches.iter().for_each(

@@ -104,17 +104,13 @@ fn is_left_out(replica: &ReplicaHandle, lost: &Membership, Anchor { blocks, cert
 /// False if it must be tried again. The ledger may well reject it, if it has it already.
 pub(super) async fn submit(ledgers: &Ledgers, ledger: LedgerId, entry: LedgerEntry) -> bool {
     let node = &ledgers.consensus;
-    let Some(replica) = node.replica(ledger) else { return ledgers.system().is_deleted(ledger.topic) };
-    if node.roster().has_lost(&replica.reader.membership()) {
-        return false;
-    }
-    if matches!(&entry, LedgerEntry::Erase(erase) if is_recorded(node, ledger, erase)) {
-        return true;
-    }
     let LedgerEntry::System(change) = entry else {
-        return is_executed(&replica, "an erasure from a branch", entry).await;
+        let Some(replica) = node.replica(ledger) else { return ledgers.system().is_deleted(ledger.topic) };
+        return !node.roster().has_lost(&replica.reader.membership())
+            && (matches!(&entry, LedgerEntry::Erase(erase) if is_recorded(node, ledger, erase))
+                || is_executed(&replica, "an erasure from a branch", entry).await);
     };
-    if !registry::reaches_system(ledgers) {
+    if node.roster().has_lost(&node.system_replicas()) || !registry::reaches_system(ledgers) {
         return false;
     }
     let ordered = registry::order(ledgers, change, Instant::now() + TIMEOUT).await;

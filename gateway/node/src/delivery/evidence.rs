@@ -4,7 +4,7 @@ use super::denials::{self, Denial};
 use super::{Deleted, awaiting, retrieves};
 use crate::backup::RestoreCatchUp;
 use crate::budgets;
-use crate::ledgers::submit_when_ready;
+use crate::ledgers::{submit_when_ready, when_ready};
 use crate::siblings::{self, CopyRule};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -32,6 +32,11 @@ impl NodeLedgers for EvidenceLedgers {
             for (ledger, entry) in entries {
                 if let LedgerEntry::Retrieve(retrieve) = entry {
                     served.entry(ledger).or_default().push(retrieve);
+                    continue;
+                }
+                if let LedgerEntry::System(change) = entry {
+                    let submitted = when_ready(|| self.0.submit_change(change.clone())).await;
+                    let _ = submitted.inspect_err(|error| tracing::debug!(%error, "a sealing key was not submitted"));
                     continue;
                 }
                 let Some(replica) = self.0.replica(ledger) else { continue };

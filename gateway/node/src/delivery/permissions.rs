@@ -44,13 +44,15 @@ impl OwnLedgers {
 
     /// The replica of a ledger whose batch at this offset `org` may have.
     fn readable(&self, org: &OrgId, ledger: LedgerId, offset: Offset) -> Result<(ReplicaHandle, Arc<Config>), Refusal> {
-        let replica = self.node.replica(ledger).ok_or(Refusal::UnknownLedger)?;
+        let system = self.node.global().system();
+        let is_shown = org == self.node.org() || system.shows_topic(org, ledger.topic);
+        let replica = self.node.replica(ledger).filter(|_| is_shown).ok_or(Refusal::UnknownLedger)?;
         let config = replica.reader.config().ok_or(Refusal::NotReached)?;
         if (self.is_behind)(ledger) && org != self.node.org() {
             return Err(Refusal::NotReached);
         }
         // The owner's revocation applies at once, even before the partition has ordered it.
-        let (system, now_ms) = (self.node.global().system(), self.node.time().latest_ms());
+        let now_ms = self.node.time().latest_ms();
         let topic = system.topic(ledger.topic);
         let is_revoked = topic.is_some_and(|topic| !topic.allows(org, PartnerOperation::Read, now_ms));
         let is_held = topic.is_some_and(|topic| holds::pauses(topic, &config, org, PartnerOperation::Read));

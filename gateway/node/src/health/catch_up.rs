@@ -97,7 +97,7 @@ fn may_have_been_cut_off(peers: &[Peer], returned: &[NodeId]) -> bool {
 
 /// See [`Monitor::has_joined`](super::Monitor::has_joined).
 pub(super) fn has_joined(node: &Node) -> bool {
-    system_height(node).is_some() && node.is_in_touch()
+    node.system_height().is_some() && node.is_in_touch()
 }
 
 /// Waits for [`has_joined`].
@@ -110,13 +110,7 @@ pub(super) async fn joined(ledgers: &Ledgers) {
 
 /// Whether the global ledger, where clients' requests look up topics and permissions, has all that our system replica has certified.
 fn knows_its_topics(node: &Node) -> bool {
-    system_height(node).is_some_and(|height| node.global().height(LedgerId::SYSTEM) >= height)
-}
-
-/// The last certified block of our system replica. `None` if that has executed nothing, or has stopped.
-fn system_height(node: &Node) -> Option<Height> {
-    let progress = *node.replica(LedgerId::SYSTEM)?.progress().borrow();
-    (progress.executed > 0 && !progress.halted).then_some(progress.stable)
+    node.system_height().is_some_and(|height| node.global().height(LedgerId::SYSTEM) >= height)
 }
 
 fn online(node: &Node) -> Vec<NodeId> {

@@ -26,10 +26,10 @@ mod safety;
 pub use catch_up::Startup;
 pub use in_sync::InSync;
 pub use peers::{Peer, clock_offset_ms, peers};
-pub use problem::{Health, Kind, Notices, Problem};
+pub use problem::{Health, Kind, Notices, Problem, some_of};
 pub use progress::ConsumerWait;
 pub use quorums::{Awaited, Quorums, Stall, Unwritable, WaitError};
-pub use safety::cost_of_a_lost_disk;
+pub use safety::{cost_of_a_lost_disk, risk_to_system_ledger};
 pub use waybill_consensus::node::{CLOCK_OFFSET_MS_MAX, Waiter};
 
 use crate::backup::{RestoreCatchUp, describe};
@@ -162,11 +162,8 @@ impl Monitor {
 
     /// Whether too few replicas of the system ledger are connected.
     fn lacks_quorum(&self, peers: &[Peer]) -> bool {
-        self.ledgers.consensus.replica(LedgerId::SYSTEM).is_some_and(|system| {
-            let membership = system.membership();
-            let connected = peers.iter().filter(|peer| peer.connected && membership.index_of(peer.node).is_some());
-            connected.count() < waybill_types::membership::quorum(membership.members.len())
-        })
+        let replicas = self.ledgers.consensus.system_replicas();
+        peers.iter().filter(|peer| peer.connected && replicas.index_of(peer.node).is_some()).count() < replicas.quorum()
     }
 
     /// Which replicas are in sync now.

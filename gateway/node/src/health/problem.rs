@@ -346,7 +346,7 @@ impl Problem {
 }
 
 /// The first few, in order.
-pub(super) fn some_of(mut items: Vec<String>) -> String {
+pub fn some_of(mut items: Vec<String>) -> String {
     items.sort();
     if items.len() > TOPICS_NAMED_MAX {
         let more = items.drain(TOPICS_NAMED_MAX..).count();

@@ -1,6 +1,7 @@
 //! What the loss of one disk would cost.
 
 use waybill_consensus::node::Node;
+use waybill_types::LedgerId;
 
 use super::problem::some_of;
 
@@ -36,4 +37,23 @@ pub fn cost_of_a_lost_disk(node: &Node, has_backup: bool) -> String {
     ];
     let costs: Vec<_> = costs.into_iter().flatten().collect();
     if costs.is_empty() { "nothing that was acknowledged with acks=all".to_owned() } else { costs.join("; ") }
+}
+
+/// What to tell the operator of the only node that has the system ledger. `backup_ms` is the moment that its last backup shows.
+pub fn risk_to_system_ledger(node: &Node, backup_ms: Option<u64>) -> Option<String> {
+    let (global, system) = (node.global(), node.global().system());
+    let mut keepers = system.roster().core().flat_map(|org| system.roster().nodes_of(org));
+    if !system.hides_members() || !system.roster().is_core(node.org()) || keepers.any(|it| it.id != node.id()) {
+        return None;
+    }
+    let changed_ms = global.header(LedgerId::SYSTEM, global.system_version()).ok().flatten().map(|last| last.time_ms);
+    let state = match backup_ms {
+        None => "It has no backup",
+        Some(_) if backup_ms < changed_ms => "It has CHANGED since the last backup",
+        Some(_) => "The last backup has all of it",
+    };
+    Some(format!(
+        "only this node has the system ledger, since members are hidden: add two more nodes, or back up after every new partner, \
+         topic or grant. {state}"
+    ))
 }

@@ -25,7 +25,7 @@ pub enum HoldError {
     },
     /// The operator's reason is empty or too long.
     #[error(
-        "a reason of 1 to {HOLD_REASON_BYTES_MAX} bytes is needed: every organisation can read it, so do not include personal data"
+        "a reason of 1 to {HOLD_REASON_BYTES_MAX} bytes is needed: other organisations can read it, so do not include personal data"
     )]
     InvalidReason,
     /// The operator named our own organisation.

@@ -66,6 +66,11 @@ pub enum ProposalError {
     /// The operator has signed with another key than this organisation's root.
     #[error("this is not the root that the network knows for {0}")]
     WrongRoot(OrgId),
+    /// A hidden member does not know how the core numbers such changes.
+    #[error(
+        "the network hides its members, so only its core removes an organisation or changes another's role: ask it"
+    )]
+    OnlyCore,
     /// It has passed, expired or been declined.
     #[error("this change is no longer pending: see `waybill status`")]
     NotPending,
@@ -83,7 +88,12 @@ impl Proposals {
         let proposals = Arc::new(Proposals { ledgers, identity, file, docket, obstacles, changed });
         let taking = proposals.clone();
         node.services().register_blocking(Service::NetworkChange, move |from, request| {
-            let merged = taking.merge(Proposal::from_bytes(&request).ok()?, false);
+            let proposal = Proposal::from_bytes(&request).ok()?;
+            // Whether it fits would tell a hidden member who is in the network.
+            if taking.ledgers.system().is_hidden(&from.org) && *proposal.subject() != from.org {
+                return None;
+            }
+            let merged = taking.merge(proposal, false);
             merged.inspect_err(|reason| tracing::debug!(%from, %reason, "a proposal was not accepted")).ok()?;
             Some(true.to_bytes())
         });
@@ -93,6 +103,9 @@ impl Proposals {
     /// Proposes a change with the signatures that it has. If the same is pending already, they are added there.
     pub fn propose(&self, change: NetworkChange, admission: Option<Admission>) -> Result<Digest, ProposalError> {
         let (ledgers, roster) = (&self.ledgers, self.roster());
+        if ledgers.consensus.is_hidden() && (change.part.org.id != ledgers.org || change.part.nodes.is_empty()) {
+            return Err(ProposalError::OnlyCore);
+        }
         match roster.check_under(ledgers.system().rules(), &change) {
             Ok(()) | Err(ChangeError::NotApproved { .. }) => {}
             Err(error) => return Err(error.into()),

@@ -38,6 +38,11 @@ pub enum OrderError {
     /// The state machine refuses it.
     #[error("too few replicas of the system ledger would be left: let others join first")]
     Rejected,
+    /// The same at a hidden member, which does not know all numbers.
+    #[error(
+        "the core refuses it, probably since a hidden member's node has the new node's number: decline it, and make the node anew"
+    )]
+    NumberTaken,
 }
 
 /// Orders a change that the roster accepts, and waits until it is in force at this node.
@@ -51,6 +56,7 @@ pub async fn order(ledgers: &Ledgers, change: NetworkChange) -> Result<(), Order
             ledgers.wait_for(deadline, in_force).await.map_err(late)
         }
         Outcome::Rejected(Rejection::StaleVersion) => Err(OrderError::Overtaken),
+        _ if ledgers.consensus.is_hidden() => Err(OrderError::NumberTaken),
         _ => Err(OrderError::Rejected),
     }
 }
@@ -140,9 +146,13 @@ async fn submit(proposals: &Proposals) {
             continue;
         };
         let ordered = order(&proposals.ledgers, filed.proposal.change.clone()).await;
-        let pause = if matches!(ordered, Err(OrderError::Rejected)) { AFTER_REJECTION } else { STEP_IN_AFTER };
+        let pause = if matches!(ordered, Err(OrderError::Rejected | OrderError::NumberTaken)) {
+            AFTER_REJECTION
+        } else {
+            STEP_IN_AFTER
+        };
         due.insert(filed.id, Instant::now() + pause);
-        if let Err(error @ (OrderError::Rejected | OrderError::Unavailable(_))) = ordered {
+        if let Err(error @ (OrderError::Rejected | OrderError::NumberTaken | OrderError::Unavailable(_))) = ordered {
             proposals.obstacles.lock().insert(filed.id, error.to_string());
         }
     }

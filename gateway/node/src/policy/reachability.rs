@@ -1,7 +1,7 @@
 //! Refuses grants under which no payload could flow. A reader pulls from each writer, the owner is both, and of any two nodes
 //! that exchange something one must be able to dial the other.
 //!
-//! An organisation counts as *hidden* if partners cannot dial one of its nodes, whether or not that has a connector: each node
+//! An organisation *lacks an address* if partners cannot dial one of its nodes, whether or not that has a connector: each node
 //! also needs a link to the replicas of a ledger that the owner orders.
 
 use crate::ledgers::Ledgers;
@@ -10,7 +10,7 @@ use waybill_ledger::roster::Roster;
 use waybill_types::access::{Grant, PartnerOperation, TopicPattern};
 use waybill_types::{NodeEntry, OrgId};
 
-/// Two hidden organisations that a change would have exchange a topic's batches.
+/// Two organisations without an address that a change would have exchange a topic's batches.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{partner} and {other} cannot exchange {topics}: both have a node without an address that partners can dial, so neither could \
@@ -29,7 +29,7 @@ pub struct NoPath {
 }
 
 /// Whether partners cannot dial one of an organisation's nodes.
-pub fn is_hidden(roster: &Roster, org: &OrgId) -> bool {
+pub fn lacks_address(roster: &Roster, org: &OrgId) -> bool {
     !roster.nodes_of(org).iter().all(NodeEntry::is_reachable)
 }
 
@@ -37,24 +37,25 @@ pub fn is_hidden(roster: &Roster, org: &OrgId) -> bool {
 pub fn check(ledgers: &Ledgers, removed: &[Grant], added: &[Grant]) -> Result<(), NoPath> {
     let (system, now_ms) = (ledgers.system(), ledgers.now_ms());
     let roster = system.roster();
-    let hidden: BTreeSet<&OrgId> = roster.organisations().filter(|org| is_hidden(roster, org)).collect();
+    let without_address: BTreeSet<&OrgId> = roster.organisations().filter(|org| lacks_address(roster, org)).collect();
     let opened = added.iter().filter(|grant| grant.allow).chain(removed.iter().filter(|grant| !grant.allow));
-    let opened: Vec<_> = opened.filter(|grant| grant.partner.as_ref().is_none_or(|org| hidden.contains(org))).collect();
-    if hidden.len() < 2 || opened.is_empty() {
+    let opened: Vec<_> =
+        opened.filter(|grant| grant.partner.as_ref().is_none_or(|org| without_address.contains(org))).collect();
+    if without_address.len() < 2 || opened.is_empty() {
         return Ok(());
     }
     let before = system.grants_of(&ledgers.org);
     let after = before.iter().filter(|grant| !removed.contains(grant)).chain(added);
     let (allowing, denying) =
         after.filter(|grant| grant.until_ms.is_none_or(|until| now_ms < until)).partition(|grant| grant.allow);
-    let access = Access { owner: &ledgers.org, hidden, allowing, denying };
+    let access = Access { owner: &ledgers.org, without_address, allowing, denying };
     opened.into_iter().find_map(|grant| access.no_path(grant)).map_or(Ok(()), Err)
 }
 
 /// An owner's grants after a change.
 struct Access<'a> {
     owner: &'a OrgId,
-    hidden: BTreeSet<&'a OrgId>,
+    without_address: BTreeSet<&'a OrgId>,
     allowing: Vec<&'a Grant>,
     denying: Vec<&'a Grant>,
 }
@@ -68,7 +69,7 @@ impl Access<'_> {
         };
         let mut partners = self.granted(changed.operation, &changed.topics).filter(|(org, _)| concerns(changed, org));
         partners.find_map(|(partner, topics)| {
-            let owner = self.hidden.get(self.owner).map(|owner| (*owner, topics));
+            let owner = self.without_address.get(self.owner).map(|owner| (*owner, topics));
             let mut others = owner.into_iter().chain(self.granted(counterpart, topics));
             let (other, topics) = others
                 .find(|(other, topics)| *other != partner && !self.is_denied(partner, changed.operation, topics))?;
@@ -77,7 +78,7 @@ impl Access<'_> {
         })
     }
 
-    /// The hidden partners that may do this on some of these topics, each with those topics.
+    /// The partners without an address that may do this on some of these topics, each with those topics.
     fn granted<'b>(
         &'b self,
         operation: PartnerOperation,
@@ -86,7 +87,7 @@ impl Access<'_> {
         let grants = self.allowing.iter().filter(move |grant| grant.operation == operation);
         let overlapping = grants.filter_map(move |grant| Some((*grant, narrower(&grant.topics, within)?)));
         overlapping.flat_map(move |(grant, topics)| {
-            let partners = self.hidden.iter().filter(move |org| **org != self.owner && concerns(grant, org));
+            let partners = self.without_address.iter().filter(move |org| **org != self.owner && concerns(grant, org));
             partners.filter(move |org| !self.is_denied(org, operation, topics)).map(move |org| (*org, topics))
         })
     }
@@ -119,18 +120,18 @@ mod tests {
         Grant { topics: topics.into(), partner, operation, allow, until_ms: None }
     }
 
-    /// Who could not exchange what after `changed`, under these grants. Globex and initech are hidden, and acme is not.
+    /// Who could not exchange what after `changed`, under these grants. Globex and initech are without_address, and acme is not.
     fn refusal(owner: &str, grants: &[&str], changed: &str) -> Option<String> {
         let [owner, globex, initech] = [owner, "globex", "initech"].map(|name| OrgId::new(name).unwrap());
         let (mut grants, changed): (Vec<_>, _) = (grants.iter().copied().map(grant).collect(), grant(changed));
         grants.extend(changed.allow.then(|| changed.clone()));
         let (allowing, denying) = grants.iter().partition(|grant| grant.allow);
-        let access = Access { owner: &owner, hidden: BTreeSet::from([&globex, &initech]), allowing, denying };
+        let access = Access { owner: &owner, without_address: BTreeSet::from([&globex, &initech]), allowing, denying };
         access.no_path(&changed).map(|it| format!("{} {} {}", it.partner, it.other, it.topics))
     }
 
     #[test]
-    fn a_hidden_owner_shares_with_nobody_who_is_hidden_too() {
+    fn a_hidden_owner_shares_with_nobody_who_lacks_address_too() {
         let cases: [(&[&str], &str, _); 7] = [
             (&[], "allow acme read orders", None),
             (&[], "allow initech read orders", Some("initech globex orders")),

@@ -6,20 +6,21 @@
 //! ```
 //! Other writers serve the batches that they have sent, so a restriction is only complete once they know it.
 
-use super::{change_at_home, member_limits, reaches_system, write};
-use crate::ledgers::{Ledgers, submit_when_ready};
+use super::{member_limits, queue, reaches_system, write};
+use crate::ledgers::{Ledgers, when_ready};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use waybill_consensus::replica::{Executed, ReplicaHandle, SubmitError};
-use waybill_ledger::state_machine::SystemState;
-use waybill_ledger::state_machine::home::{HomeAnswer, HomeStep, QUEUED_MAX, Queued};
+use waybill_consensus::replica::{Executed, SubmitError};
+use waybill_ledger::state_machine::home::{HomeStep, QUEUED_MAX, Queued};
+use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::acceptance::Respond;
-use waybill_types::access::{Grant, PartnerOperation};
+use waybill_types::access::{AlterAccess, Grant, PartnerOperation};
 use waybill_types::entry::SystemChange;
-use waybill_types::{LedgerEntry, LedgerId, NodeId, OrgId, Outcome, Rejection};
+use waybill_types::{LedgerId, NodeId, OrgId, Outcome, Rejection};
 
 /// How long a restriction, which is in force already, waits for a system ledger that is within reach.
 const RESTRICTION_WAIT: Duration = Duration::from_secs(5);
@@ -34,17 +35,21 @@ pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Ins
     super::system::check_in_network(ledgers)?;
     member_limits::check_change(ledgers, &change)?;
     let only_restricts = change.only_restricts();
-    let number = match change_at_home(ledgers, change).await? {
-        HomeAnswer::Queued(number) => number,
-        HomeAnswer::Decided(Outcome::Rejected(Rejection::TooLarge)) => {
+    let numbers = match queue(ledgers, change).await? {
+        Ok(numbers) => numbers,
+        Err(Outcome::Rejected(Rejection::TooLarge)) => {
             let reason = format!(
                 "the queue of changes that wait for the system ledger is full: it takes {QUEUED_MAX}, or 16 MiB"
             );
             return Err(Failure::new(Refusal::InvalidRequest, reason));
         }
-        HomeAnswer::Decided(outcome) => return Ok(outcome),
+        Err(outcome) => return Ok(outcome),
     };
-    let settled = || outcome_of(&ledgers.system(), number);
+    let settled = || {
+        let system = ledgers.system();
+        let outcomes: Vec<_> = numbers.iter().map(|number| outcome_of(&system, *number)).collect::<Option<_>>()?;
+        Some(outcomes.into_iter().find(|outcome| *outcome != Outcome::Recorded).unwrap_or(Outcome::Recorded))
+    };
     if only_restricts {
         let wait = if reaches_system(ledgers) { RESTRICTION_WAIT } else { Duration::ZERO };
         return Ok(ledgers.wait_for(deadline.min(Instant::now() + wait), settled).await.unwrap_or(Outcome::Recorded));
@@ -105,10 +110,9 @@ async fn forward(ledgers: &Ledgers, Queued { numbered, node, .. }: Queued) {
     if node != ledgers.node && ledgers.consensus.responds(node) {
         sleep(STEP_IN_AFTER).await;
     }
-    let entry = || LedgerEntry::System(SystemChange::Numbered(numbered.clone()));
+
     let log = |error: &SubmitError| tracing::debug!(numbered.number, %error, "a queued change stays queued");
-    if let Some(system) = ledgers.consensus.replica(LedgerId::SYSTEM)
-        && let Ok(executed) = execute(&system, entry).await.inspect_err(log)
+    if let Ok(executed) = execute(ledgers, SystemChange::Numbered(numbered.clone())).await.inspect_err(log)
         // A stale one was forwarded by another of our nodes.
         && !matches!(executed.outcome, Outcome::Recorded | Outcome::Rejected(Rejection::StaleVersion))
     {
@@ -124,21 +128,33 @@ async fn forward(ledgers: &Ledgers, Queued { numbered, node, .. }: Queued) {
     sleep(STEP_IN_AFTER).await;
 }
 
-async fn execute(system: &ReplicaHandle, entry: impl Fn() -> LedgerEntry) -> Result<Executed, SubmitError> {
-    submit_when_ready(system, entry).await?.await.map_err(|_| SubmitError::Abandoned)
+async fn execute(ledgers: &Ledgers, change: SystemChange) -> Result<Executed, SubmitError> {
+    when_ready(|| ledgers.consensus.submit_change(change.clone())).await?.await.map_err(|_| SubmitError::Abandoned)
 }
 
-/// The other writers of our topics that have a node which may not know our last forwarded change.
+/// The other writers of the topics that we have restricted, with a node which may not know our last forwarded change.
 pub async fn uninformed(ledgers: &Ledgers, system: &SystemState) -> BTreeSet<OrgId> {
     let (node, (_, height)) = (&ledgers.consensus, system.last_numbered(&ledgers.org));
-    let ours = system.topics().filter(|topic| topic.owner == ledgers.org);
-    let writers: BTreeSet<&OrgId> = ours.flat_map(|topic| &topic.policy.writers).collect();
+    let restricted =
+        system.pending_restrictions().flat_map(|queued| topics_of(system, &ledgers.org, &queued.numbered.change));
+    let writers: BTreeSet<&OrgId> = restricted.flat_map(|topic| &topic.policy.writers).collect();
     let knows = |other: NodeId| async move {
         node.height_at(other, LedgerId::SYSTEM, ASK_TIMEOUT).await.is_some_and(|theirs| theirs >= height)
     };
     let nodes: Vec<_> = writers.into_iter().flat_map(|org| system.roster().nodes_of(org)).collect();
     let answers = join_all(nodes.iter().map(|other| other.id).map(knows)).await;
     nodes.into_iter().zip(answers).filter(|(_, knows)| !knows).map(|(other, _)| other.org.clone()).collect()
+}
+
+/// The topics of an owner that one of its changes is about. For any but grants and holds, all of them.
+fn topics_of<'a>(system: &'a SystemState, owner: &'a OrgId, change: &'a SystemChange) -> Vec<&'a Arc<Topic>> {
+    match change {
+        SystemChange::AlterAccess(AlterAccess { removed, added }) => {
+            removed.iter().chain(added).flat_map(|grant| system.topics_matching(owner, &grant.topics)).collect()
+        }
+        SystemChange::HoldPartner(hold) => Vec::from_iter(system.topic(hold.topic)),
+        _ => system.topics().filter(|topic| topic.owner == *owner).collect(),
+    }
 }
 
 /// A change of access that is not complete.

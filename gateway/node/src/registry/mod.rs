@@ -6,11 +6,15 @@
 //! | `system` | submits a change to the system ledger, if that can be reached |
 //! | [`member_limits`] | keeps members within what the core allows them |
 //! | [`publishing`] | makes a private topic known to the network |
+//! | [`hiding`] | votes that members do not see each other, if the configuration says so |
+//! | `apart` | keeps a change from showing hidden members to each other |
 //! | [`forwarding`] | queues changes of access, and takes them to the system ledger in their order |
 //!
 //! Readers need none of this: [`Ledgers::system`] answers for both ledgers.
 
+mod apart;
 pub mod forwarding;
+pub mod hiding;
 pub mod member_limits;
 pub mod publishing;
 mod system;
@@ -30,7 +34,10 @@ use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 
 /// Orders a change of topics, access or the network on the ledger that registers it, and returns the state machine's outcome.
 pub fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> BoxFuture<'_, Result<Outcome, Failure>> {
-    Box::pin(route(ledgers, change, deadline))
+    Box::pin(async move {
+        apart::check(ledgers, &change)?;
+        apart::explain(route(ledgers, change, deadline).await?)
+    })
 }
 
 async fn route(ledgers: &Ledgers, mut change: SystemChange, deadline: Instant) -> Result<Outcome, Failure> {
@@ -72,16 +79,15 @@ async fn route(ledgers: &Ledgers, mut change: SystemChange, deadline: Instant) -
 
 /// Makes a change on the organisation's ledger. [`Ledgers::system`] shows it when this returns.
 pub async fn order_at_home(ledgers: &Ledgers, change: SystemChange) -> Result<Outcome, Failure> {
-    match change_at_home(ledgers, change).await? {
-        HomeAnswer::Decided(outcome) => Ok(outcome),
-        HomeAnswer::Queued(_) => Ok(Outcome::Recorded),
-    }
+    apart::check(ledgers, &change)?;
+    apart::explain(queue(ledgers, change).await?.err().unwrap_or(Outcome::Recorded))
 }
 
-async fn change_at_home(ledgers: &Ledgers, change: SystemChange) -> Result<HomeAnswer, Failure> {
+/// Returns the numbers of the entries that wait for the system ledger or, if there are none to wait for, the outcome.
+async fn queue(ledgers: &Ledgers, change: SystemChange) -> Result<Result<Vec<u64>, Outcome>, Failure> {
     let system = ledgers.system();
     if let Err(rejection) = system.check_at_home(&ledgers.org, ledgers.now_ms(), &change) {
-        return Ok(HomeAnswer::Decided(Outcome::Rejected(rejection)));
+        return Ok(Err(Outcome::Rejected(rejection)));
     }
     // First, since the grant shows the name to every organisation.
     if let SystemChange::AlterAccess(change) = &change
@@ -91,7 +97,14 @@ async fn change_at_home(ledgers: &Ledgers, change: SystemChange) -> Result<HomeA
         let reservations = names::reserve_granted(ledgers.organisation(), early);
         names::alter(ledgers, reservations).await?;
     }
-    write(ledgers, HomeStep::Change(change)).await
+    let mut numbers = Vec::new();
+    for part in apart::split(&system, change) {
+        match write(ledgers, HomeStep::Change(part)).await? {
+            HomeAnswer::Queued(number) => numbers.push(number),
+            HomeAnswer::Decided(outcome) => return Ok(Err(outcome)),
+        }
+    }
+    Ok(Ok(numbers))
 }
 
 async fn write(ledgers: &Ledgers, step: HomeStep) -> Result<HomeAnswer, Failure> {

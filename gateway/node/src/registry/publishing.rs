@@ -10,6 +10,7 @@ use super::{member_limits, reaches_system, write};
 use crate::ledgers::Ledgers;
 use std::sync::Arc;
 use tokio::time::Instant;
+use waybill_ledger::global::EARLIER_CONTRACTS;
 use waybill_ledger::state_machine::home::HomeStep;
 use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_protocol::error::{Failure, Refusal};
@@ -46,7 +47,11 @@ pub(crate) async fn publish(ledgers: &Ledgers, id: TopicId, deadline: Instant) -
         write(ledgers, HomeStep::Leave(id)).await?;
     }
     let home = ledgers.organisation().home();
-    let publication = home.publication(id).ok_or(Refusal::UnknownTopicOrPartition)?;
+    let mut publication = home.publication(id).ok_or(Refusal::UnknownTopicOrPartition)?;
+    let contracts = Vec::from_iter(home.contracts_of(id).map(|(name, module)| format!("{name}@{module}")));
+    if system.hides_members() && !contracts.is_empty() {
+        publication.settings.push((EARLIER_CONTRACTS.to_owned(), contracts.join(",")));
+    }
     for (name, module) in home.contracts_of(id) {
         match publish_contract(ledgers, name, *module, deadline).await {
             Err(failure) if matches!(failure.refusal, Refusal::InvalidConfig | Refusal::LimitReached) => {
@@ -62,6 +67,10 @@ pub(crate) async fn publish(ledgers: &Ledgers, id: TopicId, deadline: Instant) -
     match outcome {
         Outcome::Recorded => tracing::info!(topic = %name, %id, "a private topic is now known to the network"),
         Outcome::Rejected(Rejection::AlreadyRecorded) => {}
+        Outcome::Rejected(Rejection::BringsMembersTogether) => {
+            let reason = format!("the grants of '{name}' would let two members see each other: see `waybill access`");
+            return stay(ledgers, id, Failure::new(Refusal::InvalidConfig, reason)).await;
+        }
         refused => {
             let reason = format!("the system ledger refuses to register the private topic '{name}': {refused:?}");
             return stay(ledgers, id, Failure::new(Refusal::InvalidConfig, reason)).await;

@@ -4,12 +4,12 @@ use super::member_limits;
 use crate::ledgers::Ledgers;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use waybill_consensus::replica::SubmitError;
+use waybill_consensus::replica::{SubmitError, executed_by};
 use waybill_ledger::state_machine::Call;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::entry::SystemChange;
 use waybill_types::limits::Measure;
-use waybill_types::{LedgerEntry, LedgerId, Member, Outcome, Rejection};
+use waybill_types::{Member, Outcome, Rejection};
 
 /// How long a change waits for a quorum to be connected. Clients then still wait for the reason.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -17,7 +17,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Whether a quorum of the system ledger's replicas is connected.
 pub fn reaches_system(ledgers: &Ledgers) -> bool {
-    !ledgers.system().roster().is_alone() && awaited(ledgers).is_some_and(|awaited| awaited.is_empty())
+    !ledgers.system().roster().is_alone() && awaited(ledgers).is_empty()
 }
 
 /// Refuses what concerns other organisations once ours has been removed.
@@ -29,11 +29,11 @@ pub fn check_in_network(ledgers: &Ledgers) -> Result<(), Failure> {
     Err(Failure::new(Refusal::InvalidRequest, reason))
 }
 
-/// The replicas that are away, if they leave no quorum. `None` without a replica of our own.
-fn awaited(ledgers: &Ledgers) -> Option<Vec<Member>> {
-    let (node, replicas) = (&ledgers.consensus, ledgers.consensus.replica(LedgerId::SYSTEM)?.membership());
+/// The replicas that are away, if they leave no quorum.
+fn awaited(ledgers: &Ledgers) -> Vec<Member> {
+    let (node, replicas) = (&ledgers.consensus, ledgers.consensus.system_replicas());
     let away: Vec<_> = replicas.members.iter().filter(|member| !node.responds(member.node)).cloned().collect();
-    Some(if replicas.size() - away.len() >= replicas.quorum() { Vec::new() } else { away })
+    if replicas.size() - away.len() >= replicas.quorum() { Vec::new() } else { away }
 }
 
 /// Returns the state machine's outcome. Nothing is submitted without a quorum, since it would be carried out whenever that is back.
@@ -44,7 +44,7 @@ pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Ins
         return Ok(Outcome::Rejected(rejection));
     }
     let give_up_at = deadline.min(Instant::now() + CONNECT_TIMEOUT);
-    while let Some(awaited) = awaited(ledgers).filter(|awaited| !awaited.is_empty()) {
+    while let Some(awaited) = Some(awaited(ledgers)).filter(|awaited| !awaited.is_empty()) {
         if Instant::now() + LOOK_EVERY >= give_up_at {
             let names: Vec<_> =
                 awaited.iter().map(|Member { node, org, .. }| format!("node {node} of {org}")).collect();
@@ -57,8 +57,8 @@ pub(super) async fn order(ledgers: &Ledgers, change: SystemChange, deadline: Ins
         sleep(LOOK_EVERY).await;
     }
     let unavailable = || Failure::new(Refusal::QuorumUnavailable, "the system ledger's cluster cannot be reached now");
-    let replica = ledgers.consensus.replica(LedgerId::SYSTEM).ok_or_else(unavailable)?;
-    match replica.order(LedgerEntry::System(change), deadline).await {
+    let executed = async { executed_by(deadline, ledgers.consensus.submit_change(change)?).await };
+    match executed.await.map(|executed| executed.outcome) {
         Ok(Outcome::Rejected(Rejection::OverLimit)) => Err(member_limits::overtaken()),
         Ok(outcome) => Ok(outcome),
         Err(error @ SubmitError::TooLarge(_)) => Err(Failure::new(Refusal::InvalidRequest, error)),

@@ -9,6 +9,7 @@
 //! | `misdeeds` | dishonest nodes |
 //! | `operator` | commands, and what a node tells its operator |
 //! | `roots` | changes that roots sign offline |
+//! | `secrets` | what a member could find out about another |
 //! | `clients` | topics and records |
 //! | `traffic` | writers in the background, and [`Sim::settle`] |
 
@@ -19,6 +20,7 @@ mod misdeeds;
 mod nodes;
 mod operator;
 mod roots;
+mod secrets;
 mod traffic;
 
 pub use accidents::DAY_MS;
@@ -54,6 +56,7 @@ pub struct Sim {
     /// Settings for `node.toml`, each for a machine, an organisation or `*`.
     settings: Vec<(String, String, String)>,
     workload: Arc<Workload>,
+    records_traffic: bool,
 }
 
 /// A machine of an organisation.
@@ -81,8 +84,8 @@ impl Sim {
             .tcp_capacity(SOCKET_CAPACITY)
             .build();
         let clients = add_machine(&mut world, "clients");
-        let (hosts, held, cut_links, settings, workload) = Default::default();
-        Sim { world, hosts, clients, held, cut_links, settings, workload }
+        let (hosts, held, cut_links, settings, workload, records_traffic) = Default::default();
+        Sim { world, hosts, clients, held, cut_links, settings, workload, records_traffic }
     }
 
     /// Lets virtual time pass.

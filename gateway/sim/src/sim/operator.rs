@@ -88,9 +88,18 @@ impl Sim {
 
     /// `waybill init`, and the node's start. The root is moved to `ORGANISATION.root`, and the genesis is copied to `genesis.json`.
     pub fn found(&mut self, name: &'static str) {
+        self.found_with(name, "");
+    }
+
+    /// The same with `--hide-members`.
+    pub fn found_hidden(&mut self, name: &'static str) {
+        self.found_with(name, "--hide-members");
+    }
+
+    fn found_with(&mut self, name: &'static str, options: &str) {
         self.add_host(name, Joining::IntoCore);
         let listening = self.listening(name);
-        self.waybill(name, &format!("init {name} {listening}"));
+        self.waybill(name, &format!("init {name} {listening} {options}"));
         fs::copy(Path::new(name).join("genesis.json"), "genesis.json").expect("the genesis");
         self.begin(name);
     }
@@ -318,6 +327,7 @@ impl Sim {
     pub(super) fn add_host(&mut self, name: &'static str, joining: Joining) {
         let (is_core, has_address) = (joining == Joining::IntoCore, joining != Joining::BehindFirewall);
         let machine = add_machine(&mut self.world, name);
+        *machine.decrypted.lock() = self.records_traffic.then(Vec::new);
         self.hosts.push(Host {
             machine,
             node: None,

@@ -12,6 +12,7 @@
 //! | `preemption` | tasks that are paused in the middle of their work |
 //! | `disk` | unsynced writes, and a full disk |
 //! | `network` | sockets |
+//! | `plaintext` | what TLS decrypts |
 //! | `notes` | what stands in for sled |
 //! | `recorder` | each machine's metrics |
 //! | `trace` | the log of a run |
@@ -21,6 +22,7 @@ pub mod coroutine;
 pub mod disk;
 pub mod network;
 mod notes;
+mod plaintext;
 pub mod preemption;
 mod recorder;
 mod threads;
@@ -78,6 +80,7 @@ pub fn install(seed: u64, levels: Targets) {
     waybill_transport::simulation::install(&System);
     waybill_connector::store::simulation::install(&System);
     metrics::set_global_recorder(System).expect("no other recorder");
+    plaintext::install();
     trace::install(levels);
 }
 
@@ -117,6 +120,8 @@ pub struct Machine {
     pub clock_offset_ms: AtomicI64,
     /// Set when a journal has given up, as it does after a failed write.
     pub has_aborted: AtomicBool,
+    /// All that it has received over TLS, if that is being recorded.
+    pub decrypted: Mutex<Option<Vec<u8>>>,
     process: Mutex<Option<Process>>,
 }
 
@@ -130,8 +135,8 @@ struct Process {
 
 impl Machine {
     pub fn new(name: &'static str) -> &'static Machine {
-        let (disk, clock_offset_ms, has_aborted, process) = Default::default();
-        Box::leak(Box::new(Machine { name, disk, clock_offset_ms, has_aborted, process }))
+        let (disk, clock_offset_ms, has_aborted, decrypted, process) = Default::default();
+        Box::leak(Box::new(Machine { name, disk, clock_offset_ms, has_aborted, decrypted, process }))
     }
 
     /// The machine whose code is running. `None` in the scenario itself.

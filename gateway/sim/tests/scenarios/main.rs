@@ -11,6 +11,7 @@ mod detector;
 mod disks;
 mod forgetting;
 mod former_readers;
+mod hidden;
 mod joining;
 mod late_copies;
 mod members;

@@ -12,9 +12,9 @@ macro_rules! seeds {
 }
 
 seeds! {
-    a_hub_keeps_the_promises: 1,
+    a_hub_with_hidden_members_keeps_the_promises: 1,
     a_core_of_four_keeps_the_promises_and_replays: 2 "--twice",
-    two_companies_with_three_nodes_at_acme: 3,
+    a_hidden_member_beside_three_nodes_at_acme: 3,
     two_companies_with_three_nodes_at_globex: 6,
 }
 

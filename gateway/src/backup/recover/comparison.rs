@@ -71,10 +71,7 @@ pub(super) async fn compare(
     }
     if let Some(backup) = backup.filter(|_| takes_backups_state) {
         node.organisation().install(&backup.state.organisation)?;
-        let after = node
-            .global()
-            .system_at(node.global().whole_height(LedgerId::SYSTEM))?
-            .with_home(&node.organisation().home());
+        let after = node.global().system_on_ledger().with_home(&node.organisation().home());
         for replica in replicas.iter().filter(|replica| system.is_at_home(replica.ledger.topic)) {
             if after.membership(replica.ledger).is_none() && !after.is_deleted(replica.ledger.topic) {
                 comparison.branches.push(Branch::after(node, &replica.reader, 0)?);

@@ -10,11 +10,11 @@ use waybill_node::backup::describe;
 use waybill_tasks::Tasks;
 use waybill_types::calendar::utc;
 use waybill_types::takeover::GAP;
-use waybill_types::{LedgerId, Membership, NodeId, Takeover};
+use waybill_types::{Membership, NodeId, Takeover};
 
 use super::examination::NodeCopy;
 use super::{Case, Plan};
-use crate::backup::rejoin::client::RejoinClient;
+use crate::backup::rejoin::client::{RejoinClient, SystemCopy};
 use crate::backup::running::Running;
 use crate::backup::source::Source;
 use crate::backup::{Failure, payloads};
@@ -23,7 +23,7 @@ use crate::credentials::Root;
 /// The network as a node knows it that takes over from lost ones.
 struct Survivor {
     agreement: Agreement,
-    system: Membership,
+    system: SystemCopy,
     /// The organisation's other nodes that go on.
     kept: BTreeSet<NodeId>,
 }
@@ -114,8 +114,7 @@ fn plan_takeovers(case: Case<'_>, copy: &NodeCopy, plan: &mut Plan) -> Result<Op
 
     let mut agreement = case.directory.load()?.agreement;
     agreement.catch_up(&node.global().network_changes()?)?;
-    let system =
-        node.replica(LedgerId::SYSTEM).ok_or("the system ledger has not started")?.reader.membership().as_ref().clone();
+    let system = SystemCopy { replicas: Arc::unwrap_or_clone(node.system_replicas()), ..SystemCopy::of(node.global()) };
     Ok(Some(Survivor { agreement, system, kept }))
 }
 

@@ -5,16 +5,19 @@ use super::server::SEEK_EVERY;
 use crate::backup::Failure;
 use crate::credentials::Root;
 use futures_util::future::join_all;
-use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_ledger::genesis::Agreement;
-use waybill_ledger::roster::Roster;
+use waybill_ledger::global::GlobalLedger;
+use waybill_ledger::roster::{Roster, changes_shown_to};
 use waybill_tasks::BoxFuture;
 use waybill_transport::Route;
 use waybill_types::{
-    Codec, Membership, NetworkChange, NodeEntry, NodeId, OrgId, OrganisationNodes, PublicKey, Signature,
+    Certificate, Codec, LedgerId, Membership, NetworkChange, NodeEntry, NodeId, OrgId, OrganisationNodes, PublicKey,
+    Signature,
 };
 
 const CALL_EVERY: Duration = Duration::from_millis(500);
@@ -34,6 +37,30 @@ struct Known {
     heard: BTreeSet<OrgId>,
     /// Nodes of our organisation that respond to one of those.
     responding: BTreeSet<NodeId>,
+    ours: SystemCopy,
+    /// The hidden members that know of more entries of the system ledger than our copy has, each with how many more.
+    ahead: BTreeMap<OrgId, u64>,
+}
+
+/// What the successor begins with of the system ledger.
+#[derive(Clone, Debug)]
+pub struct SystemCopy {
+    pub replicas: Membership,
+    /// How many entries it has.
+    pub size: u64,
+    pub hides_members: bool,
+}
+
+impl SystemCopy {
+    /// That of a global ledger.
+    pub fn of(global: &GlobalLedger) -> Self {
+        let replicas = global.membership_of(LedgerId::SYSTEM);
+        SystemCopy {
+            replicas: replicas.map_or_else(|| global.genesis().system_membership(), Arc::unwrap_or_clone),
+            size: global.head(LedgerId::SYSTEM).map_or(0, |tip| tip.tree.size()),
+            hides_members: global.system().hides_members(),
+        }
+    }
 }
 
 /// The agreement in which `successor` and those that are `kept` are their organisation's only nodes.
@@ -67,12 +94,10 @@ pub fn with_successor(
 
 impl RejoinClient {
     /// Begins with what the backup knows.
-    pub fn new(root: Root, kept: BTreeSet<NodeId>, agreement: Agreement, system: Membership) -> Self {
-        RejoinClient {
-            root,
-            kept,
-            known: Mutex::new(Known { agreement, system, heard: BTreeSet::new(), responding: BTreeSet::new() }),
-        }
+    pub fn new(root: Root, kept: BTreeSet<NodeId>, agreement: Agreement, ours: SystemCopy) -> Self {
+        let (system, heard, responding, ahead) =
+            (ours.replicas.clone(), BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
+        RejoinClient { root, kept, known: Mutex::new(Known { agreement, system, heard, responding, ours, ahead }) }
     }
 
     pub fn agreement(&self) -> Agreement {
@@ -81,8 +106,13 @@ impl RejoinClient {
 
     /// Takes in the changes of the network that are new to us, if they are valid.
     pub fn learn(&self, changes: &[NetworkChange]) {
+        self.learn_from(changes, false);
+    }
+
+    /// A list with gaps does not say in which order the network has made its changes.
+    fn learn_from(&self, changes: &[NetworkChange], has_gaps: bool) {
         if !self.is_alone() {
-            self.learn_of_network(changes);
+            self.learn_of_network(changes, has_gaps);
         }
         let agreement = &mut self.known().agreement;
         let seen = agreement.clone().seen_by(&self.root.part().org.id, changes);
@@ -96,12 +126,12 @@ impl RejoinClient {
         self.known().agreement.roster().is_alone()
     }
 
-    fn learn_of_network(&self, changes: &[NetworkChange]) {
+    fn learn_of_network(&self, changes: &[NetworkChange], has_gaps: bool) {
         let (mut known, content) = (self.known(), |change: &NetworkChange| (change.revision, change.part.to_bytes()));
         let (ours, mut next): (BTreeSet<_>, _) =
             (known.agreement.changes().iter().map(content).collect(), known.agreement.clone());
         let is_news = !changes.iter().all(|change| ours.contains(&content(change)));
-        if is_news && next.catch_up(changes).is_ok() && next.proposed().is_none() {
+        if is_news && !has_gaps && next.catch_up(changes).is_ok() && next.proposed().is_none() {
             known.agreement = next;
             return;
         }
@@ -142,6 +172,39 @@ impl RejoinClient {
     /// The newest replicas of the system ledger that anybody has named.
     pub fn system(&self) -> Membership {
         self.known().system.clone()
+    }
+
+    /// The hidden members that know of entries of the system ledger which our copy lacks, each with how many. They cannot supply them.
+    pub fn members_ahead(&self) -> BTreeMap<OrgId, u64> {
+        self.known().ahead.clone()
+    }
+
+    /// Whether the network hides its members, by our copy or by their word.
+    pub fn hides_members(&self) -> bool {
+        self.known().hides_members()
+    }
+
+    /// Takes in what a hidden member knows.
+    fn hear_hidden(&self, from: PublicKey, mut changes: Vec<NetworkChange>, extract: &Certificate) {
+        let sender = changes.iter().find(|change| change.part.nodes.iter().any(|node| node.key == from));
+        let sender = sender.map(|change| change.part.org.id.clone());
+        let mut known = self.known();
+        let Known { agreement, ours, ahead, .. } = &mut *known;
+        let (theirs, roster) = (&extract.checkpoint, agreement.roster());
+        let sender = holder(roster, from).map(|(org, _)| org.clone()).or(sender);
+        // We cannot verify the checkpoint of later replicas.
+        let is_credible = match theirs.epoch.cmp(&ours.replicas.epoch) {
+            Ordering::Less => false,
+            Ordering::Equal => extract.verify(&ours.replicas).is_ok(),
+            Ordering::Greater => holder(roster, from).is_some(),
+        };
+        if is_credible && theirs.cluster == agreement.genesis.system_cluster() && theirs.tree_size > ours.size {
+            ahead.extend(sender.map(|org| (org, theirs.tree_size - ours.size)));
+        }
+        // Our copy is from before the decision, and would show a member that has joined since to all others.
+        changes.retain(|change| ours.hides_members || roster.has_known(&change.part.org.id));
+        drop(known);
+        self.learn_from(&changes, true);
     }
 
     /// The organisations that have answered.
@@ -248,6 +311,12 @@ impl RejoinClient {
     }
 }
 
+impl Known {
+    fn hides_members(&self) -> bool {
+        self.ours.hides_members || !self.ahead.is_empty()
+    }
+}
+
 impl Side for RejoinClient {
     fn stranger_bytes_max(&self) -> u32 {
         protocol::VIEW_BYTES_MAX
@@ -262,19 +331,27 @@ impl Side for RejoinClient {
     }
 
     fn tell(&self, to: PublicKey) -> BoxFuture<'_, Option<NetworkView>> {
-        let Known { agreement, system, .. } = &*self.known();
-        let view = |_| NetworkView {
-            changes: agreement.changes().to_vec(),
+        let known = self.known();
+        let (Known { agreement, system, .. }, own) = (&*known, &self.root.part().org.id);
+        let view = |(org, _): (&OrgId, _)| NetworkView {
+            changes: match known.hides_members() && org != own && !agreement.roster().is_core(org) {
+                true => changes_shown_to(org, &agreement.genesis.roster(), agreement.changes()),
+                false => agreement.changes().to_vec(),
+            },
             system: system.clone(),
             responding: Vec::new(),
             statement: None,
+            extract: None,
         };
         Box::pin(std::future::ready(holder(agreement.roster(), to).map(view)))
     }
 
     fn hear(&self, from: PublicKey, view: NetworkView) -> BoxFuture<'_, Result<(), String>> {
-        self.learn(&view.changes);
-        let Known { agreement, system, heard, responding } = &mut *self.known();
+        match &view.extract {
+            Some(extract) => self.hear_hidden(from, view.changes, extract),
+            None => self.learn(&view.changes),
+        }
+        let Known { agreement, system, heard, responding, .. } = &mut *self.known();
         if let Some((org, Some(_))) = holder(agreement.roster(), from) {
             heard.insert(org.clone());
             responding.extend(view.responding);

@@ -7,7 +7,7 @@
 //! be by now: one without an address cannot be called.
 //!
 //! Changes prove themselves, so they may come from anybody. They go only to whoever has signed this TLS session with the key of a
-//! root or a node of the network. A dismissed node gets them up to its dismissal.
+//! root or a node of the network. A dismissed node gets them up to its dismissal, and a hidden member only those that it may know.
 
 use crate::joining::wire::{self, receive, send};
 use std::io;
@@ -23,7 +23,7 @@ use waybill_transport::{Port, Route, TcpStream, dial};
 use waybill_types::address::split_address;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 use waybill_types::network::NodeEntry;
-use waybill_types::{Membership, NetworkChange, NodeId, OrgId, PublicKey, Signature, codec_struct};
+use waybill_types::{Certificate, Membership, NetworkChange, NodeId, OrgId, PublicKey, Signature, codec_struct};
 
 const ALPN: &[u8] = b"waybill-successor/1";
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,6 +32,9 @@ const PROOF_BYTES: u32 = 96;
 pub(super) const VIEW_BYTES_MAX: u32 = 64 << 20;
 /// How many lists of changes an answerer receives at a time.
 const HEARD_AT_ONCE: usize = 4;
+
+/// In place of the number with which a statement begins, and which is never that high.
+const EXTRACT_FOLLOWS: [u8; 8] = [0xff; 8];
 
 /// What one side knows.
 #[derive(Clone, Debug)]
@@ -43,6 +46,8 @@ pub struct NetworkView {
     pub responding: Vec<NodeId>,
     /// Its newest statement, if the caller has its own key. Otherwise nothing is encoded, as in release 0.3.
     pub statement: Option<Statement>,
+    /// From a hidden member, whose changes have gaps: the last checkpoint of the system ledger that it has.
+    pub extract: Option<Certificate>,
 }
 
 impl Codec for NetworkView {
@@ -50,13 +55,22 @@ impl Codec for NetworkView {
         self.changes.encode(out);
         self.system.encode(out);
         self.responding.encode(out);
-        self.statement.iter().for_each(|statement| statement.encode(out));
+        match (&self.extract, &self.statement) {
+            (Some(extract), _) => out.extend([&EXTRACT_FOLLOWS[..], &extract.to_bytes()].concat()),
+            (None, statement) => statement.iter().for_each(|statement| statement.encode(out)),
+        }
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let ((changes, system), responding) = Codec::decode(input)?;
-        let statement = (input.remaining() > 0).then(|| Codec::decode(input)).transpose()?;
-        Ok(NetworkView { changes, system, responding, statement })
+        let (statement, extract) = match input.take(input.remaining())? {
+            rest if rest.is_empty() => (None, None),
+            rest if rest.starts_with(&EXTRACT_FOLLOWS) => {
+                (None, Some(Certificate::from_bytes(&rest.slice(EXTRACT_FOLLOWS.len()..))?))
+            }
+            rest => (Some(Statement::from_bytes(&rest)?), None),
+        };
+        Ok(NetworkView { changes, system, responding, statement, extract })
     }
 }
 

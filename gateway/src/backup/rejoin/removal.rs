@@ -39,7 +39,11 @@ impl Removal {
     pub(super) async fn find(&self, node: &Node, changes: Vec<NetworkChange>) -> Option<Departure> {
         let (founders, org, ours) = (self.founders.clone(), node.org().clone(), node.roster());
         let departure = blocking(move || Departure::find(founders, &org, &changes)).await?;
-        (ours.is_alone() || departure.network_changes as u64 > ours.revision()).then_some(departure)
+        let is_news = match node.global().system().hides_members() {
+            true => !departure.roster.lacks_changes_of(node.org(), &ours),
+            false => departure.network_changes as u64 > ours.revision(),
+        };
+        (ours.is_alone() || is_news).then_some(departure)
     }
 
     /// Has the node go by a departure from now on, if that has more than it knew.

@@ -10,15 +10,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use waybill_broker::broker::Broker;
 use waybill_consensus::node::{ShownBy, Superseded};
 use waybill_identity::Identity;
+use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::roster::{ChangeError, Roster};
+use waybill_node::joining::{Invitations, Issued};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;
 use waybill_tasks::{BoxFuture, Tasks, blocking};
 use waybill_transport::Port;
 use waybill_types::entry::SystemChange;
-use waybill_types::{LedgerId, NetworkChange, Outcome, PublicKey, Rejection, Signature};
+use waybill_types::{LedgerId, NetworkChange, OrgId, Outcome, PublicKey, Rejection, Signature};
 
 /// How often a node calls the addresses of the system ledger's replicas while they have no quorum.
 pub(super) const SEEK_EVERY: Duration = Duration::from_secs(2);
@@ -33,6 +36,7 @@ const FIRST_ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
 struct RejoinServer {
     ledgers: Ledgers,
+    invitations: Arc<Invitations>,
     identity: Arc<Identity>,
     is_successor: bool,
     removal: Removal,
@@ -41,17 +45,18 @@ struct RejoinServer {
 }
 
 /// Starts its jobs. If the node turns out to be dismissed, it has stopped by the time this returns.
-pub(crate) async fn start(
-    ledgers: Ledgers,
-    identity: Arc<Identity>,
-    (is_successor, removal): (bool, Removal),
-    port: &Port,
-    tasks: &Tasks,
-) {
+pub(crate) async fn start(broker: &Broker, identity: Arc<Identity>, removal: Removal, port: &Port, tasks: &Tasks) {
     if let Err(error) = removal.keep().await {
         tracing::error!(%error, "the organisation's removal cannot be noted in the data directory, so backups may lack it");
     }
-    let server = Arc::new(RejoinServer { ledgers, identity, is_successor, removal, adopted: Mutex::default() });
+    let server = Arc::new(RejoinServer {
+        ledgers: broker.ledgers.clone(),
+        invitations: broker.invitations.clone(),
+        identity,
+        is_successor: broker.restore_catch_up.predecessor().is_some(),
+        removal,
+        adopted: Mutex::default(),
+    });
     protocol::serve(server.clone(), port, tasks);
     let _ = tokio::time::timeout(FIRST_ANSWERS_WITHIN, server.ask_whether_replaced(port)).await;
     tasks.restarting("successors", (server.clone(), port.clone()), |(server, port)| server.seek(port));
@@ -69,8 +74,10 @@ impl RejoinServer {
         loop {
             waybill_tasks::tick(SEEK_EVERY).await;
             let is_missed = self.ledgers.system().rules().know_backups() && !registry::reaches_system(&self.ledgers);
-            let Some(system) = node.replica(LedgerId::SYSTEM).filter(|_| is_missed) else { continue };
-            let (replicas, roster) = (system.reader.membership(), node.roster());
+            if !is_missed {
+                continue;
+            }
+            let (replicas, roster) = (node.system_replicas(), node.roster());
             let away =
                 replicas.members.iter().filter(|member| member.org != *node.org() && !node.responds(member.node));
             // After leaving a branch, we may know of a later node that has taken a replica's place.
@@ -111,25 +118,26 @@ impl RejoinServer {
         join_all(calls).await;
     }
 
-    /// All changes that we know of.
-    async fn view(&self) -> Option<NetworkView> {
-        let node = &self.ledgers.consensus;
-        let (global, adopted) = (node.global().clone(), self.adopted.lock().await.clone());
-        let mut changes = blocking(move || global.network_changes()).await.ok()?;
-        changes.extend(self.beyond_ledger(adopted).0);
+    /// All changes that we know of, and that an organisation may know.
+    async fn view(&self, org: &OrgId) -> Option<NetworkView> {
+        let (node, system) = (&self.ledgers.consensus, self.ledgers.system());
+        let (global, adopted, asking) = (node.global().clone(), self.adopted.lock().await.clone(), org.clone());
+        let mut changes = blocking(move || global.network_changes_for(&asking)).await.ok()?;
+        let beyond = self.beyond_ledger(adopted).0.into_iter();
+        changes.extend(beyond.filter(|change| system.shows_organisation(org, &change.part.org.id)));
         let departed = self.removal.changes().await;
         if !departed.is_empty() {
             changes = departed;
         }
-        let system = node.replica(LedgerId::SYSTEM)?.reader.membership().as_ref().clone();
-        Some(NetworkView { changes, system, responding: Vec::new(), statement: None })
+        let (system, extract) = (Arc::unwrap_or_clone(node.system_replicas()), node.global().extract_certificate());
+        Some(NetworkView { changes, system, responding: Vec::new(), statement: None, extract })
     }
 
     /// The changes up to the dismissal of the node that had this key, or to the removal of the organisation whose root it is.
     async fn view_for_dismissed(&self, key: PublicKey) -> Option<NetworkView> {
         let node = &self.ledgers.consensus;
         if let Some(org) = self.ledgers.system().roster().removed_with_root(key) {
-            let mut view = self.view().await?;
+            let mut view = self.view(org).await?;
             view.changes.truncate(view.changes.iter().rposition(|change| change.part.org.id == *org)? + 1);
             return Some(view);
         }
@@ -138,7 +146,7 @@ impl RejoinServer {
         if node.roster().is_alone() && former.org != *node.org() {
             return None;
         }
-        let mut view = self.view().await?;
+        let mut view = self.view(&former.org).await?;
         let lists_it = |change: &NetworkChange| change.part.nodes.iter().any(|entry| entry.id == former.node);
         let after = view.changes.iter().rposition(lists_it).map_or(0, |last| last + 1);
         let dismissal = after + view.changes[after..].iter().position(|change| change.part.org.id == former.org)?;
@@ -156,6 +164,20 @@ impl RejoinServer {
             checked == Some(Ok(()))
         });
         (changes, roster)
+    }
+
+    /// Hidden members cannot show each other's removals, so the operator must say that a forgotten one is still wanted.
+    fn check_readmission(&self, org: &OrgId) -> Result<(), String> {
+        let is_invited = |issued: &Issued| issued.invitation.org == *org && issued.is_open(self.ledgers.access_ms());
+        if !self.ledgers.system().hides_members() || self.invitations.all().iter().any(is_invited) {
+            return Ok(());
+        }
+        let finding = Finding::failed(Check::ForgottenMember, Subject::Partner(org.clone()));
+        self.ledgers.consensus.findings().raise(finding);
+        Err(format!(
+            "{} was restored from a backup that lacks {org}: its operator must invite it again",
+            self.ledgers.org
+        ))
     }
 
     async fn order(&self, change: NetworkChange) -> Result<(), String> {
@@ -176,7 +198,7 @@ impl Side for RejoinServer {
 
     fn introduction(&self) -> BoxFuture<'_, Option<NetworkView>> {
         Box::pin(async {
-            let mut view = self.view().await?;
+            let mut view = self.view(&self.ledgers.org).await?;
             view.changes.retain(|change| change.part.org.id == self.ledgers.org);
             Some(view)
         })
@@ -192,17 +214,17 @@ impl Side for RejoinServer {
             let (node, roster) = (&self.ledgers.consensus, self.ledgers.consensus.roster());
             let Some((org, _)) = holder(&roster, to) else { return self.view_for_dismissed(to).await };
             if to == self.identity.public_key() {
-                let system = node.replica(LedgerId::SYSTEM)?.reader.membership().as_ref().clone();
                 return Some(NetworkView {
                     changes: Vec::new(),
-                    system,
+                    system: Arc::unwrap_or_clone(node.system_replicas()),
+                    extract: None,
                     responding: Vec::new(),
                     statement: node.history().statement().await.ok(),
                 });
             }
             let responding =
                 roster.nodes_of(org).iter().map(|entry| entry.id).filter(|id| node.responds(*id)).collect();
-            Some(NetworkView { responding, ..self.view().await? })
+            Some(NetworkView { responding, ..self.view(org).await? })
         })
     }
 
@@ -238,8 +260,10 @@ impl Side for RejoinServer {
             if self.ledgers.system().roster().member(node.id()).is_some() && changes.iter().any(dismisses_us) {
                 return Err(node.supersede(Superseded::Dismissed).to_string());
             }
-            let Some(system) = node.replica(LedgerId::SYSTEM).filter(|_| !changes.is_empty()) else { return Ok(()) };
-            let replicas = system.reader.membership();
+            if changes.is_empty() {
+                return Ok(());
+            }
+            let replicas = node.system_replicas();
             if roster.count_among(&replicas) < replicas.quorum() && !registry::reaches_system(&self.ledgers) {
                 let mut adopted = self.adopted.lock().await;
                 if roster.revision() > node.roster().revision() {
@@ -254,6 +278,7 @@ impl Side for RejoinServer {
             let forgotten = holder(&roster, from)
                 .map(|(org, _)| org)
                 .filter(|_| self.is_successor && holder(&node.roster(), from).is_none());
+            forgotten.map_or(Ok(()), |org| self.check_readmission(org))?;
             changes.retain(|change| change.part.org.root_key == from || Some(&change.part.org.id) == forgotten);
             for change in changes {
                 self.order(change).await?;

@@ -73,10 +73,10 @@ fn usable(identity: &Identity) -> Result<Arc<OwnCertificate>, IdentityError> {
     Ok(identity.shown.clone())
 }
 
-/// The cryptography of all TLS connections.
+/// The cryptography of all TLS connections: ring's, unless the process has installed another default.
 #[allow(deprecated, reason = "rustls prefers a provider with post-quantum algorithms, which ring lacks")]
 pub fn tls_provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(rustls::crypto::ring::default_provider()))
 }
 
 /// Makes [`tls_provider`] the process's default, which HTTP clients use. One that is already installed stays.

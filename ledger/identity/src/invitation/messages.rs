@@ -115,7 +115,7 @@ impl Welcome {
 pub enum Answer {
     /// It may apply.
     Open {
-        /// The network's genesis file, with all changes so far.
+        /// The network's genesis file, with all changes so far that the guest may know.
         agreement: String,
     },
     /// It has applied, and is not in the network yet.
@@ -138,6 +138,8 @@ pub enum Answer {
     Later(String),
     /// It cannot join, for this reason.
     Refused(String),
+    /// A member that is hidden from it has its node's number. It may apply with another.
+    NumberTaken,
 }
 codec_enum!(Answer {
     1 => Open { agreement },
@@ -146,6 +148,7 @@ codec_enum!(Answer {
     4 => Unreachable(it),
     5 => Later(it),
     6 => Refused(it),
+    7 => NumberTaken,
 });
 
 /// The guest's second message. With `listens`, it answers on its address with the session's [token](Session::token).

@@ -1,6 +1,6 @@
 //! Owners open and close topics to partners, change settings, and answer requests.
 
-use super::super::access::PARTNER_PATTERNS_MAX;
+use super::super::access::patterns_max;
 use super::super::system::SystemState;
 use super::super::{Settings, Topic};
 use super::system::{apply, create, state};
@@ -150,7 +150,7 @@ fn partners_ask_for_what_is_offered_and_owners_answer() {
     };
     assert_eq!(apply(&mut state, 1, offer(None)).0, Outcome::Rejected(Rejection::Invalid), "there is none");
     assert_eq!(apply(&mut state, 1, offer(Some("blood counts"))).0, Outcome::Recorded);
-    assert_eq!(state.offers().map(|(owner, ..)| owner.as_str()).collect::<Vec<_>>(), ["org-1"]);
+    assert_eq!(state.offers().map(|offer| offer.owner.as_str()).collect::<Vec<_>>(), ["org-1"]);
     let request = AccessRequest { owner: org("org-1"), topics: literal("lab-results"), operation: Read };
     let ask = SystemChange::AskAccess(AskAccess { request, purpose: Some("research".into()) });
     assert_eq!(apply(&mut state, 1, ask.clone()).0, Outcome::Rejected(Rejection::Invalid), "of oneself");
@@ -180,10 +180,11 @@ fn partners_ask_for_what_is_offered_and_owners_answer() {
 
 #[test]
 fn what_one_organisation_can_have_others_compute_and_hold_is_bounded() {
-    let mut state = begun();
+    let mut state = state();
+    state.follow(Rules::THIRD);
     let many =
         |count: usize| (0..count).map(|number| allow(TopicPattern::Prefixed(format!("x{number}")), "org-0", Read));
-    let all: Vec<_> = many(PARTNER_PATTERNS_MAX + 1).collect();
+    let all: Vec<_> = many(patterns_max(Rules::THIRD) + 1).collect();
     assert_eq!(alter(&mut state, 1, &[], &all), Outcome::Rejected(Rejection::Invalid));
     assert_eq!(alter(&mut state, 1, &[], &all[1..]), Outcome::Recorded);
     assert_eq!(alter(&mut state, 1, &[], &all[..1]), Outcome::Rejected(Rejection::Invalid));

@@ -10,7 +10,7 @@ use waybill_node::names::NamedTopic;
 use waybill_types::access::PartnerOperation;
 use waybill_types::{LedgerId, OrgId};
 
-const REASON: &str = "Reason (every organisation sees it)";
+const REASON: &str = "Reason (other organisations see it)";
 
 pub(super) fn page(visit: &Visit) -> Page {
     let (search, all) = (search(visit, "Partner or topic"), visible(visit));

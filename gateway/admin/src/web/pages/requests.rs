@@ -6,7 +6,7 @@ use crate::web::actions::{APPROVE, DECLINE};
 use crate::web::lists::List;
 use crate::web::widgets::{Tone, ago, badge, end_date, form, section, text};
 use maud::{Markup, html};
-use waybill_ledger::state_machine::Request;
+use waybill_ledger::state_machine::{Offer, Request};
 use waybill_types::OrgId;
 use waybill_types::access::AccessRequest;
 
@@ -47,7 +47,7 @@ fn card(visit: &Visit, (partner, request, made): &Asked) -> Markup {
                     button.primary { "Approve" }
                 }))
                 (form(visit, DECLINE, &hidden, html! {
-                    label { "Reason (every organisation sees it)" input name="reason" required; }
+                    label { "Reason (other organisations see it)" input name="reason" required; }
                     button { "Decline" }
                 }))
             },
@@ -71,12 +71,13 @@ pub(super) fn others(visit: &Visit) -> Markup {
         let what = html! { (verb(request.operation)) " " (text(&request.owner)) "." (text(&request.topics)) };
         (key(asked), [text(partner), what, text(&made.purpose), answer])
     });
-    let offers: Vec<_> = visit.system.offers().collect();
+    let offers: Vec<_> = visit.system.offers_for(org).collect();
     let offered = List::new(visit, "offers", &offers)
-        .text("Topics", |(_, topics, _)| topics.to_string())
-        .text("Offered by", |(owner, ..)| owner.to_string())
-        .table(["Topics", "Offered by", "Description"], "", |(owner, topics, description)| {
-            (format!("{owner}.{topics}"), [text(topics), text(owner), text(description)])
+        .text("Topics", |offer| offer.topics.to_string())
+        .text("Offered by", |offer| offer.owner.to_string())
+        .table(["Topics", "Offered by", "Description"], "", |Offer { owner, topics, description, to }| {
+            let to = to.map(|to| format!(" to {to}")).unwrap_or_default();
+            (format!("{owner}.{topics}{to}"), [text(topics), text(format!("{owner}{to}")), text(description)])
         });
     html! {
         @if !listed.is_empty() { (section("Our requests, and declined ones", requests)) }

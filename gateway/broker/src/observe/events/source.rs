@@ -41,7 +41,7 @@ pub fn cut_limit_ms(node: &Node, ledger: LedgerId) -> Result<u64> {
 pub(super) struct Source<'a> {
     node: &'a Node,
     ledger: LedgerId,
-    /// None if the topic is deleted. Its blocks are then read from the global ledger.
+    /// None if the topic is deleted, or for a hidden member's system ledger. Its blocks are then read from the global ledger.
     reader: Option<Reader>,
     /// Whether the organisation is a party now.
     is_party: bool,
@@ -49,6 +49,9 @@ pub(super) struct Source<'a> {
 
 impl<'a> Source<'a> {
     pub fn of(node: &'a Node, ledger: LedgerId) -> Option<Self> {
+        if ledger == LedgerId::SYSTEM && node.is_hidden() {
+            return Some(Source { node, ledger, reader: None, is_party: true });
+        }
         let reader = node.replica(ledger).map(|replica| replica.reader);
         let (is_party, may_have_been) = match &reader {
             Some(reader) => {
@@ -98,6 +101,9 @@ impl<'a> Source<'a> {
     /// The last block that is known to be older than a time.
     fn last_before(&self, time_ms: u64) -> Result<Height> {
         let global = self.node.global();
+        if let Some(height) = global.last_extracted_before(time_ms).filter(|_| self.ledger == LedgerId::SYSTEM) {
+            return Ok(height);
+        }
         let own_cut = self.reader.as_ref().map(Reader::cut).transpose()?.flatten();
         let cut_ms = own_cut.into_iter().chain(global.cut_of(self.ledger)?).map(|cut| cut.time_ms()).max();
         let (mut low, mut high) = (0, self.height());
@@ -120,6 +126,13 @@ impl<'a> Source<'a> {
     pub fn read(&self, names: &Names<'_>, mut cursor: Cursor, budget_bytes: &mut u64) -> Result<(Vec<Event>, Cursor)> {
         let (subject, end, mut events) = (self.subject(names)?, self.height(), Vec::new());
         while cursor.height < end && *budget_bytes > 0 {
+            if self.ledger == LedgerId::SYSTEM && self.reader.is_none() {
+                let next = self.node.global().next_system_block(cursor.height);
+                cursor.height = next.map_or(end, |next| end.min(next - 1));
+                if cursor.height == end {
+                    break;
+                }
+            }
             let (of_block, after) = self.next_block(&subject, &mut cursor)?;
             for event in of_block.into_iter().skip(cursor.taken as usize) {
                 if *budget_bytes == 0 {

@@ -13,9 +13,10 @@ pub use table::{TOPIC_SETTINGS, TopicSetting, topic_setting};
 pub use value::{Kind, items};
 
 use std::time::Duration;
+use waybill_ledger::global::EARLIER_CONTRACTS;
 use waybill_ledger::state_machine::system::setting_bytes_max;
 use waybill_ledger::state_machine::{
-    CONTENT, DEFAULT_ORDERING, ORDERING, Ordering, SCHEMAS, TIMESTAMP_AFTER_MAX_MS, has_files,
+    CONTENT, DEFAULT_ORDERING, MEMBERS, ORDERING, Ordering, SCHEMAS, TIMESTAMP_AFTER_MAX_MS, has_files,
 };
 use waybill_protocol::batch::{Codec, Compression, RecordRules};
 use waybill_protocol::wire::frame::REQUEST_BYTES_MAX;
@@ -65,7 +66,9 @@ pub fn min_insync(settings: &[(String, String)]) -> u8 {
 pub fn visible(settings: &[(String, String)]) -> Vec<(String, String)> {
     settings
         .iter()
-        .filter(|(name, _)| ![MIN_INSYNC_MEANT, DEFAULT_ORDERING, PLACED_BY_HAND].contains(&name.as_str()))
+        .filter(|(name, _)| {
+            ![MIN_INSYNC_MEANT, DEFAULT_ORDERING, PLACED_BY_HAND, EARLIER_CONTRACTS].contains(&name.as_str())
+        })
         .cloned()
         .collect()
 }
@@ -87,7 +90,7 @@ pub fn stored(
     let is_removed = given(before, ORDERING).is_some() && given(&settings, ORDERING).is_none();
     let default = given(before, DEFAULT_ORDERING).or(is_removed.then_some(Ordering::Network.name()));
     settings.extend(meant.into_iter().chain(default.map(|value| (DEFAULT_ORDERING.to_owned(), value.to_owned()))));
-    settings.extend(before.iter().find(|(name, _)| name == PLACED_BY_HAND).cloned());
+    settings.extend(before.iter().filter(|(name, _)| name == PLACED_BY_HAND || name == EARLIER_CONTRACTS).cloned());
     settings
 }
 
@@ -160,6 +163,9 @@ pub fn check<'a>(
         }
         if name == SCHEMAS && !value.is_empty() && !rules.know_schemas() {
             return Err(format!("{name}={value} {NEEDS_THIRD_RULES}"));
+        }
+        if name == MEMBERS && !rules.can_hide_members() {
+            return Err(format!("{name} needs rules 0.4: see `waybill network rules`"));
         }
         checked.retain(|(other, _)| other != name);
         checked.push((name.to_owned(), value));

@@ -47,7 +47,7 @@ const REPLICATION: &str = "Without effect: replicas agree on metadata by PBFT an
 const TIERED: &str = "Without effect: there is no tiered storage.";
 
 /// All settings, sorted by name.
-pub const TOPIC_SETTINGS: [TopicSetting; 47] = [
+pub const TOPIC_SETTINGS: [TopicSetting; 48] = [
     list(
         "cleanup.policy",
         "log.cleanup.policy",
@@ -209,6 +209,7 @@ pub const TOPIC_SETTINGS: [TopicSetting; 47] = [
     setting("waybill.contract.runtime", None, Kind::String, Runtime::Wasmi2.name(), Allowed::OneOf(&[Runtime::Wasmi2.name()]), "The release of the interpreter that runs the contract on every replica.").obeyed(),
     setting("waybill.delivery.deadline.ms", None, Kind::Long, "-1", Allowed::AtLeast(-1), "How long a sender has to serve a batch that a reader has demanded; -1 for no deadline.").obeyed(),
     setting(HOLD_ON_ALERT, None, Kind::String, "none", Allowed::OneOf(&["none", "pulls", "writes", "both"]), "What an alert about a partner's unusual behaviour pauses, until an operator releases or revokes the partner.").obeyed(),
+    setting(waybill_ledger::state_machine::MEMBERS, None, Kind::String, "apart", Allowed::OneOf(&["apart", "together"]), "In a network that hides its members: whether several of them may be parties of this topic, and so see each other.").obeyed(),
     setting(waybill_ledger::state_machine::ORDERING, None, Kind::String, "network", Allowed::OneOf(&["network", "owner", "auto"]), "Who orders the batches: several organisations, the owner's own nodes, or the owner until the topic is shared. A network with too few organisations leaves it to the owner.").obeyed(),
     setting(PULL, None, Kind::String, "eager", Allowed::OneOf(&["eager", "lazy"]), "Whether partners pull every batch ahead, or only what their consumers ask for.").obeyed(),
     setting(waybill_ledger::state_machine::SCHEMAS, None, Kind::String, "", Allowed::Any, "The organisation whose schema registry serves the topic. The schemas that its records name are shared with the topic's readers.").obeyed(),

@@ -1,0 +1,95 @@
+//! Has a hidden member's changes of the system ledger ordered, one at a time.
+//!
+//! Each goes to the replicas in an envelope of its own incarnation, so it needs no number from them. Its leaf concerns its author, so
+//! the extract brings the outcome with a proof.
+
+use crate::node::network::Network;
+use crate::peers::Peers;
+use crate::replica::{ENTRY_BYTES_MAX, Executed, Submission, SubmitError};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
+use waybill_identity::Identity;
+use waybill_pbft::message::Message;
+use waybill_types::{Codec, Envelope, LedgerEntry};
+
+const QUEUED_MAX: usize = 256;
+/// The pause between two attempts doubles from the first to the second. A new node is admitted a moment after it has joined.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(4));
+/// For how long a change is repeated although nobody waits for its outcome.
+const UNAWAITED_FOR: Duration = Duration::from_secs(20);
+
+pub(in crate::node) struct Submitter {
+    network: Arc<Network>,
+    identity: Arc<Identity>,
+    peers: Peers,
+    sender: mpsc::Sender<Submission>,
+    queue: Mutex<mpsc::Receiver<Submission>>,
+}
+
+impl Submitter {
+    pub fn new(network: Arc<Network>, identity: Arc<Identity>, peers: Peers) -> Arc<Self> {
+        let (sender, queue) = mpsc::channel(QUEUED_MAX);
+        Arc::new(Submitter { network, identity, peers, sender, queue: Mutex::new(queue) })
+    }
+
+    pub fn submit(&self, entry: LedgerEntry) -> Result<oneshot::Receiver<Executed>, SubmitError> {
+        let bytes = entry.to_bytes().len();
+        if bytes > ENTRY_BYTES_MAX {
+            return Err(SubmitError::TooLarge(bytes));
+        }
+        let (outcome, executed) = oneshot::channel();
+        self.sender.try_send(Submission { entry, outcome }).map_err(|_| SubmitError::Busy)?;
+        Ok(executed)
+    }
+
+    pub async fn drive(self: Arc<Self>) {
+        let (mut queue, mut incarnation) = (self.queue.lock().await, 0);
+        while let Some(Submission { entry, outcome }) = queue.recv().await {
+            let last = self.network.global().last_submitted_by(self.network.me()).and_then(|leaf| leaf.origin);
+            let last = last.map_or(0, |(header, _)| header.incarnation);
+            incarnation = crate::clock::wall_ms().max(last.max(incarnation) + 1);
+            if let Some(executed) = self.order(entry, incarnation, &outcome).await {
+                // The caller may have given up.
+                let _ = outcome.send(executed);
+            }
+        }
+    }
+
+    async fn order(
+        &self,
+        entry: LedgerEntry,
+        incarnation: u64,
+        caller: &oneshot::Sender<Executed>,
+    ) -> Option<Executed> {
+        let (network, me) = (&self.network, self.network.me());
+        let (began, mut pause, mut changes) = (Instant::now(), PAUSES.0, network.changes());
+        loop {
+            let system = network.system();
+            let is_awaited = !caller.is_closed() || began.elapsed() < UNAWAITED_FOR;
+            let can_be_ordered =
+                system.rules().allow(&entry) && system.is_hidden(network.org()) && !system.roster().is_alone();
+            let key = system.node(me).filter(|_| is_awaited && can_be_ordered)?.key;
+            let (cluster, replicas) = (network.global().genesis().system_cluster(), network.system_replicas());
+            let sign = |preimage: &[u8]| self.identity.sign_as(&key, preimage);
+            let envelope = Envelope::new(cluster, me, incarnation, 0, vec![entry.clone()], sign);
+            let message = Message::Submit(envelope).to_wire(replicas.epoch);
+            replicas.members.iter().for_each(|replica| self.peers.send(replica.node, cluster, message.clone()));
+
+            let newest = || {
+                let leaf = network.global().last_submitted_by(me)?;
+                let (header, _) = leaf.origin.filter(|(header, _)| header.incarnation >= incarnation)?;
+                Some(
+                    (header.incarnation == incarnation)
+                        .then_some(Executed { outcome: leaf.outcome, time_ms: leaf.time_ms }),
+                )
+            };
+            let _ = timeout_at(Instant::now() + pause, changes.wait_for(|_| newest().is_some())).await;
+            if let Some(executed) = newest() {
+                return executed;
+            }
+            pause = PAUSES.1.min(2 * pause);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! `/v1/hidden-members`, for `waybill network hide-members`: `GET` says what the decision would mean, and `POST` votes.
+
+use super::call::Call;
+use crate::commands::{AdminCommand, Applying, Authorised, with_fields};
+use crate::reply::{Reply, text};
+use serde::{Deserialize, Serialize};
+use std::fmt::Write;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_broker::access::Session;
+use waybill_broker::audit::Change;
+use waybill_broker::broker::Broker;
+use waybill_ledger::state_machine::SystemState;
+use waybill_node::ledgers::Ledgers;
+use waybill_node::registry;
+use waybill_protocol::error::Failure;
+use waybill_types::entry::SystemChange;
+use waybill_types::{OrgId, Outcome, Rejection};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Our organisation's vote that members do not see each other.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Hiding {
+    /// Whether an earlier vote is taken back instead.
+    #[serde(default)]
+    pub withdraw: bool,
+}
+
+impl Hiding {
+    /// Its route.
+    pub const PATH: &str = "/v1/hidden-members";
+}
+
+/// Why a vote was not cast or withdrawn.
+#[derive(Debug, thiserror::Error)]
+pub enum HidingError {
+    /// Our organisation is not one of these.
+    #[error("only the core decides that: ask {0}")]
+    NotCore(String),
+    /// Some nodes have yet to be upgraded.
+    #[error("members can be hidden from rules 0.4 on: see `waybill network rules`")]
+    RulesTooOld,
+    /// There is no way back.
+    #[error("the network hides its members, and that cannot be undone")]
+    Decided,
+    /// The node would vote again at once.
+    #[error("this node's configuration has hide.members = true: remove that, and restart it first")]
+    Configured,
+    /// The system ledger has rejected it.
+    #[error("the network has changed at the same time: try again")]
+    Overtaken,
+    /// The system ledger did not take it, or did not answer. After a timeout it may still take effect.
+    #[error("{}", .0.reason.as_deref().unwrap_or_default())]
+    NotOrdered(Failure),
+    /// This node is behind.
+    #[error("the vote is ordered, but not yet visible on this node")]
+    NotVisibleYet,
+}
+
+impl AdminCommand for Hiding {
+    type Error = HidingError;
+
+    fn authorise(&self, _: &Broker, session: &Session) -> Result<(), Failure> {
+        session.super_user("change the network")
+    }
+
+    fn change(&self, broker: &Broker) -> Change {
+        let network = &broker.ledgers.consensus.global().genesis().name;
+        with_fields(Change::new("network", "hide-members", network), self, &["withdraw"])
+    }
+
+    fn apply(self, Authorised { broker, .. }: Authorised) -> Applying<Self::Error> {
+        Box::pin(async move {
+            if self.withdraw && broker.settings.hides_members && !broker.ledgers.system().hides_members() {
+                return Err(HidingError::Configured);
+            }
+            vote(&broker.ledgers, !self.withdraw).await?;
+            Ok(describe(&broker.ledgers.system()))
+        })
+    }
+}
+
+async fn vote(ledgers: &Ledgers, is_given: bool) -> Result<(), HidingError> {
+    let (system, deadline) = (ledgers.system(), Instant::now() + TIMEOUT);
+    if !system.rules().can_hide_members() {
+        return Err(HidingError::RulesTooOld);
+    }
+    if !system.roster().is_core(&ledgers.org) {
+        return Err(HidingError::NotCore(names(system.roster().core())));
+    }
+    if system.hides_members() {
+        return if is_given { Ok(()) } else { Err(HidingError::Decided) };
+    }
+    match registry::order(ledgers, SystemChange::HideMembers(is_given), deadline).await {
+        Ok(Outcome::Recorded | Outcome::Rejected(Rejection::AlreadyRecorded)) => {}
+        Ok(_) => return Err(HidingError::Overtaken),
+        Err(failure) => return Err(HidingError::NotOrdered(failure)),
+    }
+    ledgers.system_loaded(deadline).await.map_err(|_| HidingError::NotVisibleYet)
+}
+
+pub(super) async fn tell(call: Call) -> Reply {
+    text(describe(call.ledgers().system().on_ledger()))
+}
+
+fn describe(system: &SystemState) -> String {
+    let mut out = if system.hides_members() {
+        "The network hides its members. What they saw before the decision stays with them.\n".to_owned()
+    } else {
+        let voters = Some(names(system.votes_to_hide())).filter(|voters| !voters.is_empty());
+        format!(
+            "Members see each other. Hiding them cannot be undone, and takes the votes of {} of the core ({}). So far {} has voted.\n",
+            system.roster().approvals_needed(),
+            names(system.roster().core()),
+            voters.as_deref().unwrap_or("nobody"),
+        )
+    };
+    let shared = system.topics_with_several_members();
+    let mut lines: Vec<_> =
+        shared.map(|(topic, members)| format!("  {}.{}: {}", topic.owner, topic.name, names(members))).collect();
+    lines.sort();
+    let _ = match lines.is_empty() {
+        true => writeln!(out, "No topic brings members together."),
+        false => {
+            writeln!(out, "These topics keep working, and their members keep seeing each other:\n{}", lines.join("\n"))
+        }
+    };
+    out
+}
+
+fn names<'a>(orgs: impl IntoIterator<Item = &'a OrgId>) -> String {
+    Vec::from_iter(orgs.into_iter().map(OrgId::as_str)).join(", ")
+}

@@ -1,0 +1,94 @@
+//! Lost and reset disks, at a hidden member and at a core of one node.
+
+use super::{exchange, hub, is_ignorant};
+use crate::common::{GAP, assert_has, is_healthy};
+use std::time::Duration;
+use waybill_sim::{Joining, scenario};
+
+#[test]
+fn a_member_that_was_reset_recovers() {
+    scenario(|sim| {
+        hub(sim);
+        exchange(sim, ("globex", "acme"), "invoices", &[]);
+        sim.snapshot("globex");
+        sim.sleep(Duration::from_secs(8));
+        sim.send("globex", "invoices", "b=2");
+        sim.reads("acme", "globex.invoices", "0:a=first 1:b=2");
+        exchange(sim, ("acme", "globex"), "orders", &[]);
+        sim.roll_back("globex");
+        sim.fails_to_start("globex", "was reset");
+        sim.recover("globex", "");
+        sim.send("globex", "invoices", "c=3");
+        sim.reads("acme", "globex.invoices", &format!("0:a=first 1:b=2 {}:c=3", GAP + 2));
+        sim.reads("globex", "acme.orders", "0:a=first");
+        is_ignorant(sim, "globex", "initech", &[], &[]);
+    });
+}
+
+#[test]
+fn a_lone_core_is_told_to_back_up_and_is_restored_from_a_current_backup() {
+    scenario(|sim| {
+        hub(sim);
+        exchange(sim, ("globex", "acme"), "bolt-invoices", &[]);
+        sim.says("acme", "status", "only this node has the system ledger");
+        sim.back_up("acme");
+        exchange(sim, ("acme", "initech"), "turbine-orders", &[]);
+        sim.says("acme", "status", "CHANGED since the last backup");
+        sim.back_up("acme");
+        sim.says("acme", "status", "The last backup has all of it");
+
+        sim.restore("acme");
+        exchange(sim, ("acme", "globex"), "bolt-orders", &[]);
+        exchange(sim, ("initech", "acme"), "turbine-invoices", &[]);
+        is_ignorant(sim, "globex", "initech", &["turbine"], &[]);
+        is_ignorant(sim, "initech", "globex", &["bolt"], &[]);
+        sim.settle();
+    });
+}
+
+#[test]
+fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
+    scenario(|sim| {
+        hub(sim);
+        exchange(sim, ("globex", "acme"), "bolt-invoices", &[]);
+        sim.back_up("acme");
+        sim.join("umbrella", Joining::BehindFirewall);
+        sim.join("hooli", Joining::BehindFirewall);
+        exchange(sim, ("acme", "initech"), "turbine-orders", &[]);
+        sim.waybill("globex", "access revoke acme bolt-invoices");
+        sim.sleep(Duration::from_secs(5));
+        sim.stop("hooli");
+
+        sim.lose_disk("acme");
+        let refusal = sim.try_restore("acme", "");
+        refusal.expect_refusal("add --lose-changes");
+        assert_has(&refusal.stderr, &["globex; initech", "can prove that the system ledger had"]);
+        sim.try_restore("acme", "--lose-changes").result().expect("a successor");
+        sim.start(&["acme"]);
+        for name in ["globex", "initech", "umbrella"] {
+            sim.alert(name, "longer-history");
+            sim.eventually("the member follows", |sim| {
+                sim.try_waybill(name, "recover --yes").result()?;
+                crate::common::holds(sim.get(name, "/readyz").trim() == "ok", sim.get(name, "/readyz"))
+            });
+        }
+        sim.eventually("globex's revocation is in force again", |sim| {
+            let topics = sim.topics("acme");
+            crate::common::holds(!topics.contains(&"globex.bolt-invoices".to_owned()), topics)
+        });
+        exchange(sim, ("acme", "umbrella"), "rivet-orders", &[]);
+
+        // A member that was off meanwhile needs the operator's consent too.
+        sim.spawn("hooli");
+        assert_has(&sim.alert("acme", "forgotten-member").to_string(), &["hooli"]);
+        sim.waybill("acme", "invite hooli");
+        sim.says("acme", "partner list", "hooli");
+        sim.eventually("hooli follows", |sim| {
+            sim.try_waybill("hooli", "recover --yes").result()?;
+            crate::common::holds(sim.get("hooli", "/readyz").trim() == "ok", sim.get("hooli", "/readyz"))
+        });
+        exchange(sim, ("acme", "hooli"), "nail-orders", &[]);
+        is_healthy(sim, "initech");
+        is_ignorant(sim, "globex", "umbrella", &["turbine", "rivet", "hooli"], &[]);
+    });
+}
