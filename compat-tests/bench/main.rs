@@ -20,7 +20,8 @@
 //!
 //! `--distance 80` measures with so many milliseconds of round trip between organisations: see [`distance`].
 //!
-//! `--organisations 100` measures what members and the core pay in a network of that size: see [`members`].
+//! `--organisations 100` measures what members and the core pay in a network of that size. `--only hub` keeps the network
+//! that hides its members, and `--only open` the one that does not: see [`hub`] and [`members`].
 //!
 //! `--against kafka` compares with Apache Kafka instead, `--against floor` with the least that Waybill must do, and `--against PATH`
 //! with another build of `waybill`. Several may be named: see [`against`].
@@ -29,6 +30,7 @@ mod against;
 mod balance;
 mod distance;
 mod files;
+mod hub;
 mod load;
 mod members;
 mod options;
@@ -79,7 +81,13 @@ fn main() {
         return write(options.json.as_deref(), || table.to_json());
     }
     if let Some(organisations) = options.organisations {
-        return members::measure(organisations, &options);
+        if options.wants("hub") {
+            hub::measure(organisations, &options);
+        }
+        if options.wants("open") {
+            members::measure(organisations, &options);
+        }
+        return;
     }
     if options.sizing {
         return sizing::measure();

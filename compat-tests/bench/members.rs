@@ -22,7 +22,7 @@ const CORE: [&str; 4] = ["hub", "core-2", "core-3", "core-4"];
 /// Long enough for evidence to be ordered, and for connectors to close the connections that they no longer need.
 const SETTLE: Duration = Duration::from_secs(10);
 /// A node's archive gathers blocks for 30 s before it writes them.
-const ARCHIVED: Duration = Duration::from_secs(35);
+pub const ARCHIVED: Duration = Duration::from_secs(35);
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 const RECORDS_PER_SECOND: u32 = 100;
 

@@ -82,6 +82,7 @@ checks! {
     MemberOverLimit, "member-over-limit", "A member needs more than the core allows it, and is refused: see `waybill network limit`.";
     ForgottenMember, "forgotten-member", "A member that joined after the restored backup asks to come back: `waybill invite` readmits it.";
     ExtractRefused, "extract-refused", "A node of the core has listed entries of the system ledger that it cannot prove, or that contradict earlier ones.";
+    FeedLow, "feed-low", "A regular feed has stopped, or has fallen far below its usual level.";
     FeedSilent, "feed-silent", "A topic has not received what it expects.";
     OverBudget, "over-budget", "A partner has used up its budget, or the disk's room for it, so more is fetched only for clients.";
     NameRefused, "name-refused", "A write was refused, because its plain name leads to a partner that you have not chosen for it.";

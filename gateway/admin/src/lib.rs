@@ -9,6 +9,9 @@
 //! | [`certificate`] | a receipt as one HTML page, and the checker that runs in a browser |
 //! | [`status`] | who is connected, and what waits for whom |
 //! | [`partners`] | whom we accept, and what each takes of this node |
+//! | [`profile`] | all about one partner |
+//! | [`feeds`] | what we expect of topics |
+//! | [`declaration`] | the file of `waybill apply`, and the steps that make it true |
 //! | [`telemetry`] | the metrics of the process |
 //! | `content` | the receipt of a file, for `remote` and `web` |
 //! | `server` | what `http` and `web` share in setting up [`waybill_http`]'s server |
@@ -22,8 +25,11 @@ extern crate alloc;
 pub mod certificate;
 pub mod commands;
 mod content;
+pub mod declaration;
+pub mod feeds;
 pub mod http;
 pub mod partners;
+pub mod profile;
 pub mod remote;
 mod reply;
 mod server;

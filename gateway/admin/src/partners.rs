@@ -52,6 +52,13 @@ impl Partner {
 
     /// The other organisations, by name. A removed one is listed while it takes something. Reads only memory.
     pub(crate) fn all(broker: &Broker) -> Vec<Self> {
+        let mut all = Self::matching(broker, |_| true);
+        all.retain(|partner| !partner.removed || partner.bytes > Some(0) || partner.replicas > 0);
+        all
+    }
+
+    /// Some of the other organisations that the network has or had, by name.
+    pub(crate) fn matching(broker: &Broker, is_meant: impl Fn(&OrgId) -> bool) -> Vec<Self> {
         let Ledgers { org, consensus: node, .. } = &broker.ledgers;
         let system = broker.ledgers.system();
         let following = node.following();
@@ -83,11 +90,7 @@ impl Partner {
                 topics: named.chain(waiting).map(|(name, state)| (name, state.to_owned())).collect(),
             }
         };
-        let mut all: Vec<_> =
-            system.roster().organisations_ever().filter(|other| *other != org).map(describe).collect();
-        all.retain(|partner| !partner.removed || partner.bytes > Some(0) || partner.replicas > 0);
-        all.sort_by(|left, right| left.organisation.cmp(&right.organisation));
-        all
+        system.roster().organisations_ever().filter(|other| *other != org && is_meant(other)).map(describe).collect()
     }
 
     /// Its state, its bytes and its partitions, as cells of a table.

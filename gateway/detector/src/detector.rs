@@ -2,6 +2,7 @@
 
 use crate::history::History;
 use crate::outlook::Context;
+use crate::shortfall::{self, Shortfall};
 use crate::watch::Watch;
 use crate::{Excess, HOUR_MS, Range, SERIES_MAX, Series, Signal, Subject, Tally};
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,6 +119,13 @@ impl Detector {
         }
         (self.hour, self.hours_learned) = (hour, self.hours_learned.saturating_add(1));
         anomalies
+    }
+
+    /// The regular feeds that have stopped, or fallen far below their usual level, by the end of the last hour.
+    pub fn shortfalls(&self) -> impl Iterator<Item = (&Series, Shortfall)> {
+        let is_feed = |series: &Series| matches!(series.signal, Signal::SentBytes | Signal::WrittenBytes);
+        let feeds = self.watches.iter().filter(move |(series, _)| is_feed(series));
+        feeds.filter_map(|(series, watch)| Some((series, shortfall::find(&watch.history)?)))
     }
 
     /// Learns that what was reported about a series between these times is expected. False if it knew that.

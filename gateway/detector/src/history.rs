@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use waybill_types::codec::{Codec, DecodeError, Reader};
 
 pub(crate) const DAY_HOURS: usize = 24;
-const WEEK_HOURS: usize = 7 * DAY_HOURS;
+pub(crate) const WEEK_HOURS: usize = 7 * DAY_HOURS;
 /// The median of five weeks ignores two odd ones.
 const WEEKS: usize = 5;
 /// With one week, a single odd hour would be the standard.
@@ -91,6 +91,11 @@ impl History {
             highest_hour: median(|ago| known(ago, WEEK_HOURS).max().map(value))?,
             highest_day: median(highest_day)?,
         })
+    }
+
+    /// Each hour's value, if it is known.
+    pub fn newest_first(&self) -> impl Iterator<Item = Option<f64>> {
+        (1..=self.hours()).map(|ago| self.step(ago).map(value))
     }
 
     /// 1 is the newest hour.

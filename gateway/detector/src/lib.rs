@@ -20,6 +20,7 @@
 //! | `counters` | where the request path adds its amounts |
 //! | `history` | five weeks of one series, and their medians |
 //! | `outlook` | the model: from these medians to usual ranges |
+//! | `shortfall` | the model for too little: a regular feed that stops |
 //! | `watch` | one series: its current hour, and what operators have marked as expected |
 //! | `detector` | all series of an organisation |
 #![forbid(unsafe_code)]
@@ -32,6 +33,7 @@ mod counters;
 mod detector;
 mod history;
 mod outlook;
+mod shortfall;
 mod signal;
 #[cfg(test)]
 mod tests;
@@ -40,6 +42,7 @@ mod watch;
 pub use counters::Counters;
 pub use detector::{Anomaly, Detector, Full, Standing};
 pub use outlook::Range;
+pub use shortfall::Shortfall;
 pub use signal::{Series, Shape, Signal, Subject, Tally};
 pub use watch::{Excess, Window};
 

@@ -22,6 +22,7 @@
 //! | [`own_batches`] | what we have sent or signed for, which stays ours without a grant |
 //! | [`holds`] | holds on partners: an owner pauses their pulls or writes |
 //! | [`budgets`] | how much each partner can make our nodes hold |
+//! | [`feeds`] | what we expect of the topics that we read, and whether consumers get their senders |
 //! | [`delivery`] | permission checks, evidence and claims |
 //! | [`contracts`] | topics' own contracts, and the batches that they quarantine |
 //! | [`deletion`] | retention, compaction, erasure and cutting ledgers |
@@ -53,6 +54,7 @@ pub mod coordination;
 pub mod data_dir;
 pub mod deletion;
 pub mod delivery;
+pub mod feeds;
 pub mod health;
 pub mod holds;
 pub mod introduction;

@@ -1,6 +1,6 @@
 //! `waybill invite`. Only the code goes to standard output, so that a script can take it.
 
-use super::client::{Preferred, get_json, post_json};
+use super::client::{Preferred, Target, get_json, post_json};
 use super::node::organisation;
 use super::output::remark;
 use super::{CliError, NodeArguments, runtime, say};
@@ -11,6 +11,7 @@ use waybill_admin::http::{Hex, InvitationCommand, Inviter};
 use waybill_consensus::wall_ms;
 use waybill_identity::Identity;
 use waybill_identity::invitation::VALID_MS_MAX;
+use waybill_types::OrgId;
 use waybill_types::calendar::{parse_utc, utc};
 use waybill_types::network::Role;
 
@@ -42,45 +43,70 @@ pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> 
             runtime.block_on(post_json(&node.address(Preferred::Trader)?, InvitationCommand::PATH, &command))?;
         return say(format_args!("{answer}"));
     }
-    let expires_ms = expiry(until)?;
-    let (identity, address) = if node.login.is_given() {
-        (None, node.address(Preferred::Trader)?)
-    } else {
-        let (config, address) = node.configured()?;
-        let keys = &config.process.keys;
-        let (own, id) = NodeKeys::owner(keys)?;
-        let identity = Identity::load(keys, own, id)
-            .map_err(|error| CliError::Usage(format!("inviting requires the node's keys: {error}")))?;
-        (Some(identity), address)
-    };
-    let deadline = Instant::now() + START_TIMEOUT;
-    let inviter: Inviter = loop {
-        match runtime.block_on(get_json(&address, InvitationCommand::PATH)) {
-            Err(_) if identity.is_some() && Instant::now() < deadline => std::thread::sleep(START_TIMEOUT / 50),
-            answer => break answer?,
-        }
-    };
-    let (entry, role) = (&inviter.node.0, if core { Role::Core } else { Role::Member });
-    let Draft { code, invitation, words, command: join } = inviter.draft(org, role, expires_ms)?;
-    let signature = identity.as_ref().map(|identity| Hex(identity.sign_as(&entry.key, &invitation.signed().0)));
-    let command = InvitationCommand::Issue { invitation: Hex(invitation.clone()), signature };
-    let note = runtime.block_on(post_json(&address, InvitationCommand::PATH, &command))?;
+    let expires_ms = until.map(expiry).transpose()?;
+    let inviting = runtime.block_on(Inviting::begin(&node))?;
+    let issuing = inviting.issue(org, if core { Role::Core } else { Role::Member }, expires_ms);
+    let (Draft { code, invitation, words, command: join }, note) = runtime.block_on(issuing)?;
     say(format_args!("{code}"))?;
-    let guest = if invitation.org == entry.org { "the new node's machine" } else { invitation.org.as_str() };
+    let guest =
+        if invitation.org == inviting.inviter.node.0.org { "the new node's machine" } else { invitation.org.as_str() };
     remark(&format!(
         "\nAnyone with this code can join as {}, once, until {}. Send it to {guest}, to run:\n  \
          {join}\nThat prints the same words as here, unless the code was replaced on its way:\n  {words}\n{note}",
         invitation.org,
-        utc(expires_ms),
+        utc(invitation.expires_ms),
     ));
-    if identity.is_none() {
+    if inviting.identity.is_none() {
         remark("A login cannot sign for the root, so the guest will wait for your `waybill approve`.");
     }
     Ok(())
 }
 
-fn expiry(until: Option<String>) -> Result<u64, CliError> {
-    let (now_ms, Some(text)) = (wall_ms(), until) else { return Ok(wall_ms() + VALID_MS_MAX) };
+/// A node that is ready to take codes.
+pub(super) struct Inviting {
+    address: Target,
+    inviter: Inviter,
+    /// The node's keys, unless the operator has logged in.
+    identity: Option<Identity>,
+}
+
+impl Inviting {
+    pub async fn begin(node: &NodeArguments) -> Result<Self, CliError> {
+        let (identity, address) = if node.login.is_given() {
+            (None, node.address(Preferred::Trader)?)
+        } else {
+            let (config, address) = node.configured()?;
+            let keys = &config.process.keys;
+            let (own, id) = NodeKeys::owner(keys)?;
+            let identity = Identity::load(keys, own, id)
+                .map_err(|error| CliError::Usage(format!("inviting requires the node's keys: {error}")))?;
+            (Some(identity), address)
+        };
+        let deadline = Instant::now() + START_TIMEOUT;
+        loop {
+            match get_json(&address, InvitationCommand::PATH).await {
+                Err(_) if identity.is_some() && Instant::now() < deadline => {
+                    tokio::time::sleep(START_TIMEOUT / 50).await
+                }
+                answer => return Ok(Inviting { inviter: answer?, address, identity }),
+            }
+        }
+    }
+
+    /// Makes a code that lasts until `expires_ms`, or for a week. Returns it with the node's note for the operator.
+    pub async fn issue(&self, org: OrgId, role: Role, expires_ms: Option<u64>) -> Result<(Draft, String), CliError> {
+        let draft = self.inviter.draft(org, role, expires_ms.unwrap_or_else(|| wall_ms() + VALID_MS_MAX))?;
+        let sign = |identity: &Identity| Hex(identity.sign_as(&self.inviter.node.0.key, &draft.invitation.signed().0));
+        let command = InvitationCommand::Issue {
+            invitation: Hex(draft.invitation.clone()),
+            signature: self.identity.as_ref().map(sign),
+        };
+        Ok((draft, post_json(&self.address, InvitationCommand::PATH, &command).await?))
+    }
+}
+
+fn expiry(text: String) -> Result<u64, CliError> {
+    let now_ms = wall_ms();
     let until_ms =
         parse_utc(&text).ok_or_else(|| CliError::Usage(format!("{text} is not a time: write it like 2027-01-31")))?;
     let fits = (now_ms..=now_ms + VALID_MS_MAX).contains(&until_ms);

@@ -3,6 +3,7 @@
 use super::client::{Preferred, get_text, post_json};
 use super::{CliError, NodeArguments, runtime, say};
 use waybill_admin::http::Limiting;
+use waybill_protocol::text::parse_size;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
@@ -28,7 +29,7 @@ pub(super) fn run(Arguments { member, measure, amount, json, node }: Arguments) 
         let listed = runtime.block_on(get_text(&address, &path))?;
         return say(format_args!("{}", listed.trim_end()));
     };
-    let limit = (amount != "default").then(|| super::partner::bytes(&amount)).transpose();
+    let limit = (amount != "default").then(|| parse_size(&amount)).transpose();
     let limit = limit.map_err(|_| {
         CliError::Usage(format!("{amount:?} is not a whole number, a size such as 500GB, or `default`"))
     })?;

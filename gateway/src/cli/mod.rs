@@ -9,6 +9,7 @@ macro_rules! println {
 
 mod access;
 mod alerts;
+mod apply;
 mod approve;
 mod backup;
 mod card;
@@ -18,6 +19,7 @@ mod delivery;
 mod dev;
 mod error;
 mod evidence;
+mod feed;
 mod file;
 mod find;
 mod fork;
@@ -117,6 +119,12 @@ enum Command {
     Alerts(alerts::AlertsArguments),
     /// Accept or decline what other organisations grant; drop their copies; set their budgets.
     Partner(partner::Arguments),
+    /// Make partners, topics, grants, budgets, feeds, ACLs and quotas agree with a TOML file, or write one of today's state.
+    ///
+    /// It can be repeated, deletes no topic, and takes nothing away without --prune.
+    Apply(apply::Arguments),
+    /// Say when a topic expects something, and get an alert otherwise; give its consumers a header with each record's sender.
+    Feed(feed::Arguments),
     /// Pause a partner's pulls or writes in a topic; show such holds, release or revoke.
     Hold(hold::HoldArguments),
     /// Write, test, install, list and remove contracts; release or reject quarantined batches.
@@ -548,6 +556,8 @@ fn execute(command: Command) -> ExitCode {
         Command::Password(arguments) => password::run(arguments),
         Command::S3(arguments) => s3::run(arguments),
         Command::Partner(arguments) => partner::run(arguments),
+        Command::Apply(arguments) => apply::run(arguments),
+        Command::Feed(arguments) => feed::run(arguments),
         Command::Hold(arguments) => hold::run(arguments),
         Command::Contract(command) => contract::run(command),
         Command::Delivery(command) => delivery::run(command),

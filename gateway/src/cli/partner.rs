@@ -5,7 +5,11 @@ use super::{CliError, NodeArguments, runtime, say};
 use clap::{ArgGroup, Subcommand};
 use serde_json::json;
 use waybill_admin::commands::PartnerCommand;
+use waybill_admin::feeds::Feed;
 use waybill_admin::partners::Partner;
+use waybill_admin::profile::{Noted, Profile};
+use waybill_protocol::text::parse_size;
+use waybill_types::OrgId;
 
 /// More topics of one partner are only counted.
 const TOPICS_MAX: usize = 20;
@@ -26,6 +30,12 @@ pub(super) struct Arguments {
 enum PartnerSubcommand {
     /// Show who is accepted, which grants wait for an answer, and how much of its budget each partner uses at this node.
     List,
+    /// Show one partner: its card, when it was last seen, topics in both directions, what waits for whom, and what it can see of you.
+    Show {
+        /// The organisation.
+        #[arg(value_parser = super::node::organisation)]
+        partner: OrgId,
+    },
     /// Let an organisation's grants take effect, now and later. This also undoes a decline.
     Accept(Target),
     /// Stop listing, pulling and signing for an organisation's topics. It can see that.
@@ -42,7 +52,7 @@ enum PartnerSubcommand {
         /// The partner's organisation.
         partner: String,
         /// The size of its batches that a node stores, such as 500MB or 2TiB.
-        #[arg(long, value_name = "SIZE", value_parser = bytes, group = "budget")]
+        #[arg(long, value_name = "SIZE", value_parser = parse_size, group = "budget")]
         bytes: Option<u64>,
         /// The partitions of its topics that a node follows before a client uses them.
         #[arg(long, value_name = "COUNT", group = "budget")]
@@ -69,6 +79,10 @@ pub(super) fn run(Arguments { command, json, node }: Arguments) -> Result<(), Cl
             let all = runtime()?.block_on(get_json::<Vec<Partner>>(&address, Partner::PATH))?;
             return if json { say(format_args!("{:#}", json!(all))) } else { say(format_args!("{}", table(&all))) };
         }
+        PartnerSubcommand::Show { partner } => {
+            let one = runtime()?.block_on(get_json::<Profile>(&address, &format!("{}/{partner}", Partner::PATH)))?;
+            return if json { say(format_args!("{:#}", json!(one))) } else { say(format_args!("{}", report(&one))) };
+        }
         PartnerSubcommand::Accept(Target { partner, topic }) => PartnerCommand::Accept { partner, topic },
         PartnerSubcommand::Decline { target: Target { partner, topic }, drop } => {
             PartnerCommand::Decline { partner, topic, drop }
@@ -80,6 +94,48 @@ pub(super) fn run(Arguments { command, json, node }: Arguments) -> Result<(), Cl
     let result = runtime()?.block_on(post_json(&address, Partner::PATH, &command))?;
     let result = result.trim_end();
     if json { say(format_args!("{}", json!({ "result": result }))) } else { say(format_args!("{result}")) }
+}
+
+fn report(profile: &Profile) -> String {
+    let (name, [grants, stored, partitions]) = (&profile.partner.organisation, profile.partner.cells());
+    let seen = match (&profile.last_seen, profile.connected) {
+        (_, true) => "connected".to_owned(),
+        (Some(time), false) => format!("last seen at {time}"),
+        (None, false) => "never seen by this node".to_owned(),
+    };
+    let mut out = format!("{name}: {}, {seen}\n", profile.role.as_deref().unwrap_or("removed"));
+    let card = profile.card.as_ref().map_or("none".to_owned(), ToString::to_string);
+    let root = profile.root_fingerprint.clone().unwrap_or("-".into());
+    let facts = [
+        ("card", card),
+        ("root", root),
+        ("its grants", grants),
+        ("stored here", stored),
+        ("unused partitions", partitions),
+    ];
+    out.extend(facts.map(|(fact, value)| format!("  {fact:<18} {value}\n")));
+
+    let feed = |feed: &Feed| {
+        let line = format!("{}: last batch {}", feed.topic, feed.last_batch.as_deref().unwrap_or("none"));
+        if feed.expects.is_some() { format!("{line}; {}", feed.standing()) } else { line }
+    };
+    let alert = |it: &Noted| {
+        let topic = it.topic.as_ref().map(|topic| format!(" on {topic}")).unwrap_or_default();
+        format!("{} {}{topic}, last at {}: {}", it.alert, it.kind, it.last, it.summary)
+    };
+    let statement = |month: &String| format!("waybill statement --partner {name} --month {month}");
+    for (title, lines) in [
+        (format!("Topics to {name}"), profile.to_it.iter().map(feed).collect()),
+        (format!("Topics from {name}"), profile.from_it.iter().map(feed).collect()),
+        ("Waiting for you".into(), profile.waits_for_us.clone()),
+        (format!("Waiting for {name}"), profile.waits_for_it.clone()),
+        ("Alerts".into(), profile.alerts.iter().map(alert).collect()),
+        ("Statements".into(), profile.statement_months.iter().map(statement).collect()),
+        (format!("What {name} can see of you"), profile.sees.clone()),
+    ] {
+        out += &format!("\n{title}\n  {}\n", if lines.is_empty() { "none".into() } else { lines.join("\n  ") });
+    }
+    out.trim_end().to_owned()
 }
 
 fn table(all: &[Partner]) -> String {
@@ -98,33 +154,4 @@ fn table(all: &[Partner]) -> String {
         }
     }
     lines.join("\n")
-}
-
-pub(super) fn bytes(text: &str) -> Result<u64, &'static str> {
-    let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
-    let factor = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "kb" => 1_000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        "tb" => 1_000_000_000_000,
-        "kib" => 1 << 10,
-        "mib" => 1 << 20,
-        "gib" => 1 << 30,
-        "tib" => 1 << 40,
-        _ => return Err("write a whole number with kB, MB, GB, TB, KiB, MiB, GiB or TiB, such as 500GB"),
-    };
-    let bytes = number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor));
-    bytes.ok_or("the number is missing or too large: write a size such as 500GB")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_size_is_a_whole_number_with_a_decimal_or_binary_unit() {
-        assert_eq!(["0", "5 kB", "3gb", "2TiB"].map(bytes), [0, 5_000, 3_000_000_000, 2 << 40].map(Ok));
-        assert!(["", "GB", "-1", "1.5GB", "7G", "99999999TB"].map(bytes).iter().all(Result::is_err));
-    }
 }

@@ -150,6 +150,27 @@ impl Organisation {
         self.state.read().settings.get(resource).cloned().unwrap_or_default()
     }
 
+    /// The value of one setting of how we read a topic.
+    pub fn reading(&self, topic: TopicId, name: &str) -> Option<String> {
+        let state = self.state.read();
+        state
+            .settings
+            .get(&Configured::Reading(topic))?
+            .iter()
+            .find(|(it, _)| it == name)
+            .map(|(_, value)| value.clone())
+    }
+
+    /// The same for all topics that have it, in the order of their ids.
+    pub fn readings(&self, name: &str) -> Vec<(TopicId, String)> {
+        let state = self.state.read();
+        let of_topic = |(resource, settings): (&Configured, &Vec<(String, String)>)| match resource {
+            Configured::Reading(topic) => Some((*topic, settings.iter().find(|(it, _)| it == name)?.1.clone())),
+            _ => None,
+        };
+        state.settings.iter().filter_map(of_topic).collect()
+    }
+
     /// The groups that were given settings, in order.
     pub fn configured_groups(&self) -> Vec<String> {
         let group =

@@ -99,6 +99,7 @@ impl Follower {
             turn += 1;
             pause = match failure {
                 _ if began.elapsed() >= RENEW_EVERY => PAUSES.0,
+                Failure::Listing(ExtractError::Overtaken) => PAUSES.0,
                 // Its release has no such call.
                 Failure::Call(CallError::Refused) if !self.network.system().hides_members() => UNHIDDEN_WAIT,
                 _ => PAUSES.1.min(2 * pause),
@@ -130,15 +131,16 @@ impl Follower {
             true => UNHIDDEN_WAIT,
             false => Duration::ZERO,
         };
-        let question = (global.listing_wanted(), waits).to_bytes();
+        let wanted = global.listing_wanted();
+        let question = (wanted.clone(), waits).to_bytes();
         let answer = self.peers.call(node, Service::Listing, question, wait + ANSWER_TIMEOUT).await?;
         let (listing, signature) = <(Listing, Signature)>::from_bytes(&answer)?;
 
         let missing = global.missing_leaves(&listing);
         let (mut proofs, mut bytes) = (Vec::<Bytes>::new(), 0);
         while proofs.len() < missing.len() {
-            let wanted: Vec<u64> = missing[proofs.len()..].iter().take(LEAVES_PER_CALL).copied().collect();
-            let answer = self.peers.call(node, Service::Leaves, wanted.to_bytes(), ANSWER_TIMEOUT).await?;
+            let indices: Vec<u64> = missing[proofs.len()..].iter().take(LEAVES_PER_CALL).copied().collect();
+            let answer = self.peers.call(node, Service::Leaves, indices.to_bytes(), ANSWER_TIMEOUT).await?;
             let page = Vec::<Bytes>::from_bytes(&answer)?;
             bytes += answer.len();
             if page.is_empty() || bytes > NEWS_BYTES_MAX {
@@ -148,7 +150,7 @@ impl Follower {
         }
 
         let member = self.network.org().clone();
-        let mut checked = blocking(move || global.check_listing(&member, listing, &proofs)).await?;
+        let mut checked = blocking(move || global.check_listing(&member, (&wanted, listing), &proofs)).await?;
         checked.add_signature(node, signature);
         self.collect_signatures(&mut checked, node).await?;
         self.adopt(checked).await

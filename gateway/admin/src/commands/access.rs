@@ -445,11 +445,13 @@ async fn order(ledgers: &Ledgers, Proposal { change, done, rejected }: Proposal)
         return Err(AccessError::RulesTooOld);
     }
     let (deadline, before) = (Instant::now() + TIMEOUT, ledgers.consensus.global().system_version());
+    // A queued change shows when it is settled, and a restriction even without the system ledger.
+    let is_queued = change.is_numbered() && ledgers.system().rules().know_owner_ordering();
     if let Outcome::Rejected(_) = registry::order(ledgers, change, deadline).await.map_err(AccessError::NotOrdered)? {
         return Err(rejected);
     }
     // Wait, so that the next listing shows the change.
-    let shows = || (ledgers.consensus.global().system_version() > before).then_some(());
+    let shows = || (is_queued || ledgers.consensus.global().system_version() > before).then_some(());
     ledgers.wait_for(deadline, shows).await.map_err(|_| AccessError::NotVisibleYet)?;
     Ok(done)
 }

@@ -59,7 +59,7 @@ pub enum PartnerCommand {
 }
 
 impl PartnerCommand {
-    fn action_and_partner(&self) -> (&'static str, &str) {
+    pub(crate) fn action_and_partner(&self) -> (&'static str, &str) {
         match self {
             PartnerCommand::Accept { partner, .. } => ("accept", partner),
             PartnerCommand::Decline { partner, .. } => ("decline", partner),

@@ -15,7 +15,8 @@ use waybill_ledger::state_machine::CARDS_PER_ORGANISATION_MAX;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;
 use waybill_protocol::error::Failure;
-use waybill_types::card::{CardError, SignedCard};
+use waybill_protocol::text::plain;
+use waybill_types::card::{Card, CardError, SignedCard};
 use waybill_types::entry::SystemChange;
 use waybill_types::{LedgerId, OrganisationNodes, Outcome, PublicKey, Rejection};
 
@@ -45,6 +46,24 @@ pub struct Stated {
     pub address: String,
     /// Empty if it has none.
     pub register_number: String,
+}
+
+impl From<&Card> for Stated {
+    fn from(card: &Card) -> Self {
+        Stated {
+            revision: card.revision,
+            legal_name: card.legal_name.clone(),
+            address: card.address.clone(),
+            register_number: card.register_number.clone(),
+        }
+    }
+}
+
+impl std::fmt::Display for Stated {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let parts = [&self.legal_name, &self.address, &self.register_number].into_iter().filter(|it| !it.is_empty());
+        f.write_str(&plain(&Vec::from_iter(parts.map(String::as_str)).join(", ")))
+    }
 }
 
 /// Publishes a card that our root has signed.
@@ -129,12 +148,7 @@ pub(super) async fn tell(call: Call) -> Reply {
         organisation: org.id.to_string(),
         root_fingerprint: fingerprint(&org.root_key),
         earlier_fingerprints: keyring.earlier_roots(&org.id).iter().map(fingerprint).collect(),
-        card: system.card(&org.id).map(|SignedCard { card, .. }| Stated {
-            revision: card.revision,
-            legal_name: card.legal_name.clone(),
-            address: card.address.clone(),
-            register_number: card.register_number.clone(),
-        }),
+        card: system.card(&org.id).map(|signed| Stated::from(&signed.card)),
     };
     json(&Vec::from_iter(system.roster().parts().map(identified)))
 }

@@ -20,6 +20,7 @@ mod erasures;
 mod events;
 mod health;
 mod hiding;
+mod hub;
 mod losses;
 mod member_limits;
 mod metrics;

@@ -6,10 +6,12 @@ use super::member_limits::{self, Limiting};
 use super::{
     AccessChange, BACKUP_PATH, BackedUp, Confirming, Deciding, DeliveryCommand, Erasing, Expecting, Founding, GivingUp,
     Hiding, HoldCommand, Installing, InvitationCommand, Planned, ProposalCommand, Recovering, Unbinding, access,
-    alerts, audit, backups, contracts, delivery, detector, erasures, events, health, hiding, losses, metrics, network,
-    partner_holds, proposals, receipts, rules, statements, takeovers, unpulled,
+    alerts, audit, backups, contracts, delivery, detector, erasures, events, health, hiding, hub, losses, metrics,
+    network, partner_holds, proposals, receipts, rules, statements, takeovers, unpulled,
 };
 use crate::commands::{AdminCommand, PartnerCommand};
+use crate::declaration::Declaration;
+use crate::feeds::{Feed, FeedCommand};
 use crate::partners::Partner;
 use crate::reply::{Refused, Reply};
 use crate::status::Status;
@@ -19,7 +21,7 @@ use waybill_ledger::organisation::AclOperation;
 use waybill_tasks::BoxFuture;
 
 /// The body of a 404.
-pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/cards, /v1/contracts, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/hidden-members, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/partners, /v1/network, /v1/proposals, /v1/rules, /v1/statement, /v1/status, /v1/takeovers, /v1/unpulled/ORG";
+pub(super) const HINT: &str = "try /livez, /readyz, /metrics, /events, /v1/receipts/TOPIC[/PARTITION/OFFSET], /v1/audit, /v1/audit/TOPIC, /v1/evidence, /v1/forks/TOPIC/PARTITION, /v1/permissions, /v1/access, /v1/alerts, /v1/cards, /v1/contracts, /v1/declaration, /v1/delivery/TOPIC, /v1/detector, /v1/erasures/TOPIC, /v1/feeds, /v1/hidden-members, /v1/holds/TOPIC, /v1/losses, /v1/member-limits, /v1/partner-holds, /v1/partners, /v1/partners/ORG, /v1/network, /v1/proposals, /v1/rules, /v1/statement, /v1/status, /v1/takeovers, /v1/unpulled/ORG";
 
 /// One method at one path.
 pub struct Route {
@@ -68,6 +70,7 @@ impl Needs {
 /// All that the HTTP port serves, apart from the read-only web page.
 pub fn routes() -> Vec<Route> {
     use Needs::{ByCommand, Cluster, HttpPort, SuperUser, Topics};
+    const APPLY: Needs = SuperUser("apply or export a file");
     const TAKE_OVER: Needs = SuperUser("take over ledgers");
     vec![
         get("/livez", HttpPort, health::live),
@@ -97,6 +100,11 @@ pub fn routes() -> Vec<Route> {
         command::<HoldCommand>(HoldCommand::PATH),
         get(Partner::PATH, Cluster, health::partners),
         command::<PartnerCommand>(Partner::PATH),
+        get("/v1/partners/{organisation}", Cluster, hub::partner),
+        get(Feed::PATH, Cluster, hub::feeds),
+        command::<FeedCommand>(Feed::PATH),
+        get(Declaration::PATH, APPLY, hub::declaration),
+        post(Declaration::PATH, APPLY, hub::step),
         get("/v1/delivery/{topic}", Topics, delivery::tell),
         command::<DeliveryCommand>("/v1/delivery"),
         get("/v1/erasures/{topic}", Topics, erasures::tell),

@@ -78,6 +78,7 @@ fn menu(visit: &Visit) -> Markup {
     let here = match visit.uri.path() {
         "/ui/topic" | records::PATH | file_log::PATH => "/ui/topics",
         "/ui/group" => "/ui/groups",
+        super::pages::partner::PATH => "/ui/network",
         path => path,
     };
     html! {

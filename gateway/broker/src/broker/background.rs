@@ -74,6 +74,8 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
         restore_catch_up.follow(node)
     });
     tasks.restarting("holds", ledgers.clone(), holds::follow);
+    tasks.restarting("feeds", broker.clone(), |it| waybill_node::feeds::follow(it.ledgers.clone(), it.health.clone()));
+    tasks.restarting("last-seen", (broker.last_seen.clone(), node()), |(seen, node)| seen.follow(node));
     tasks.restarting("budgets", ledgers.clone(), budgets::follow);
     tasks.restarting("used-topics", (broker.exchange.uses.clone(), node()), |(uses, node)| uses.follow(node));
     tasks.restarting("lag", (broker.lag.clone(), broker.naming.clone()), |(lag, naming)| lag.follow(naming));

@@ -43,7 +43,7 @@ use waybill_node::contracts::payloads::Checker;
 use waybill_node::delivery::dial_back;
 use waybill_node::delivery::evidence::EvidenceLedgers;
 use waybill_node::delivery::permissions::OwnLedgers;
-use waybill_node::health::{Monitor, Startup};
+use waybill_node::health::{LastSeen, Monitor, Startup};
 use waybill_node::joining::{Invitations, Proposals};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::names::Naming;
@@ -170,6 +170,8 @@ pub struct Broker {
     pub backups: Backups,
     /// When and where it was last backed up.
     pub last_backup: LastBackup,
+    /// When each partner was last connected.
+    pub last_seen: Arc<LastSeen>,
     /// Follows takeovers that have left out blocks of this node.
     pub branches: Arc<Follower>,
     /// What it must catch up on, if it was restored from a backup.
@@ -321,6 +323,7 @@ impl Broker {
                 dir.clone(),
             ),
             last_backup: LastBackup::open(&dir),
+            last_seen: Arc::new(LastSeen::open(&dir)),
             branches: Follower::start(
                 Branches::open(ledgers.clone(), embedded.clone(), &dir),
                 &dir,

@@ -18,12 +18,12 @@ use waybill_ledger::state_machine::{Erasures, FetchDenied, ReadPermit, authorise
 use waybill_node::delivery::awaiting;
 use waybill_node::delivery::claims::skip;
 use waybill_node::health::ConsumerWait;
-use waybill_node::holds;
 use waybill_node::kept_files;
 use waybill_node::ledgers::Partition;
 use waybill_node::log_limiter::LogLimiter;
 use waybill_node::payloads::{Payloads, at_once, canonical, with_records};
-use waybill_protocol::batch::{Canonical, HEADER_BYTES, Stamped, empty, without};
+use waybill_node::{feeds, holds};
+use waybill_protocol::batch::{Canonical, HEADER_BYTES, Stamped, empty, with_header, without};
 use waybill_protocol::error::Refusal;
 use waybill_types::access::PartnerOperation;
 use waybill_types::{Commitment, Offset, OrgId};
@@ -142,7 +142,10 @@ pub async fn read(
         let kept: Vec<_> = entries.iter().filter(|entry| has_payload(entry)).cloned().collect();
         let first = kept.first().filter(|first| batches.is_empty() && !is_unwanted(first));
         let mut wait = first.map(|first| ConsumerWait::begin(&exchange.ledgers, first));
-        let payloads = payloads(exchange, partition, &kept, deadline).await?;
+        let mut payloads = payloads(exchange, partition, &kept, deadline).await?;
+        if feeds::has_sender_header(&exchange.ledgers, partition.topic.id) {
+            Box::pin(name_senders(exchange, &kept, &mut payloads)).await;
+        }
         if let Some(wait) = wait.take_if(|_| payloads.first().is_some_and(Result::is_ok)) {
             wait.end();
         }
@@ -187,6 +190,25 @@ pub async fn read(
                 leader_epoch,
             ));
         }
+    }
+}
+
+/// A batch that cannot get the header is not served, since a header of that name in it would pass for ours.
+async fn name_senders(exchange: &Exchange, entries: &[Arc<BatchEntry>], batches: &mut [Result<Canonical, Refusal>]) {
+    for (entry, batch) in entries.iter().zip(batches) {
+        let Some(whole) = batch.as_ref().ok().filter(|it| !it.is_empty() && !entry.is_manifest()) else { continue };
+        let sender = entry.sender.clone();
+        let named = with_records(whole, move |it| with_header(it, feeds::SENDER_HEADER, sender.as_str().as_bytes()));
+        *batch = named.await.and_then(|named| {
+            named.map_err(|error| {
+                let key = (entry.sender.clone(), Refusal::PayloadDamaged);
+                if let Some(count) = exchange.undelivered.due(key, Instant::now()) {
+                    tracing::warn!(ledger = %entry.ledger, offset = entry.base_offset, sender = %entry.sender, %error, count,
+                        "a batch cannot get the sender's header, and is not served");
+                }
+                Refusal::PayloadDamaged
+            })
+        });
     }
 }
 

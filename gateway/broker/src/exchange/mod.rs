@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use waybill_connector::Tally;
-use waybill_ledger::state_machine::{may_read, may_write};
+use waybill_ledger::state_machine::{Topic, may_read, may_write};
 use waybill_node::budgets::Uses;
 use waybill_node::contracts::denials::Denials;
 use waybill_node::contracts::payloads::Checker;
@@ -108,6 +108,11 @@ impl Exchange {
             not_stored: Arc::default(),
             started: Instant::now(),
         }
+    }
+
+    /// Has this node follow a topic as if a client had used it.
+    pub fn note_use(&self, topic: &Topic) {
+        self.uses.note(&self.ledgers, topic);
     }
 
     /// A partition of a topic that the client may use, if this node serves it.

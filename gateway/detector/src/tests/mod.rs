@@ -1,6 +1,7 @@
 //! A partner pulls 10 MB in each office hour, from Monday to Friday, and then behaves differently.
 
 mod replay;
+mod shortfalls;
 
 use crate::*;
 use replay::{Exchange, Kind, Outcome, Random};

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `problem` | what can be wrong, in words |
 //! | `peers` | the other nodes, and this node's clock against theirs |
+//! | `last_seen` | when each partner was last connected |
 //! | `catch_up` | when clients are let in, and whether the node has what it has missed |
 //! | [`disk`] | free space |
 //! | `in_sync` | which replicas of a partition keep up: Kafka's ISR |
@@ -17,6 +18,7 @@
 mod catch_up;
 pub mod disk;
 mod in_sync;
+mod last_seen;
 mod peers;
 mod problem;
 mod progress;
@@ -25,6 +27,7 @@ mod safety;
 
 pub use catch_up::Startup;
 pub use in_sync::InSync;
+pub use last_seen::LastSeen;
 pub use peers::{Peer, clock_offset_ms, peers};
 pub use problem::{Health, Kind, Notices, Problem, some_of};
 pub use progress::ConsumerWait;
@@ -175,6 +178,11 @@ impl Monitor {
     pub async fn serves_reads(&self) {
         // The sender is ours, so it is not dropped.
         let _ = self.stage.subscribe().wait_for(|stage| *stage != Stage::Starting).await;
+    }
+
+    /// Whether the node lacks nothing that it could get from others.
+    pub fn is_current(&self) -> bool {
+        *self.stage.borrow() == Stage::Current
     }
 
     /// Whether the node has a system ledger, and is in touch with the network.

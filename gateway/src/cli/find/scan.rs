@@ -40,7 +40,7 @@ pub(in crate::cli) struct ScanArguments {
     #[arg(long)]
     pull: bool,
     /// Stop searching after about this much. The default is 10GB.
-    #[arg(long, value_name = "SIZE", value_parser = crate::cli::partner::bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = waybill_protocol::text::parse_size)]
     max_bytes: Option<u64>,
 }
 

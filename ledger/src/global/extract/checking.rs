@@ -18,7 +18,10 @@ use waybill_types::{
 /// Why a list is not taken.
 #[derive(Debug, thiserror::Error)]
 pub enum ExtractError {
-    /// Its sender is behind us, or our extract has changed since the question.
+    /// Another answer was faster.
+    #[error("the extract has changed since the question")]
+    Overtaken,
+    /// Its sender is behind us.
     #[error("it is not newer than what this node has")]
     Outdated,
     /// Its sender is at fault.
@@ -100,8 +103,7 @@ impl CheckedListing {
 impl GlobalLedger {
     /// The question for the core.
     pub fn listing_wanted(&self) -> ListingWanted {
-        let extract = self.extract();
-        ListingWanted { known: extract.digest, last: extract.certificate().cloned() }
+        question_after(&self.extract())
     }
 
     /// The indices of the listed leaves that we lack.
@@ -111,14 +113,17 @@ impl GlobalLedger {
         listed.filter(|(index, hash)| extract.leaf(*index, *hash).is_none()).map(|(index, _)| *index).collect()
     }
 
-    /// Verifies a list, with the proofs of its [missing leaves](Self::missing_leaves).
+    /// Verifies the answer to a question, with the proofs of its [missing leaves](Self::missing_leaves).
     pub fn check_listing(
         &self,
         member: &OrgId,
-        listing: Listing,
+        (wanted, listing): (&ListingWanted, Listing),
         proofs: &[Bytes],
     ) -> Result<CheckedListing, ExtractError> {
         let before = self.extract();
+        if *wanted != question_after(&before) {
+            return Err(ExtractError::Overtaken);
+        }
         let fetched: BTreeMap<u64, Proved> = proofs
             .iter()
             .filter_map(|proof| Proved::from_bytes(proof).ok())
@@ -228,6 +233,10 @@ impl GlobalLedger {
             None => Err(ExtractError::Unproved("that its checkpoint extends ours")),
         }
     }
+}
+
+fn question_after(extract: &Extract) -> ListingWanted {
+    ListingWanted { known: extract.digest, last: extract.certificate().cloned() }
 }
 
 /// The leaves of a list, from those that we have and those that were fetched, and whether all are there.

@@ -110,7 +110,7 @@ impl GlobalLedger {
             return Err(ExtractError::Unproved("that the list is complete"));
         }
         if !Arc::ptr_eq(before, &self.extract()) {
-            return Err(ExtractError::Outdated);
+            return Err(ExtractError::Overtaken);
         }
 
         let attestation = Attestation {

@@ -17,6 +17,7 @@ mod joining;
 mod network;
 mod overview;
 mod partitions;
+pub(super) mod partner;
 mod partners;
 pub(super) mod receipt;
 pub(super) mod records;
@@ -145,6 +146,7 @@ pub(super) fn answer(visit: &Visit, loaded: Loaded, notice: Option<Notice>) -> R
         ("/ui/alerts", _) => alerts::page(visit),
         ("/ui/holds", _) => Ok(holds::page(visit)),
         ("/ui/network", _) => network::page(visit),
+        (partner::PATH, _) => partner::page(visit),
         ("/ui/receipt", _) => Ok(receipt::page(visit)),
         (receipt::FILE, _) => match receipt::file(visit) {
             Ok(file) => return file,

@@ -60,7 +60,7 @@ pub(super) fn organisations(visit: &Visit, topics: &[NamedTopic]) -> Markup {
         };
         let some = |path, topics: u64| html! { @if topics > 0 { a href=(link(path, &[("q", org.as_str())])) { (count(topics, "topic")) } } };
         let cells = [
-            html! { (text(org)) @if *org == own { " " small.quiet { "ours" } } },
+            html! { @if *org == own { (text(org)) " " small.quiet { "ours" } } @else { (super::partner::link_to(org.as_str())) } },
             text(role(org)),
             state,
             some("/ui/access", may(org, PartnerOperation::Read)),

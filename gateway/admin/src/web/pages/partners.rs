@@ -26,7 +26,7 @@ pub(super) fn list(visit: &Visit) -> Markup {
             let name = &partner.organisation;
             (
                 format!("partner {name}"),
-                [text(name), state, bytes, partitions, buttons(visit, name, "", &partner.state)],
+                [super::partner::link_to(name), state, bytes, partitions, buttons(visit, name, "", &partner.state)],
             )
         });
     let topics = all.iter().flat_map(|partner| {

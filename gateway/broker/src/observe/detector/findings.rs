@@ -1,8 +1,8 @@
 //! Between the detector and alerts: anomalies become findings, and alerts that are marked as expected come back.
 
 use super::{Series, Signal, Subject};
-use waybill_detector::{Anomaly, Detector, Excess, HOUR_MS, Window};
-use waybill_ledger::findings::{self, Finding, UNUSUAL, Unusual};
+use waybill_detector::{Anomaly, Detector, Excess, HOUR_MS, Shortfall, Window};
+use waybill_ledger::findings::{self, Check, Finding, UNUSUAL, Unusual};
 use waybill_ledger::organisation::alerts::Alert;
 use waybill_ledger::receipt::utc;
 use waybill_node::ledgers::Ledgers;
@@ -16,12 +16,7 @@ pub(super) fn of(anomaly: &Anomaly, naming: &Naming) -> Finding {
         Window::Hour => ("within an hour", anomaly.hour_ms),
         Window::Day => ("within 24 hours", anomaly.hour_ms.saturating_sub(23 * HOUR_MS)),
     };
-    let (subject, who) = match subject {
-        Subject::Partner(org) => (findings::Subject::Partner(org.clone()), org.to_string()),
-        Subject::User(name) => (findings::Subject::User(name.to_string()), subject.to_string()),
-        Subject::Node(node) => (findings::Subject::Node(*node), format!("node {node}")),
-        Subject::Topic => (findings::Subject::Topic, naming.ledgers.org.to_string()),
-    };
+    let (subject, who) = named(subject, naming);
     let place = topic.map(|topic| format!(" on topic {}", naming.name_of(topic))).unwrap_or_default();
     let summary = format!(
         "Unusual for {who}{place}: {} {} {period}, where {} to {} is usual at this time of the week.",
@@ -37,6 +32,27 @@ pub(super) fn of(anomaly: &Anomaly, naming: &Naming) -> Finding {
         unusual: Some(Unusual { feature: signal.name().into(), value, usual_low, usual_high }),
         summary,
         evidence: vec![("since".into(), utc(from_ms)), ("typical".into(), rounded(usual.typical))],
+    }
+}
+
+/// It has no measurement of an unusual feature, so no topic places a hold for it.
+pub(super) fn of_shortfall(
+    series: &Series,
+    Shortfall { hours, value, typical }: Shortfall,
+    naming: &Naming,
+) -> Finding {
+    Finding { topic: series.topic, ..Finding::failed(Check::FeedLow, named(&series.subject, naming).0) }
+        .with("hours", hours)
+        .with(series.signal.name(), rounded(value))
+        .with("typical", rounded(typical))
+}
+
+fn named(subject: &Subject, naming: &Naming) -> (findings::Subject, String) {
+    match subject {
+        Subject::Partner(org) => (findings::Subject::Partner(org.clone()), org.to_string()),
+        Subject::User(name) => (findings::Subject::User(name.to_string()), subject.to_string()),
+        Subject::Node(node) => (findings::Subject::Node(*node), format!("node {node}")),
+        Subject::Topic => (findings::Subject::Topic, naming.ledgers.org.to_string()),
     }
 }
 

@@ -2,12 +2,13 @@
 
 use super::ledgers::Tail;
 use super::store::Stamp;
-use super::{Detection, RETRY_PAUSE, Series, Signal, Tally, failed, findings, import, siblings};
+use super::{Detection, RETRY_PAUSE, Series, Signal, Subject, Tally, failed, findings, import, siblings};
 use crate::observe::alerts::Alerts;
+use waybill_types::access::PartnerOperation;
 
 use std::sync::Arc;
 use std::time::Instant;
-use waybill_detector::Detector;
+use waybill_detector::{Detector, HOUR_MS};
 use waybill_tasks::{Failed, spawn_blocking};
 
 /// Runs a node's rounds. Whatever may block or panic runs on a blocking thread.
@@ -97,6 +98,8 @@ pub(super) struct Active {
     tail: Tail,
     gauges: Gauges,
     is_full: bool,
+    /// When it began to run here, in milliseconds since 1970.
+    started_ms: u64,
 }
 
 impl Active {
@@ -108,7 +111,7 @@ impl Active {
             tracing::info!(hours_learned = detector.hours_learned(), "this node is the organisation's detector");
         }
         let tail = Tail::new(detection.naming.ledgers.consensus.clone());
-        Active { detector, stamp, tail, gauges: Gauges::default(), is_full: false }
+        Active { detector, stamp, tail, gauges: Gauges::default(), is_full: false, started_ms: now_ms }
     }
 
     /// True if it has learned something that should be stored.
@@ -120,6 +123,7 @@ impl Active {
         let is_new_hour = self.detector.hours_learned() != hours_before;
         if is_new_hour {
             self.detector.retain(|series| !series.topic.is_some_and(|topic| system.is_deleted(topic)));
+            self.report_shortfalls(detection, now_ms);
         }
         for (series, tally) in amounts {
             // An eager partner pulls whatever is sent, which says nothing about its reading, now or once the topic is lazy.
@@ -141,6 +145,25 @@ impl Active {
         }
         self.gauges.show(&self.detector);
         is_new_hour || has_new_marks
+    }
+
+    /// Leaves out hours of which this node has missed a part, and partners whose access has ended.
+    fn report_shortfalls(&self, Detection { naming, .. }: &Detection, now_ms: u64) {
+        let (system, us) = (naming.ledgers.system(), &naming.ledgers.org);
+        for (series, shortfall) in self.detector.shortfalls() {
+            let Some(topic) = series.topic.and_then(|id| system.topic(id)) else { continue };
+            let is_wanted = match &series.subject {
+                Subject::Partner(sender) => {
+                    system.roster().part(sender).is_some()
+                        && topic.allows(sender, PartnerOperation::Write, now_ms)
+                        && topic.allows(us, PartnerOperation::Read, now_ms)
+                }
+                _ => true,
+            };
+            if is_wanted && self.started_ms + (shortfall.hours as u64) * HOUR_MS <= now_ms {
+                naming.ledgers.consensus.findings().raise(findings::of_shortfall(series, shortfall, naming));
+            }
+        }
     }
 
     fn save(&mut self, detection: &Detection, now_ms: u64) {

@@ -2,6 +2,7 @@
 
 use super::{exchange, hub, is_ignorant};
 use crate::common::{assert_has, audits_agree, is_healthy};
+use std::time::Duration;
 use waybill_sim::{Joining, scenario};
 
 #[test]
@@ -64,6 +65,8 @@ fn a_member_sees_everything_in_the_core_and_nothing_new_after_it() {
         sim.propose("acme", ("role", "initech member"), &["initech", "acme"]);
         sim.submit("acme", "");
         sim.says("initech", "status", "a member");
+        sim.logs("acme", "ReplaceAllNodes({1: Generation(2)})");
+        sim.sleep(Duration::from_secs(1));
         sim.join("umbrella", Joining::AsMember);
         exchange(sim, ("acme", "umbrella"), "turbine-orders", &[]);
         exchange(sim, ("initech", "acme"), "returns", &[]);

@@ -9,7 +9,7 @@ use waybill_sim::{Joining, scenario};
 fn a_supplier_finds_nothing_of_its_competitor() {
     scenario(|sim| {
         hub(sim);
-        sim.waybill("initech", "org card --name Flagstone-Works --root initech.root");
+        sim.waybill("initech", "org card --name Flagstone-Works --address Flagstone-Road --root initech.root");
         exchange(sim, ("acme", "initech"), "turbine-orders", &[SEALED]);
         exchange(sim, ("initech", "acme"), "turbine-invoices", &[]);
         exchange(sim, ("acme", "globex"), "bolt-orders", &[SEALED]);

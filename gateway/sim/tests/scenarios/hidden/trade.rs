@@ -53,7 +53,8 @@ fn files_contracts_and_transactions_work() {
         let producer = sim.producer("globex", Some("one"));
         let producer = sim.send_with(producer, "acme.checked", "b=2");
         sim.end_transaction(producer, true).expect("a commit");
-        ["acme", "globex"].into_iter().for_each(|name| sim.reads(name, "acme.checked", "0:a=1 1:b=2"));
+        sim.reads("acme", "checked", "0:a=1 1:b=2");
+        sim.reads("globex", "acme.checked", "0:a=1 1:b=2");
         is_ignorant(sim, "initech", "globex", &["scans", "checked"], &[]);
     });
 }

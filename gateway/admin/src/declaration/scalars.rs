@@ -1,0 +1,56 @@
+//! Reads as text what people write in TOML without quotes: numbers, flags, dates, and settings with dots in their names.
+
+use serde::{Deserialize, Deserializer};
+use std::collections::BTreeMap;
+
+/// How the TOML library hands over a date or a time.
+const DATE_KEY: &str = "$__toml_private_datetime";
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Value {
+    Text(String),
+    Whole(i64),
+    Fraction(f64),
+    Flag(bool),
+    List(Vec<Value>),
+    Table(BTreeMap<String, Value>),
+}
+
+impl Value {
+    /// A list is written as Kafka does.
+    fn text<E: serde::de::Error>(self) -> Result<String, E> {
+        Ok(match self {
+            Value::Text(text) => text,
+            Value::Whole(number) => number.to_string(),
+            Value::Fraction(number) => number.to_string(),
+            Value::Flag(flag) => flag.to_string(),
+            Value::List(items) => items.into_iter().map(Value::text).collect::<Result<Vec<_>, _>>()?.join(","),
+            Value::Table(mut table) => {
+                table.remove(DATE_KEY).ok_or_else(|| E::custom("give a value, not a table"))?.text()?
+            }
+        })
+    }
+}
+
+pub(super) fn optional<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
+    Value::deserialize(input)?.text().map(Some)
+}
+
+pub(super) fn list<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
+    Vec::<Value>::deserialize(input)?.into_iter().map(Value::text).collect()
+}
+
+/// `retention.ms = 5` and `"retention.ms" = 5` are the same.
+pub(super) fn settings<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<String, String>, D::Error> {
+    let (mut left, mut flat) = (Vec::from_iter(BTreeMap::<String, Value>::deserialize(input)?), BTreeMap::new());
+    while let Some((name, value)) = left.pop() {
+        match value {
+            Value::Table(table) => {
+                left.extend(table.into_iter().map(|(rest, value)| (format!("{name}.{rest}"), value)))
+            }
+            value => drop(flat.insert(name, value.text()?)),
+        }
+    }
+    Ok(flat)
+}

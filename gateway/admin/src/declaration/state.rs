@@ -1,0 +1,205 @@
+//! The node's side: today's state in the form of a file, and taking a step.
+
+use super::plan::{Step, entity_name, rate_name};
+use super::wanted::{DEFAULT_ENTITY, USER_PREFIX};
+use super::{Access, AclEntry, Budget, Declaration, FeedEntry, GrantEntry, QuotaEntry, TopicEntry};
+use crate::commands::execute;
+use crate::feeds::lasting_name;
+use crate::wire::Hex;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use waybill_broker::access::Session;
+use waybill_broker::access::rules::Rule;
+use waybill_broker::api::direct::{self, AdminChange};
+use waybill_broker::audit::{Change, Explain};
+use waybill_broker::broker::Broker;
+use waybill_ledger::organisation::{ACL_WILDCARD, Acl, Answer, Command, PatternKind, QuotaChange, QuotaKey};
+use waybill_ledger::state_machine::{Topic, described_by};
+use waybill_node::feeds::{self, Expectation};
+use waybill_node::ledgers::Ledgers;
+use waybill_node::policy::{NewTopic, settings};
+use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::OrgId;
+use waybill_types::access::{Grant, PartnerOperation};
+use waybill_types::calendar::utc;
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// What a plan needs to know of a node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Current {
+    /// Today's state, as `--export` writes it.
+    pub declaration: Declaration,
+    /// The node's organisation.
+    pub organisation: String,
+    /// Its time, in milliseconds since 1970.
+    pub now_ms: u64,
+    /// The other organisations in the network.
+    pub in_network: BTreeSet<String>,
+    /// Those that have left it.
+    pub removed: BTreeSet<String>,
+    /// Those that have an open code of this node, or wait for approval.
+    pub invited: BTreeSet<String>,
+    /// The topics that can be feeds, by their names in a file.
+    pub readable: BTreeSet<String>,
+}
+
+pub(crate) fn current(broker: &Broker, session: &Session) -> Current {
+    let (ledgers, system, now_ms) = (&broker.ledgers, broker.ledgers.system(), broker.ledgers.now_ms());
+    let (roster, us) = (system.roster(), &ledgers.org);
+    let others = roster.organisations_ever().filter(|org| *org != us);
+    let (present, removed): (Vec<_>, Vec<_>) = others.partition(|org| roster.part(org).is_some());
+    let codes = broker.invitations.all().into_iter().filter(|it| it.is_open(now_ms)).map(|it| it.invitation.org);
+    let applications = broker.proposals.pending().into_iter().map(|it| it.filed.proposal.subject().clone());
+    let invited: BTreeSet<_> = codes.chain(applications).filter(|org| roster.part(org).is_none()).collect();
+
+    let is_partner = |org: &&OrgId| system.response(us, org).is_some();
+    let mut partners: BTreeMap<OrgId, Declaration> = present
+        .iter()
+        .copied()
+        .filter(is_partner)
+        .chain(&invited)
+        .map(|org| (org.clone(), Declaration::default()))
+        .collect();
+    for (org, limit) in ledgers.organisation().partners().limits.iter().filter(|(org, _)| roster.part(org).is_some()) {
+        let budget = Budget { bytes: limit.bytes.map(|bytes| bytes.to_string()), partitions: limit.partitions };
+        partners.entry(org.clone()).or_default().budget = Some(budget);
+    }
+    let mut file = Declaration { feed: feed_entries(ledgers), quota: quota_entries(ledgers), ..Declaration::default() };
+    for rule in session.rules() {
+        match rule {
+            Rule::User(acl) => add_acl(&mut file.acl, acl),
+            Rule::Partner(Grant { topics, partner, operation, allow, until_ms }) => {
+                let access = if operation == PartnerOperation::Read { Access::Read } else { Access::Write };
+                let entry = GrantEntry { topics: topics.to_string(), access, until: until_ms.map(utc), deny: !allow };
+                partner.map_or(&mut file.grant, |org| &mut partners.entry(org).or_default().grant).push(entry);
+            }
+        }
+    }
+    let topics = || system.topics().filter(|topic| described_by(&topic.name).is_none());
+    file.topic = topics().filter(|topic| topic.owner == *us).map(|topic| topic_entry(topic)).collect();
+    file.topic.sort_by(|left, right| left.name.cmp(&right.name));
+    file.partner = partners.into_iter().map(|(org, own)| Declaration { name: Some(org.to_string()), ..own }).collect();
+
+    let readable = topics().filter(|topic| topic.owner == *us || topic.parties().any(|org| org == us));
+    Current {
+        declaration: file,
+        organisation: us.to_string(),
+        now_ms,
+        in_network: present.into_iter().map(OrgId::to_string).collect(),
+        removed: removed.into_iter().map(OrgId::to_string).collect(),
+        invited: invited.iter().map(OrgId::to_string).collect(),
+        readable: readable.map(|topic| lasting_name(ledgers, topic)).collect(),
+    }
+}
+
+fn topic_entry(topic: &Topic) -> TopicEntry {
+    // Earlier releases have stored values that no request could give today.
+    let is_valid =
+        |(name, value): &(String, String)| settings::topic_setting(name).is_some_and(|it| it.parse(value).is_ok());
+    TopicEntry {
+        name: topic.name.clone(),
+        partitions: u16::try_from(topic.partitions.len()).ok(),
+        settings: settings::visible(&topic.policy.settings).into_iter().filter(is_valid).collect(),
+    }
+}
+
+fn feed_entries(ledgers: &Ledgers) -> Vec<FeedEntry> {
+    let system = ledgers.system();
+    let entry = |topic: &Arc<Topic>| {
+        let expects = feeds::expecting(ledgers, topic.id).map(|it| it.expectation);
+        let Expectation { every, by, from, zone, days, holidays } = expects.unwrap_or_default();
+        let (sender_header, topic) = (feeds::has_sender_header(ledgers, topic.id), lasting_name(ledgers, topic));
+        FeedEntry { topic, every, by, from, zone, days, holidays, sender_header }
+    };
+    let mut all: Vec<_> = feeds::all(ledgers).into_iter().filter_map(|id| system.topic(id)).map(entry).collect();
+    all.sort_by(|left, right| left.topic.cmp(&right.topic));
+    all
+}
+
+/// ACLs come sorted, so those that differ only in their operation are together.
+fn add_acl(entries: &mut Vec<AclEntry>, acl: Acl) {
+    let mut entry = AclEntry {
+        user: acl.principal.strip_prefix(USER_PREFIX).unwrap_or(&acl.principal).to_owned(),
+        resource: format!("{:?}", acl.resource),
+        name: Some(acl.name),
+        prefixed: acl.pattern == PatternKind::Prefixed,
+        operations: vec![format!("{:?}", acl.operation)],
+        host: Some(acl.host).filter(|host| host != ACL_WILDCARD),
+        deny: !acl.allow,
+    };
+    match entries.last_mut() {
+        Some(last) if *last == (AclEntry { operations: last.operations.clone(), ..entry.clone() }) => {
+            last.operations.append(&mut entry.operations);
+        }
+        _ => entries.push(entry),
+    }
+}
+
+/// Only byte rates have an effect, so a file has no others.
+fn quota_entries(ledgers: &Ledgers) -> Vec<QuotaEntry> {
+    let mut all = BTreeMap::<_, QuotaEntry>::new();
+    for (entity, key, rate) in ledgers.organisation().quotas().into_iter().filter(|(_, key, _)| key.is_byte_rate()) {
+        let [user, client_id] =
+            [&entity.user, &entity.client_id].map(|it| it.clone().map(|it| it.unwrap_or(DEFAULT_ENTITY.into())));
+        let entry = all.entry(entity).or_insert(QuotaEntry { user, client_id, ..QuotaEntry::default() });
+        let field = if key == QuotaKey::ProducerByteRate {
+            &mut entry.producer_byte_rate
+        } else {
+            &mut entry.consumer_byte_rate
+        };
+        *field = Some(rate.to_string());
+    }
+    all.into_values().collect()
+}
+
+/// Each step has the checks, and the line in the audit log, of its own command.
+pub(crate) async fn take(
+    broker: &Arc<Broker>,
+    session: &Session,
+    step: Step,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let explained = |failure: Failure| failure.explain().to_string();
+    let alter = async |removed: Option<Rule>, added: Option<Rule>| {
+        let altered = session.alter_rules(Vec::from_iter(removed), Vec::from_iter(added), Instant::now() + TIMEOUT);
+        altered.await.map_err(explained)
+    };
+    let change = match step {
+        Step::CreateTopic(TopicEntry { name, partitions, settings }) => AdminChange::CreateTopic(NewTopic {
+            partitions: partitions.map_or(-1, i32::from),
+            settings: settings.into_iter().collect(),
+            ..NewTopic::named(&name)
+        }),
+        Step::AddPartitions(topic, count) => AdminChange::AddPartitions(topic, count.into()),
+        Step::Configure(topic, setting, value) => AdminChange::ConfigureTopic(topic, setting, Some(value)),
+        Step::AddAcl(Hex(acl)) => AdminChange::CreateAcl(acl),
+        Step::RemoveAcl(Hex(acl)) => return Ok(alter(Some(Rule::User(acl)), None).await?),
+        Step::Grant(Hex(grant)) => return Ok(alter(None, Some(Rule::Partner(grant))).await?),
+        Step::Revoke(Hex(grant)) => return Ok(alter(Some(Rule::Partner(grant)), None).await?),
+        Step::Budget(command) => {
+            return Ok(execute(broker, session, command).await.map(drop).map_err(|it| it.to_string())?);
+        }
+        Step::Feed(command) => {
+            return Ok(execute(broker, session, command).await.map(drop).map_err(|it| it.to_string())?);
+        }
+        Step::Quota(Hex(change)) => return Ok(set_quota(&broker.ledgers, session, change).await.map_err(explained)?),
+    };
+    Ok(direct::apply(broker, session, change).await?)
+}
+
+async fn set_quota(ledgers: &Ledgers, session: &Session, change: QuotaChange) -> Result<(), Failure> {
+    if !change.key.is_byte_rate() {
+        return Err(Failure::new(Refusal::InvalidRequest, "a file sets only byte rates"));
+    }
+    let quotas = serde_json::json!({ rate_name(change.key): change.limit });
+    let begun = session.begin(Change::new("quota", "set", entity_name(&change.entity)).with("quotas", quotas));
+    begun.end(match ledgers.write_organisation(Command::AlterQuotas(vec![change])).await {
+        Ok(Answer::Refused(refusal)) => Err(Failure::new(Refusal::InvalidRequest, refusal)),
+        Ok(_) => Ok(()),
+        Err(refusal) => Err(Failure::new(refusal, "the organisation's ledger does not answer")),
+    })
+}

@@ -1,0 +1,93 @@
+use super::*;
+use serde_json::{Value, json};
+
+fn file(value: Value) -> Declaration {
+    serde_json::from_value(value).unwrap()
+}
+
+fn suppliers(names: &[&str]) -> Declaration {
+    let supplier = json!({
+        "budget": { "bytes": "1GB" },
+        "topic": [{ "name": "orders-{partner}", "settings": { "retention": { "ms": 5 } } }],
+        "grant": [{ "topics": "orders-{partner}", "access": "read" }],
+        "feed": [{ "topic": "{partner}.invoices", "every": "1d" }],
+    });
+    let partners: Vec<_> = names.iter().map(|name| json!({ "name": name, "kind": "supplier" })).collect();
+    file(json!({ "template": { "supplier": supplier }, "partner": partners }))
+}
+
+/// The node has all that this file says, and globex is in the network.
+fn having(declaration: Declaration) -> Current {
+    let (in_network, readable) = (["globex".to_owned()].into(), ["globex.invoices".to_owned()].into());
+    Current { declaration, in_network, readable, now_ms: 1_000_000_000_000, ..Current::default() }
+}
+
+fn steps(wanted: &Declaration, current: &Current, prunes: bool) -> (Vec<String>, Plan) {
+    let plan = Plan::new(&Wanted::of(wanted).unwrap(), current, prunes).unwrap();
+    (plan.stages.iter().flatten().map(Step::to_string).collect(), plan)
+}
+
+#[test]
+fn a_partner_gets_its_template_as_far_as_it_has_joined() {
+    let (steps, plan) = steps(&suppliers(&["globex", "initech"]), &having(Declaration::default()), false);
+    let expected = [
+        "create topic orders-globex",
+        "create topic orders-initech",
+        "set the budget of globex to 1.0 GB",
+        "grant: globex may read orders-globex",
+        "feed globex.invoices expects something every 1d",
+    ];
+    assert_eq!(steps, expected);
+    assert_eq!((plan.invite[0].as_str(), plan.invite.len(), plan.waiting.len()), ("initech", 1, 1));
+}
+
+#[test]
+fn a_second_run_changes_nothing_and_makes_no_second_code() {
+    let both = suppliers(&["globex", "initech"]);
+    let current = Current { invited: ["initech".to_owned()].into(), ..having(both.clone()) };
+    assert_eq!(steps(&both, &current, true).1.count(), 0);
+    let removed = Current { removed: ["initech".to_owned()].into(), ..having(both.clone()) };
+    assert_eq!(steps(&both, &removed, true).1.count(), 0);
+}
+
+#[test]
+fn only_pruning_takes_anything_away_and_never_a_topic() {
+    let (nobody, current) = (suppliers(&[]), having(suppliers(&["globex"])));
+    let (kept, plan) = steps(&nobody, &current, false);
+    assert_eq!((kept.len(), plan.unpruned), (0, 3));
+    let expected =
+        ["reset the budget of globex", "revoke: globex may read orders-globex", "feed globex.invoices expects nothing"];
+    assert_eq!(steps(&nobody, &current, true).0, expected);
+}
+
+#[test]
+fn a_denial_comes_before_its_grant_and_goes_after_it() {
+    let grants =
+        json!([{ "topics": "lab-*", "access": "read" }, { "topics": "lab-x", "access": "read", "deny": true }]);
+    let with = file(json!({ "partner": [{ "name": "globex", "grant": grants }] }));
+    let added = steps(&with, &having(Declaration::default()), false).0;
+    assert_eq!(added, ["grant: globex must not read lab-x", "grant: globex may read lab-*"]);
+    let removed = steps(&Declaration::default(), &having(with), true).0;
+    assert_eq!(removed, ["revoke: globex may read lab-*", "revoke: globex must not read lab-x"]);
+}
+
+#[test]
+fn mistakes_say_where_they_are() {
+    for (value, words) in [
+        (json!({ "partner": [{ "name": "Globex" }] }), "partner Globex: "),
+        (json!({ "partner": [{}] }), "partner number 1: it has no name"),
+        (json!({ "partner": [{ "name": "a", "kind": "b" }] }), "no [template.b]"),
+        (json!({ "partner": [{ "name": "a" }, { "name": "a" }] }), "twice"),
+        (json!({ "template": { "t": { "topic": [{ "name": "{name}" }] } } }), "template t: \"{name}\": only {partner}"),
+        (json!({ "topic": [{ "name": "x", "settings": { "retention.msec": 1 } }] }), "unknown topic setting"),
+        (json!({ "topic": [{ "name": "x" }, { "name": "x", "partitions": 2 }] }), "twice, with differences"),
+        (json!({ "grant": [{ "topics": "x", "access": "read", "until": "soon" }] }), "not a time"),
+        (json!({ "feed": [{ "topic": "x", "by": "09:00" }] }), "feed x: give either"),
+        (json!({ "acl": [{ "user": "u", "resource": "topic", "name": "x", "operations": ["Reed"] }] }), "not one of"),
+        (json!({ "quota": [{ "user": "u" }] }), "a quota needs"),
+        (json!({ "budget": { "bytes": 1 } }), "below a line [[partner]]"),
+    ] {
+        let error = Wanted::of(&file(value)).unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
+    }
+}

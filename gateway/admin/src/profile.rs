@@ -1,0 +1,240 @@
+//! All that this node knows of one partner: for `waybill partner show` and the partner's page.
+
+use crate::feeds::Feed;
+use crate::http::Stated;
+use crate::partners::Partner;
+use crate::status;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use waybill_broker::broker::Broker;
+use waybill_broker::observe::alerts::{Alert, AlertView, Subject};
+use waybill_broker::observe::lag::Reader;
+use waybill_ledger::state_machine::{SystemState, Topic, Visibility, described_by};
+use waybill_node::health::some_of;
+use waybill_node::registry::forwarding;
+use waybill_protocol::text::plain;
+use waybill_types::access::PartnerOperation::{Read, Write};
+use waybill_types::calendar::utc;
+use waybill_types::{OrgId, TopicId};
+
+const DAY_MS: u64 = 24 * 3_600_000;
+const MONTHS_MAX: usize = 12;
+
+/// One other organisation.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Profile {
+    /// What we have answered it, and what it takes of this node.
+    #[serde(flatten)]
+    pub partner: Partner,
+    /// `core`, `member` or `voter`. `None` if it has left.
+    pub role: Option<String>,
+    /// That of its root, in hexadecimal. `None` if it has left.
+    pub root_fingerprint: Option<String>,
+    /// What it says of itself.
+    pub card: Option<Stated>,
+    /// Whether one of its nodes is connected to this one.
+    pub connected: bool,
+    /// When this node last noted that.
+    pub last_seen: Option<String>,
+    /// The topics in which we can send to it.
+    pub to_it: Vec<Feed>,
+    /// The topics in which it can send to us.
+    pub from_it: Vec<Feed>,
+    /// What waits for us, in words.
+    pub waits_for_us: Vec<String>,
+    /// What waits for it.
+    pub waits_for_it: Vec<String>,
+    /// The alerts about it that are not marked as expected, newest first.
+    pub alerts: Vec<Noted>,
+    /// The months, newest first, for which `waybill statement` may have something.
+    pub statement_months: Vec<String>,
+    /// What it can see of us, in words.
+    pub sees: Vec<String>,
+}
+
+/// An alert.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Noted {
+    /// Its number.
+    pub alert: u64,
+    /// Its kind.
+    pub kind: String,
+    /// Its topic, if it has one.
+    pub topic: Option<String>,
+    /// When it was last raised.
+    pub last: String,
+    /// One sentence.
+    pub summary: String,
+}
+
+/// Us and a partner, at one moment.
+struct Relation<'a> {
+    broker: &'a Broker,
+    system: &'a SystemState,
+    us: &'a OrgId,
+    them: &'a OrgId,
+    now_ms: u64,
+    /// Whether the viewer may know of a topic.
+    is_visible: &'a dyn Fn(TopicId) -> bool,
+}
+
+impl Profile {
+    /// `None` unless the network has or had this other organisation. It may read the disk.
+    pub(crate) fn of(
+        broker: &Broker,
+        name: &str,
+        is_visible: &dyn Fn(TopicId) -> bool,
+        sees_alert: &dyn Fn(&Alert) -> bool,
+    ) -> Option<Self> {
+        let (ledgers, system, them) = (&broker.ledgers, &*broker.ledgers.system(), &OrgId::new(name).ok()?);
+        let (us, roster, now_ms) = (&ledgers.org, system.roster(), ledgers.now_ms());
+        let partner = Partner::matching(broker, |org| org == them).pop()?;
+        let relation = Relation { broker, system, us, them, now_ms, is_visible };
+        let connected = roster.nodes_of(them).iter().any(|node| ledgers.consensus.responds(node.id));
+        let (waits_for_us, waits_for_it) = relation.waiting(&partner);
+        Some(Profile {
+            role: roster.role(them).map(|role| role.to_string()),
+            root_fingerprint: roster.part(them).map(|part| part.org.root_key.fingerprint().0.to_string()),
+            card: system.card(them).map(|signed| Stated::from(&signed.card)),
+            connected,
+            last_seen: connected.then_some(now_ms).or(broker.last_seen.of(them)).map(utc),
+            to_it: relation.feeds(us, them),
+            from_it: relation.feeds(them, us),
+            waits_for_us,
+            waits_for_it,
+            alerts: relation.alerts(sees_alert),
+            statement_months: relation.months(),
+            sees: relation.sees(),
+            partner,
+        })
+    }
+}
+
+impl Relation<'_> {
+    fn topics(&self) -> impl Iterator<Item = &Topic> {
+        let topics = self.system.topics().map(AsRef::as_ref);
+        topics.filter(|topic| described_by(&topic.name).is_none() && (self.is_visible)(topic.id))
+    }
+
+    /// The topics of one of the two in which the other takes part.
+    fn shared(&self) -> impl Iterator<Item = &Topic> {
+        let is_between = |topic: &Topic, owner: &OrgId, other: &OrgId| {
+            topic.owner == *owner && topic.grantees().any(|org| org == other)
+        };
+        self.topics()
+            .filter(move |topic| is_between(topic, self.us, self.them) || is_between(topic, self.them, self.us))
+    }
+
+    fn feeds(&self, sender: &OrgId, reader: &OrgId) -> Vec<Feed> {
+        // An owner can read and write all its topics, which says nothing of their direction.
+        let is_meant = |topic: &&Topic| match &topic.owner {
+            owner if owner == sender => topic.grants(reader, Read, self.now_ms),
+            _ => topic.grants(sender, Write, self.now_ms),
+        };
+        let mut feeds: Vec<_> = self.shared().filter(is_meant).map(|it| Feed::of(&self.broker.ledgers, it)).collect();
+        feeds.sort_by(|left, right| left.topic.cmp(&right.topic));
+        feeds
+    }
+
+    fn waiting(&self, partner: &Partner) -> (Vec<String>, Vec<String>) {
+        let Relation { broker, system, us, them, .. } = *self;
+        let (mut for_us, mut for_it) = (Vec::new(), Vec::new());
+        for approval in status::approvals(broker).into_iter().filter(|it| it.organisation == them.as_str()) {
+            let line = format!("{}: waits for {}", approval.change, approval.waits_for);
+            if approval.needs_us { &mut for_us } else { &mut for_it }.push(line);
+        }
+        let unanswered = partner.topics.iter().filter(|(_, state)| *state == "unanswered");
+        for_us.extend(unanswered.map(|(topic, _)| format!("its grant of {topic}: `waybill partner accept {them}`")));
+        for (asker, request, _) in system.access_requests().filter(|(.., made)| made.declined.is_none()) {
+            let what = format!("request to {} {}", crate::commands::verb(request.operation), request.topics);
+            for_us.extend((asker == them && request.owner == *us).then(|| format!("its {what}")));
+            for_it.extend((asker == us && request.owner == *them).then(|| format!("our {what}")));
+        }
+        let pending = forwarding::pending(system).into_iter().map(|pending| pending.change);
+        for_it.extend(pending.filter(|change| change.split([' ', '\'', '.']).any(|word| word == them.as_str())));
+
+        for topic in self.shared() {
+            let (held, list) = if topic.owner == *us { (them, &mut for_us) } else { (us, &mut for_it) };
+            let hold = topic.hold_on(held).filter(|hold| hold.ended_ms.is_none());
+            list.extend(hold.map(|hold| format!("the hold on {held} in {}: {}", topic.name, plain(&hold.reason))));
+            if topic.owner == *us && system.why_unaccepted(topic, them).is_some() {
+                for_it.push(format!("our grant of {}, which it has not accepted", topic.name));
+            }
+        }
+        let is_theirs = |id| system.topic(id).is_some_and(|it| it.owner == *them || it.policy.writers.contains(them));
+        for backlog in broker.lag.snapshot().backlogs.iter().filter(|it| it.records > 0 && (self.is_visible)(it.topic))
+        {
+            let what = format!("{} record(s) of {}", backlog.records, backlog.topic_name);
+            match &backlog.reader {
+                Reader::Partner(org) if org == them => for_it.push(format!("{what}, which it has not pulled")),
+                Reader::Group(_) if is_theirs(backlog.topic) => {
+                    for_us.push(format!("{what}, which a group has not read"))
+                }
+                _ => {}
+            }
+        }
+        (for_us, for_it)
+    }
+
+    fn alerts(&self, sees_alert: &dyn Fn(&Alert) -> bool) -> Vec<Noted> {
+        let is_about = |alert: &Alert| match &alert.finding.subject {
+            Subject::Partner(org) => org == self.them,
+            Subject::Node(node) => self.system.org_of(*node) == Some(self.them),
+            Subject::User(_) | Subject::Topic => false,
+        };
+        let noted = |alert: Alert| Noted {
+            topic: AlertView::of(&alert, &self.broker.ledgers.consensus, &self.broker.naming.names()).topic,
+            alert: alert.id,
+            last: utc(alert.last_ms),
+            summary: plain(&alert.finding.summary),
+            kind: alert.finding.kind,
+        };
+        let all = self.broker.alerts.list().into_iter();
+        all.filter(|alert| alert.expected.is_none() && is_about(alert) && sees_alert(alert)).map(noted).collect()
+    }
+
+    /// Statements also cover topics whose grants have ended, so these count from the first topic that may have been one.
+    fn months(&self) -> Vec<String> {
+        let may_have_been = |topic: &&Topic| {
+            !topic.is_at_home() && [self.us, self.them].iter().all(|org| self.system.shows_topic(org, topic.id))
+        };
+        let candidates =
+            self.topics().filter(|topic| [self.us, self.them].contains(&&topic.owner)).filter(may_have_been);
+        let Some(first_ms) = candidates.map(|topic| topic.created_ms).min() else { return Vec::new() };
+        let days = (first_ms.min(self.now_ms) / DAY_MS..=self.now_ms / DAY_MS).rev();
+        let mut months: Vec<_> = days.map(|day| utc(day * DAY_MS)[.."2027-01".len()].to_owned()).collect();
+        months.dedup();
+        months.truncate(MONTHS_MAX);
+        months
+    }
+
+    fn sees(&self) -> Vec<String> {
+        let Relation { system, us, them, .. } = *self;
+        if system.roster().part(them).is_none() {
+            return vec!["nothing new. It keeps what it has received, and its copies of the ledgers".into()];
+        }
+        let known: Vec<_> = self.topics().filter(|it| it.owner == *us && !it.is_at_home()).collect();
+        let names = |is_meant: &dyn Fn(&Topic) -> bool| {
+            let names: Vec<_> = known.iter().filter(|it| is_meant(it)).map(|it| it.name.clone()).collect();
+            if names.is_empty() { "no topic".into() } else { some_of(names) }
+        };
+        let has_ledger = |topic: &Topic| {
+            topic.grantees().any(|org| org == them)
+                || topic.partitions.iter().flatten().any(|node| system.org_of(*node) == Some(them))
+                || system.roster().is_core(them) && topic.visibility() == Visibility::Network
+        };
+        let others = system.roster().organisations().filter(|org| ![us, them].contains(org));
+        let others: BTreeSet<_> =
+            others.filter(|org| system.shows_organisation(them, org)).map(OrgId::to_string).collect();
+        vec![
+            "our name, card, nodes, addresses and public keys".into(),
+            format!("the records of: {}", names(&|topic| topic.grants(them, Read, self.now_ms))),
+            format!("who has sent and received how much, and when, in: {}", names(&has_ledger)),
+            format!("the names, settings and grants of: {}", names(&|topic| system.shows_topic(them, topic.id))),
+            match others.is_empty() {
+                true => "no other organisation that we know".into(),
+                false => format!("these other organisations: {}", some_of(others.into_iter().collect())),
+            },
+        ]
+    }
+}

@@ -1,0 +1,119 @@
+//! Raises an alert when a topic has not got what we expect. The leader of the organisation's ledger does it.
+
+use super::{EXPECTS, Expecting, Schedule};
+use crate::health::Monitor;
+use crate::ledgers::Ledgers;
+use crate::own_batches;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use waybill_consensus::node::Node;
+use waybill_ledger::findings::{Check, Finding, Subject};
+use waybill_ledger::state_machine::Topic;
+use waybill_tasks::blocking;
+use waybill_types::calendar::utc;
+use waybill_types::{LedgerId, TopicId};
+
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Repeats keep one alert current for as long as the silence lasts.
+const REPEAT_AFTER_MS: u64 = 3_600_000;
+/// How many markers and gaps at the end of a partition are passed over.
+const SKIPPED_MAX: usize = 64;
+
+/// An expectation, and what is known of its topic.
+struct Watched {
+    /// As it is stored.
+    text: String,
+    expecting: Expecting,
+    schedule: Schedule,
+    /// Kept here too, since the ledger may be cut before the next look.
+    last_ms: Option<u64>,
+    look_at_ms: u64,
+    raised_ms: Option<u64>,
+}
+
+/// Runs until the node stops.
+pub async fn follow(ledgers: Ledgers, health: Monitor) {
+    let mut all = BTreeMap::new();
+    loop {
+        waybill_tasks::tick(LOOK_EVERY).await;
+        let stored = ledgers.organisation().readings(EXPECTS);
+        // What we have yet to fetch has not been silent.
+        if stored.is_empty() || !ledgers.consensus.organisation_status().current().leads() || !health.is_current() {
+            continue;
+        }
+        let ledgers = ledgers.clone();
+        all = blocking(move || look_at_all(&ledgers, all, stored)).await;
+    }
+}
+
+fn look_at_all(
+    ledgers: &Ledgers,
+    mut before: BTreeMap<TopicId, Watched>,
+    stored: Vec<(TopicId, String)>,
+) -> BTreeMap<TopicId, Watched> {
+    let (system, now_ms) = (ledgers.system(), ledgers.now_ms());
+    let look = |(id, text): (TopicId, String)| {
+        // Nothing is expected of an organisation that has left.
+        let topic = system.topic(id).filter(|topic| system.roster().part(&topic.owner).is_some())?;
+        let mut watched = before.remove(&id).filter(|it| it.text == text).or_else(|| Watched::new(text))?;
+        if watched.look_at_ms <= now_ms {
+            watched.look(&ledgers.consensus, topic, now_ms);
+        }
+        Some((id, watched))
+    };
+    stored.into_iter().filter_map(look).collect()
+}
+
+impl Watched {
+    fn new(text: String) -> Option<Self> {
+        let expecting: Expecting = serde_json::from_str(&text).ok()?;
+        let schedule = expecting.expectation.schedule().ok()?;
+        Some(Watched { text, expecting, schedule, last_ms: None, look_at_ms: 0, raised_ms: None })
+    }
+
+    fn look(&mut self, node: &Node, topic: &Topic, now_ms: u64) {
+        self.last_ms = self.last_ms.max(last_batch_ms(node, topic));
+        let deadline_ms = self.schedule.next_deadline(self.expecting.since_ms, self.last_ms).unwrap_or(u64::MAX);
+        if now_ms < deadline_ms {
+            (self.look_at_ms, self.raised_ms) = (deadline_ms.min(now_ms + REPEAT_AFTER_MS), None);
+            return;
+        }
+        if self.raised_ms.is_some_and(|raised_ms| now_ms < raised_ms + REPEAT_AFTER_MS) {
+            return;
+        }
+        self.raised_ms = Some(now_ms);
+        let subject = match &topic.policy.writers[..] {
+            _ if topic.owner != *node.org() => Subject::Partner(topic.owner.clone()),
+            [writer] => Subject::Partner(writer.clone()),
+            _ => Subject::Topic,
+        };
+        let finding = Finding { topic: Some(topic.id), ..Finding::failed(Check::FeedSilent, subject) }
+            .with("expected", &self.expecting.expectation)
+            .with("due", utc(deadline_ms))
+            .with("last batch", self.last_ms.map_or("none".into(), utc));
+        node.findings().raise(finding);
+    }
+}
+
+/// The deadline that a topic whose newest batch is from `last_ms` has missed, if it has. Both are in milliseconds since 1970.
+pub fn overdue_since(expecting: &Expecting, last_ms: Option<u64>, now_ms: u64) -> Option<u64> {
+    let deadline_ms = expecting.expectation.schedule().ok()?.next_deadline(expecting.since_ms, last_ms);
+    deadline_ms.filter(|deadline_ms| *deadline_ms <= now_ms)
+}
+
+/// When a topic's newest batch was ordered, in milliseconds since 1970. It may read the disk.
+pub fn last_batch_ms(node: &Node, topic: &Topic) -> Option<u64> {
+    topic.ledgers().filter_map(|ledger| last_of_partition(node, ledger)).max()
+}
+
+fn last_of_partition(node: &Node, ledger: LedgerId) -> Option<u64> {
+    let mut end = node.replica(ledger)?.reader.log_end_offset();
+    for _ in 0..SKIPPED_MAX {
+        let entries = own_batches::entries(node, ledger, Some(end - 1).filter(|last| *last >= 0)?, 1).ok()?;
+        match entries.first()? {
+            entry if entry.is_marker() || entry.is_gap() || entry.is_aborted() => end = entry.base_offset,
+            entry => return Some(entry.time_ms),
+        }
+    }
+    None
+}

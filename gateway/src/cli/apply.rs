@@ -1,0 +1,123 @@
+//! `waybill apply`: makes a node agree with a file. Changes and new codes go to standard output, and remarks to standard error.
+
+use super::client::{Preferred, Target, get_json, post_json};
+use super::invite::Inviting;
+use super::output::{complain, remark};
+use super::{CliError, NodeArguments, runtime, say};
+use futures_util::stream::{self, StreamExt};
+use std::path::{Path, PathBuf};
+use waybill_admin::declaration::{Current, Declaration, Plan, Step, Wanted};
+use waybill_admin::http::InvitationCommand;
+use waybill_storage::text_file;
+use waybill_types::network::Role;
+
+/// The node orders steps that come together in one block.
+const STEPS_AT_ONCE: usize = 8;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// The TOML file.
+    #[arg(required_unless_present = "export")]
+    file: Option<PathBuf>,
+    /// Only show what would change.
+    #[arg(long)]
+    dry_run: bool,
+    /// Also take away the grants, invitations, budgets, feeds, ACLs and quotas that the file lacks.
+    #[arg(long)]
+    prune: bool,
+    /// Instead, print today's state as such a file.
+    #[arg(long, conflicts_with_all = ["file", "dry_run", "prune"])]
+    export: bool,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments) -> Result<(), CliError> {
+    let wanted = file.as_deref().map(read).transpose()?;
+    let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
+    let current: Current = runtime.block_on(get_json(&address, Declaration::PATH))?;
+    let Some(wanted) = wanted else {
+        let text = toml_edit::ser::to_string_pretty(&current.declaration).map_err(CliError::usage)?;
+        return say(format_args!("{}", text.trim_end()));
+    };
+
+    let plan =
+        Plan::new(&wanted, &current, prune).map_err(|error| CliError::Usage(format!("the node's state: {error}")))?;
+    let failed = if dry_run {
+        plan.stages.iter().flatten().for_each(|step| println!("{step}"));
+        plan.withdraw.iter().for_each(|org| println!("withdraw the invitation of {org}"));
+        plan.invite.iter().for_each(|org| println!("invite {org}"));
+        0
+    } else {
+        runtime.block_on(carry_out(&plan, &address, &node))
+    };
+
+    plan.waiting.iter().for_each(|line| remark(line));
+    if plan.unpruned > 0 {
+        remark(&format!("{} thing(s) are not in the file, and stay: --prune --dry-run lists them.", plan.unpruned));
+    }
+    match (plan.count(), failed) {
+        (0, _) => remark("Nothing needs to change now."),
+        (count, _) if dry_run => remark(&format!("{count} change(s) would be made. Nothing was changed.")),
+        (count, 0) => remark(&format!("{count} change(s) were made.")),
+        (count, _) => {
+            return Err(CliError::Incomplete(format!(
+                "{failed} of {count} change(s) were not made: run this again when that is mended"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn read(path: &Path) -> Result<Wanted, CliError> {
+    let text = text_file::read(path).map_err(|error| CliError::Unreadable(path.to_owned(), error))?;
+    let file = toml_edit::de::from_str(&text).map_err(|error| CliError::file(path, error.to_string().trim_end()))?;
+    Wanted::of(&file).map_err(|error| CliError::file(path, error))
+}
+
+/// Returns how many changes were not made.
+async fn carry_out(plan: &Plan, address: &Target, node: &NodeArguments) -> usize {
+    let mut failed = 0;
+    for (number, stage) in plan.stages.iter().enumerate() {
+        let take = async |step: &Step| report(step, post_json(address, Declaration::PATH, step).await.map(drop));
+        let outcomes: Vec<bool> = stream::iter(stage).map(take).buffered(STEPS_AT_ONCE).collect().await;
+        let refused = || stage.iter().zip(&outcomes).filter(|(_, is_made)| !**is_made).map(|(step, _)| step);
+        failed += refused().count();
+        if refused().any(Step::restricts_partner) {
+            complain("the later changes are left out, since they could give more access than the file does");
+            failed += plan.stages[number + 1..].iter().map(Vec::len).sum::<usize>();
+            break;
+        }
+    }
+    for org in &plan.withdraw {
+        let command = InvitationCommand::Withdraw { organisation: org.clone() };
+        let withdrawn = post_json(address, InvitationCommand::PATH, &command).await.map(drop);
+        failed += usize::from(!report(format!("withdraw the invitation of {org}"), withdrawn));
+    }
+    if plan.invite.is_empty() {
+        return failed;
+    }
+    let inviting = match Inviting::begin(node).await {
+        Ok(inviting) => inviting,
+        Err(error) => {
+            complain(&format!("nobody is invited: {error}"));
+            return failed + plan.invite.len();
+        }
+    };
+    for org in &plan.invite {
+        match inviting.issue(org.clone(), Role::Member, None).await {
+            Ok((draft, _)) => println!("invite {org}: {} (words: {})", draft.code, draft.words),
+            Err(error) => failed += usize::from(!report(format!("invite {org}"), Err(error))),
+        }
+    }
+    failed
+}
+
+/// Whether it was made.
+fn report(change: impl std::fmt::Display, outcome: Result<(), CliError>) -> bool {
+    match &outcome {
+        Ok(()) => println!("{change}"),
+        Err(error) => complain(&format!("NOT DONE, {change}: {error}")),
+    }
+    outcome.is_ok()
+}

@@ -1,0 +1,76 @@
+//! `waybill feed`: what this organisation expects of a topic, and whether its consumers get a header with the sender.
+
+use super::client::{Preferred, get_json, post_json};
+use super::{CliError, NodeArguments, runtime, say};
+use clap::ArgGroup;
+use serde_json::json;
+use waybill_admin::feeds::{Feed, FeedCommand};
+use waybill_node::feeds::{Expectation, SENDER_HEADER};
+
+#[derive(Debug, clap::Args)]
+#[command(group(ArgGroup::new("change").multiple(true).requires("topic")), group(ArgGroup::new("expectation")))]
+pub(super) struct Arguments {
+    /// A topic of yours or of a partner. Without one: list the feeds, and which of them are silent.
+    #[arg(requires = "change")]
+    topic: Option<String>,
+    /// Raise an alert if no batch comes for this long: 15m, 2h, 31d.
+    #[arg(long, value_name = "TIME", groups = ["change", "expectation"])]
+    every: Option<String>,
+    /// Raise an alert if no batch has come by this time on a working day: 09:00.
+    #[arg(long, value_name = "HH:MM", groups = ["change", "expectation"], requires = "zone")]
+    by: Option<String>,
+    /// The time zone of --by: Europe/Berlin.
+    #[arg(long, requires = "by")]
+    zone: Option<String>,
+    /// Count batches from this time on, instead of from midnight. A time after --by is one of the day before.
+    #[arg(long, value_name = "HH:MM", requires = "by")]
+    from: Option<String>,
+    /// The working days, if not Monday to Friday: sun,mon,tue.
+    #[arg(long, value_name = "DAY,DAY", value_delimiter = ',', requires = "by")]
+    days: Vec<String>,
+    /// Dates on which nothing is due: 2027-12-24,2027-12-31.
+    #[arg(long, value_name = "DATE,DATE", value_delimiter = ',', requires = "by")]
+    holidays: Vec<String>,
+    /// Stop expecting anything.
+    #[arg(long, groups = ["change", "expectation"])]
+    expect_nothing: bool,
+    /// Whether consumers get the header waybill.sender with each record: the organisation that the ledger names as its sender.
+    #[arg(long, value_name = "BOOL", group = "change")]
+    sender_header: Option<bool>,
+    /// Print the list as JSON.
+    #[arg(long, conflicts_with = "topic")]
+    json: bool,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+pub(super) fn run(arguments: Arguments) -> Result<(), CliError> {
+    let Arguments { topic, every, by, zone, from, days, holidays, expect_nothing, sender_header, json, node } =
+        arguments;
+    let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
+    let Some(topic) = topic else {
+        let all: Vec<Feed> = runtime.block_on(get_json(&address, Feed::PATH))?;
+        return if json { say(format_args!("{:#}", json!(all))) } else { say(format_args!("{}", table(&all))) };
+    };
+    let expects = Some(Expectation { every, by, from, zone, days, holidays });
+    let expects = expects.filter(|it| expect_nothing || *it != Expectation::default());
+    let told = runtime.block_on(post_json(&address, Feed::PATH, &FeedCommand { topic, expects, sender_header }))?;
+    say(format_args!("{}", told.trim_end()))
+}
+
+/// The silent ones come first.
+fn table(all: &[Feed]) -> String {
+    if all.is_empty() {
+        return "no topic expects anything: see `waybill feed --help`".into();
+    }
+    let mut all: Vec<_> = all.iter().collect();
+    all.sort_by_key(|feed| feed.overdue_since.is_none());
+    let width = all.iter().map(|feed| feed.topic.len()).max().unwrap_or(0).max("TOPIC".len());
+    let row = |feed: &Feed| {
+        let header = feed.sender_header.then(|| format!("has the header {SENDER_HEADER}"));
+        let state = Vec::from_iter(Some(feed.standing()).filter(|it| !it.is_empty()).into_iter().chain(header));
+        format!("{:width$}  {:24}  {}", feed.topic, feed.last_batch.as_deref().unwrap_or("none"), state.join("; "))
+    };
+    let heading = format!("{:width$}  {:24}  STATE", "TOPIC", "LAST BATCH");
+    Vec::from_iter([heading].into_iter().chain(all.into_iter().map(row))).join("\n")
+}
