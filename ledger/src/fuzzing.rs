@@ -7,6 +7,7 @@
 //! | [`head`] | a snapshot of a partition's certified state |
 //! | [`cut`] | a ledger's cut |
 //! | [`deletions`] | questions about erasures, and their proofs |
+//! | [`listing`] | a hidden member's question about the system ledger, and its answer |
 //! | [`text`] | receipts and genesis files |
 
 mod cut;
@@ -14,6 +15,7 @@ mod deletions;
 mod execute;
 mod global;
 mod head;
+mod listing;
 mod text;
 
 use crate::receipt::fixture::{self, Chain};
@@ -23,7 +25,7 @@ use waybill_storage::archive::Archive;
 use waybill_types::fuzzing::Target;
 
 /// All of them.
-pub const TARGETS: [Target; 8] = [
+pub const TARGETS: [Target; 9] = [
     execute::EXECUTE,
     global::COMMANDS,
     global::SNAPSHOT,
@@ -32,6 +34,7 @@ pub const TARGETS: [Target; 8] = [
     head::HEAD,
     cut::CUT,
     deletions::DELETIONS,
+    listing::LISTING,
 ];
 
 /// Allows for the database's own caches: we only measure what an input makes it hold.

@@ -617,6 +617,24 @@ pub(crate) mod tests {
         assert!(roster.check(&change).is_err(), "it counts once");
     }
 
+    #[test]
+    fn organisations_that_have_left_make_room_under_rules_0_4() {
+        let founding = founding();
+        let like_a = |number: u32| {
+            let (mut part, id) = (founding.parts[0].clone(), org(&format!("left-{number:04}")));
+            (part.org.id, part.org.root_key.0[0], part.nodes) = (id, 0, Vec::new());
+            part
+        };
+        let left: Vec<_> = (0..organisations_max(Rules::THIRD) as u32).map(like_a).collect();
+        let mut roster = Roster::new(&founding);
+        left.into_iter().for_each(|part| roster.apply(&roster.change_with_role(part, Role::Member)));
+
+        let join = signed(&roster, roster.change_with_role(part("new", &[7]), Role::Member), &["a", "b", "c", "new"]);
+        let refusal = roster.check_under(Rules::THIRD, &join).unwrap_err().to_string();
+        assert!(refusal.contains("more than 1024 organisations"), "{refusal}");
+        roster.check_under(Rules::NEWEST, &join).unwrap();
+    }
+
     /// Applies a change that names a role, signed by these roots.
     pub(crate) fn set(roster: &mut Roster, part: OrganisationNodes, role: Role, by: &[&str]) -> NetworkChange {
         let change = signed(roster, roster.change_with_role(part, role), by);

@@ -13,5 +13,6 @@ mod kcat;
 mod rdkafka;
 mod receipts;
 mod retention;
+mod sender_header;
 mod web;
 mod wire;

@@ -2,6 +2,7 @@
 
 mod commands;
 mod dispute;
+mod hub;
 mod links;
 mod partner_effects;
 mod transcript;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use waybill_compat_tests::command;
-use waybill_compat_tests::harness::Harness;
+use waybill_compat_tests::harness::{Harness, Running};
 use waybill_compat_tests::wait::{LIMIT, eventually};
 
 /// A person types more slowly than a link comes up or a delivery is certified, so what only looks may be repeated.
-const LOOKING: [&str; 6] =
-    ["waybill status", "waybill audit", "waybill find", "grep ", " -C ", "waybill receipt verify"];
+const LOOKING: [&str; 7] =
+    ["waybill status", "waybill audit", "waybill find", "partner show", "grep ", " -C ", "waybill receipt verify"];
 
 /// A command, and the lines that the page shows after it.
 pub struct Step<'a> {
@@ -37,41 +37,65 @@ pub fn steps(page: &str) -> Vec<Step<'_>> {
 
 /// `shell` makes the command that runs a line on a machine. Returns all that was printed.
 pub fn run(page: &str, shell: impl Fn(&str, &str) -> Command) -> String {
-    let (harness, mut servers) = (Harness::new(), BTreeMap::new());
-    let [mut exports, mut code, mut previous, mut all] = <[String; 4]>::default();
-    for Step { machine, typed, shown } in steps(page) {
-        let line = typed.replace("CODE", &code);
-        let is_dev = line.split(' ').any(|word| word == "dev");
-        if line.starts_with("export ") {
-            exports += &format!("{line}\n");
-        } else if is_dev || line.ends_with(" &") {
-            // Each machine has one server at a time, and a person waits for it to say that it is up.
-            servers.remove(machine);
-            let mut server = shell(machine, &format!("{exports}exec {}", line.trim_end_matches(" &")));
-            let server = harness.start(&format!("{machine}-server.log"), &mut server);
-            server.prints(if is_dev { "Ctrl-C" } else { "accepting Kafka clients" });
-            servers.insert(machine, server);
-        } else {
-            let mut attempt = line.clone();
-            let printed = eventually(&typed, LIMIT, || {
-                let finished = command::run(&mut shell(machine, &format!("{exports}{attempt}")), b"", LIMIT);
-                let (printed, fails) =
-                    (finished.text() + &finished.stderr, shown.iter().any(|it| it.contains("ERROR")));
-                println!("{machine}$ {attempt}\n{printed}");
-                if finished.status.success() != fails && has_all(&printed, &shown) {
-                    return Some(printed);
-                }
-                assert!(LOOKING.iter().any(|it| line.contains(it)), "{typed}: the page shows {shown:#?}");
-                attempt = if line.contains("verify") { format!("{previous}\n{line}") } else { line.clone() };
-                None
-            });
-            if line.starts_with("waybill invite") {
-                code = printed.lines().next().expect("a code").to_owned();
+    Terminals::default().follow(page, shell)
+}
+
+/// What lasts from one part of a page to the next.
+#[derive(Default)]
+pub struct Terminals {
+    /// Each machine has one at a time.
+    servers: BTreeMap<String, Running>,
+    harness: Harness,
+    exports: String,
+    /// The last invitation code of each machine's organisation. It stands for `CODE`.
+    codes: BTreeMap<String, String>,
+}
+
+impl Terminals {
+    /// Like [`run`].
+    pub fn follow(&mut self, part: &str, shell: impl Fn(&str, &str) -> Command) -> String {
+        let [mut previous, mut all] = <[String; 2]>::default();
+        for Step { machine, typed, shown } in steps(part) {
+            let line = self.codes.get(machine).map_or(typed.clone(), |code| typed.replace("CODE", code));
+            let (exports, is_dev) = (self.exports.clone(), line.split(' ').any(|word| word == "dev"));
+            if line.starts_with("export ") {
+                self.exports += &format!("{line}\n");
+            } else if is_dev || line.ends_with(" &") {
+                // A person waits for a server to say that it is up.
+                self.servers.remove(machine);
+                let mut server = shell(machine, &format!("{exports}exec {}", line.trim_end_matches(" &")));
+                let server = self.harness.start(&format!("{machine}-server.log"), &mut server);
+                server.prints(if is_dev { "Ctrl-C" } else { "accepting Kafka clients" });
+                self.servers.insert(machine.to_owned(), server);
+            } else {
+                let mut attempt = line.clone();
+                let printed = eventually(&typed, LIMIT, || {
+                    let finished = command::run(&mut shell(machine, &format!("{exports}{attempt}")), b"", LIMIT);
+                    let (printed, fails) =
+                        (finished.text() + &finished.stderr, shown.iter().any(|it| it.contains("ERROR")));
+                    println!("{machine}$ {attempt}\n{printed}");
+                    if finished.status.success() != fails && has_all(&printed, &shown) {
+                        return Some(printed);
+                    }
+                    assert!(LOOKING.iter().any(|it| line.contains(it)), "{typed}: the page shows {shown:#?}");
+                    attempt = if line.contains("verify") { format!("{previous}\n{line}") } else { line.clone() };
+                    None
+                });
+                self.note_codes(&line, &printed);
+                (previous, all) = (line, all + &printed);
             }
-            (previous, all) = (line, all + &printed);
+        }
+        all
+    }
+
+    /// `waybill invite` prints a code first, and `waybill apply` prints each after its organisation.
+    fn note_codes(&mut self, line: &str, printed: &str) {
+        let invited = line.strip_prefix("waybill invite ").and_then(|rest| rest.split(' ').next());
+        let applied = printed.lines().filter_map(|line| line.strip_prefix("invite ")?.split_once(": "));
+        for (org, rest) in invited.map(|org| (org, printed)).into_iter().chain(applied) {
+            self.codes.insert(org.to_owned(), rest.split_whitespace().next().expect("a code").to_owned());
         }
     }
-    all
 }
 
 /// Whether each shown line is in the output, where `...` stands for anything.

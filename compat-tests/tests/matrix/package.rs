@@ -28,6 +28,18 @@ const CONFIGURE: &str = "
     chown -R waybill /etc/waybill/keys
     waybill config check /etc/waybill/node.toml";
 
+/// Two more nodes from the template: a buyer's, and its supplier's.
+const INSTANCES: &str = "
+    waybill init hooli --hide-members --dir /etc/waybill-buyer --address 127.0.0.1:29094 --kafka-port 29092 --http-port 29096
+    chown -R waybill /etc/waybill-buyer
+    systemctl enable --now waybill-node@buyer
+    code=$(waybill invite globex --dir /etc/waybill-buyer)
+    waybill join $code --dir /etc/waybill-hooli --kafka-port 29192 --http-port 29196
+    chown -R waybill /etc/waybill-hooli
+    systemctl enable --now waybill-node@hooli
+    waybill access grant globex orders --dir /etc/waybill-buyer
+    test -d /var/lib/waybill-hooli/archive";
+
 /// The keys' secret as a credential of systemd, with the commands of the manual. The machine has no TPM and no disk, so
 /// systemd-creds chooses no key by itself.
 const ENCRYPT: &str = r#"
@@ -100,6 +112,8 @@ fn it_is_installed_and_upgraded_while_its_node_runs() {
     let printed = machine.run(ENCRYPT);
     assert!(printed.ends_with(&encrypted.concat()), "{printed}");
     expect_records(&machine, "127.0.0.1:9092");
+    machine.run(INSTANCES);
+    expect_exchange(&machine, "127.0.0.1:29092", "127.0.0.1:29192");
     let process = "systemctl show --property MainPID waybill-node";
     let before = machine.run(process);
     install(1);
@@ -114,7 +128,7 @@ fn it_is_installed_and_upgraded_while_its_node_runs() {
 
     // What the node has kept outlives the package, and the archive goes on with it.
     machine.run("systemctl stop dev; apt-get purge -y waybill");
-    assert_eq!(machine.run("systemctl is-active waybill-node || true"), "inactive\n");
+    assert_eq!(machine.run("systemctl is-active waybill-node waybill-node@hooli || true"), "inactive\ninactive\n");
     let archive = fs::read(&packages[1][1]).expect("an archive");
     let unpack = "tar -C /usr/local --strip-components 1 -xz; systemctl daemon-reload; systemctl start waybill-node";
     machine.run_with(unpack, &archive);

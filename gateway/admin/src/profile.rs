@@ -1,7 +1,6 @@
 //! All that this node knows of one partner: for `waybill partner show` and the partner's page.
 
 use crate::feeds::Feed;
-use crate::http::Stated;
 use crate::partners::Partner;
 use crate::status;
 use serde::{Deserialize, Serialize};
@@ -15,6 +14,7 @@ use waybill_node::registry::forwarding;
 use waybill_protocol::text::plain;
 use waybill_types::access::PartnerOperation::{Read, Write};
 use waybill_types::calendar::utc;
+use waybill_types::card::Card;
 use waybill_types::{OrgId, TopicId};
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -50,6 +50,37 @@ pub struct Profile {
     pub statement_months: Vec<String>,
     /// What it can see of us, in words.
     pub sees: Vec<String>,
+}
+
+/// What an organisation says of itself.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Stated {
+    /// How many cards it has published.
+    pub revision: u64,
+    /// Its name in law.
+    pub legal_name: String,
+    /// Its postal address.
+    pub address: String,
+    /// Empty if it has none.
+    pub register_number: String,
+}
+
+impl From<&Card> for Stated {
+    fn from(card: &Card) -> Self {
+        Stated {
+            revision: card.revision,
+            legal_name: card.legal_name.clone(),
+            address: card.address.clone(),
+            register_number: card.register_number.clone(),
+        }
+    }
+}
+
+impl std::fmt::Display for Stated {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let parts = [&self.legal_name, &self.address, &self.register_number].into_iter().filter(|it| !it.is_empty());
+        f.write_str(&plain(&Vec::from_iter(parts.map(String::as_str)).join(", ")))
+    }
 }
 
 /// An alert.

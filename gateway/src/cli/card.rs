@@ -4,7 +4,8 @@ use super::approve::{Desk, Signing};
 use super::client::{Preferred, get_json, post_json};
 use super::error::AskError;
 use super::{CliError, runtime, say};
-use waybill_admin::http::{Hex, Identified, Publishing, Stated};
+use waybill_admin::http::{Hex, Identified, Publishing};
+use waybill_admin::profile::Stated;
 use waybill_types::card::{Card, Fingerprint, SignedCard};
 
 #[derive(Debug, clap::Args)]

@@ -2,6 +2,7 @@
 
 use super::call::Call;
 use crate::commands::{AdminCommand, Applying, Authorised};
+use crate::profile::Stated;
 use crate::reply::{Reply, json};
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
@@ -15,8 +16,7 @@ use waybill_ledger::state_machine::CARDS_PER_ORGANISATION_MAX;
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;
 use waybill_protocol::error::Failure;
-use waybill_protocol::text::plain;
-use waybill_types::card::{Card, CardError, SignedCard};
+use waybill_types::card::{CardError, SignedCard};
 use waybill_types::entry::SystemChange;
 use waybill_types::{LedgerId, OrganisationNodes, Outcome, PublicKey, Rejection};
 
@@ -33,37 +33,6 @@ pub struct Identified {
     pub earlier_fingerprints: Vec<String>,
     /// Its newest card, if it has one.
     pub card: Option<Stated>,
-}
-
-/// What an organisation says of itself.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Stated {
-    /// How many cards it has published.
-    pub revision: u64,
-    /// Its name in law.
-    pub legal_name: String,
-    /// Its postal address.
-    pub address: String,
-    /// Empty if it has none.
-    pub register_number: String,
-}
-
-impl From<&Card> for Stated {
-    fn from(card: &Card) -> Self {
-        Stated {
-            revision: card.revision,
-            legal_name: card.legal_name.clone(),
-            address: card.address.clone(),
-            register_number: card.register_number.clone(),
-        }
-    }
-}
-
-impl std::fmt::Display for Stated {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let parts = [&self.legal_name, &self.address, &self.register_number].into_iter().filter(|it| !it.is_empty());
-        f.write_str(&plain(&Vec::from_iter(parts.map(String::as_str)).join(", ")))
-    }
 }
 
 /// Publishes a card that our root has signed.

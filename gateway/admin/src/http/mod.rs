@@ -39,7 +39,7 @@ mod unpulled;
 pub use crate::commands::{AccessChange, Deciding, Expecting, HoldCommand, InvitationCommand, Inviter};
 pub use crate::wire::Hex;
 pub use backups::{BACKUP_PATH, BackedUp, Confirming, ConfirmingError, WITHOUT_RECEIVED};
-pub use cards::{Identified, Publishing, PublishingError, Stated};
+pub use cards::{Identified, Publishing, PublishingError};
 pub use contracts::{ContractError, Installing, Unbinding};
 pub use delivery::{DeliveryCommand, DeliveryError};
 pub use erasures::{Erasing, ErasingError};

@@ -15,8 +15,13 @@
 
 mod audience;
 mod checking;
+#[cfg(any(test, feature = "fuzzing"))]
+#[allow(clippy::unwrap_used)]
+pub(crate) mod fixture;
 mod keeping;
 mod serving;
+#[cfg(test)]
+mod tests;
 
 pub(super) use audience::Audience;
 pub use audience::EARLIER_CONTRACTS;

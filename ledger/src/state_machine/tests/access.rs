@@ -68,6 +68,16 @@ fn grants_decide_who_reads_and_what_a_topic_was_created_with_can_be_taken_back()
 }
 
 #[test]
+fn an_owner_can_have_several_prefixes_for_each_of_a_thousand_partners() {
+    let mut state = begun();
+    let prefix = |number| allow(TopicPattern::Prefixed(format!("supplier-{number}-")), "org-0", Read);
+    for thousand in 0..5 {
+        let grants: Vec<_> = (0..1_000).map(|number| prefix(thousand * 1_000 + number)).collect();
+        assert_eq!(alter(&mut state, 1, &[], &grants), Outcome::Recorded);
+    }
+}
+
+#[test]
 fn a_name_used_again_is_shared_by_grants_alone() {
     let mut state = begun();
     alter(&mut state, 1, &[], &[allow(literal("lab-results"), "org-4", Read)]);

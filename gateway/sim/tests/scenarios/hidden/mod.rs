@@ -2,6 +2,7 @@
 
 mod deciding;
 mod recovery;
+mod running;
 mod secrecy;
 mod trade;
 

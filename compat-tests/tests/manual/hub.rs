@@ -1,0 +1,95 @@
+//! The guide to a buyer and its suppliers, a section at a time. The test edits the file, and gives each node ports of its own.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+use std::{env, fs};
+
+use waybill_compat_tests::companies::{Machine, at_home};
+use waybill_compat_tests::librdkafka::topics;
+use waybill_compat_tests::{binary, disk, turn};
+
+use super::read;
+use super::transcript::Terminals;
+
+const SUPPLIERS: [&str; 3] = ["globex", "initech", "umbrella"];
+const SECOND_NODE: &str = "/etc/waybill-hooli";
+const LAST_PARTNER: &str = "[[partner]]\nname = \"umbrella\"\nkind = \"supplier\"\n";
+
+struct Hub {
+    terminals: Terminals,
+    /// `second` only has the ports of globex's second node.
+    machines: BTreeMap<&'static str, Machine>,
+    /// What is left of the guide's sections.
+    sections: Vec<String>,
+}
+
+#[test]
+#[ignore = "needs kcat"]
+fn a_buyer_takes_on_three_suppliers_and_lets_one_go() {
+    let _turn = turn::take();
+    let mut hub = Hub::new();
+    hub.follow("Found the network");
+    hub.follow("Describe your suppliers");
+    hub.follow("Each supplier joins");
+    hub.follow("Read all invoices with one consumer");
+    let listed = topics(&hub.machines["acme"].kafka());
+    let invoices: Vec<_> = listed.into_keys().filter(|name| name.ends_with("invoices")).collect();
+    assert_eq!(invoices, SUPPLIERS.map(|name| format!("{name}.invoices")), "each has one name");
+
+    hub.follow("Reject an invoice");
+    hub.follow("Look at a supplier");
+    let file = hub.machines["acme"].path("partners.toml");
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace(LAST_PARTNER, "")).unwrap();
+    hub.follow("Let a supplier go");
+    hub.follow("A supplier with two buyers");
+    assert_eq!(hub.sections, [""; 0], "every section is followed");
+
+    let names = ["initech", "umbrella"].map(|name| name.as_bytes().to_vec());
+    assert_eq!(disk::found(hub.machines["globex"].harness().path(), &names).len(), 0);
+    assert_eq!(disk::found(hub.machines["acme"].harness().path(), &names).len(), 2);
+}
+
+impl Hub {
+    fn new() -> Self {
+        let names = ["acme", "hooli", "second"].into_iter().chain(SUPPLIERS);
+        // The test of the package runs the template under systemd. Here its command stands for it.
+        let unit = read("docs/examples/waybill-node@.service").replace("%i", "hooli");
+        let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
+        let guide = read("docs/guides/hub.md")
+            .replace("globex$ systemctl enable --now waybill-node@hooli", &format!("second$ {start} &"))
+            .replace("chown -R waybill", "ls");
+        Hub {
+            terminals: Terminals::default(),
+            machines: names.map(|name| (name, Machine::default())).collect(),
+            sections: guide.split("\n## ").skip(1).map(str::to_owned).collect(),
+        }
+    }
+
+    fn follow(&mut self, heading: &str) {
+        let mut section = self.sections.remove(0);
+        assert!(section.starts_with(heading), "{heading:?} is not next");
+        if let Some((before, rest)) = section.split_once("```toml\n") {
+            let (file, after) = rest.split_once("```").expect("the end of the file");
+            fs::write(self.machines["acme"].path("partners.toml"), file).unwrap();
+            section = before.to_owned() + after;
+        }
+
+        let path = format!("{}:{}", binary::waybill().parent().unwrap().display(), env::var("PATH").unwrap());
+        let machines = &self.machines;
+        self.terminals.follow(&section, |name, line| {
+            let (machine, second) = (&machines[name], &machines["second"]);
+            let home = if name == "second" { &machines["globex"] } else { machine };
+            let is_buyer = ["acme", "hooli"].contains(&name);
+            let line = line
+                .replace(&format!(" --address waybill.{name}.example:9094"), "")
+                .replace("--dir node", &machine.flags(is_buyer))
+                .replace("127.0.0.1:9092", &machine.kafka())
+                .replace("127.0.0.1:9192", &second.kafka())
+                .replace(" --kafka-port 9192 --http-port 9196", &second.flags(false).replace("--dir node", ""))
+                .replace(SECOND_NODE, "waybill-hooli");
+            let mut shell = Command::new("sh");
+            at_home(shell.args(["-c", &line]).env("PATH", &path), home.harness().path());
+            shell
+        });
+    }
+}
