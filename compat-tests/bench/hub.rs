@@ -94,24 +94,17 @@ fn add_supplier(buyer: &Machine, number: usize) -> Machine {
     create(&supplier, &["invoices", "shipments"]);
     supplier.says(&format!("access grant {BUYER} *"));
 
-    send((BUYER, buyer), &supplier, &ours[0]);
-    send((&name, &supplier), buyer, "invoices");
+    produce_texts(&buyer.kafka(), &ours[0], &["one book"]);
+    produce_texts(&supplier.kafka(), "invoices", &["12 EUR"]);
+    eventually("the supplier sees the topic", LIMIT, || topics(&supplier.kafka()).remove(&ours[0]));
+    read_all(&supplier.kafka(), &ours[0], &[0], 1);
+    read_all(&buyer.kafka(), &format!("{name}.invoices"), &[0], 1);
     supplier
 }
 
 fn create(owner: &Machine, names: &[&str]) {
     let (results, _) = create_topics(&owner.kafka(), names, 1, &[]);
     assert!(results.iter().all(Result::is_ok), "{results:?}");
-}
-
-/// No client lists the buyer's topics, which would cost more the more there are.
-fn send((name, owner): (&str, &Machine), reader: &Machine, topic: &str) {
-    produce_texts(&owner.kafka(), topic, &["one book"]);
-    let full_name = format!("{name}.{topic}");
-    if name == BUYER {
-        eventually("the supplier sees the topic", LIMIT, || topics(&reader.kafka()).remove(&full_name));
-    }
-    read_all(&reader.kafka(), &full_name, &[0], 1);
 }
 
 /// The buyer's share of a core in percent, and a supplier's bytes on the wire for each second.

@@ -30,7 +30,7 @@ fn a_producer_cannot_forge_the_sender() {
     assert_eq!(headers(), proved);
 
     // A receipt has the record as it was sent.
-    acme.says("receipt export --topic invoices --offset 0 --with-content -o invoice.receipt");
+    acme.says("receipt export --topic invoices --partition 0 --offset 0 --with-content -o invoice.receipt");
     assert!(acme.says("receipt verify invoice.receipt").contains("120 EUR"));
     acme.says("feed invoices --sender-header false");
     assert_eq!(headers(), [forged.headers, Vec::new()]);

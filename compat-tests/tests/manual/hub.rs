@@ -44,7 +44,7 @@ fn a_buyer_takes_on_three_suppliers_and_lets_one_go() {
     hub.follow("A supplier with two buyers");
     assert_eq!(hub.sections, [""; 0], "every section is followed");
 
-    let names = ["initech", "umbrella"].map(|name| name.as_bytes().to_vec());
+    let names = ["initech", "to-umbrella"].map(|name| name.as_bytes().to_vec());
     assert_eq!(disk::found(hub.machines["globex"].harness().path(), &names).len(), 0);
     assert_eq!(disk::found(hub.machines["acme"].harness().path(), &names).len(), 2);
 }

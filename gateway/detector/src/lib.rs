@@ -46,8 +46,8 @@ pub use shortfall::Shortfall;
 pub use signal::{Series, Shape, Signal, Subject, Tally};
 pub use watch::{Excess, Window};
 
-/// The most series that a detector follows.
-pub const SERIES_MAX: usize = 10_000;
+/// The most series that a detector follows: six for each of a hub's 5,000 topics. At 2 KB each, its state fits one call between nodes.
+pub const SERIES_MAX: usize = 30_000;
 /// Scales the margins above what is typical. This value gives one false alarm a week on the generator's tuning seeds.
 pub const THRESHOLD: f64 = 2.65;
 /// The unit in which the detector learns.

@@ -35,6 +35,8 @@ pub struct Ledgers {
     pub trades: bool,
     /// Replicas, Raft groups, and links to other nodes.
     pub consensus: Node,
+    /// Held while a change that may give access is checked and queued, so that the next check sees it.
+    pub opening: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A partition that this node serves.

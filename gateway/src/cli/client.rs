@@ -148,7 +148,8 @@ pub(super) fn find_dir(named: Option<&Path>) -> Result<Option<NodeDir>, CliError
 /// Sends a GET, and reads the answer as JSON.
 pub(super) async fn get_json<T: DeserializeOwned>(address: &Target, path: &str) -> Result<T, CliError> {
     let answer = match get_text(address, path).await {
-        Err(error) if error.has_status(StatusCode::NOT_FOUND) => {
+        // A node that knows the route, and not a name in it, says which command lists the names.
+        Err(error) if error.has_status(StatusCode::NOT_FOUND) && !error.to_string().contains("`waybill ") => {
             Err(AskError::UnknownRoute(address.to_string()).into())
         }
         answer => answer,

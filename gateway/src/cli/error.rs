@@ -118,7 +118,7 @@ pub(super) enum AskError {
     Interrupted(String, String),
     #[error("the response from {0} has ended too early")]
     EndedEarly(String),
-    #[error("{0} is not a Waybill node of release 0.3 or later")]
+    #[error("{0} is not a Waybill node of release 0.3 or later, or is too old for this command")]
     UnknownRoute(String),
     #[error("{0} runs release 0.1, which cannot tell: ask a node that is upgraded")]
     KnowsNoRules(String),

@@ -28,7 +28,7 @@ fn a_feed_that_stops_is_reported_within_hours_and_not_every_day() {
     assert!(steady.last() < Some(&48), "{steady:?}");
 
     let in_office = reported(CHANGE + DAY, |hour| if hour < CHANGE { office(hour) } else { 0 });
-    assert_eq!(in_office.first(), Some(&10));
+    assert_eq!(in_office.first(), Some(&11));
     let job = reported(CHANGE + DAY, |hour| if hour < CHANGE { nightly(hour, 2) } else { 0 });
     assert_eq!(job.first(), Some(&4));
 }

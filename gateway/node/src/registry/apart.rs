@@ -1,5 +1,6 @@
 //! Keeps our changes from showing hidden members to each other.
 
+use tokio::sync::MutexGuard;
 use crate::ledgers::Ledgers;
 use std::collections::BTreeMap;
 use waybill_ledger::state_machine::{MEMBERS, SystemState};
@@ -12,6 +13,17 @@ use waybill_types::{Outcome, Rejection};
 pub(super) fn check(ledgers: &Ledgers, change: &SystemChange) -> Result<(), Failure> {
     let meeting = ledgers.system().meeting_by(&ledgers.org, change);
     meeting.map_or(Ok(()), |meeting| Err(Failure::new(Refusal::InvalidRequest, meeting)))
+}
+
+/// The same after the changes that this node has begun to queue. The next one waits until the guard is dropped.
+///
+/// Of two that different nodes queue at once, the system ledger refuses the second, or does not take their topic.
+pub(super) async fn check_in_turn<'a>(ledgers: &'a Ledgers, change: &SystemChange) -> Result<Option<MutexGuard<'a, ()>>, Failure> {
+    if !ledgers.system().hides_members() || change.only_restricts() {
+        return Ok(None);
+    }
+    let turn = ledgers.opening.lock().await;
+    check(ledgers, change).map(|()| Some(turn))
 }
 
 /// The same for a change that another one has overtaken.

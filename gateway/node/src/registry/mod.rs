@@ -79,12 +79,12 @@ async fn route(ledgers: &Ledgers, mut change: SystemChange, deadline: Instant) -
 
 /// Makes a change on the organisation's ledger. [`Ledgers::system`] shows it when this returns.
 pub async fn order_at_home(ledgers: &Ledgers, change: SystemChange) -> Result<Outcome, Failure> {
-    apart::check(ledgers, &change)?;
     apart::explain(queue(ledgers, change).await?.err().unwrap_or(Outcome::Recorded))
 }
 
 /// Returns the numbers of the entries that wait for the system ledger or, if there are none to wait for, the outcome.
 async fn queue(ledgers: &Ledgers, change: SystemChange) -> Result<Result<Vec<u64>, Outcome>, Failure> {
+    let _turn = apart::check_in_turn(ledgers, &change).await?;
     let system = ledgers.system();
     if let Err(rejection) = system.check_at_home(&ledgers.org, ledgers.now_ms(), &change) {
         return Ok(Err(Outcome::Rejected(rejection)));

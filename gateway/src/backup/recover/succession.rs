@@ -147,7 +147,7 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
         };
     }
     let ledgers =
-        Ledgers { org: node.org().clone(), node: node.id(), trades: prepared.has_connector, consensus: node.clone() };
+        Ledgers { org: node.org().clone(), node: node.id(), trades: prepared.has_connector, consensus: node.clone(), opening: Default::default() };
     let store = Branches::open(ledgers, connector.clone(), &case.scratch());
     let kept = async {
         store.keep(branches).await?;

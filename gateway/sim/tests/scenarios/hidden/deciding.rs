@@ -28,9 +28,9 @@ fn topics_that_bring_members_together_are_listed_and_keep_working() {
             &["hides its members", "acme.prices: globex, initech"],
         );
         sim.refuses("acme", "network hide-members --withdraw", "cannot be undone");
-        sim.join("umbrella", Joining::AsMember);
-        exchange(sim, ("acme", "umbrella"), "turbine-orders", &[]);
-        sim.refuses("acme", "access grant umbrella prices", "would see each other");
+        sim.join("vandelay", Joining::AsMember);
+        exchange(sim, ("acme", "vandelay"), "turbine-orders", &[]);
+        sim.refuses("acme", "access grant vandelay prices", "would see each other");
 
         sim.start(&["initech"]);
         sim.send("acme", "prices", "b=2");
@@ -40,9 +40,9 @@ fn topics_that_bring_members_together_are_listed_and_keep_working() {
             sim.kill_and_restart(&[name]);
             sim.says(name, "status", "hides its members");
             is_healthy(sim, name);
-            is_ignorant(sim, name, "umbrella", &["turbine"], &[]);
+            is_ignorant(sim, name, "vandelay", &["turbine"], &[]);
         }
-        is_ignorant(sim, "umbrella", "globex", &["prices"], &[]);
+        is_ignorant(sim, "vandelay", "globex", &["prices"], &[]);
         sim.back_up("globex");
         sim.restore("globex");
         sim.reads("globex", "prices", "0:a=1 1:b=2");
@@ -67,10 +67,10 @@ fn a_member_sees_everything_in_the_core_and_nothing_new_after_it() {
         sim.says("initech", "status", "a member");
         sim.logs("acme", "ReplaceAllNodes({1: Generation(2)})");
         sim.sleep(Duration::from_secs(1));
-        sim.join("umbrella", Joining::AsMember);
-        exchange(sim, ("acme", "umbrella"), "turbine-orders", &[]);
+        sim.join("vandelay", Joining::AsMember);
+        exchange(sim, ("acme", "vandelay"), "turbine-orders", &[]);
         exchange(sim, ("initech", "acme"), "returns", &[]);
-        is_ignorant(sim, "initech", "umbrella", &["turbine"], &[]);
+        is_ignorant(sim, "initech", "vandelay", &["turbine"], &[]);
         sim.settle();
     });
 }

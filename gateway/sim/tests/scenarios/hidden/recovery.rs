@@ -52,7 +52,7 @@ fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
         hub(sim);
         exchange(sim, ("globex", "acme"), "bolt-invoices", &[]);
         sim.back_up("acme");
-        sim.join("umbrella", Joining::BehindFirewall);
+        sim.join("vandelay", Joining::BehindFirewall);
         sim.join("hooli", Joining::BehindFirewall);
         exchange(sim, ("acme", "initech"), "turbine-orders", &[]);
         sim.waybill("globex", "access revoke acme bolt-invoices");
@@ -65,7 +65,7 @@ fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
         assert_has(&refusal.stderr, &["globex; initech", "can prove that the system ledger had"]);
         sim.try_restore("acme", "--lose-changes").result().expect("a successor");
         sim.start(&["acme"]);
-        for name in ["globex", "initech", "umbrella"] {
+        for name in ["globex", "initech", "vandelay"] {
             sim.alert(name, "longer-history");
             sim.eventually("the member follows", |sim| {
                 sim.try_waybill(name, "recover --yes").result()?;
@@ -76,7 +76,7 @@ fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
             let topics = sim.topics("acme");
             crate::common::holds(!topics.contains(&"globex.bolt-invoices".to_owned()), topics)
         });
-        exchange(sim, ("acme", "umbrella"), "rivet-orders", &[]);
+        exchange(sim, ("acme", "vandelay"), "rivet-orders", &[]);
 
         // A member that was off meanwhile needs the operator's consent too.
         sim.spawn("hooli");
@@ -89,6 +89,6 @@ fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
         });
         exchange(sim, ("acme", "hooli"), "nail-orders", &[]);
         is_healthy(sim, "initech");
-        is_ignorant(sim, "globex", "umbrella", &["turbine", "rivet", "hooli"], &[]);
+        is_ignorant(sim, "globex", "vandelay", &["turbine", "rivet", "hooli"], &[]);
     });
 }

@@ -1,7 +1,7 @@
 //! What a supplier can find out about its competitor.
 
 use super::{TOGETHER, exchange, hub, is_ignorant};
-use crate::common::{SEALED, assert_has, assert_lacks, refused};
+use crate::common::{SEALED, assert_has, assert_lacks, refused, LAZY};
 use kafka_protocol::ResponseError;
 use waybill_sim::{Joining, scenario};
 
@@ -10,7 +10,7 @@ fn a_supplier_finds_nothing_of_its_competitor() {
     scenario(|sim| {
         hub(sim);
         sim.waybill("initech", "org card --name Flagstone-Works --address Flagstone-Road --root initech.root");
-        exchange(sim, ("acme", "initech"), "turbine-orders", &[SEALED]);
+        exchange(sim, ("acme", "initech"), "turbine-orders", &[SEALED, LAZY]);
         exchange(sim, ("initech", "acme"), "turbine-invoices", &[]);
         exchange(sim, ("acme", "globex"), "bolt-orders", &[SEALED]);
         exchange(sim, ("globex", "acme"), "bolt-invoices", &[]);
@@ -20,7 +20,7 @@ fn a_supplier_finds_nothing_of_its_competitor() {
         sim.waybill("initech", "access ask acme.turbine-forecasts --purpose capacity-planning");
         sim.waybill(
             "acme",
-            "hold place initech --topic turbine-orders --pause writes --reason suspected-double-billing",
+            "hold place initech --topic turbine-orders --pause pulls --reason suspected-double-billing",
         );
         sim.erase("initech", "turbine-invoices", 0);
         sim.kill_and_restart(&["acme", "globex"]);
@@ -69,7 +69,7 @@ fn a_hidden_name_gets_the_same_answer_as_an_unknown_one() {
 fn members_meet_only_in_a_topic_that_allows_it() {
     scenario(|sim| {
         hub(sim);
-        sim.join("umbrella", Joining::AsMember);
+        sim.join("vandelay", Joining::AsMember);
         exchange(sim, ("acme", "globex"), "prices", &[]);
         sim.refuses("acme", "access grant initech prices", "initech and globex would see each other");
         sim.refuses("acme", "access grant initech pri*", "initech and globex would see each other");
@@ -84,11 +84,11 @@ fn members_meet_only_in_a_topic_that_allows_it() {
         sim.alter("acme", "prices", &[TOGETHER]).expect("a new setting");
         ["globex", "initech"].into_iter().for_each(|name| sim.grant("acme", name, "prices"));
         sim.reads("initech", "acme.prices", "0:a=first");
-        assert_lacks(&sim.says("globex", "partner list", "initech"), &["umbrella"]);
+        assert_lacks(&sim.says("globex", "partner list", "initech"), &["vandelay"]);
         // Members that have met can trade with each other.
         sim.waybill("globex", "partner accept initech");
         exchange(sim, ("initech", "globex"), "parts", &[TOGETHER]);
-        is_ignorant(sim, "umbrella", "globex", &["prices", "parts"], &[]);
-        is_ignorant(sim, "initech", "umbrella", &[], &[]);
+        is_ignorant(sim, "vandelay", "globex", &["prices", "parts"], &[]);
+        is_ignorant(sim, "initech", "vandelay", &[], &[]);
     });
 }

@@ -16,8 +16,8 @@ fn both_orderings_work_beside_a_core_of_four() {
         sim.waybill("globex", "network hide-members");
         assert_has(&sim.waybill("notary", "network hide-members"), &["The network hides its members"]);
         sim.record_traffic();
-        ["initech", "umbrella"].into_iter().for_each(|name| sim.join(name, Joining::BehindFirewall));
-        exchange(sim, ("acme", "umbrella"), "turbine-orders", &[BY_NETWORK]);
+        ["initech", "vandelay"].into_iter().for_each(|name| sim.join(name, Joining::BehindFirewall));
+        exchange(sim, ("acme", "vandelay"), "turbine-orders", &[BY_NETWORK]);
         // One of the core may be away, whichever it is.
         sim.kill("observer");
         exchange(sim, ("initech", "acme"), "by-owner", &[BY_OWNER]);
@@ -25,7 +25,7 @@ fn both_orderings_work_beside_a_core_of_four() {
         exchange(sim, ("initech", "acme"), "by-network", &[BY_NETWORK]);
         exchange(sim, ("acme", "initech"), "orders", &[BY_NETWORK]);
         sim.receipt_says("initech", "by-network", 0, "received");
-        is_ignorant(sim, "initech", "umbrella", &["turbine"], &["r.receipt"]);
+        is_ignorant(sim, "initech", "vandelay", &["turbine"], &["r.receipt"]);
 
         sim.settle();
     });
