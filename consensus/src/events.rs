@@ -3,7 +3,9 @@
 //! For new entries, watch [`ReplicaHandle::progress`](crate::replica::ReplicaHandle::progress).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use tokio::sync::broadcast::{self, error::TryRecvError};
+use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_types::LedgerId;
 
 /// A subscriber that is further behind is told that anything may have changed.
@@ -13,10 +15,43 @@ const BEHIND_MAX: usize = 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changed {
     /// These replicas have started or stopped; have a new role, epoch, configuration, log start or erasure; or have
-    /// their first record or rewrite.
+    /// their first record or rewrite. Or the system ledger has changed for their partitions, which need not have a replica
+    /// here. Every change of the system ledger lists that ledger too.
     Replicas(BTreeSet<LedgerId>),
     /// Topics, organisations, nodes or any replica may have changed. Every subscription starts with this.
     Anything,
+}
+
+impl Changed {
+    /// Whether this ledger is among them.
+    pub fn concerns(&self, ledger: LedgerId) -> bool {
+        match self {
+            Changed::Replicas(ledgers) => ledgers.contains(&ledger),
+            Changed::Anything => true,
+        }
+    }
+
+    /// The same, and these ledgers.
+    pub fn and(mut self, further: impl IntoIterator<Item = LedgerId>) -> Self {
+        if let Changed::Replicas(ledgers) = &mut self {
+            ledgers.extend(further);
+        }
+        self
+    }
+
+    /// The existing topics that may have changed, in the order of their ids.
+    pub fn topics<'a>(&self, system: &'a SystemState) -> Vec<&'a Arc<Topic>> {
+        let Changed::Replicas(ledgers) = self else { return system.topics().collect() };
+        let ids: BTreeSet<_> = ledgers.iter().map(|ledger| ledger.topic).collect();
+        ids.into_iter().filter_map(|id| system.topic(id)).collect()
+    }
+}
+
+/// Nothing has changed.
+impl Default for Changed {
+    fn default() -> Self {
+        Changed::Replicas(BTreeSet::new())
+    }
 }
 
 /// Publishes changes. `None` stands for [`Changed::Anything`].
@@ -35,7 +70,7 @@ impl EventSender {
         let _ = self.0.send(Some(ledger));
     }
 
-    pub(crate) fn system_changed(&self) {
+    pub(crate) fn anything_changed(&self) {
         let _ = self.0.send(None);
     }
 
@@ -76,7 +111,7 @@ impl TopicEvents {
     }
 
     fn note(&mut self, event: Option<LedgerId>) {
-        match (self.changed.get_or_insert(Changed::Replicas(BTreeSet::new())), event) {
+        match (self.changed.get_or_insert_default(), event) {
             (Changed::Replicas(ledgers), Some(ledger)) => ledgers.extend([ledger]),
             (changed, _) => *changed = Changed::Anything,
         }

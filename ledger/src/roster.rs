@@ -371,6 +371,20 @@ impl Roster {
         (self.core.len() * usize::from(self.approval_percent) / 100 + 1).min(self.core.len())
     }
 
+    /// Whether all that has happened since an earlier roster is that new organisations have joined as plain members.
+    pub(crate) fn only_adds_members_to(&self, earlier: &Roster) -> bool {
+        let mut known = earlier.parts.iter().peekable();
+        let is_kept_or_new = |(org, part): (&OrgId, &Arc<OrganisationNodes>)| match known.next_if(|it| it.0 == org) {
+            Some((_, before)) => before == part,
+            None => self.role(org) == Some(Role::Member),
+        };
+        // A change of role alone shows only in the revision.
+        self.revision + earlier.parts.len() as u64 == earlier.revision + self.parts.len() as u64
+            && self.is_alone() == earlier.is_alone()
+            && self.parts.iter().all(is_kept_or_new)
+            && known.next().is_none()
+    }
+
     /// Applies a change that has passed [`check`](Self::check).
     pub fn apply(&mut self, change: &NetworkChange) {
         self.revision += 1;

@@ -26,7 +26,7 @@ impl Activity {
     }
 
     /// The ledgers whose [`Progress`] or configuration may have changed since the last call, or whose replica has stopped. The first
-    /// call returns all, and so does the first after a change of the system ledger.
+    /// call returns all.
     pub fn take(&mut self) -> BTreeSet<LedgerId> {
         let (mut active, mut again) = (BTreeSet::new(), Vec::new());
         // Tokio's budget would end the loop early.

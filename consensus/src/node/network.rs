@@ -3,7 +3,7 @@
 use super::following::Following;
 use super::partners::partners;
 use super::replicas::Replicas;
-use crate::events::EventSender;
+use crate::events::{Changed, EventSender, TopicEvents};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -56,6 +56,7 @@ pub(super) struct Network {
     generations: Generations,
     replicas: Arc<Replicas>,
     changed: watch::Sender<u64>,
+    events: EventSender,
     renewal: Notify,
     /// The rules in force, if this program cannot read the extract that has them.
     newer_rules: Mutex<Option<Rules>>,
@@ -92,8 +93,9 @@ impl Network {
             told: Mutex::new(roster.clone()),
             followed: Mutex::new(Followed { roster, replaced: Vec::new() }),
             directory,
-            replicas,
             changed: watch::Sender::new(0),
+            events: replicas.events().clone(),
+            replicas,
             renewal: Notify::new(),
             newer_rules: Mutex::default(),
             stranded: Mutex::default(),
@@ -231,39 +233,56 @@ impl Network {
         self.changed.subscribe()
     }
 
-    /// Wakes those who wait for [`changes`](Self::changes).
-    pub(super) fn note_change(&self) {
+    /// See [`Node::topic_events`](super::Node::topic_events).
+    pub(super) fn events(&self) -> TopicEvents {
+        self.events.subscribe()
+    }
+
+    /// Wakes those who wait for [`changes`](Self::changes), and has them look at this ledger.
+    pub(super) fn note_change(&self, ledger: LedgerId) {
+        self.events.replica_changed(ledger);
         self.changed.send_modify(|version| *version += 1);
     }
 
     /// From now on, each change of the system ledger is an event and one of [`changes`](Self::changes).
-    pub(super) fn announce_changes(&self, events: EventSender) {
-        let changed = self.changed.clone();
+    pub(super) fn announce_changes(&self) {
+        let (changed, events, org) = (self.changed.clone(), self.events.clone(), self.org().clone());
         // The global ledger owns the watcher.
         let (global, replicas) = (Arc::downgrade(&self.global), Arc::downgrade(&self.replicas));
-        self.global.subscribe(Box::new(move |_| {
-            if let (Some(global), Some(replicas)) = (global.upgrade(), replicas.upgrade()) {
+        let announced = Mutex::new(self.global.system());
+        self.global.subscribe(Box::new(move |system, with_new_epochs| {
+            if let (Some(global), Some(replicas), None) = (global.upgrade(), replicas.upgrade(), with_new_epochs) {
                 replicas.erase_own(&global.own_erasures());
             }
-            // The order matters: a task woken by the second call may query a `Selection`.
-            events.system_changed();
+
+            let before = std::mem::replace(&mut *announced.lock(), system.clone());
+            let has_joined = !before.roster().has_known(&org) && system.roster().has_known(&org);
+            let concerned = with_new_epochs.filter(|_| !has_joined).zip(system.partitions_concerned_since(&before));
+            // The order matters: a task woken by the last call may query a `Selection`.
+            match concerned {
+                Some((some, others)) => {
+                    some.iter().chain(&others).chain([&LedgerId::SYSTEM]).for_each(|it| events.replica_changed(*it));
+                }
+                None => events.anything_changed(),
+            }
             changed.send_modify(|version| *version += 1);
         }));
     }
 
     /// Applies roster changes to links and groups.
     pub(super) async fn follow(self: Arc<Self>) {
-        let mut changed = self.changes();
+        let (mut changed, mut events, mut is_passing) = (self.changes(), self.events(), false);
         loop {
-            let seen = self.ledgers_revision();
+            let seen = self.is_member().then(|| self.ledgers_revision());
             // First, so that a member never dials all the nodes of a new roster.
             self.follow_partners();
-            let is_passing = self.follow_roster();
+            is_passing =
+                self.follow_roster(&if is_passing { Changed::Anything } else { events.take().unwrap_or_default() });
             tokio::select! {
                 _ = changed.changed() => {}
                 // Poll, because each replica reaches its next epoch in its own time.
                 () = tokio::time::sleep(LOOK_EVERY), if is_passing => {}
-                () = self.ledgers_changed(seen), if self.is_member() => {}
+                () = self.ledgers_changed(seen), if seen.is_some() => {}
             }
         }
     }
@@ -277,10 +296,10 @@ impl Network {
     }
 
     /// Waits for a revision other than `seen`. Polling for that is cheap, whereas computing the partners visits every topic.
-    async fn ledgers_changed(&self, seen: (u64, Height)) {
+    async fn ledgers_changed(&self, seen: Option<(u64, Height)>) {
         loop {
             waybill_tasks::tick(LOOK_FOR_PARTNERS_EVERY).await;
-            if self.ledgers_revision() != seen {
+            if Some(self.ledgers_revision()) != seen {
                 return;
             }
         }
@@ -312,9 +331,10 @@ impl Network {
         let told = self.told.lock().clone();
         self.global.stand_for(self.org().clone(), self.me(), told);
         self.follow_partners();
-        self.follow_roster();
+        self.follow_roster(&Changed::Anything);
         // New nodes may learn the ledgers.
-        self.note_change();
+        self.events.anything_changed();
+        self.note_change(LedgerId::SYSTEM);
     }
 
     fn follow_partners(&self) {
@@ -328,13 +348,14 @@ impl Network {
         self.directory.link_only(linked);
     }
 
-    /// Applies the current roster to links and groups. Returns true while replaced keys are still accepted.
-    fn follow_roster(&self) -> bool {
+    /// Applies the current roster to links and groups. Returns true while replaced keys are still accepted. Only
+    /// the changed replicas are searched for such keys, so pass all while it does.
+    fn follow_roster(&self, changed: &Changed) -> bool {
         let Followed { roster: followed, replaced } = &mut *self.followed.lock();
         let (roster, now) = (self.roster(), Instant::now());
         replaced.extend(replaced_keys(followed.members(), &roster).map(|key| (now, key)));
         replaced.retain(|(since, _)| since.elapsed() < REPLACED_KEY_GRACE);
-        let mut counting = self.voting_keys(&roster);
+        let mut counting = self.voting_keys(&roster, changed);
         counting.extend(replaced.iter().map(|(_, key)| *key));
         let is_passing = !counting.is_empty();
         self.directory.tolerate(counting);
@@ -352,9 +373,9 @@ impl Network {
 
     /// The replaced keys that still vote on some ledger. If we refused them, a ledger might lack the votes to switch to
     /// the new keys.
-    fn voting_keys(&self, roster: &Roster) -> BTreeSet<(NodeId, PublicKey)> {
+    fn voting_keys(&self, roster: &Roster, changed: &Changed) -> BTreeSet<(NodeId, PublicKey)> {
         let mut members = Vec::new();
-        self.replicas.for_each(|replica| members.extend_from_slice(&replica.membership().members));
+        changed.among(&self.replicas).iter().for_each(|it| members.extend_from_slice(&it.membership().members));
         replaced_keys(&members, roster).collect()
     }
 

@@ -10,10 +10,12 @@
 //! moves its blocks to the archive, and ends. It can start again from there.
 
 use super::NodeError;
+use super::following::Following;
 use super::gateways::{learners, sources};
 use super::network::Network;
 use super::replicas::Replicas;
 use super::starter::Starter;
+use crate::events::Changed;
 use crate::raft::StatusWatch;
 use crate::replica::{Placement, Progress, ReplicaHandle};
 use parking_lot::Mutex;
@@ -24,11 +26,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use waybill_ledger::genesis::Genesis;
+use waybill_ledger::organisation::partners::Partners;
 use waybill_ledger::partition::applied_heights;
 use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_types::access::PartnerOperation;
-use waybill_types::{Body, ClusterId, Height, LedgerId, Membership, NodeId, OrgId};
+use waybill_types::{Body, ClusterId, Height, LedgerId, Membership, NodeId, OrgId, TopicId};
 
 /// How many replicas can be waiting for their first block at a time.
 const BEGINNING_MAX: usize = 64;
@@ -63,6 +66,17 @@ pub(super) struct Placer {
     /// The ledgers that get a replica although we may be no party to them: only a replica says which of our batches to copy and
     /// to back up. Each is true until it has started once, which it does whatever its owner's budget: we may have sent through it.
     kept: Mutex<HashMap<LedgerId, bool>>,
+    /// `None` unless the last look at the topics has started all that it should.
+    last_look: Mutex<Option<Look>>,
+}
+
+/// What a look at the topics has gone by. Where that differs at the next, it concerns more than the topics that have changed.
+struct Look {
+    following: Arc<Following>,
+    budgets: Arc<Partners>,
+    overstaying: BTreeSet<LedgerId>,
+    /// The topics to which we are no party.
+    foreign: BTreeSet<TopicId>,
 }
 
 impl Placer {
@@ -83,6 +97,7 @@ impl Placer {
             tasks,
             has_former_writers: AtomicBool::new(false),
             retiring: Mutex::default(),
+            last_look: Mutex::default(),
         }
     }
 
@@ -90,22 +105,27 @@ impl Placer {
     pub(super) fn keep(&self, ledger: LedgerId) {
         if let Entry::Vacant(new) = self.kept.lock().entry(ledger) {
             new.insert(true);
-            self.network.note_change();
+            self.network.note_change(ledger);
         }
     }
 
     /// Starts and stops replicas as topics come and go, until the node stops.
     pub(super) async fn drive(self: Arc<Self>, mut organisation: StatusWatch) {
-        let (mut changed, mut ending) = (self.network.changes(), HashMap::new());
+        let (mut changed, mut events, mut ending) = (self.network.changes(), self.network.events(), HashMap::new());
+        let mut has_former_writers = false;
         while !self.tasks.is_stopping() {
             let budgets = self.network.budgets();
-            if let Err(error) = self.clone().start_placed().await {
+            // No event tells when a transaction has ended, or a retiring replica has archived its blocks.
+            let is_waiting = has_former_writers || !self.retiring.lock().is_empty();
+            let due = events.take().unwrap_or_default();
+            let due = if is_waiting { Changed::Anything } else { due };
+            if let Err(error) = self.clone().start_placed(due.clone()).await {
                 tracing::error!(%error, "a partition cannot be started");
             }
-            if self.stop_deleted(&mut ending) {
+            if self.stop_deleted(&due.and(ending.keys().copied()), &mut ending) {
                 self.keep_evidence().await;
             }
-            let has_former_writers = self.has_former_writers.swap(false, Ordering::Relaxed);
+            has_former_writers = self.has_former_writers.swap(false, Ordering::Relaxed);
             let is_retiring = !self.retiring.lock().is_empty();
             let new_budgets = async {
                 while Arc::ptr_eq(&budgets, &self.network.budgets()) {
@@ -124,14 +144,14 @@ impl Placer {
         }
     }
 
-    /// Starts every replica that is placed here and does not run yet. After a panic, which is reported, those that are
+    /// Starts every replica of a changed topic that is placed here and does not run yet. After a panic, which is reported, those that are
     /// left show in [`has_unstarted`].
-    pub(super) async fn start_placed(self: Arc<Self>) -> Result<(), NodeError> {
+    pub(super) async fn start_placed(self: Arc<Self>, changed: Changed) -> Result<(), NodeError> {
         let started = spawn_blocking("placement", move || {
             let system = self.network.system();
             self.retiring.lock().clear();
             self.start_system(&system)?;
-            self.start_topics(&system)?;
+            self.start_topics(&system, changed)?;
             self.stop_retired();
             Ok(())
         });
@@ -180,12 +200,12 @@ impl Placer {
 
     /// Stops the replicas of deleted topics once their last blocks are certified. `ending` keeps those that wait for
     /// that, and since when. Returns whether one has begun to wait, or was stopped.
-    fn stop_deleted(&self, ending: &mut HashMap<LedgerId, Instant>) -> bool {
+    fn stop_deleted(&self, changed: &Changed, ending: &mut HashMap<LedgerId, Instant>) -> bool {
         let (system, mut ended) = (self.network.system(), Vec::new());
         let before = std::mem::take(ending);
-        self.replicas.for_each(|&ReplicaHandle { ledger, ref progress, .. }| {
+        for ReplicaHandle { ledger, progress, .. } in changed.among(&self.replicas) {
             if ledger == LedgerId::SYSTEM || system.topic(ledger.topic).is_some() {
-                return;
+                continue;
             }
             let (since, progress) = (before.get(&ledger).copied().unwrap_or_else(Instant::now), *progress.borrow());
             let is_certified = progress.halted || progress.stable == progress.executed;
@@ -194,7 +214,7 @@ impl Placer {
             } else {
                 ended.push(ledger);
             }
-        });
+        }
         ended.iter().for_each(|ledger| self.replicas.stop(*ledger));
         !ended.is_empty() || ending.keys().any(|ledger| !before.contains_key(ledger))
     }
@@ -231,13 +251,32 @@ impl Placer {
         }
     }
 
-    fn start_topics(&self, system: &SystemState) -> Result<(), NodeError> {
+    /// Takes the last look's place. Returns the new one, and what it must go over.
+    fn next_look(&self, system: &SystemState, changed: Changed) -> (Look, Changed) {
+        let mut last = self.last_look.lock().take().filter(|_| changed != Changed::Anything);
+        let changed = if last.is_some() { changed } else { Changed::Anything };
+        let mut foreign = last.as_mut().map(|last| std::mem::take(&mut last.foreign)).unwrap_or_default();
+        for topic in changed.topics(system) {
+            _ = if self.is_party(topic) { foreign.remove(&topic.id) } else { foreign.insert(topic.id) };
+        }
+        foreign.retain(|id| system.topic(*id).is_some());
+
+        let (following, budgets) = (self.network.following(), self.network.budgets());
+        let overstaying = self.overstaying(system, &foreign);
+        let is_alike = last.is_some_and(|last| {
+            (&last.following.excess, &last.budgets.dropped, &last.overstaying)
+                == (&following.excess, &budgets.dropped, &overstaying)
+        });
+        (Look { following, budgets, overstaying, foreign }, if is_alike { changed } else { Changed::Anything })
+    }
+
+    fn start_topics(&self, system: &SystemState, changed: Changed) -> Result<(), NodeError> {
         let mut beginning = Beginning::new(self.tasks.clone());
         let placed = placed_here(&self.network);
-        let following = self.network.following();
-        let overstaying = self.overstaying(system);
-        let me = self.network.me();
-        for topic in system.topics() {
+        let (look, changed) = self.next_look(system, changed);
+        let Look { following, overstaying, .. } = &look;
+        let (me, mut is_complete) = (self.network.me(), true);
+        for topic in changed.topics(system) {
             let is_dropped = self.network.has_dropped(topic.id);
             for ledger in topic.ledgers() {
                 let Some(membership) = system.membership(ledger) else { continue };
@@ -275,6 +314,7 @@ impl Placer {
                     return Ok(());
                 }
                 let Some(replica) = self.start(ledger, (cluster, membership, body), learners.clone())? else {
+                    is_complete = false;
                     continue;
                 };
                 self.kept.lock().entry(ledger).and_modify(|is_due| *is_due = false);
@@ -282,6 +322,7 @@ impl Placer {
                 beginning.add(replica.progress());
             }
         }
+        *self.last_look.lock() = is_complete.then_some(look);
         Ok(())
     }
 
@@ -297,22 +338,16 @@ impl Placer {
 
     /// The ledgers of revoked or declined topics that get no replica, since their owner has left more of them here than its budget.
     /// Otherwise granting and revoking in turn would fill the memory. Those with our batches stay, as far as the budget goes.
-    fn overstaying(&self, system: &SystemState) -> BTreeSet<LedgerId> {
-        let has_started = |(ledger, is_due): (&LedgerId, &bool)| (!is_due).then_some(*ledger);
-        let mut idle: BTreeSet<_> = self.kept.lock().iter().filter_map(has_started).collect();
-        self.replicas.for_each(|replica| {
-            if replica.progress.borrow().member {
-                idle.remove(&replica.ledger);
-            } else {
-                idle.insert(replica.ledger);
-            }
-        });
+    fn overstaying(&self, system: &SystemState, foreign: &BTreeSet<TopicId>) -> BTreeSet<LedgerId> {
+        let is_idle = |ledger: &LedgerId| match self.replicas.get(*ledger) {
+            Some(replica) => !replica.progress.borrow().member,
+            None => self.kept.lock().get(ledger) == Some(&false),
+        };
         let mut by_owner = HashMap::<&OrgId, Vec<LedgerId>>::new();
-        for ledger in idle {
-            if let Some(topic) = system.topic(ledger.topic).filter(|topic| !self.is_party(topic)) {
-                by_owner.entry(&topic.owner).or_default().push(ledger);
-            }
+        for topic in foreign.iter().filter_map(|id| system.topic(*id)) {
+            by_owner.entry(&topic.owner).or_default().extend(topic.ledgers().filter(is_idle));
         }
+
         let (budgets, mut overstaying) = (self.network.budgets(), BTreeSet::new());
         for (owner, ledgers) in by_owner {
             let mut room = budgets.partitions_max(owner) as usize;

@@ -28,6 +28,10 @@ impl Replicas {
         Replicas { by_ledger: DashMap::new(), by_cluster: DashMap::new(), events }
     }
 
+    pub(super) fn events(&self) -> &EventSender {
+        &self.events
+    }
+
     pub(super) fn get(&self, ledger: LedgerId) -> Option<ReplicaHandle> {
         preemption_point();
         self.by_ledger.get(&ledger).map(|running| running.handle.clone())

@@ -192,13 +192,14 @@ impl Upgrades {
         if let Some(foreseen) = crate::misbehave::foreseen_rules() {
             return foreseen;
         }
-        if ledger == LedgerId::SYSTEM { self.status(peers).known_to_all(self.clock.now_ms()) } else { system.rules() }
+        let may_rise = ledger == LedgerId::SYSTEM && system.rules() != Rules::NEWEST;
+        if may_rise { self.status(peers).known_to_all(self.clock.now_ms()) } else { system.rules() }
     }
 
     /// A peer has connected. If it was left out for being away, it counts again.
     pub(super) fn count_again(&self, peer: NodeId) {
         if self.left_out.lock().remove(&peer) {
-            self.network.note_change();
+            self.network.note_change(LedgerId::SYSTEM);
         }
     }
 
@@ -225,7 +226,7 @@ impl Upgrades {
         }
         tracing::info!(?nodes, rules = %status.newest, "this node votes for newer rules without these nodes while they are offline");
         *self.left_out.lock() = nodes;
-        self.network.note_change();
+        self.network.note_change(LedgerId::SYSTEM);
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! Finds the replicas that periodic work concerns, without looking at the unchanged ones.
 
+use super::replicas::Replicas;
 use super::{Changed, Node, TopicEvents};
 use crate::replica::ReplicaHandle;
 use std::collections::BTreeMap;
@@ -8,9 +9,13 @@ use waybill_types::LedgerId;
 impl Changed {
     /// The running replicas that may have changed.
     pub fn replicas(&self, node: &Node) -> Vec<ReplicaHandle> {
+        self.among(&node.0.replicas)
+    }
+
+    pub(super) fn among(&self, replicas: &Replicas) -> Vec<ReplicaHandle> {
         match self {
-            Changed::Replicas(ledgers) => ledgers.iter().filter_map(|ledger| node.replica(*ledger)).collect(),
-            Changed::Anything => node.replicas(),
+            Changed::Replicas(ledgers) => ledgers.iter().filter_map(|ledger| replicas.get(*ledger)).collect(),
+            Changed::Anything => replicas.all(),
         }
     }
 }
@@ -35,7 +40,7 @@ impl Selection {
     /// The replicas that currently satisfy the condition.
     pub fn replicas(&mut self) -> Vec<ReplicaHandle> {
         if let Some(changed) = self.events.take() {
-            self.selected.retain(|ledger, _| matches!(&changed, Changed::Replicas(some) if !some.contains(ledger)));
+            self.selected.retain(|ledger, _| !changed.concerns(*ledger));
             let selected =
                 changed.replicas(&self.node).into_iter().filter(|replica| (self.condition)(&self.node, replica));
             self.selected.extend(selected.map(|replica| (replica.ledger, replica)));

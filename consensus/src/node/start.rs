@@ -25,7 +25,7 @@ use super::succession::Succession;
 use super::time::{self, Time};
 use super::waits::Waits;
 use super::{Node, Parts, disclosure, extract, hand_over, probes, reclaim, serving};
-use crate::events::EventSender;
+use crate::events::{Changed, EventSender};
 use crate::load::Load;
 use crate::peers::{Limits, Peers};
 use crate::raft::Group;
@@ -255,7 +255,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     let logs = (storage.journal.clone(), recovery.global, recovery.organisation);
     let groups = Groups::start(&network, &organisation, &dir, logs, metadata_log_bytes, &peers, &tasks).await?;
     groups.register(&services);
-    network.announce_changes(events.clone());
+    network.announce_changes();
     liveness.start(&work, &network, &replicas, &peers, &storage.journal, &load);
 
     let (stable, stable_out) = mpsc::unbounded_channel();
@@ -277,7 +277,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
         stable,
     };
     let placer = Arc::new(Placer::new(genesis, network.clone(), replicas.clone(), starter, work.clone()));
-    if let Err(error) = placer.clone().start_placed().await {
+    if let Err(error) = placer.clone().start_placed(Changed::Anything).await {
         // A read may have found damage that parity can repair. If a new archive has some too, the disk goes on failing.
         if !storage.archive.is_damaged() || storage.was_salvaged {
             return Err(error);

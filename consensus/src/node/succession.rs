@@ -10,9 +10,9 @@
 
 use super::admission;
 use super::network::Network;
-use super::placement::has_unstarted;
 use super::replicas::Replicas;
 use super::rules::Upgrades;
+use crate::events::Changed;
 use crate::peers::{Peers, Service};
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
@@ -62,37 +62,41 @@ impl Succession {
     }
 
     pub(super) async fn drive(self: Arc<Self>) {
-        let (mut changed, mut releases) = (self.network.changes(), self.peers.about_changed());
+        let (mut events, mut releases) = (self.network.events(), self.peers.about_changed());
         let mut told = (self.network.system().rules(), Vec::new());
-        let mut pause = FIRST_LOOK_AFTER;
+        let (mut changed, mut pause, mut has_new_release) = (events.next().await, FIRST_LOOK_AFTER, true);
         loop {
-            changed.borrow_and_update();
-            releases.borrow_and_update();
-            self.upgrades.report_rules(&self.peers, &mut told);
-            self.voted.lock().retain(|ledger, _| self.replicas.contains(*ledger));
-            self.admitted.lock().retain(|ledger, _| self.replicas.contains(*ledger));
-            // Check this before listing the replicas. Otherwise one that starts in between is missed by both.
-            let has_unstarted = has_unstarted(&self.network, &self.replicas);
             let system = self.network.system();
-            let unsettled = self.unsettled(&system);
-            let admits = unsettled.iter().filter(|replica| self.vote_on_origins(&system, replica)).count() > 0;
+            if std::mem::take(&mut has_new_release) || changed == Changed::Anything || system.rules() < Rules::NEWEST {
+                self.upgrades.report_rules(&self.peers, &mut told);
+            }
+            self.voted.lock().retain(|ledger, _| !changed.concerns(*ledger) || self.replicas.contains(*ledger));
+            self.admitted.lock().retain(|ledger, _| !changed.concerns(*ledger) || self.replicas.contains(*ledger));
+
             // Run these concurrently: each check is slow if a node is away.
-            let looks = unsettled.into_iter().map(|replica| self.vote(&system, replica));
-            let looks = stream::iter(looks).buffer_unordered(LOOKS_AT_A_TIME);
-            let under_way = looks.fold(admits || has_unstarted, |some, one| async move { some || one }).await;
+            let look = async |replica: ReplicaHandle| {
+                let (ledger, admits) = (replica.ledger, self.vote_on_origins(&system, &replica));
+                (self.vote(&system, replica).await || admits).then_some(ledger)
+            };
+            let looks = stream::iter(self.unsettled(&system, &changed)).map(look).buffer_unordered(LOOKS_AT_A_TIME);
+            let under_way: Vec<LedgerId> = looks.filter_map(std::future::ready).collect().await;
+
+            changed = Changed::default();
             tokio::select! {
-                _ = changed.changed() => pause = FIRST_LOOK_AFTER,
-                _ = releases.changed() => {}
-                () = tokio::time::sleep(pause), if under_way => pause = LOOK_EVERY.min(2 * pause),
+                next = events.next() => (changed, pause) = (next, FIRST_LOOK_AFTER),
+                _ = releases.changed() => has_new_release = true,
+                () = tokio::time::sleep(pause), if !under_way.is_empty() => pause = LOOK_EVERY.min(2 * pause),
                 () = tokio::time::sleep(LOOK_AT_RULES_EVERY), if system.rules() < Rules::NEWEST => {}
             }
+            // Only the system ledger's rules depend on the peers' releases, and on the time.
+            changed = changed.and(under_way).and([LedgerId::SYSTEM]);
         }
     }
 
-    /// The replicas of ledgers that may need a new epoch. If the roster has never changed, these are only the system
+    /// The changed replicas of ledgers that may need a new epoch. If the roster has never changed, these are only the system
     /// ledger, the moved ledgers and those on older rules.
-    fn unsettled(&self, system: &SystemState) -> Vec<ReplicaHandle> {
-        let all = self.replicas.all().into_iter().filter(|replica| !system.is_frozen(replica.ledger.topic));
+    fn unsettled(&self, system: &SystemState, changed: &Changed) -> Vec<ReplicaHandle> {
+        let all = changed.among(&self.replicas).into_iter().filter(|replica| !system.is_frozen(replica.ledger.topic));
         if system.roster().revision() > 0 {
             return all.collect();
         }

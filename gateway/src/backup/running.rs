@@ -130,7 +130,13 @@ impl Running<'_> {
     /// A takeover should know all that the network knows. Without a leader of the global ledger, the parties' copies must do.
     pub async fn catch_up(&self) {
         let (node, deadline) = (self.node, self.deadline());
-        let ledgers = Ledgers { org: node.org().clone(), node: node.id(), trades: false, consensus: node.clone(), opening: Default::default() };
+        let ledgers = Ledgers {
+            org: node.org().clone(),
+            node: node.id(),
+            trades: false,
+            consensus: node.clone(),
+            opening: Default::default(),
+        };
         let monitor = Monitor::new(ledgers, None, RestoreCatchUp::default(), Startup::default());
         while !monitor.has_joined() && Instant::now() < deadline || node.has_unstarted() {
             sleep(LOOK_EVERY).await;

@@ -90,6 +90,7 @@ impl GlobalLedger {
     /// Makes a written change visible, and notifies the watchers.
     pub(super) fn show(&self, change: Change, index: Option<Bytes>, rejected_elsewhere: u64) {
         let is_watched = !change.epochs.is_empty() || change.system.is_some();
+        let with_new_epochs: Vec<_> = change.epochs.iter().map(|epoch| epoch.ledger).collect();
         let mut memory = self.memory.write();
         memory.topics.extend(change.topics.into_iter().map(|known| (known.topic.id, known)));
         change.epochs.into_iter().for_each(|epoch| memory.know_epoch(epoch));
@@ -117,7 +118,7 @@ impl GlobalLedger {
         memory.rejected_elsewhere = rejected_elsewhere;
         drop(memory);
         if is_watched {
-            self.notify();
+            self.notify(Some(&with_new_epochs));
         }
     }
 

@@ -99,7 +99,8 @@ impl GlobalLedger {
         let mut stage = Stage::new(&self.archive);
         // A home still lists a published topic that the system ledger has deleted, and must not make it look private again.
         let system = memory.newest().clone();
-        for topic in home.topics().filter(|topic| !system.is_deleted(topic.id)) {
+        let before = memory.home.clone();
+        for topic in home.topics_since(&before).filter(|topic| !system.is_deleted(topic.id)) {
             let known = memory.home_topics.get(&topic.id);
             if known.is_none_or(|known| known.topic.partitions.len() != topic.partitions.len()) {
                 let mut known = KnownTopic { topic: (**topic).clone(), leaf_index: KnownTopic::AT_HOME };
@@ -112,6 +113,6 @@ impl GlobalLedger {
         memory.home = home;
         memory.renew_directory();
         drop(memory);
-        self.notify();
+        self.notify(Some(&[]));
     }
 }

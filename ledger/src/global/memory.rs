@@ -76,7 +76,7 @@ impl Memory {
 
     /// Follows a change of the system ledger or the home, and forgets the topics that it has deleted.
     pub fn renew_directory(&mut self) {
-        let mut system = self.newest().with_home(&self.home);
+        let mut system = self.newest().with_home_after(&self.home, &self.system);
         if let Some(roster) = self.standpoint.as_ref().and_then(|it| it.alone(self.newest().roster())) {
             system = system.alone(roster);
         }

@@ -87,7 +87,7 @@ use waybill_types::{
 };
 
 /// Called with the directory after each block of the system ledger and each change of the home, and after each reconfiguration of a ledger.
-pub type Watcher = Box<dyn Fn(&Arc<SystemState>) + Send + Sync>;
+pub type Watcher = Box<dyn Fn(&Arc<SystemState>, Option<&[LedgerId]>) + Send + Sync>;
 
 /// Why the global ledger cannot continue. Never caused by a bad command.
 #[derive(Debug, thiserror::Error)]
@@ -317,18 +317,18 @@ impl GlobalLedger {
     }
 
     /// Calls `watcher` with the current state, and then after each change, in order, on the thread that has
-    /// made it. It is also called when a ledger's replicas change ([`GlobalLedger::membership_of`]). It must return
-    /// quickly and must not call `subscribe`.
+    /// made it. It is also called when a ledger's replicas change ([`GlobalLedger::membership_of`]). It then gets those
+    /// ledgers, and `None` where anything besides the state may have changed. It must return quickly and must not call `subscribe`.
     pub fn subscribe(&self, watcher: Watcher) {
         let mut watchers = self.watchers.lock();
-        watcher(&self.system());
+        watcher(&self.system(), None);
         watchers.push(watcher);
     }
 
-    fn notify(&self) {
+    fn notify(&self, ledgers: Option<&[LedgerId]>) {
         let watchers = self.watchers.lock();
         let system = self.system();
-        watchers.iter().for_each(|watcher| watcher(&system));
+        watchers.iter().for_each(|watcher| watcher(&system, ledgers));
     }
 
     /// Whether we have another header than this one at its height.

@@ -56,14 +56,14 @@ impl GlobalLedger {
         memory.standpoint = Some(standpoint);
         memory.renew_directory();
         drop(memory);
-        self.notify();
+        self.notify(None);
     }
 
     /// Takes the organisation's own erasures from its ledger, and tells the watchers if they have changed.
     pub fn follow_own_erasures(&self, erasures: Arc<OwnErasures>) {
         if !erasures.is_empty() && !Arc::ptr_eq(&self.own_erasures(), &erasures) {
             self.memory.write().own_erasures = erasures;
-            self.notify();
+            self.notify(None);
         }
     }
 

@@ -259,7 +259,7 @@ fn watchers_see_each_change_once() {
     let global = open(&Archive::temporary(), &genesis);
     let (calls, topics) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(9)));
     let (counted, seen) = (calls.clone(), topics.clone());
-    global.subscribe(Box::new(move |system| {
+    global.subscribe(Box::new(move |system, _| {
         counted.fetch_add(1, Ordering::SeqCst);
         seen.store(system.topics().count(), Ordering::SeqCst);
     }));

@@ -7,6 +7,7 @@
 use super::home::{Home, Queued};
 use super::{Call, SystemState, Topic};
 use crate::roster::Roster;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use waybill_types::entry::{Policy, SystemChange};
 use waybill_types::{NodeId, OrgId, Rejection, TopicId};
@@ -18,11 +19,18 @@ pub(super) struct Local {
     ledger: Arc<SystemState>,
     /// The ledger's state after the queued changes.
     later: Arc<SystemState>,
+    /// The home's topics that the ledger does not know.
+    private: Vec<TopicId>,
 }
 
 impl SystemState {
     /// The directory of the organisation with this home. `self` is the system ledger's state.
     pub fn with_home(self: &Arc<Self>, home: &Arc<Home>) -> Arc<SystemState> {
+        self.with_home_after(home, self)
+    }
+
+    /// The same. A home keeps its published topics, and any earlier directory saves going over them.
+    pub(crate) fn with_home_after(self: &Arc<Self>, home: &Arc<Home>, earlier: &SystemState) -> Arc<SystemState> {
         let Some(owner) = home.owner() else { return self.clone() };
         let (mut directory, mut later) = ((**self).clone(), self.clone());
         for Queued { numbered, node, time_ms, .. } in self.unforwarded(home) {
@@ -35,13 +43,14 @@ impl SystemState {
             // The rules are listed as they will be, so that a queued one can be found and removed.
             directory.access = later.access.clone();
             directory.responses = later.responses.clone();
-            for (now, later) in self.topics().zip(later.topics()).filter(|(now, later)| !Arc::ptr_eq(now, later)) {
+            for (now, later) in
+                self.topics.differing(&later.topics).filter_map(|id| self.topic(id).zip(later.topic(id)))
+            {
                 Arc::make_mut(&mut directory.topics).replace(Arc::new(now.restricted_by(later)));
             }
         }
-        for (id, living) in
-            home.topics.by_id.iter().filter(|(id, _)| self.topic(**id).is_none() && !self.is_deleted(**id))
-        {
+        let private = self.private_topics(home, earlier.local.as_deref());
+        for (id, living) in private.iter().filter_map(|id| Some((id, home.topics.by_id.get(id)?))) {
             Arc::make_mut(&mut directory.topics).insert(living.clone());
             let moved = home.moves.of(*id);
             if !moved.is_empty() {
@@ -51,8 +60,27 @@ impl SystemState {
         if !home.modules.is_empty() {
             Arc::make_mut(&mut directory.modules).extend(&home.modules);
         }
-        directory.local = Some(Arc::new(Local { home: home.clone(), ledger: self.clone(), later }));
+        directory.local = Some(Arc::new(Local { home: home.clone(), ledger: self.clone(), later, private }));
         Arc::new(directory)
+    }
+
+    fn private_topics(&self, home: &Home, earlier: Option<&Local>) -> Vec<TopicId> {
+        // After a takeover the ledger may have lost a topic, or its deletion.
+        let candidates: BTreeSet<TopicId> = match earlier {
+            Some(Local { home: home_before, ledger, private, .. }) => {
+                let revived = ledger.topics.deleted.added_since(&self.topics.deleted).copied();
+                let changed = home.topics.differing(&home_before.topics).chain(self.topics.differing(&ledger.topics));
+                private.iter().copied().chain(changed).chain(revived).collect()
+            }
+            None => home.topics().map(|topic| topic.id).collect(),
+        };
+        let is_private = |id: &TopicId| home.topics.by_id.contains_key(id) && self.owner_of(*id).is_none();
+        candidates.into_iter().filter(is_private).collect()
+    }
+
+    /// The topics that only our organisation knows of.
+    pub fn topics_at_home(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.local.iter().flat_map(|local| &local.private).filter_map(|id| self.topic(*id))
     }
 
     /// This directory for an organisation that has been removed, with the roster that it [goes by](Roster::alone). No topic is

@@ -125,6 +125,11 @@ impl Home {
         self.topics.by_id.iter().map(|(_, living)| &living.topic)
     }
 
+    /// The topics that are new or have changed since an earlier home.
+    pub(crate) fn topics_since<'a>(&'a self, earlier: &'a Home) -> impl Iterator<Item = &'a Arc<Topic>> {
+        self.topics.differing(&earlier.topics).filter_map(|id| self.topics.by_id.get(&id)).map(|living| &living.topic)
+    }
+
     /// Whether a topic is being published, or has been.
     pub fn is_leaving(&self, topic: TopicId) -> bool {
         self.leaving.contains(&topic)

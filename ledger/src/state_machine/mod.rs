@@ -20,6 +20,7 @@ mod append_times;
 mod cards;
 mod custom;
 mod demands;
+mod differences;
 mod directory;
 mod epochs;
 mod erasures;

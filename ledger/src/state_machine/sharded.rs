@@ -92,6 +92,28 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         changed.flat_map(|(_, shard)| shard.map.keys()).filter(|key| !earlier.contains_key(*key))
     }
 
+    /// The keys that only one of two maps has, or whose values differ. Shards that they share are not searched.
+    pub fn differing<'a>(&'a self, other: &'a Self, is_same: impl Fn(&V, &V) -> bool) -> Vec<&'a K> {
+        let mut keys = Vec::new();
+        for number in 0..SHARDS {
+            let [ours, theirs] = [self, other].map(|it| it.shards.get(number).map(|shard| &shard.map));
+            if ours.zip(theirs).is_some_and(|(ours, theirs)| Arc::ptr_eq(ours, theirs)) {
+                continue;
+            }
+            let mut theirs = theirs.into_iter().flat_map(|map| map.iter()).peekable();
+            for (key, value) in ours.into_iter().flat_map(|map| map.iter()) {
+                while let Some((gone, _)) = theirs.next_if(|(other, _)| *other < key) {
+                    keys.push(gone);
+                }
+                if !theirs.next_if(|(other, _)| *other == key).is_some_and(|(_, other)| is_same(value, other)) {
+                    keys.push(key);
+                }
+            }
+            keys.extend(theirs.map(|(gone, _)| gone));
+        }
+        keys
+    }
+
     /// The shard for this key, which is marked as changed.
     pub fn shard_mut<Q: ShardKey + ?Sized>(&mut self, key: &Q) -> &mut BTreeMap<K, V>
     where

@@ -310,12 +310,15 @@ impl SystemState {
     /// An organisation's topic of this name. If it has created one at home and one on the system ledger at the same time, the first
     /// hides the second.
     pub fn topic_of(&self, owner: &OrgId, name: &str) -> Option<&Arc<Topic>> {
-        self.topics_named(name).filter(|topic| topic.owner == *owner).min_by_key(|topic| topic.created_height)
+        self.topics
+            .colliding_of(owner, name)
+            .filter(|topic| topic.name == name)
+            .min_by_key(|topic| topic.created_height)
     }
 
     /// An organisation's topic whose name collides with this one in Kafka's metrics, which turn `.` into `_`.
     pub fn colliding_topic(&self, owner: &OrgId, name: &str) -> Option<&Arc<Topic>> {
-        self.topics.colliding(name).find(|topic| topic.owner == *owner)
+        self.topics.colliding_of(owner, name).next()
     }
 
     /// The height of the system block since which an organisation has had access to another's topic, if it has access.
@@ -609,8 +612,11 @@ impl SystemState {
     }
 
     pub(super) fn check_name_is_free(&self, org: &OrgId, name: &str) -> Result<(), Rejection> {
-        let is_in_the_way = |topic: &&Arc<Topic>| !self.rules.names_belong_to_organisations() || topic.owner == *org;
-        match self.topics.colliding(name).find(is_in_the_way) {
+        let in_the_way = match self.rules.names_belong_to_organisations() {
+            true => self.colliding_topic(org, name),
+            false => self.topics.colliding(name).next(),
+        };
+        match in_the_way {
             Some(other) if other.name == name => Err(Rejection::TopicExists),
             Some(_) => Err(Rejection::Invalid),
             None => Ok(()),
@@ -820,8 +826,7 @@ impl SystemState {
             }
             SystemChange::AlterAccess(change) => {
                 let before = self.topics.clone();
-                let topic =
-                    |name: &str| before.colliding(name).find(|topic| topic.name == name && topic.owner == owner);
+                let topic = |name: &str| before.colliding_of(&owner, name).find(|topic| topic.name == name);
                 let changed = Arc::make_mut(&mut self.access).alter(&owner, change, call.height, topic);
                 drop(before);
                 let differing = changed.iter().flat_map(|topics| self.topics_matching(&owner, topics));
@@ -1082,7 +1087,7 @@ impl Codec for SystemState {
         }
         let mut known = Topics::default();
         for topic in topics {
-            if known.colliding(&topic.name).any(|other| other.owner == topic.owner) {
+            if known.colliding_of(&topic.owner, &topic.name).next().is_some() {
                 return Err(DecodeError::Invalid("two topics of one organisation have the same name"));
             }
             known.add(Arc::new(topic));

@@ -11,8 +11,8 @@ use waybill_types::{Codec, Digest, OrgId, TopicId};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Topics {
     pub by_id: Sharded<TopicId, Living>,
-    /// Derived: ids by [`collision_key`], ascending.
-    by_name: Sharded<String, Vec<TopicId>>,
+    /// Derived: owners and ids by [`collision_key`], ascending. A thousand suppliers may each have a topic of one name.
+    by_name: Sharded<String, Arc<Vec<(OrgId, TopicId)>>>,
     /// The ids of deleted topics, with their owners.
     pub deleted: Sharded<TopicId, OrgId>,
     /// Derived: running totals, so that checking a limit does not scan all topics.
@@ -39,8 +39,27 @@ pub(super) struct Totals {
 impl Topics {
     /// The topics whose names collide with this one in Kafka's metrics.
     pub fn colliding(&self, name: &str) -> impl Iterator<Item = &Arc<Topic>> {
-        let ids = self.by_name.get(&*collision_key(name)).into_iter().flatten();
-        ids.filter_map(|id| self.by_id.get(id)).map(|living| &living.topic)
+        self.listed(self.named_like(name))
+    }
+
+    /// Those of one owner.
+    pub fn colliding_of(&self, owner: &OrgId, name: &str) -> impl Iterator<Item = &Arc<Topic>> {
+        let all = self.named_like(name);
+        let from = &all[all.partition_point(|(other, _)| other < owner)..];
+        self.listed(&from[..from.iter().take_while(|(other, _)| other == owner).count()])
+    }
+
+    fn named_like(&self, name: &str) -> &[(OrgId, TopicId)] {
+        self.by_name.get(&*collision_key(name)).map_or(&[], |all| all)
+    }
+
+    fn listed<'a>(&'a self, list: &'a [(OrgId, TopicId)]) -> impl Iterator<Item = &'a Arc<Topic>> {
+        list.iter().filter_map(|(_, id)| self.by_id.get(id)).map(|living| &living.topic)
+    }
+
+    /// The topics that only one of two tables has, or that differ. That takes time for the shards that differ only.
+    pub fn differing<'a>(&'a self, other: &'a Topics) -> impl Iterator<Item = TopicId> + use<'a> {
+        self.by_id.differing(&other.by_id, |ours, theirs| ours.topic == theirs.topic).into_iter().copied()
     }
 
     pub fn add(&mut self, topic: Arc<Topic>) {
@@ -55,9 +74,10 @@ impl Topics {
         totals.partitions += topic.partitions.len();
         totals.bytes += bytes;
         let name = collision_key(&topic.name);
-        let ids = self.by_name.shard_mut(&*name).entry(name.into_owned()).or_default();
-        if let Err(place) = ids.binary_search(&topic.id) {
-            ids.insert(place, topic.id);
+        let ids = Arc::make_mut(self.by_name.shard_mut(&*name).entry(name.into_owned()).or_default());
+        let listed = (topic.owner.clone(), topic.id);
+        if let Err(place) = ids.binary_search(&listed) {
+            ids.insert(place, listed);
         }
         self.by_id.insert(topic.id, living);
     }
@@ -83,7 +103,7 @@ impl Topics {
         let name = collision_key(&topic.name);
         let named = self.by_name.shard_mut(&*name);
         if let Some(ids) = named.get_mut(&*name) {
-            ids.retain(|other| *other != id);
+            Arc::make_mut(ids).retain(|(_, other)| *other != id);
             if ids.is_empty() {
                 named.remove(&*name);
             }

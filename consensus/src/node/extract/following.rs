@@ -210,7 +210,7 @@ impl Follower {
         match failure {
             Failure::Listing(ExtractError::NewerRules(rules)) => {
                 self.network.note_newer_rules(*rules);
-                self.events.system_changed();
+                self.events.anything_changed();
             }
             Failure::Listing(ExtractError::Store(error)) => {
                 tracing::error!(%error, "the extract of the system ledger cannot be stored")

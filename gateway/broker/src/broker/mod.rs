@@ -232,7 +232,13 @@ impl Broker {
         }
         let (tasks, settings) = (consensus.tasks().group(), Arc::new(settings));
         let trades = has_connector || settings.connector.is_some();
-        let ledgers = Ledgers { org: identity.org.clone(), node: identity.node, trades, consensus: consensus.clone(), opening: Arc::default() };
+        let ledgers = Ledgers {
+            org: identity.org.clone(),
+            node: identity.node,
+            trades,
+            consensus: consensus.clone(),
+            opening: Arc::default(),
+        };
         let proposals = Proposals::open(ledgers.clone(), identity.clone(), &dir);
         let naming = Naming::new(ledgers.clone(), settings.plain_names.clone());
         let detection = Detection::new(&dir, settings.detector, naming.clone());

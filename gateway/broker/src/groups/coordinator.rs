@@ -96,12 +96,12 @@ pub struct SavedMember {
 /// know all topics.
 pub async fn forget_deleted_topics(node: Node) {
     let mut changes = node.system_changed();
-    let topics = || node.global().system().topics().map(|topic| topic.id).collect::<BTreeSet<_>>();
-    let mut known = topics();
+    let mut known = node.global().system();
     while changes.changed().await.is_ok() {
-        let now = topics();
-        for deleted in known.difference(&now).filter(|id| **id != events_topic::ID) {
-            let command = Command::ForgetTopic(*deleted).to_bytes();
+        let now = node.global().system();
+        let gone = now.topics_differing_from(&known).map(|topic| topic.id).filter(|id| now.topic(*id).is_none());
+        for deleted in gone.filter(|id| *id != events_topic::ID).collect::<Vec<_>>() {
+            let command = Command::ForgetTopic(deleted).to_bytes();
             if let Err(error) = node.write_organisation(command, ORGANISATION_TIMEOUT).await {
                 // They only waste space: topic ids are never reused, so no request finds them.
                 tracing::warn!(topic = %deleted, %error, "failed to delete the offsets of a deleted topic");

@@ -11,11 +11,13 @@ use crate::ledgers::Ledgers;
 use crate::newest::{self, PROGRESS_INTERVAL, STALL_MAX};
 use crate::participation;
 use futures_util::stream::{self, StreamExt};
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use waybill_consensus::node::Node;
+use waybill_types::network::Role;
 use waybill_types::{Height, LedgerId, NodeId};
 
 /// How long running peers take at most to reach a node that has started: they dial every two seconds.
@@ -80,7 +82,7 @@ pub(super) async fn follow(ledgers: &Ledgers, stage: &watch::Sender<Stage>) {
                 break returned;
             }
         };
-        let mut catching_up = pin!(catch_up(node, CONTACT_TIME));
+        let mut catching_up = pin!(catch_up_with(node, &returned));
         if timeout(TOLERATED, &mut catching_up).await.is_err() {
             if may_have_been_cut_off(&super::peers(node), &returned) {
                 stage.send_replace(Stage::CatchingUp);
@@ -117,6 +119,17 @@ fn online(node: &Node) -> Vec<NodeId> {
     node.contacts().into_iter().map(|contact| contact.node).collect()
 }
 
+/// Members that return can have more only of the ledgers that they order.
+async fn catch_up_with(node: &Node, returned: &[NodeId]) {
+    let (roster, system) = (node.roster(), node.global().system());
+    let orgs: BTreeSet<_> = returned.iter().filter_map(|peer| roster.owner(*peer)).collect();
+    if node.is_member() || orgs.iter().any(|org| roster.role(org) != Some(Role::Member)) {
+        return catch_up(node, CONTACT_TIME).await;
+    }
+    let theirs = system.topics().filter(|topic| orgs.contains(&topic.owner)).flat_map(|topic| topic.ledgers());
+    await_replicas(node, theirs.filter(|ledger| node.replica(*ledger).is_some()).collect(), CONTACT_TIME).await;
+}
+
 /// Waits until the global ledger is as far as the network's is now, and then each replica as far as its ledger.
 pub(super) async fn catch_up(node: &Node, leader_timeout: Duration) {
     // The organisation's ledger has the private topics, and restrictions that no other ledger may have yet.
@@ -126,8 +139,12 @@ pub(super) async fn catch_up(node: &Node, leader_timeout: Duration) {
     while is_current.is_some() && node.has_unstarted() && since.elapsed() < STALL_MAX {
         sleep(PROGRESS_INTERVAL).await;
     }
-    let asked = stream::iter(node.replicas().into_iter().map(|replica| replica.ledger).collect::<Vec<_>>());
-    let asked = asked.map(|ledger| async move { (ledger, newest::height(node, ledger, leader_timeout).await) });
+    await_replicas(node, node.replicas().into_iter().map(|replica| replica.ledger).collect(), leader_timeout).await;
+}
+
+async fn await_replicas(node: &Node, ledgers: Vec<LedgerId>, leader_timeout: Duration) {
+    let asked =
+        stream::iter(ledgers).map(|ledger| async move { (ledger, newest::height(node, ledger, leader_timeout).await) });
     let mut wanted: Vec<_> = asked.buffered(ASKED_AT_ONCE).collect().await;
     let (mut reminded_at, mut lacking) = (Instant::now(), (Height::MAX, Instant::now()));
     loop {

@@ -82,7 +82,7 @@ pub(super) async fn follow(quorums: &Arc<Quorums>, lagging: &Lagging) {
     let node = quorums.node();
     let mut activity = Activity::new(node);
     let mut unconfirmed = Unconfirmed { missed: BTreeMap::new(), lagging: lagging.clone() };
-    // The last certificate that was looked at. A change of the system ledger reports idle partitions as active.
+    // The last certificate that was looked at. A change of the system ledger can report idle partitions as active.
     let mut seen = BTreeMap::<LedgerId, Height>::new();
     loop {
         waybill_tasks::tick(INTERVAL).await;

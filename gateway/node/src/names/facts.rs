@@ -120,6 +120,10 @@ impl Names<'_> {
     }
 
     fn first_shared(&self, name: &str) -> Option<&Arc<Topic>> {
+        // Each of a hub's thousand suppliers may have a topic of this name.
+        if matches!(self.plain, PlainNames::Of(partners) if partners.is_empty()) {
+            return None;
+        }
         let partners = self.system.topics_named(name).filter(|topic| topic.owner != *self.org);
         let mut shared = partners.filter(|topic| self.plain.shows(&topic.owner) && self.is_shared(topic));
         let first = shared.next()?;

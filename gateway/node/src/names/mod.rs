@@ -25,6 +25,7 @@ pub(crate) use naming::alter;
 pub use naming::{Naming, QUOTED_MAX};
 pub use rules::{Use, is_own_state};
 
+use dashmap::DashMap;
 use facts::Found;
 use rules::{Meaning, Sharing, decide};
 use std::sync::Arc;
@@ -183,6 +184,29 @@ pub struct Names<'a> {
     org: &'a OrgId,
     plain: &'a PlainNames,
     now_ms: u64,
+    shown_ids: &'a ShownIds,
+}
+
+/// The topics of ids that clients were given in place of the real ones. It only saves a search, which a Fetch would make for each topic.
+#[derive(Default)]
+pub struct ShownIds(DashMap<TopicId, TopicId>);
+
+impl ShownIds {
+    /// Beyond this many it starts afresh, which also drops deleted topics.
+    const COUNT_MAX: usize = 200_000;
+
+    fn note(&self, shown: TopicId, real: TopicId) {
+        if shown != real && self.real(shown) != Some(real) {
+            if self.0.len() >= Self::COUNT_MAX {
+                self.0.clear();
+            }
+            self.0.insert(shown, real);
+        }
+    }
+
+    fn real(&self, shown: TopicId) -> Option<TopicId> {
+        self.0.get(&shown).map(|real| *real)
+    }
 }
 
 impl<'a> Names<'a> {
@@ -192,8 +216,9 @@ impl<'a> Names<'a> {
         organisation: &'a Organisation,
         (org, plain): (&'a OrgId, &'a PlainNames),
         now_ms: u64,
+        shown_ids: &'a ShownIds,
     ) -> Self {
-        Names { system, organisation, org, plain, now_ms }
+        Names { system, organisation, org, plain, now_ms, shown_ids }
     }
 
     /// Resolves a name, for anything but a write.
@@ -210,6 +235,7 @@ impl<'a> Names<'a> {
         }
         let known_as = self.known_as(&topic);
         let id = self.shown_id(&topic, &name, &known_as);
+        self.shown_ids.note(id, topic.id);
         Ok(NamedTopic { name, known_as, full_name: Some(qualified_name(&topic)), topic, id, by })
     }
 
@@ -362,9 +388,15 @@ impl<'a> Names<'a> {
         if id == events_topic::ID {
             return self.events();
         }
-        if let Some(topic) = self.system.topic(id) {
+        let among_all_names_of = |topic: &Arc<Topic>| {
             let given = || self.organisation.names_of(&partner_topic(topic));
-            return among_names_of(topic).or_else(|| given().iter().find_map(|name| with_id(name)));
+            among_names_of(topic).or_else(|| given().iter().find_map(|name| with_id(name)))
+        };
+        if let Some(topic) = self.system.topic(id) {
+            return among_all_names_of(topic);
+        }
+        if let Some(found) = self.shown_ids.real(id).and_then(|real| among_all_names_of(self.system.topic(real)?)) {
+            return Some(found);
         }
         let mut shared = self.system.topics().filter(|topic| topic.owner != *self.org && self.is_shared(topic));
         self.organisation.names().iter().find_map(|(name, _)| with_id(name)).or_else(|| shared.find_map(among_names_of))

@@ -1,7 +1,7 @@
 //! The names of an organisation on a running node: snapshots of them, and their bindings on its ledger.
 
 use super::rules::{Sharing, Use};
-use super::{NamedTopic, Names, PlainNames, UnresolvedName, events_topic, partner_topic};
+use super::{NamedTopic, Names, PlainNames, ShownIds, UnresolvedName, events_topic, partner_topic};
 use crate::ledgers::Ledgers;
 use crate::log_limiter::LogLimiter;
 use parking_lot::Mutex;
@@ -32,18 +32,25 @@ pub struct Naming {
     unbound_until: Arc<Mutex<Option<Instant>>>,
     /// Limits the reports of refused writes, by name.
     refused: Arc<LogLimiter<String>>,
+    shown_ids: Arc<ShownIds>,
 }
 
 impl Naming {
     /// The names on these ledgers.
     pub fn new(ledgers: Ledgers, plain: PlainNames) -> Self {
-        Naming { ledgers, plain: Arc::new(plain), unbound_until: Arc::default(), refused: Arc::default() }
+        Naming {
+            ledgers,
+            plain: Arc::new(plain),
+            unbound_until: Arc::default(),
+            refused: Arc::default(),
+            shown_ids: Arc::default(),
+        }
     }
 
     /// A snapshot of what topic names mean to this organisation's clients.
     pub fn names(&self) -> Names<'_> {
         let clients = (&self.ledgers.org, &*self.plain);
-        Names::new(self.ledgers.system(), self.ledgers.organisation(), clients, self.ledgers.now_ms())
+        Names::new(self.ledgers.system(), self.ledgers.organisation(), clients, self.ledgers.now_ms(), &self.shown_ids)
     }
 
     /// The setting `plain.names.of.partners`.

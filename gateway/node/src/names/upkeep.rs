@@ -5,7 +5,7 @@ use super::{Names, Naming, UnresolvedName, partner_topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use waybill_ledger::findings::{Check, Finding};
-use waybill_ledger::organisation::{BoundBy, PartnerTopic};
+use waybill_ledger::organisation::{BoundBy, NameTarget, PartnerTopic};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::PartnerOperation;
 
@@ -99,7 +99,14 @@ impl Names<'_> {
     /// The full names that do not lead to their owner's topic, each with its alert. A prefix of ours has one for all its names.
     pub(super) fn conflicts(&self) -> BTreeMap<String, Finding> {
         let mut conflicts = BTreeMap::new();
-        for topic in self.system.topics().filter(|topic| topic.owner != *self.org) {
+        // Only a name of ours that begins like a full name can hide one. Most hubs have none, and thousands of partners' topics.
+        let names = self.organisation.names();
+        let own = self.system.topics().filter(|topic| topic.owner == *self.org).map(|topic| &topic.name);
+        let reserved = names.iter().filter(|(_, target)| target.is_reserved_by(self.org)).map(|(name, _)| name);
+        let prefixes: BTreeSet<&str> = own.chain(reserved).filter_map(|name| Some(name.split_once('.')?.0)).collect();
+        for topic in
+            self.system.topics().filter(|topic| topic.owner != *self.org && prefixes.contains(topic.owner.as_str()))
+        {
             if !matches!(self.sharing(topic), Sharing::Shared { .. } | Sharing::Unaccepted)
                 || self.partners_topic(&topic.owner, &topic.name).is_none()
             {
@@ -117,7 +124,10 @@ impl Names<'_> {
             };
             conflicts.insert(key, self.finding(Check::NameHidden, &name, &full).with("remedy", remedy));
         }
-        for (name, _) in self.organisation.names().into_iter().filter(|(_, target)| target.topic().is_some()) {
+        let has_other_owner = |(name, target): &(String, NameTarget)| {
+            target.topic().zip(name.split_once('.')).is_some_and(|(bound, (prefix, _))| bound.owner.as_str() != prefix)
+        };
+        for (name, _) in names.into_iter().filter(has_other_owner) {
             if let Err(UnresolvedName::Suspended(bound)) = self.resolve(&name, Use::Describe) {
                 let finding = self.finding(Check::NameSuspended, &name, &bound);
                 let remedy = format!("`waybill access free {name}`; the other topic's full name is {bound}");

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_consensus::node::{Node, Selection};
+use waybill_consensus::node::{Changed, Node, Selection};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::state_machine::{Topic, described_by};
 use waybill_types::access::PartnerOperation;
@@ -27,9 +27,12 @@ const TURN: Duration = Duration::from_secs(3);
 
 /// Warns about shared topics that look like an application's internal state. They were shared before such topics were
 /// exempt, or by a rule for many topics. They stay shared until the owner revokes that.
-fn warn_of_shared_state(node: &Node, warned: &mut BTreeSet<(TopicId, OrgId)>) {
+fn warn_of_shared_state(node: &Node, changed: &Changed, warned: &mut BTreeSet<(TopicId, OrgId)>) {
     let system = node.global().system();
-    let shared = system.topics().filter(|topic| topic.owner == *node.org() && topic.grantees().next().is_some());
+    let shared = changed
+        .topics(&system)
+        .into_iter()
+        .filter(|topic| topic.owner == *node.org() && topic.grantees().next().is_some());
     let shared = shared.filter(|topic| described_by(&topic.name).is_none());
     for topic in shared.filter(|topic| is_own_state(&topic.name, &topic.policy.settings)) {
         let name = &topic.name;
@@ -49,10 +52,11 @@ pub async fn follow(node: Node) {
     let mut unsettled = Selection::new(&node, |node, replica| {
         own_topic(node, replica).is_some_and(|topic| topic.has_timed_access()) || if_behind(node, replica).is_some()
     });
-    let mut version = None;
+    let mut events = node.topic_events();
     loop {
-        if version.replace(*changes.borrow_and_update()) != version {
-            warn_of_shared_state(&node, &mut warned);
+        changes.borrow_and_update();
+        if let Some(changed) = events.take() {
+            warn_of_shared_state(&node, &changed, &mut warned);
         }
         let behind: Vec<_> = unsettled.replicas().iter().filter_map(|replica| if_behind(&node, replica)).collect();
         if behind.is_empty() {

@@ -29,10 +29,14 @@ const AT_ONCE: usize = 64;
 /// Runs until the node stops.
 pub async fn follow(ledgers: Ledgers) {
     let (mut changes, failures) = (ledgers.consensus.system_changed(), LogLimiter::default());
+    let (mut events, mut again) = (ledgers.consensus.topic_events(), Vec::new());
     loop {
         changes.borrow_and_update();
-        let system = ledgers.system();
-        let ours = system.topics().filter(|topic| topic.owner == ledgers.org && system.rules().know_owner_ordering());
+        let (changed, system) = (events.take().unwrap_or_default(), ledgers.system());
+        // A grant or an offer does not change a private topic, and may make it due.
+        let private = system.topics_at_home().map(|topic| LedgerId::new(topic.id, 0));
+        let due = changed.and(again).and(private).topics(&system);
+        let ours = due.into_iter().filter(|topic| topic.owner == ledgers.org && system.rules().know_owner_ordering());
         let ours = ours.filter(|topic| !system.is_frozen(topic.id));
         let is_unsettled = |topic: &&Arc<Topic>| {
             publishing::is_due(&system, topic)
@@ -41,6 +45,7 @@ pub async fn follow(ledgers: Ledgers) {
         let at_home = system.home().into_iter().flat_map(|home| home.topics());
         let deleted = at_home.filter(|topic| system.is_deleted(topic.id));
         let unsettled: Vec<Arc<Topic>> = ours.filter(is_unsettled).chain(deleted).cloned().collect();
+        again = unsettled.iter().map(|topic| LedgerId::new(topic.id, 0)).collect();
         let (is_settled, ledgers, failures) = (unsettled.is_empty(), &ledgers, &failures);
         let settled = stream::iter(unsettled).for_each_concurrent(AT_ONCE, |topic| async move {
             if is_our_turn(ledgers, &topic)

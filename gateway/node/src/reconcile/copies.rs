@@ -62,7 +62,7 @@ impl Work<'_> {
             });
             tokio::select! {
                 _ = wake.changed() => {}
-                _ = hurry.changed() => self.partition.copies.lock().lane.hurry(Instant::now()),
+                _ = hurry.changed(), if due_at.is_some() => self.partition.copies.lock().lane.hurry(Instant::now()),
                 () = sleep_until(due_at.unwrap_or_else(Instant::now)), if due_at.is_some() => tokio::task::yield_now().await,
             }
         }

@@ -162,6 +162,11 @@ impl Work<'_> {
             } else if cursor != noted {
                 due_at = due_at.into_iter().chain([note_at]).min();
             }
+            // A hub has thousands of partitions that lack nothing, and its partners come and go all day.
+            let lacks_any = self.partition.filling.lock().lanes.values().any(|lane| lane.start().is_some());
+            if !lacks_any {
+                hurry.mark_unchanged();
+            }
             let executed = async {
                 sleep_until(now + LOOK_EVERY).await;
                 progress.changed().await
@@ -172,7 +177,7 @@ impl Work<'_> {
                 }
                 executed = executed => if executed.is_err() { break },
                 _ = wake.changed() => {}
-                _ = hurry.changed() => self.partition.filling.lock().lanes.values_mut().for_each(|lane| lane.hurry(Instant::now())),
+                _ = hurry.changed(), if lacks_any => self.partition.filling.lock().lanes.values_mut().for_each(|lane| lane.hurry(Instant::now())),
                 () = sleep_until(due_at.unwrap_or(now)), if due_at.is_some() => tokio::task::yield_now().await,
             }
         }

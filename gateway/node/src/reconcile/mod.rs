@@ -263,6 +263,9 @@ impl Reconciler {
     fn wake_dropped(&self) {
         let partners = self.node.organisation().partners();
         let erased = self.node.global().own_erasures();
+        if partners.dropped.is_empty() && erased.is_empty() {
+            return;
+        }
         let partitions = self.partitions.lock();
         let dropped = partitions
             .values()

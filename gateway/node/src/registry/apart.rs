@@ -1,8 +1,8 @@
 //! Keeps our changes from showing hidden members to each other.
 
-use tokio::sync::MutexGuard;
 use crate::ledgers::Ledgers;
 use std::collections::BTreeMap;
+use tokio::sync::MutexGuard;
 use waybill_ledger::state_machine::{MEMBERS, SystemState};
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_types::access::{AlterAccess, Grant};
@@ -18,7 +18,10 @@ pub(super) fn check(ledgers: &Ledgers, change: &SystemChange) -> Result<(), Fail
 /// The same after the changes that this node has begun to queue. The next one waits until the guard is dropped.
 ///
 /// Of two that different nodes queue at once, the system ledger refuses the second, or does not take their topic.
-pub(super) async fn check_in_turn<'a>(ledgers: &'a Ledgers, change: &SystemChange) -> Result<Option<MutexGuard<'a, ()>>, Failure> {
+pub(super) async fn check_in_turn<'a>(
+    ledgers: &'a Ledgers,
+    change: &SystemChange,
+) -> Result<Option<MutexGuard<'a, ()>>, Failure> {
     if !ledgers.system().hides_members() || change.only_restricts() {
         return Ok(None);
     }

@@ -146,8 +146,13 @@ async fn keep_branches(case: Case<'_>, copy: &NodeCopy, branches: &[Branch]) -> 
             opened => Some(opened?),
         };
     }
-    let ledgers =
-        Ledgers { org: node.org().clone(), node: node.id(), trades: prepared.has_connector, consensus: node.clone(), opening: Default::default() };
+    let ledgers = Ledgers {
+        org: node.org().clone(),
+        node: node.id(),
+        trades: prepared.has_connector,
+        consensus: node.clone(),
+        opening: Default::default(),
+    };
     let store = Branches::open(ledgers, connector.clone(), &case.scratch());
     let kept = async {
         store.keep(branches).await?;

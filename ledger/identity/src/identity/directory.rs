@@ -283,7 +283,13 @@ impl Known {
         // There can be several issuers if one organisation lists another's CA as its own. That must not lock out the
         // other's nodes.
         let issued = |(org, authority)| Some((org, issued_by(&certificate, intermediates, authority, usage, now)?));
-        let issuers: BTreeMap<&OrgId, Validity> = self.authorities.iter().filter_map(issued).collect();
+        // Trying a thousand authorities is slow, and only one that the certificate names can admit it. See `node_name`.
+        let named = certificate.valid_dns_names().filter_map(|name| OrgId::new(name.split('.').nth(2)?).ok());
+        let named = named.collect::<BTreeSet<_>>().into_iter().filter_map(|org| self.authorities.get_key_value(&org));
+        let mut issuers: BTreeMap<&OrgId, Validity> = named.filter_map(issued).collect();
+        if issuers.is_empty() {
+            issuers = self.authorities.iter().filter_map(issued).collect();
+        }
         let (first, _) = issuers.first_key_value().ok_or(Refusal::UnknownIssuer)?;
         let nodes = || {
             let of_issuer = |listed: &&Listed| issuers.contains_key(&listed.agreed.org);

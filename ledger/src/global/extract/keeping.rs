@@ -145,7 +145,7 @@ impl GlobalLedger {
             self.forget_left_out(before, checked.state());
         }
         self.show_extract(extract, replayed)?;
-        self.notify();
+        self.notify(None);
         Ok(self.flush()?)
     }
 

@@ -4,7 +4,7 @@ use crate::global::GlobalLedger;
 use crate::receipt::fixture::{Chain, anchored, org};
 use std::sync::Arc;
 use waybill_storage::archive::Archive;
-use waybill_types::Codec;
+use waybill_types::{Codec, LedgerId, TopicId};
 
 fn core(system: &Chain) -> GlobalLedger {
     anchored(Archive::temporary(), &[system])
@@ -51,6 +51,17 @@ fn only_a_change_that_concerns_a_member_is_news_for_it() {
     let wanted = north().listing_wanted();
     let is_news = |name| core(&revoked(name)).has_news_for(&org(NORTH), &wanted).unwrap();
     assert_eq!([is_news(NORTH), is_news("south")], [true, false]);
+}
+
+#[test]
+fn a_grant_concerns_its_topic_a_new_member_none_and_a_vote_to_hide_all() {
+    let system = revoked(NORTH);
+    let after = |blocks: usize| core(&system).system_at(blocks as u64).unwrap();
+    let concerned = |block: usize| after(block).partitions_concerned_since(&after(block - 1)).map(Vec::from_iter);
+    let [north, south] = [21, 22].map(|id| Some(vec![LedgerId::new(TopicId([id; 16]), 0)]));
+    // The third vote; then for each member its join, its topic and its grant; and the revocation.
+    let expected = [None, Some(vec![]), north.clone(), north.clone(), Some(vec![]), south.clone(), south, north];
+    assert_eq!(Vec::from_iter((4..=11).map(concerned)), expected);
 }
 
 #[test]

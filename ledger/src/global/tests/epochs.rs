@@ -66,7 +66,7 @@ fn watchers_learn_of_a_reconfiguration_once() {
     let global = open(&Archive::temporary(), &genesis);
     let calls = Arc::new(AtomicUsize::new(0));
     let counted = calls.clone();
-    global.subscribe(Box::new(move |_| {
+    global.subscribe(Box::new(move |_, _| {
         counted.fetch_add(1, Ordering::SeqCst);
     }));
     apply(&global, 1, &whole(&system));

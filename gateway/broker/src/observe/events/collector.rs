@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
-use waybill_consensus::node::Changed;
 use waybill_consensus::replica::Progress;
 use waybill_ledger::organisation::events::{Append, EventCommand, EventLog};
 use waybill_ledger::state_machine::SystemState;
@@ -83,7 +82,7 @@ async fn collect(events: &Arc<Events>, started_ms: u64) -> Result<(), Refusal> {
                         due.push(replica.ledger);
                     }
                 }
-                if changed == Changed::Anything {
+                if changed.concerns(LedgerId::SYSTEM) {
                     due.push(LedgerId::SYSTEM);
                     due.later.extend(node.global().deleted_ledgers(settled.as_deref()));
                     if recent.0.elapsed() > DELETED_SETTLE {

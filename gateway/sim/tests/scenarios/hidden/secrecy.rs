@@ -1,7 +1,7 @@
 //! What a supplier can find out about its competitor.
 
 use super::{TOGETHER, exchange, hub, is_ignorant};
-use crate::common::{SEALED, assert_has, assert_lacks, refused, LAZY};
+use crate::common::{LAZY, SEALED, assert_has, assert_lacks, refused};
 use kafka_protocol::ResponseError;
 use waybill_sim::{Joining, scenario};
 
