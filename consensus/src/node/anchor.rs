@@ -90,8 +90,8 @@ impl Anchoring {
                 },
                 Ok(()) = changes.changed() => {
                     let before = std::mem::replace(&mut system, self.global.system());
-                    let at_home = system.home().into_iter().flat_map(|home| home.topics());
-                    let published = at_home.filter(|topic| before.is_at_home(topic.id) && !system.is_at_home(topic.id));
+                    let published = before.topics_at_home().filter(|topic| !system.is_at_home(topic.id));
+                    let published = published.map(|topic| system.topic(topic.id).unwrap_or(topic));
                     published.flat_map(|topic| topic.ledgers()).for_each(|ledger| self.note(&mut lagging, ledger));
                 }
                 () = tokio::time::sleep(next_look), if !lagging.is_empty() => {}

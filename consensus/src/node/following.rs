@@ -11,18 +11,34 @@ use waybill_types::{LedgerId, OrgId, TopicId};
 /// How the budgets of partitions are spent.
 #[derive(Debug, Default)]
 pub struct Following {
-    /// For each owner, the partitions that count and are followed.
-    pub counted: BTreeMap<OrgId, usize>,
+    /// For each owner that was looked at, the partitions that count and are followed.
+    counted: BTreeMap<OrgId, usize>,
     /// For each owner, the topics with dormant partitions, oldest first.
     pub excess: BTreeMap<OrgId, Vec<TopicId>>,
     dormant: BTreeSet<LedgerId>,
 }
 
 impl Following {
-    /// Older topics come first. One that does not fit whole leaves the room to later ones.
+    /// Looks only at the topics of owners that have more partitions in all than their budget. Most networks have none.
     pub(super) fn of(system: &SystemState, partners: &Partners, org: &OrgId) -> Self {
+        let large = system.partition_counts().filter(|(owner, count)| *count > partners.partitions_max(owner) as usize);
+        let large: BTreeSet<&OrgId> = large.map(|(owner, _)| owner).filter(|owner| *owner != org).collect();
+        if large.is_empty() {
+            return Following::default();
+        }
+        Following::among(system, partners, org, |owner| large.contains(owner))
+    }
+
+    /// For each owner, the partitions that count towards its budget at `org`, and are followed.
+    pub fn counted(system: &SystemState, partners: &Partners, org: &OrgId) -> BTreeMap<OrgId, usize> {
+        Following::among(system, partners, org, |owner| owner != org).counted
+    }
+
+    /// Older topics come first. One that does not fit whole leaves the room to later ones.
+    fn among(system: &SystemState, partners: &Partners, org: &OrgId, is_meant: impl Fn(&OrgId) -> bool) -> Self {
         let is_used = |topic: &Topic| partners.used.contains(&described_by(&topic.name).unwrap_or(topic.id));
-        let shared = system.topics().filter(|topic| topic.owner != *org && topic.parties().any(|party| party == org));
+        let shared =
+            system.topics().filter(|topic| is_meant(&topic.owner) && topic.parties().any(|party| party == org));
         let mut topics: Vec<_> = shared.filter(|topic| !is_used(topic)).collect();
         topics.sort_by_key(|topic| (topic.created_height, topic.id));
         let mut following = Following::default();

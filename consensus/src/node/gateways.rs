@@ -7,7 +7,7 @@
 use super::network::Network;
 use std::collections::BTreeSet;
 use waybill_ledger::state_machine::SystemState;
-use waybill_types::{LedgerId, Member, Membership, NodeId};
+use waybill_types::{LedgerId, Membership, NodeId};
 
 /// Our organisation's nodes that serve a ledger to clients, in order of preference: the one with a replica, then
 /// the others in an order that varies by partition.
@@ -31,8 +31,10 @@ pub(super) fn gateways(network: &Network, ledger: LedgerId, members: &Membership
 pub(super) fn learners(network: &Network, system: &SystemState, ledger: LedgerId) -> BTreeSet<NodeId> {
     let roster = network.roster();
     if ledger == LedgerId::SYSTEM {
-        let is_entitled = |member: &&Member| !system.hides_members() || roster.is_core(&member.org);
-        return roster.members().iter().filter(is_entitled).map(|member| member.node).collect();
+        return match system.hides_members() {
+            true => roster.core().flat_map(|org| roster.nodes_of(org)).map(|node| node.id).collect(),
+            false => roster.members().iter().map(|member| member.node).collect(),
+        };
     }
     let Some(topic) = system.topic(ledger.topic) else { return BTreeSet::new() };
     let keep_it = topic.parties().flat_map(|org| roster.nodes_of(org)).map(|node| node.id);

@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_ledger::epochs::may_follow_under;
+use waybill_ledger::roster::Roster;
 use waybill_ledger::state_machine::SystemState;
 use waybill_types::membership::quorum;
 use waybill_types::{
@@ -49,6 +50,8 @@ pub(super) struct Succession {
     voted: Mutex<BTreeMap<LedgerId, Reconfiguration>>,
     /// The same for admissions, each with its epoch: a new one forgets the votes.
     admitted: Mutex<BTreeMap<LedgerId, (Epoch, Admission)>>,
+    /// The roster and the epoch in which the system ledger last needed no admission. Finding that out goes over all nodes.
+    has_all_origins: Mutex<Option<(Arc<Roster>, Epoch)>>,
 }
 
 impl Succession {
@@ -58,7 +61,15 @@ impl Succession {
         upgrades: Arc<Upgrades>,
         peers: Peers,
     ) -> Arc<Self> {
-        Arc::new(Succession { network, replicas, upgrades, peers, voted: Mutex::default(), admitted: Mutex::default() })
+        Arc::new(Succession {
+            network,
+            replicas,
+            upgrades,
+            peers,
+            voted: Mutex::default(),
+            admitted: Mutex::default(),
+            has_all_origins: Mutex::default(),
+        })
     }
 
     pub(super) async fn drive(self: Arc<Self>) {
@@ -115,8 +126,19 @@ impl Succession {
     fn vote_on_origins(&self, system: &SystemState, replica: &ReplicaHandle) -> bool {
         let Some(rules) = replica.reader.rules() else { return true };
         let may_vote = replica.progress().borrow().member && rules.know_admissions();
-        let Some(wanted) = may_vote.then(|| admission::wanted(system, replica)).flatten() else { return false };
-        let (vote, mut admitted) = ((replica.membership().epoch, wanted), self.admitted.lock());
+        let (is_system, epoch) = (replica.ledger == LedgerId::SYSTEM, replica.membership().epoch);
+        let is_unchanged =
+            |(roster, then): &(Arc<Roster>, Epoch)| Arc::ptr_eq(roster, system.roster()) && *then == epoch;
+        if !may_vote || is_system && self.has_all_origins.lock().as_ref().is_some_and(is_unchanged) {
+            return false;
+        }
+        let Some(wanted) = admission::wanted(system, replica) else {
+            if is_system {
+                *self.has_all_origins.lock() = Some((system.roster().clone(), epoch));
+            }
+            return false;
+        };
+        let (vote, mut admitted) = ((epoch, wanted), self.admitted.lock());
         if admitted.get(&replica.ledger) != Some(&vote) && replica.submit(LedgerEntry::Admit(vote.1.clone())).is_ok() {
             admitted.insert(replica.ledger, vote);
         }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use waybill_broker::broker::Broker;
+use waybill_consensus::node::Following;
 use waybill_ledger::state_machine::described_by;
 use waybill_node::budgets;
 use waybill_node::ledgers::Ledgers;
@@ -62,6 +63,7 @@ impl Partner {
         let Ledgers { org, consensus: node, .. } = &broker.ledgers;
         let system = broker.ledgers.system();
         let following = node.following();
+        let counted = Following::counted(&node.global().system(), &node.organisation().partners(), org);
         let tally = broker.exchange.tally();
         let stored = tally.map(|tally| tally.totals());
         let waiting: BTreeMap<_, _> = unanswered(&broker.ledgers).into_iter().map(|it| (it.owner, it.topics)).collect();
@@ -84,7 +86,7 @@ impl Partner {
                 bytes: stored.as_ref().map(|stored| stored.get(other).copied().unwrap_or(0)),
                 bytes_limit: budgets::bytes_max(node, other),
                 full: tally.is_some_and(|tally| tally.room(other) == 0),
-                partitions: following.counted.get(other).copied().unwrap_or(0),
+                partitions: counted.get(other).copied().unwrap_or(0),
                 partitions_limit: node.organisation().partners().partitions_max(other),
                 replicas: replicas.get(other).copied().unwrap_or(0),
                 topics: named.chain(waiting).map(|(name, state)| (name, state.to_owned())).collect(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use waybill_consensus::node::Node;
 use waybill_ledger::genesis::{Agreement, is_same_change};
+use waybill_storage::files::{self, Readers};
 use waybill_tasks::blocking;
 use waybill_types::OrgId;
 
@@ -61,18 +62,18 @@ impl Current {
 
     /// Adds each change to a genesis file, until the node stops.
     pub async fn follow(self: Arc<Self>, file: PathBuf) {
-        let (mut changes, mut written) = (self.node.system_changed(), None::<Arc<Agreement>>);
+        let (mut changes, mut written) = (self.node.system_changed(), None::<Written>);
         loop {
             changes.borrow_and_update();
             let followed = match self.agreement().await {
-                Ok(current) if written.as_ref().is_none_or(|written| !Arc::ptr_eq(written, &current)) => {
-                    let (file, written) = (file.clone(), written.clone());
-                    blocking(move || update(&file, written.as_deref(), &current).map(|()| current)).await
+                Ok(current) if written.as_ref().is_none_or(|written| !Arc::ptr_eq(&written.agreement, &current)) => {
+                    let (file, before) = (file.clone(), written.take());
+                    blocking(move || update(&file, before, current).map(Some)).await
                 }
-                unchanged_or_failed => unchanged_or_failed,
+                unchanged_or_failed => unchanged_or_failed.map(|_| written.take()),
             };
             match followed {
-                Ok(current) => written = Some(current),
+                Ok(current) => written = current,
                 Err(error) => {
                     tracing::warn!(file = %file.display(), error, "the genesis file does not follow the network");
                     tokio::time::sleep(RETRY_AFTER).await;
@@ -86,12 +87,26 @@ impl Current {
     }
 }
 
-/// Keeps a change that an operator is collecting signatures for in the file, as `waybill network sync` does.
-fn update(file: &Path, written: Option<&Agreement>, current: &Agreement) -> Result<(), String> {
+/// What the file has been brought up to.
+struct Written {
+    agreement: Arc<Agreement>,
+    /// The file's text, if it has nothing else. That is a megabyte with a thousand members.
+    text: String,
+}
+
+fn update(file: &Path, before: Option<Written>, agreement: Arc<Agreement>) -> Result<Written, String> {
+    let text = agreement.to_json();
     // Usually nobody has touched the file, and its signatures need not all be verified again.
-    if written.is_some_and(|written| std::fs::read_to_string(file).is_ok_and(|text| text == written.to_json())) {
-        return current.save(file).map_err(|error| error.to_string());
+    if before.is_some_and(|before| std::fs::read(file).is_ok_and(|found| found == before.text.as_bytes())) {
+        files::replace(file, text.as_bytes(), Readers::All).map_err(|error| error.to_string())?;
+    } else {
+        merge(file, &agreement)?;
     }
+    Ok(Written { agreement, text })
+}
+
+/// Keeps a change that an operator is collecting signatures for in the file, as `waybill network sync` does.
+fn merge(file: &Path, current: &Agreement) -> Result<(), String> {
     let mut found = Agreement::load(file).map_err(|error| error.to_string())?;
     let same = found.changes().iter().zip(current.changes()).take_while(|(left, right)| is_same_change(left, right));
     if same.count() == current.changes().len() {

@@ -125,9 +125,14 @@ impl Home {
         self.topics.by_id.iter().map(|(_, living)| &living.topic)
     }
 
+    /// One of those.
+    pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
+        self.topics.by_id.get(&id).map(|living| &living.topic)
+    }
+
     /// The topics that are new or have changed since an earlier home.
     pub(crate) fn topics_since<'a>(&'a self, earlier: &'a Home) -> impl Iterator<Item = &'a Arc<Topic>> {
-        self.topics.differing(&earlier.topics).filter_map(|id| self.topics.by_id.get(&id)).map(|living| &living.topic)
+        self.topics.differing(&earlier.topics).filter_map(|id| self.topic(id))
     }
 
     /// Whether a topic is being published, or has been.

@@ -268,6 +268,11 @@ impl SystemState {
         self.topics.by_id.iter().map(|(_, living)| &living.topic)
     }
 
+    /// How many partitions each organisation's topics have.
+    pub fn partition_counts(&self) -> impl Iterator<Item = (&OrgId, usize)> {
+        self.topics.totals.iter().map(|(owner, totals)| (owner, totals.partitions))
+    }
+
     /// The topic with this id.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics.by_id.get(&id).map(|living| &living.topic)

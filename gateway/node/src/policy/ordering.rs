@@ -12,7 +12,7 @@ use futures_util::stream::{self, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
-use waybill_consensus::node::Node;
+use waybill_consensus::node::{Changed, Node};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::placement::{BFT_FACTOR_MIN, OWN_FACTOR_MAX};
 use waybill_ledger::state_machine::{Orderer, Ordering, SystemState, Topic};
@@ -35,15 +35,23 @@ pub async fn follow(ledgers: Ledgers) {
         let (changed, system) = (events.take().unwrap_or_default(), ledgers.system());
         // A grant or an offer does not change a private topic, and may make it due.
         let private = system.topics_at_home().map(|topic| LedgerId::new(topic.id, 0));
-        let due = changed.and(again).and(private).topics(&system);
-        let ours = due.into_iter().filter(|topic| topic.owner == ledgers.org && system.rules().know_owner_ordering());
+        let changed = changed.and(again).and(private);
+        let ours = changed
+            .topics(&system)
+            .into_iter()
+            .filter(|topic| topic.owner == ledgers.org && system.rules().know_owner_ordering());
         let ours = ours.filter(|topic| !system.is_frozen(topic.id));
         let is_unsettled = |topic: &&Arc<Topic>| {
             publishing::is_due(&system, topic)
                 || topic.ledgers().any(|it| misplaced(&ledgers, &system, topic, it).is_some())
         };
-        let at_home = system.home().into_iter().flat_map(|home| home.topics());
-        let deleted = at_home.filter(|topic| system.is_deleted(topic.id));
+        let at_home: Vec<_> = match (system.home(), &changed) {
+            (Some(home), Changed::Replicas(ledgers)) => {
+                ledgers.iter().filter(|it| it.partition == 0).filter_map(|it| home.topic(it.topic)).collect()
+            }
+            (home, _) => home.into_iter().flat_map(|home| home.topics()).collect(),
+        };
+        let deleted = at_home.into_iter().filter(|topic| system.is_deleted(topic.id));
         let unsettled: Vec<Arc<Topic>> = ours.filter(is_unsettled).chain(deleted).cloned().collect();
         again = unsettled.iter().map(|topic| LedgerId::new(topic.id, 0)).collect();
         let (is_settled, ledgers, failures) = (unsettled.is_empty(), &ledgers, &failures);

@@ -35,11 +35,17 @@ enum Step {
 /// Runs until the node stops.
 pub async fn follow(ledgers: Ledgers) {
     let (mut changes, failures) = (ledgers.consensus.system_changed(), LogLimiter::default());
+    let (mut events, mut with_schemas) = (ledgers.consensus.topic_events(), Vec::new());
     loop {
         changes.borrow_and_update();
-        let system = ledgers.system();
-        let ours = system.topics().filter(|topic| topic.owner == ledgers.org && system.rules().know_schemas());
-        let due: Vec<_> = ours.filter_map(|topic| Some((topic.clone(), next_step(&system, topic)?))).collect();
+        let (changed, system) = (events.take().unwrap_or_default(), ledgers.system());
+        // A topic and its schema topic depend on each other, so both are looked at after every change.
+        let mut ours = changed.and(with_schemas).topics(&system);
+        ours.retain(|topic| topic.owner == ledgers.org && system.rules().know_schemas());
+        ours.retain(|topic| described_by(&topic.name).is_some() || registry_in(&topic.policy.settings).is_some());
+        with_schemas = ours.iter().map(|topic| LedgerId::new(topic.id, 0)).collect();
+        let due: Vec<_> =
+            ours.into_iter().filter_map(|topic| Some((topic.clone(), next_step(&system, topic)?))).collect();
         let (is_settled, ledgers, failures) = (due.is_empty(), &ledgers, &failures);
         let settled = stream::iter(due).for_each_concurrent(AT_ONCE, |(topic, step)| async move {
             if ledgers.consensus.looks_after(LedgerId::new(topic.id, 0))

@@ -44,6 +44,8 @@ fn an_organisation_gets_another_root() {
         sim.offline("network sign change.json --root globex.root --hand-over");
         sim.submit("acme", "");
         sim.copy("next.root", "globex.root");
+        // The others may have cut globex off before it has heard of the change.
+        std::fs::copy("change.json", "globex/genesis.json").expect("the new genesis file");
         sim.reload("globex");
         sim.goes_on();
         assert_eq!(sim.waybill("acme", "org card").matches("earlier root").count(), 1);
