@@ -399,11 +399,19 @@ impl Roster {
         }
         self.roles.follow(&change.part, role);
         let before = self.parts.insert(org.clone(), Arc::new(change.part.clone()));
+        let is_new_member = before.is_none() && self.roles.of(org) != Role::Core;
         self.former.note(org, before.filter(|_| change.part.nodes.is_empty()));
         if self.is_alone() {
             self.since_removal.push(Arc::new(change.part.clone()));
         }
-        self.derive();
+        if !is_new_member {
+            return self.derive();
+        }
+        // A start replays every join, so one must not go over all organisations.
+        for member in change.part.nodes.iter().map(NodeEntry::member) {
+            self.owners.insert(member.node, member.org.clone());
+            self.members.insert(self.members.partition_point(|other| other.node < member.node), member);
+        }
     }
 
     /// The root key that verifies an organisation's signature. It is the key that the network knows, even if the
@@ -428,7 +436,10 @@ impl Roster {
             return invalid(format!("{org} is not in the network, and would bring no node"));
         }
         let is_full = match rules.fit_large_networks() {
-            true => self.part(org).is_none() && self.parts().count() >= organisations_max(rules),
+            true => {
+                let is_near = self.parts.len() >= organisations_max(rules);
+                is_near && self.part(org).is_none() && self.parts().count() >= organisations_max(rules)
+            }
             false => !self.has_known(org) && self.parts.len() >= organisations_max(rules),
         };
         if is_full {
@@ -445,7 +456,7 @@ impl Roster {
         if !nodes.is_sorted_by(|left, right| left.id < right.id) {
             return invalid(format!("the nodes of {org} are repeated or not in ascending order"));
         }
-        let owned = self.owners.values().filter(|owner| *owner == org).count();
+        let owned = if self.has_known(org) { self.owners.values().filter(|owner| *owner == org).count() } else { 0 };
         let new = nodes.iter().filter(|node| !self.owners.contains_key(&node.id)).count();
         if owned + new > NODES_EVER_PER_ORGANISATION_MAX {
             return invalid(format!("{org} has had too many nodes"));

@@ -53,6 +53,9 @@ impl<'round> Cluster<'round> {
         if plan.has_member {
             organisations.set_role("globex", "member", &["globex", "acme", "notary"]);
         }
+        for voter in plan.witnesses().iter().filter(|_| plan.hides_members) {
+            organisations.waybill(&["network", "hide-members", "--node", &organisations.http(voter)]);
+        }
         cluster
     }
 

@@ -48,7 +48,10 @@ struct Report {
 impl Report {
     fn run(&mut self, seed: u64, orderings: Orderings) {
         let plan = Plan::new(seed, orderings);
-        println!("round {seed}: {:?}{}", plan.sites, if plan.has_member { ", and globex is a member" } else { "" });
+        println!(
+            "round {seed}: {:?}, globex a member: {}, hidden: {}",
+            plan.sites, plan.has_member, plan.hides_members
+        );
         let (organisations, mut findings) = (cluster::found(&plan), Vec::new());
         let round = catch_unwind(AssertUnwindSafe(|| {
             let (mut cluster, started) = (Cluster::start(&plan, &organisations), Instant::now());

@@ -97,6 +97,8 @@ pub struct Plan {
     pub successors: Vec<(&'static str, &'static str, &'static str)>,
     /// Whether globex is a member. A third witness then makes the core four.
     pub has_member: bool,
+    /// Whether the core then hides its members, so that globex has only an extract of the system ledger.
+    pub hides_members: bool,
     /// Whether backups are made and restored with their commands, and not by hand.
     pub uses_backup_commands: bool,
 }
@@ -158,7 +160,8 @@ impl Plan {
         let may_use_newest_rules = orderings != Orderings::Network;
         let has_member = may_use_newest_rules && seed % 3 == 1;
         let uses_backup_commands = may_use_newest_rules && !seed.is_multiple_of(3);
-        Plan { seed, sites, topics, faults, successors, has_member, uses_backup_commands }
+        let hides_members = has_member && seed % 2 == 1;
+        Plan { seed, sites, topics, faults, successors, has_member, hides_members, uses_backup_commands }
     }
 
     /// The organisations that do not trade, each with one node.

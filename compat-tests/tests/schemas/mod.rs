@@ -1,6 +1,7 @@
 //! Schemas travel with records: from Apicurio at the sender to the registry API of the reader's gateway.
 
 mod deserialisers;
+mod hidden;
 mod topics;
 
 use serde_json::{Value, json};

@@ -144,9 +144,12 @@ impl AdminCommand for FeedCommand {
                 feeds::expect(ledgers, topic.id, expects).await?;
             }
             let expects = feeds::expecting(ledgers, topic.id).map(|it| format!("something {}", it.expectation));
-            let header = if feeds::has_sender_header(ledgers, topic.id) { "get" } else { "do not get" };
-            let expects = expects.as_deref().unwrap_or("nothing");
-            Ok(format!("{} expects {expects}, and its consumers {header} the header {SENDER_HEADER}", self.topic))
+            let header = match (feeds::has_sender_header(ledgers, topic.id), self.sender_header) {
+                (true, _) => format!(", and its consumers get the header {SENDER_HEADER}"),
+                (false, Some(_)) => format!(", and its consumers do not get the header {SENDER_HEADER}"),
+                (false, None) => String::new(),
+            };
+            Ok(format!("{} expects {}{header}", self.topic, expects.as_deref().unwrap_or("nothing")))
         })
     }
 }

@@ -28,6 +28,8 @@ pub struct Profile {
     pub partner: Partner,
     /// `core`, `member` or `voter`. `None` if it has left.
     pub role: Option<String>,
+    /// Whether it is our organisation that has left. All others then count as removed.
+    pub we_have_left: bool,
     /// That of its root, in hexadecimal. `None` if it has left.
     pub root_fingerprint: Option<String>,
     /// What it says of itself.
@@ -110,6 +112,11 @@ struct Relation<'a> {
 }
 
 impl Profile {
+    /// Its role, or why it has none.
+    pub fn standing(&self) -> &str {
+        self.role.as_deref().unwrap_or(if self.we_have_left { "in a network that we have left" } else { "removed" })
+    }
+
     /// `None` unless the network has or had this other organisation. It may read the disk.
     pub(crate) fn of(
         broker: &Broker,
@@ -125,6 +132,7 @@ impl Profile {
         let (waits_for_us, waits_for_it) = relation.waiting(&partner);
         Some(Profile {
             role: roster.role(them).map(|role| role.to_string()),
+            we_have_left: roster.is_alone(),
             root_fingerprint: roster.part(them).map(|part| part.org.root_key.fingerprint().0.to_string()),
             card: system.card(them).map(|signed| Stated::from(&signed.card)),
             connected,
@@ -254,10 +262,14 @@ impl Relation<'_> {
                 || topic.partitions.iter().flatten().any(|node| system.org_of(*node) == Some(them))
                 || system.roster().is_core(them) && topic.visibility() == Visibility::Network
         };
+        let is_with_both = |topic: &&Topic| [us, them].iter().all(|org| topic.parties().any(|party| party == *org));
+        let joint = self.topics().filter(|topic| topic.owner != *us && topic.owner != *them).filter(is_with_both);
+        let joint: Vec<_> = joint.map(|topic| format!("{}.{}", topic.owner, topic.name)).collect();
+        let joint = (!joint.is_empty()).then(|| format!("what we send and receive in: {}", some_of(joint)));
         let others = system.roster().organisations().filter(|org| ![us, them].contains(org));
         let others: BTreeSet<_> =
             others.filter(|org| system.shows_organisation(them, org)).map(OrgId::to_string).collect();
-        vec![
+        let all = [
             "our name, card, nodes, addresses and public keys".into(),
             format!("the records of: {}", names(&|topic| topic.grants(them, Read, self.now_ms))),
             format!("who has sent and received how much, and when, in: {}", names(&has_ledger)),
@@ -266,6 +278,7 @@ impl Relation<'_> {
                 true => "no other organisation that we know".into(),
                 false => format!("these other organisations: {}", some_of(others.into_iter().collect())),
             },
-        ]
+        ];
+        all.into_iter().chain(joint).collect()
     }
 }

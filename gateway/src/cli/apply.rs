@@ -34,6 +34,9 @@ pub(super) struct Arguments {
 
 pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments) -> Result<(), CliError> {
     let wanted = file.as_deref().map(read).transpose()?;
+    if let Some(file) = file.filter(|_| prune && !dry_run && wanted.as_ref().is_some_and(Wanted::is_empty)) {
+        return Err(CliError::file(&file, "it has no entries, so --prune would take everything away: is it whole?"));
+    }
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let current: Current = runtime.block_on(get_json(&address, Declaration::PATH))?;
     let Some(wanted) = wanted else {
@@ -52,13 +55,15 @@ pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments) -> Re
         runtime.block_on(carry_out(&plan, &address, &node))
     };
 
+    plan.refused.iter().for_each(|line| complain(&format!("NOT DONE, {line}")));
     plan.waiting.iter().for_each(|line| remark(line));
     if plan.unpruned > 0 {
         remark(&format!("{} thing(s) are not in the file, and stay: --prune --dry-run lists them.", plan.unpruned));
     }
-    match (plan.count(), failed) {
+    let failed = failed + plan.refused.len();
+    match (plan.count() + plan.refused.len(), failed) {
         (0, _) => remark("Nothing needs to change now."),
-        (count, _) if dry_run => remark(&format!("{count} change(s) would be made. Nothing was changed.")),
+        (count, 0) if dry_run => remark(&format!("{count} change(s) would be made. Nothing was changed.")),
         (count, 0) => remark(&format!("{count} change(s) were made.")),
         (count, _) => {
             return Err(CliError::Incomplete(format!(

@@ -103,7 +103,7 @@ fn report(profile: &Profile) -> String {
         (Some(time), false) => format!("last seen at {time}"),
         (None, false) => "never seen by this node".to_owned(),
     };
-    let mut out = format!("{name}: {}, {seen}\n", profile.role.as_deref().unwrap_or("removed"));
+    let mut out = format!("{name}: {}, {seen}\n", profile.standing());
     let card = profile.card.as_ref().map_or("none".to_owned(), ToString::to_string);
     let root = profile.root_fingerprint.clone().unwrap_or("-".into());
     let facts = [

@@ -1,9 +1,9 @@
 //! Fuzzes a hidden member's question about the system ledger, and the answer. The first byte says which.
 
 use super::{DATABASE_MEMORY_BYTES, with_archive};
-use crate::global::extract::fixture::{NORTH, answer, attest, check, follow, hub, north_reads, revoked};
 use crate::global::{GlobalLedger, ListingWanted};
 use crate::receipt::fixture::{Chain, anchored, org};
+use crate::receipt::hub_fixture::{NORTH, answer, attest, check, follow, hub, north_reads, revoked};
 use std::sync::{Arc, LazyLock};
 use waybill_types::Codec;
 use waybill_types::fuzzing::{Target, canonical};

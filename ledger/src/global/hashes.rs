@@ -64,6 +64,17 @@ impl Tiles for StoredTiles<'_> {
             let taken = found.len().min((end - at) as usize);
             out.extend_from_slice(&found[..taken]);
             at += taken as u64;
+
+            // A block with one entry has a row of one hash, and a search for each of 128 is most of a proof's cost.
+            if at < end {
+                let [first, last] = [at, end - 1].map(|index| Key::Hashes(self.ledger, tile.level, index));
+                for row in self.stage.unshadowed::<Vec<Digest>>(&first, &last) {
+                    let Some((_, row)) = Some(row?).filter(|(first, _)| *first == at) else { break };
+                    let taken = row.len().min((end - at) as usize);
+                    out.extend_from_slice(&row[..taken]);
+                    at += taken as u64;
+                }
+            }
         }
         Ok(())
     }

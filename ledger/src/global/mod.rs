@@ -30,7 +30,7 @@ mod deletions;
 mod deliveries;
 mod epochs;
 mod equivocations;
-pub(crate) mod extract;
+mod extract;
 mod feed;
 mod hashes;
 pub(crate) mod keys;

@@ -72,6 +72,15 @@ impl<'a> Stage<'a> {
         numbered(staged.into_iter().chain(stored).min_by_key(|(key, _)| *key))
     }
 
+    /// The rows in `first..=last` as [`stored`] gives them. None while any row is staged, which could shadow them.
+    pub(super) fn unshadowed<T: Codec>(
+        &self,
+        first: &Key<'_>,
+        last: &Key<'_>,
+    ) -> impl Iterator<Item = Result<(u64, T), StoreError>> + use<'a, T> {
+        self.rows.is_empty().then(|| stored(self.archive, first, last)).into_iter().flatten()
+    }
+
     /// All stored rows whose keys start with this byte.
     pub(super) fn rows<T: Codec>(&self, kind: u8) -> Result<Vec<T>, StoreError> {
         self.each(kind).collect()

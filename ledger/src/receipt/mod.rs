@@ -133,5 +133,8 @@ pub(crate) mod content_fixture;
 #[cfg_attr(not(test), allow(dead_code, clippy::unwrap_used))]
 #[doc(hidden)]
 pub mod fixture;
+#[cfg(any(test, feature = "fuzzing"))]
+#[allow(clippy::unwrap_used)]
+pub(crate) mod hub_fixture;
 #[cfg(test)]
 mod tests;

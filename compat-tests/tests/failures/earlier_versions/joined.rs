@@ -7,7 +7,7 @@ use waybill_compat_tests::companies::Machine;
 use waybill_compat_tests::fixture::joined::{Companies, Known, reads, send};
 use waybill_compat_tests::librdkafka::topics;
 use waybill_compat_tests::wait::{LIMIT, eventually};
-use waybill_compat_tests::{alerts, fixture, http, release, turn, wire};
+use waybill_compat_tests::{alerts, disk, fixture, http, release, turn, wire};
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
@@ -28,6 +28,31 @@ fn what_release_0_3_has_stored_is_all_there() {
     companies.start();
     known.expect_all(&companies);
     go_on(&companies, &["later"]);
+}
+
+#[test]
+fn a_network_of_release_0_3_hides_its_members_after_the_upgrade() {
+    let _turn = turn::take();
+    let (mut companies, known) = unpack();
+    upgrade(&mut companies);
+    let decided = companies.acme.says("network hide-members");
+    assert!(decided.contains("hides its members") && decided.contains("globex, initech"), "{decided}");
+
+    let mut hooli = Machine::default();
+    hooli.variables.clone_from(&companies.initech.variables);
+    hooli.says(&format!("join {} {}", companies.acme.invite("hooli"), hooli.flags(false)));
+    hooli.start();
+    companies.acme.trade(("hooli", &hooli), "turbines");
+    companies.kill();
+    companies.start();
+    known.expect_all(&companies);
+    known.expect_receipts(&companies);
+    go_on(&companies, &["later"]);
+
+    let found =
+        |machine: &Machine, words: [&str; 2]| disk::found(&machine.path(""), &words.map(|it| it.as_bytes().to_vec()));
+    assert_eq!(found(&companies.globex, ["hooli", "turbines"]), [].into());
+    assert_eq!(found(&hooli, ["globex", "initech"]), [].into());
 }
 
 #[test]

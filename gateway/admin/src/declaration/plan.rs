@@ -60,6 +60,8 @@ pub struct Plan {
     pub stages: [Vec<Step>; 5],
     /// What cannot be done yet, in words.
     pub waiting: Vec<String>,
+    /// What the file says and cannot be made true as it is, in words.
+    pub refused: Vec<String>,
     /// How many things are not in the file, and would go with pruning.
     pub unpruned: usize,
 }
@@ -114,9 +116,11 @@ impl Planner<'_> {
     fn partners(&mut self) {
         let (wanted, current, now) = (self.wanted, self.current, self.now.partners.clone());
         for org in wanted.partners.keys().filter(|org| !current.in_network.contains(org.as_str())) {
-            let reason = if org.as_str() == current.organisation {
-                "is this organisation itself: take it out of the file".to_owned()
-            } else if current.invited.contains(org.as_str()) {
+            if org.as_str() == current.organisation {
+                self.plan.refused.push(format!("{org} is this organisation itself: take it out of the file"));
+                continue;
+            }
+            let reason = if current.invited.contains(org.as_str()) {
                 format!("has not joined yet, so its grants wait. If its code is lost: waybill invite {org}")
             } else if current.removed.contains(org.as_str()) {
                 format!("has been removed: take it out of the file, or run `waybill invite {org}`")
@@ -175,8 +179,12 @@ impl Planner<'_> {
             let before = self.now.grants.get(grant).copied();
             let step = Hex(Grant { until_ms: *until_ms, ..grant.clone() });
             match before {
-                Some(before) if has_ended => {
-                    self.prune(REMOVALS, Step::Revoke(Hex(Grant { until_ms: before, ..grant.clone() })))
+                Some(before) if has_ended && self.prunes => {
+                    self.add(REMOVALS, Step::Revoke(Hex(Grant { until_ms: before, ..grant.clone() })));
+                }
+                Some(before) if has_ended && before.is_none_or(|until_ms| until_ms > self.current.now_ms) => {
+                    let reason = "has ended by the file, and is still in force: only --prune revokes";
+                    self.plan.refused.push(format!("\"{}\" {reason}", describe(grant)));
                 }
                 _ if has_ended || before == Some(*until_ms) => {}
                 _ if !grant.allow => self.add(DENIALS, Step::Grant(step)),
@@ -219,6 +227,9 @@ impl Planner<'_> {
                 (None, None) => {}
                 (expects, sender_header) if exists => self.add(FEEDS, step(topic, expects, sender_header)),
                 _ if wanted.partners.keys().any(is_awaited) => {}
+                _ if topic.split_once('.').is_some_and(|(owner, _)| !self.current.in_network.contains(owner)) => {
+                    self.plan.refused.push(format!("feed {topic} is neither a topic of ours, nor a known partner's"));
+                }
                 _ => self
                     .plan
                     .waiting
@@ -261,6 +272,8 @@ impl fmt::Display for Step {
             Step::CreateTopic(topic) => format!("create topic {}", topic.name),
             Step::AddPartitions(topic, count) => format!("grow topic {topic} to {count} partitions"),
             Step::Configure(topic, setting, value) => format!("set {setting}={value} on topic {topic}"),
+            Step::Grant(Hex(grant)) if !grant.allow => format!("deny: {}", describe(grant)),
+            Step::Revoke(Hex(grant)) if !grant.allow => format!("lift the denial: {}", describe(grant)),
             Step::Grant(Hex(grant)) => format!("grant: {}", describe(grant)),
             Step::Revoke(Hex(grant)) => format!("revoke: {}", describe(grant)),
             Step::Budget(PartnerCommand::Limit { partner, bytes, partitions, reset: false }) => {

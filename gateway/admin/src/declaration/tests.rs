@@ -66,9 +66,35 @@ fn a_denial_comes_before_its_grant_and_goes_after_it() {
         json!([{ "topics": "lab-*", "access": "read" }, { "topics": "lab-x", "access": "read", "deny": true }]);
     let with = file(json!({ "partner": [{ "name": "globex", "grant": grants }] }));
     let added = steps(&with, &having(Declaration::default()), false).0;
-    assert_eq!(added, ["grant: globex must not read lab-x", "grant: globex may read lab-*"]);
+    assert_eq!(added, ["deny: globex must not read lab-x", "grant: globex may read lab-*"]);
     let removed = steps(&Declaration::default(), &having(with), true).0;
-    assert_eq!(removed, ["revoke: globex may read lab-*", "revoke: globex must not read lab-x"]);
+    assert_eq!(removed, ["revoke: globex may read lab-*", "lift the denial: globex must not read lab-x"]);
+}
+
+#[test]
+fn a_prefix_must_not_cover_what_is_meant_for_another_partner() {
+    let with = |prefix: &str| {
+        let template = json!({ "grant": [{ "topics": prefix, "access": "read" }] });
+        let partners = ["globex", "globex-eu"].map(|name| json!({ "name": name, "kind": "supplier" }));
+        Wanted::of(&file(json!({ "template": { "supplier": template }, "partner": partners }))).map(drop)
+    };
+    for prefix in ["{partner}*", "{partner}-*", "to-{partner}*"] {
+        assert!(with(prefix).unwrap_err().to_string().contains("which is meant for globex-eu"), "{prefix}");
+    }
+    assert_eq!(["{partner}_*", "prices-*", "to-{partner}"].map(with), [Ok(()), Ok(()), Ok(())]);
+}
+
+#[test]
+fn an_end_in_the_past_is_refused_without_pruning() {
+    let until = |until: Value| {
+        let grant = json!({ "topics": "orders", "access": "read", "until": until });
+        file(json!({ "partner": [{ "name": "globex", "grant": [grant] }] }))
+    };
+    let (ended, current) = (until(json!("2000-01-01")), having(until(json!("2100-01-01"))));
+    let (kept, plan) = steps(&ended, &current, false);
+    assert_eq!((kept.len(), plan.refused.len()), (0, 1));
+    assert!(steps(&ended, &current, true).0[0].starts_with("revoke: globex may read orders"));
+    assert_eq!(steps(&ended, &having(ended.clone()), false).1.refused.len(), 0);
 }
 
 #[test]

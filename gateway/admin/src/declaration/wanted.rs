@@ -30,6 +30,8 @@ pub struct Wanted {
     pub(super) feeds: BTreeMap<String, (Expectation, bool)>,
     pub(super) acls: BTreeSet<Acl>,
     pub(super) quotas: BTreeMap<(QuotaEntity, QuotaKey), u64>,
+    /// The topics and prefixes that have a partner's name filled in, each with that partner.
+    named_after: BTreeSet<(String, OrgId)>,
 }
 
 /// A mistake in a file, with the part of it in which it is.
@@ -41,6 +43,11 @@ pub struct DeclarationError {
 }
 
 impl Wanted {
+    /// Whether the file says nothing at all.
+    pub fn is_empty(&self) -> bool {
+        *self == Wanted::default()
+    }
+
     /// Fills in and checks a file.
     pub fn of(file: &Declaration) -> Result<Self, DeclarationError> {
         let at = |place: String| move |what| DeclarationError { place, what };
@@ -61,7 +68,27 @@ impl Wanted {
             let place = format!("partner {}: ", partner.name.clone().unwrap_or_else(|| format!("number {number}")));
             wanted.add_partner(file, partner).map_err(at(place))?;
         }
+        wanted.check_prefixes().map_err(at(String::new()))?;
         Ok(wanted)
+    }
+
+    /// `{partner}*` for globex would also grant it what is meant for globex-eu. The ledger notices only once both have joined.
+    fn check_prefixes(&self) -> Result<(), String> {
+        let is_own = |text: &String, org: &OrgId| self.named_after.contains(&(text.clone(), org.clone()));
+        for grant in self.grants.keys().filter(|grant| grant.allow) {
+            let (TopicPattern::Prefixed(prefix), Some(partner)) = (&grant.topics, &grant.partner) else { continue };
+            let from = (prefix.clone(), partner.clone());
+            let mut covered = self.named_after.range(from..).take_while(|(text, _)| text.starts_with(prefix));
+            if is_own(prefix, partner)
+                && let Some((text, other)) = covered.find(|(text, other)| other != partner && !is_own(text, partner))
+            {
+                return Err(format!(
+                    "the grant of {prefix}* to {partner} also covers {text}, which is meant for {other}: end the prefix with a \
+                     character that no partner's name has, as in \"{PLACEHOLDER}_*\", or name each topic"
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn add_partner(&mut self, file: &Declaration, partner: &Declaration) -> Result<(), String> {
@@ -86,6 +113,10 @@ impl Wanted {
             let bytes = bytes.as_deref().map(|text| size("budget", text)).transpose()?;
             *limit = Limit { bytes: bytes.or(limit.bytes), partitions: partitions.or(limit.partitions) };
         }
+        let names = part.topic.iter().map(|entry| &entry.name).chain(part.grant.iter().map(|entry| &entry.topics));
+        let filled =
+            names.filter(|name| name.contains(PLACEHOLDER)).map(|it| it.replace(PLACEHOLDER, partner.as_str()));
+        self.named_after.extend(filled.map(|name| (name.trim_end_matches('*').to_owned(), partner.clone())));
         self.add(part, Some(partner))
     }
 
@@ -139,7 +170,7 @@ impl Wanted {
         let (topic, expectation) = (fill(&topic), Expectation { every, by, from, zone, days, holidays });
         // A full name may be longer than a topic's own.
         topic.split('.').filter(|part| !part.is_empty()).try_for_each(|part| topic_name(part.to_owned()).map(drop))?;
-        if expectation != Expectation::default() {
+        if expectation != Expectation::default() || !sender_header {
             expectation.schedule().map_err(|error| format!("feed {topic}: {error}"))?;
         }
         once(&mut self.feeds, topic.clone(), (expectation, sender_header), format_args!("feed {topic}"))

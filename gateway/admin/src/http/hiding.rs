@@ -12,6 +12,7 @@ use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_ledger::state_machine::SystemState;
 use waybill_node::ledgers::Ledgers;
+use waybill_node::names::PlainNames;
 use waybill_node::registry;
 use waybill_protocol::error::Failure;
 use waybill_types::entry::SystemChange;
@@ -77,7 +78,13 @@ impl AdminCommand for Hiding {
                 return Err(HidingError::Configured);
             }
             vote(&broker.ledgers, !self.withdraw).await?;
-            Ok(describe(&broker.ledgers.system()))
+            let mut told = describe(&broker.ledgers.system());
+            // Changing that by itself would take names away from running consumers.
+            if !self.withdraw && *broker.naming.plain_names() == PlainNames::Unset {
+                told += "One partner's topic is listed here under its plain name, so a consumer with a pattern such as .*\\.invoices \
+                         would miss it. Set plain.names.of.partners = [] in node.toml to list all under their full names.\n";
+            }
+            Ok(told)
         })
     }
 }

@@ -9,7 +9,9 @@ use waybill_tasks::spawn_blocking;
 
 pub(super) async fn partner(call: Call) -> Reply {
     let (broker, name) = (private(&call)?.port.broker.clone(), call.parameter(0).unwrap_or_default().to_owned());
-    let unknown = format!("there is no other organisation {name:?} in the network: see `waybill partner list`");
+    let unknown = format!(
+        "there is no other organisation {name:?} in the network: see `waybill partner list`, and `waybill status` for invitations"
+    );
     let found = spawn_blocking("http-request", move || Profile::of(&broker, &name, &|_| true, &|_| true)).await?;
     json(&found.ok_or_else(|| Refused::not_found(unknown))?)
 }

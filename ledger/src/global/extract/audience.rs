@@ -176,7 +176,8 @@ impl Audience {
                 let grants = self.grants.entry(author.clone()).or_default();
                 for grant in change.removed.iter().chain(&change.added) {
                     grants.entry(grant.topics.clone()).or_default().push((index, grant.partner.clone()));
-                    addressees.extend(&grant.partner);
+                    // A denial may name a competitor's topic, and matters only with a topic that the member has.
+                    addressees.extend(grant.partner.iter().filter(|_| grant.allow));
                 }
             }
             SystemChange::Respond(respond) => {

@@ -15,9 +15,6 @@
 
 mod audience;
 mod checking;
-#[cfg(any(test, feature = "fuzzing"))]
-#[allow(clippy::unwrap_used)]
-pub(crate) mod fixture;
 mod keeping;
 mod serving;
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Unavailable> {
     let body = html! {
         (facts([
             ("Card", text(profile.card.as_ref().map_or("none".to_owned(), ToString::to_string))),
-            ("Role", text(profile.role.as_deref().unwrap_or("removed"))),
+            ("Role", text(profile.standing())),
             ("Last seen", seen),
             ("Its grants", text(grants)),
             ("Stored here", text(stored)),

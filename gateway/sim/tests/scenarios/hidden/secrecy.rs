@@ -22,6 +22,10 @@ fn a_supplier_finds_nothing_of_its_competitor() {
             "acme",
             "hold place initech --topic turbine-orders --pause pulls --reason suspected-double-billing",
         );
+        let denial =
+            r#"partner = [{ name = "globex", grant = [{ topics = "turbine-*", access = "read", deny = true }] }]"#;
+        std::fs::write("denial.toml", denial).expect("a file");
+        sim.waybill("acme", "apply denial.toml");
         sim.erase("initech", "turbine-invoices", 0);
         sim.kill_and_restart(&["acme", "globex"]);
         sim.back_up("globex");

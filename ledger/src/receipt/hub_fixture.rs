@@ -1,8 +1,7 @@
 //! A core of four that hides its members north and south, for tests and fuzzing.
 
-use super::{CheckedListing, ExtractError, Listing};
 use crate::genesis::Genesis;
-use crate::global::GlobalLedger;
+use crate::global::{CheckedListing, ExtractError, GlobalLedger, Listing};
 use crate::receipt::fixture::{Chain, START_MS, member, org, root, rooted, sign, sign_as_root};
 use crate::state_machine::SystemState;
 use bytes::Bytes;
