@@ -5,9 +5,8 @@
 //! limited number wait for their first block at a time. Every node starts them in the same order, so the same ones are
 //! in progress everywhere.
 //!
-//! A replica that has never voted is *retired* when its partition is [dormant](super::following) or dropped, and a hidden member's
-//! of the system ledger: it stops learning,
-//! moves its blocks to the archive, and ends. It can start again from there.
+//! A replica that has never voted is *retired* when its partition is [dormant](super::following) or dropped, and so is a
+//! hidden member's replica of the system ledger: it stops learning, moves its blocks to the archive, and ends. It can start again from there.
 
 use super::NodeError;
 use super::following::Following;
@@ -144,8 +143,8 @@ impl Placer {
         }
     }
 
-    /// Starts every replica of a changed topic that is placed here and does not run yet. After a panic, which is reported, those that are
-    /// left show in [`has_unstarted`].
+    /// Starts every replica of a changed topic that is placed here and does not run yet. After a panic, which is reported,
+    /// those that are left show in [`has_unstarted`].
     pub(super) async fn start_placed(self: Arc<Self>, changed: Changed) -> Result<(), NodeError> {
         let started = spawn_blocking("placement", move || {
             let system = self.network.system();
@@ -193,6 +192,8 @@ impl Placer {
         self.replicas.add(replica.clone(), tasks);
         // One that was made in between has not found the replica.
         erase_own();
+        // Nor has an announcement, and a learner may have asked for blocks just before there were any.
+        replica.inbox.anchored(0);
         // Blocks that were stable before the restart may not be in the global ledger yet.
         let _ = self.starter.stable.send(ledger);
         Ok(Some(replica))

@@ -25,6 +25,10 @@ impl SystemState {
         }
 
         let mut ledgers: BTreeSet<_> = self.topics_differing_from(earlier).flat_map(|topic| topic.ledgers()).collect();
+        // A topic says who has not accepted it. Whether they were asked by name, and have declined, is kept elsewhere.
+        if !Arc::ptr_eq(&self.responses, &earlier.responses) || !Arc::ptr_eq(&self.access, &earlier.access) {
+            ledgers.extend(self.topics().filter(|it| !it.unaccepted.is_empty()).flat_map(|topic| topic.ledgers()));
+        }
         if self.moves != earlier.moves {
             let moved = self.moves().chain(earlier.moves()).map(|(ledger, _)| ledger);
             ledgers.extend(moved.filter(|ledger| self.wanted(*ledger) != earlier.wanted(*ledger)));

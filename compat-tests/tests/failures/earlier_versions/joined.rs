@@ -42,7 +42,9 @@ fn a_network_of_release_0_3_hides_its_members_after_the_upgrade() {
     hooli.variables.clone_from(&companies.initech.variables);
     hooli.says(&format!("join {} {}", companies.acme.invite("hooli"), hooli.flags(false)));
     hooli.start();
-    companies.acme.trade(("hooli", &hooli), "turbines");
+    companies.acme.says("access grant hooli turbines");
+    send(&companies.acme, "turbines", "first");
+    reads(&hooli, "turbines", &["first"]);
     companies.kill();
     companies.start();
     known.expect_all(&companies);

@@ -23,7 +23,7 @@ const IN_STORIES: [&str; 3] = ["/v1/backup", "/v1/network", "/v1/takeovers"];
 /// The fields of a card, before its root and signature.
 const UNSIGNED_CARD: &str = "0000000461636d6500000000000000010000000141000000014200000000";
 /// These succeed, and disturb no other test.
-const HARMLESS: [&str; 2] = ["/v1/backed-up", "/v1/recovery"];
+const HARMLESS: [&str; 3] = ["/v1/backed-up", "/v1/hidden-members", "/v1/recovery"];
 
 #[test]
 fn every_command_leaves_its_line() {
@@ -61,6 +61,9 @@ fn every_command_leaves_its_line() {
         ("/v1/restored", json!({}), ("node", "confirm-restore")),
         ("/v1/member-limits", json!({"member": "nobody", "measure": "partitions", "limit": 1}), ("network", "limit")),
         ("/v1/cards", json!({"card": format!("{UNSIGNED_CARD}{}", "00".repeat(96))}), ("network", "card")),
+        ("/v1/feeds", json!({"topic": TOPIC, "sender_header": true}), ("topic", "feed")),
+        ("/v1/declaration", json!({"feed": {"topic": TOPIC, "sender_header": false}}), ("topic", "feed")),
+        ("/v1/hidden-members", json!({"withdraw": true}), ("network", "hide-members")),
         ("/v1/rules", json!(987), ("rules", "leave-out")),
         ("/v1/invitations", json!({"withdraw": {"organisation": "nobody"}}), ("invitation", "withdraw")),
         ("/v1/proposals", json!({"decline": {"id": "00".repeat(32)}}), ("network", "decline")),
