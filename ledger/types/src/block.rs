@@ -236,11 +236,11 @@ mod tests {
 
     #[test]
     fn rejections_keep_their_numbers() {
-        for number in 1..=28 {
+        for number in 1..=29 {
             assert_eq!(Rejection::from_repr(number).map(|rejection| rejection as u16), Some(number));
         }
         assert_eq!(Rejection::from_repr(0), None);
-        assert_eq!(Rejection::from_repr(29), None);
+        assert_eq!(Rejection::from_repr(30), None);
     }
 
     #[test]
