@@ -80,7 +80,7 @@ pub use history::{History, Statement};
 pub use oversight::{Diverged, Obstacle, Plan};
 pub use presence::Siblings;
 pub use rules::{LeaveOutError, MEMBERS_AWAITED_DAYS, NodeStatus, RulesStatus};
-pub use selection::Selection;
+pub use selection::{Movements, Selection};
 pub use services::Services;
 pub use small_file::SmallFile;
 pub use start::{METADATA_LOG_BYTES, NodeError, NodeParts};

@@ -161,7 +161,7 @@ impl Keyring {
     fn is_authorised(&self, change: &NetworkChange, signed: &Digest) -> bool {
         let has_signed = |org: &OrgId, root: &PublicKey| {
             let consent = change.consents.iter().find(|(signer, _)| signer == org);
-            consent.is_some_and(|(_, signature)| root.verifies(&signed.0, signature))
+            consent.is_some_and(|(_, signature)| crate::signatures::verify(root, &signed.0, signature))
         };
         let is_approved = || {
             let all = self.core.len();

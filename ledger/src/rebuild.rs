@@ -105,7 +105,11 @@ fn replay(archive: &Archive, partition: &mut Partition, reader: &Reader) -> Resu
     let ledger = reader.ledger();
     let up_to =
         |height: Height| Key::Replay(ledger, 0).encode()..Key::Replay(ledger, height.saturating_add(1)).encode();
-    for row in archive.range(up_to(Height::MAX)) {
+    let mut rows = archive.range(up_to(Height::MAX)).peekable();
+    if rows.peek().is_none() {
+        return Ok(());
+    }
+    for row in rows {
         let (key, row) = row?;
         let row = Bytes::copy_from_slice(&row);
         let height = keys::trailing_number(&key).unwrap_or(0);

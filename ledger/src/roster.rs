@@ -167,7 +167,7 @@ impl Roster {
 
     /// Whether an organisation is in the core.
     pub fn is_core(&self, org: &OrgId) -> bool {
-        self.role(org) == Some(Role::Core)
+        self.core.binary_search(org).is_ok()
     }
 
     /// Whether an organisation is in the network, and outside the core.
@@ -340,7 +340,7 @@ impl Roster {
         let signed = self.to_sign(change);
         let valid = |(org, signature): &(OrgId, _)| {
             let root = self.root_of(org, change);
-            root.is_some_and(|root| root.verifies(&signed.0, signature))
+            root.is_some_and(|root| crate::signatures::verify(&root, &signed.0, signature))
         };
         if !change.consents.iter().all(valid) {
             return invalid("a signature is not that of its organisation's root");
@@ -533,7 +533,7 @@ impl Roster {
         if self.revision > 0 {
             self.approved.encode(out);
             self.own.iter().map(|(org, count)| (org.clone(), *count)).collect::<Vec<_>>().encode(out);
-            self.parts.values().map(|part| part.as_ref().clone()).collect::<Vec<OrganisationNodes>>().encode(out);
+            self.parts.values().cloned().collect::<Vec<_>>().encode(out);
             self.owners.iter().map(|(node, org)| (*node, org.clone())).collect::<Vec<_>>().encode(out);
             self.generations.encode(out);
         }

@@ -177,7 +177,7 @@ impl Network {
 
     /// Whether we keep a close watch on a node: it is our own, or both are in the core. Other links must cost next to nothing when idle.
     pub(super) fn watches(&self, roster: &Roster, other: &Member) -> bool {
-        other.org == *self.org() || !roster.is_member(&other.org) && !roster.is_member(self.org())
+        other.org == *self.org() || roster.is_core(&other.org) && !roster.is_member(self.org())
     }
 
     pub(super) fn global(&self) -> &Arc<GlobalLedger> {

@@ -112,7 +112,7 @@ impl Liveness {
     }
 
     async fn ping(self: Arc<Self>, network: Arc<Network>, replicas: Arc<Replicas>, peers: Peers) {
-        let (mut were_silent, mut interval) = (Vec::new(), INTERVAL);
+        let (mut were_silent, mut interval) = (BTreeSet::new(), INTERVAL);
         // For each link that is not watched: how many pings it has had, and when the next is due.
         let mut rare = BTreeMap::<NodeId, (u32, u64)>::new();
         loop {
@@ -125,7 +125,7 @@ impl Liveness {
             let connected: BTreeSet<NodeId> = peers.connected().into_iter().collect();
             let nodes = others.iter().map(|other| other.node);
             nodes.clone().filter(|peer| !connected.contains(peer)).for_each(|peer| failure_detector.expect(peer, now));
-            let silent: Vec<_> = nodes.filter(|peer| failure_detector.is_silent(*peer, now)).collect();
+            let silent: BTreeSet<_> = nodes.filter(|peer| failure_detector.is_silent(*peer, now)).collect();
             drop(failure_detector);
             rare.retain(|peer, _| connected.contains(peer));
             interval = UNWATCHED_INTERVAL;
@@ -150,8 +150,13 @@ impl Liveness {
                     }
                 }
             }
-            if silent.iter().any(|peer| !were_silent.contains(peer)) {
-                replicas.for_each(|replica| replica.inbox.peer_fell_silent());
+            let fallen: Vec<NodeId> = silent.difference(&were_silent).copied().collect();
+            if !fallen.is_empty() {
+                replicas.for_each(|replica| {
+                    if replica.membership().members.iter().any(|member| fallen.binary_search(&member.node).is_ok()) {
+                        replica.inbox.peer_fell_silent();
+                    }
+                });
             }
             were_silent = silent;
         }

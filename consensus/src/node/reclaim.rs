@@ -3,6 +3,7 @@
 //! Its producers wait least when it is the primary. The other replicas agree after a pause that doubles with each view that it gets, so
 //! a faulty owner gains little. It does not ask while it would [hand the view over](super::hand_over) again.
 
+use super::Movements;
 use super::replicas::Replicas;
 use super::services::Services;
 use crate::load::{Load, milliseconds};
@@ -45,29 +46,34 @@ struct Due {
 
 impl Reclaimer {
     pub(super) async fn drive(self) {
-        let mut due = HashMap::new();
+        let (mut due, mut movements) = (HashMap::new(), Movements::of(&self.replicas));
+        let mut led_by_others = Vec::<(ReplicaHandle, View)>::new();
         loop {
             waybill_tasks::tick(LOOK_EVERY).await;
-            self.look(&mut due);
+            let moved = movements.take(led_by_others.iter().map(|(replica, _)| replica.ledger));
+            led_by_others =
+                moved.into_values().flatten().filter_map(|replica| self.if_led_by_another(replica)).collect();
+            self.look(&led_by_others, &mut due);
         }
     }
 
+    /// The replica with its view, if that is another node's and could be ours.
+    fn if_led_by_another(&self, replica: ReplicaHandle) -> Option<(ReplicaHandle, View)> {
+        let Progress { view, member, primary, behind, halted, .. } = *replica.progress.borrow();
+        let is_wanted = view > 0 && member && !(primary || behind || halted) && may_reclaim(&replica, self.peers.me());
+        is_wanted.then_some((replica, view))
+    }
+
     /// A ledger stays in `due` only while we are fit to lead it, so the first pause is also the time for which we have been.
-    fn look(&self, due: &mut HashMap<LedgerId, Due>) {
-        let (mut before, mut led_by_others) = (std::mem::take(due), Vec::new());
+    fn look(&self, led_by_others: &[(ReplicaHandle, View)], due: &mut HashMap<LedgerId, Due>) {
+        let mut before = std::mem::take(due);
         if self.load.waits().is_none_or(|waits| milliseconds(waits.total_us()) > WAIT_MS_MAX) {
             return;
         }
-        self.replicas.for_each(|replica| {
-            let Progress { view, member, primary, behind, halted, .. } = *replica.progress.borrow();
-            if view > 0 && member && !(primary || behind || halted) && may_reclaim(replica, self.peers.me()) {
-                led_by_others.push((replica.clone(), view));
-            }
-        });
         let (mut requests, mut asked) = (BTreeMap::<NodeId, Request>::new(), 0);
-        for (replica, view) in led_by_others {
+        for &(ref replica, view) in led_by_others {
             let (ledger, members) = (replica.ledger, replica.membership());
-            let rivals = [view, 1].map(|view| primary_in(&replica, view));
+            let rivals = [view, 1].map(|view| primary_in(replica, view));
             if rivals.into_iter().flatten().any(|rival| self.load.is_busier_than(rival)) {
                 continue;
             }

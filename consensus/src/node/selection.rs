@@ -3,7 +3,12 @@
 use super::replicas::Replicas;
 use super::{Changed, Node, TopicEvents};
 use crate::replica::ReplicaHandle;
-use std::collections::BTreeMap;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::task::coop::unconstrained;
 use waybill_types::LedgerId;
 
 impl Changed {
@@ -46,5 +51,48 @@ impl Selection {
             self.selected.extend(selected.map(|replica| (replica.ledger, replica)));
         }
         self.selected.values().cloned().collect()
+    }
+}
+
+/// Finds the replicas that have [`Changed`], or whose [progress](ReplicaHandle::progress) has. The others cost nothing.
+pub struct Movements {
+    replicas: Arc<Replicas>,
+    events: TopicEvents,
+    /// Each is ready when its replica has moved or stopped.
+    waits: FuturesUnordered<BoxFuture<'static, LedgerId>>,
+    /// The ledgers of those.
+    awaited: BTreeSet<LedgerId>,
+}
+
+impl Movements {
+    /// The first [`take`](Self::take) returns all replicas.
+    pub fn new(node: &Node) -> Self {
+        Self::of(&node.0.replicas)
+    }
+
+    pub(super) fn of(replicas: &Arc<Replicas>) -> Self {
+        let events = replicas.events().subscribe();
+        Movements { replicas: replicas.clone(), events, waits: FuturesUnordered::new(), awaited: BTreeSet::new() }
+    }
+
+    /// The ledgers that have moved since the last call, and the `further` ones, each with its replica if that runs.
+    pub fn take(&mut self, further: impl IntoIterator<Item = LedgerId>) -> BTreeMap<LedgerId, Option<ReplicaHandle>> {
+        let mut ledgers = BTreeSet::from_iter(further);
+        while let Some(Some(ledger)) = self.waits.next().now_or_never() {
+            self.awaited.remove(&ledger);
+            ledgers.insert(ledger);
+        }
+        match self.events.take().unwrap_or_default() {
+            Changed::Replicas(changed) => ledgers.extend(changed),
+            Changed::Anything => self.replicas.for_each(|replica| ledgers.extend([replica.ledger])),
+        }
+        let moved: BTreeMap<_, _> = ledgers.into_iter().map(|ledger| (ledger, self.replicas.get(ledger))).collect();
+        for replica in moved.values().flatten().filter(|replica| self.awaited.insert(replica.ledger)) {
+            let (ledger, mut progress) = (replica.ledger, replica.progress());
+            progress.mark_unchanged();
+            // Tokio would otherwise report no more than 128 of them in one turn of the caller's task.
+            self.waits.push(Box::pin(unconstrained(async move { progress.changed().map(|_| ledger).await })));
+        }
+        moved
     }
 }

@@ -56,6 +56,7 @@ impl Starter {
         learners: BTreeSet<NodeId>,
         tasks: Tasks,
     ) -> Result<Option<ReplicaHandle>, StartError> {
+        let first_origins = first_body.config.iter().flat_map(|config| &config.origins);
         let config = pbft::Config {
             network: self.network.id(),
             ledger,
@@ -63,8 +64,7 @@ impl Starter {
             membership,
             me: 0,
             base: 0,
-            // Used until the first block names the origins.
-            origins: self.network.roster().members().iter().map(|member| (member.node, member.key)).collect(),
+            origins: first_origins.map(|member| (member.node, member.key)).collect(),
             rules: first_body.config.as_ref().map_or(Rules::FIRST, |config| config.rules),
             first_body: first_body.to_bytes(),
             checkpoint_interval: CHECKPOINT_INTERVAL,

@@ -89,7 +89,9 @@ pub(super) struct Task {
 impl Task {
     /// Runs until the replica halts or is told to stop. Dropping the roles and channels then answers all who wait, and
     /// gives back the turn and the peers' budgets.
-    pub(super) async fn drive(mut self, mut channels: Channels) {
+    ///
+    /// It is boxed, since a future keeps its arguments twice.
+    pub(super) async fn drive(mut self: Box<Self>, mut channels: Channels) {
         if contain("replica", self.run(&mut channels)).await.is_err() {
             // The roles may be half changed, so nothing of theirs is published or written to the journal any more.
             self.report_halt("its task has panicked");

@@ -7,16 +7,18 @@ use crate::ledgers::Ledgers;
 use crate::names::Naming;
 use crate::registry;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_ledger::organisation::NameTarget;
-use waybill_ledger::state_machine::{Topic, may_read, may_write};
+use waybill_ledger::roster::Roster;
+use waybill_ledger::state_machine::{SystemState, Topic, may_read, may_write};
 use waybill_protocol::error::Failure;
 use waybill_types::OrgId;
 use waybill_types::acceptance::{Respond, Response};
 use waybill_types::entry::SystemChange;
 
-/// Each look goes over all topics, so changes gather for this long.
+/// Changes gather for this long.
 const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How long the request that accepts a partner waits for its topic. Clients retry after that.
@@ -25,12 +27,22 @@ const USE_TIMEOUT: Duration = Duration::from_secs(3);
 /// `inviter` is the organisation that invited ours, if it is known.
 pub async fn follow(naming: &Naming, invitations: &Invitations, inviter: Option<&OrgId>) {
     let mut changes = naming.ledgers.consensus.system_changed();
+    // The roster of the last look that has left nothing to do. A guest comes only with another.
+    let mut settled: Option<Arc<Roster>> = None;
     loop {
         changes.borrow_and_update();
+        let system = naming.ledgers.system();
+        let mut due = due_for_topics(naming, &system);
+        if settled.is_none_or(|settled| !Arc::ptr_eq(&settled, system.roster())) {
+            due.extend(guests(&system, invitations).chain(inviter).map(|org| (org.clone(), Response::Invited)));
+        }
+        due.retain(|owner, _| *owner != naming.ledgers.org && system.roster().part(owner).is_some());
         let mut is_complete = true;
-        for (owner, response) in due(naming, invitations, inviter) {
+        for (owner, response) in due {
             is_complete &= accept(&naming.ledgers, owner, response).await.is_ok();
         }
+        // Under earlier rules everybody counts as accepted, and nothing is recorded.
+        settled = (is_complete && system.needs_acceptance()).then(|| system.roster().clone());
         sleep(if is_complete { PAUSE } else { RETRY_PAUSE }).await;
         if is_complete && changes.changed().await.is_err() {
             return;
@@ -61,9 +73,8 @@ pub async fn accept(ledgers: &Ledgers, owner: OrgId, response: Response) -> Resu
     Ok(())
 }
 
-fn due(naming: &Naming, invitations: &Invitations, inviter: Option<&OrgId>) -> BTreeMap<OrgId, Response> {
+fn due_for_topics(naming: &Naming, system: &SystemState) -> BTreeMap<OrgId, Response> {
     let ledgers = &naming.ledgers;
-    let system = ledgers.system();
     let mut due = BTreeMap::new();
     for topic in system.unanswered(&ledgers.org, ledgers.now_ms()) {
         let is_awaited = |name: &String| {
@@ -76,14 +87,16 @@ fn due(naming: &Naming, invitations: &Invitations, inviter: Option<&OrgId>) -> B
             due.insert(topic.owner.clone(), Response::Used);
         }
     }
+    due
+}
+
+/// The organisations that have joined with a code of this node.
+fn guests<'a>(system: &'a SystemState, invitations: &Invitations) -> impl Iterator<Item = &'a OrgId> {
     // Another guest may have joined under the name that our code was for.
-    let guests = invitations.all().into_iter().filter_map(|issued| match issued.usage {
+    invitations.all().into_iter().filter_map(|issued| match issued.usage {
         Usage::Used { node, .. } => system.org_of(node).filter(|org| **org == issued.invitation.org),
         Usage::Unused | Usage::Withdrawn => None,
-    });
-    due.extend(guests.chain(inviter).map(|org| (org.clone(), Response::Invited)));
-    due.retain(|owner, _| *owner != ledgers.org && system.roster().part(owner).is_some());
-    due
+    })
 }
 
 /// Whether we have followed each partition up to the configuration that names us.

@@ -95,7 +95,10 @@ struct Written {
 }
 
 fn update(file: &Path, before: Option<Written>, agreement: Arc<Agreement>) -> Result<Written, String> {
-    let text = agreement.to_json();
+    let text = match &before {
+        Some(before) => agreement.to_json_after(&before.agreement, &before.text),
+        None => agreement.to_json(),
+    };
     // Usually nobody has touched the file, and its signatures need not all be verified again.
     if before.is_some_and(|before| std::fs::read(file).is_ok_and(|found| found == before.text.as_bytes())) {
         files::replace(file, text.as_bytes(), Readers::All).map_err(|error| error.to_string())?;

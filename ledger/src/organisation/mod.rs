@@ -273,6 +273,13 @@ impl Organisation {
         self.state.read().names.iter().map(|(name, meaning)| (name.clone(), meaning.clone())).collect()
     }
 
+    /// Those of them that have a dot, as full names do.
+    pub fn dotted_names(&self) -> Vec<(String, NameTarget)> {
+        let state = self.state.read();
+        let dotted = state.names.iter().filter(|(name, _)| name.contains('.'));
+        dotted.map(|(name, meaning)| (name.clone(), meaning.clone())).collect()
+    }
+
     /// The local names bound to a partner's topic, sorted.
     pub fn names_of(&self, topic: &PartnerTopic) -> Vec<String> {
         self.state.read().names.of(topic).cloned().collect()

@@ -94,6 +94,8 @@ use waybill_types::{
 
 /// The minimum amount of derived state that is worth a flush to the archive.
 const FLUSH_BYTES: usize = 256 << 10;
+/// The system ledger is flushed after this many blocks. A start executes the rest again, and hashes much of the state for each.
+const SYSTEM_FLUSH_BLOCKS: Height = 256;
 
 /// One local ledger, owned by one task. No method blocks, and only [`Partition::open`] reads the disk.
 #[derive(Debug)]
@@ -147,7 +149,10 @@ impl Partition {
             }
             None => (Tip::new(network, ledger, cluster), None, Totals::default()),
         };
-        let base = shortened::stored_cut(&archive, ledger).map_err(open_error)?.map(|cut| cut.tip);
+        // Other rows are ignored without the state, and thousands of short ledgers may never have been flushed.
+        let is_stored = tip.height > 0;
+        let cut = if is_stored { shortened::stored_cut(&archive, ledger).map_err(open_error)? } else { None };
+        let base = cut.map(|cut| cut.tip);
         let mut overlay =
             Overlay::at(&tip, totals, state_machine.as_ref(), base.filter(|base| base.height <= tip.height));
         overlay.tiles = load_tiles(&archive, ledger, tip.tree.size())?;
@@ -155,7 +160,7 @@ impl Partition {
             .as_ref()
             .map_or_else(|| Terms::new(membership.clone()), |state_machine| state_machine.terms().clone());
         let (overlay, shown) = (RwLock::new(overlay), RwLock::new(terms.clone()));
-        let rewritten = AtomicU64::new(if Claims::exist(&archive, ledger)? { tip.tree.size() } else { 0 });
+        let rewritten = AtomicU64::new(if is_stored && Claims::exist(&archive, ledger)? { tip.tree.size() } else { 0 });
         let saved = Mutex::default();
         let shared = Arc::new(Shared {
             archive,
@@ -172,7 +177,9 @@ impl Partition {
         });
         let reader = Reader { shared: shared.clone() };
         check_tree(&reader, &tip)?;
-        shared.overlay.write().latest_certificate = shared.stored_certificate().map_err(open_error)?;
+        if is_stored {
+            shared.overlay.write().latest_certificate = shared.stored_certificate().map_err(open_error)?;
+        }
         let partition = Partition {
             shared,
             checkpoint_interval: checkpoint_interval.max(1),
@@ -423,9 +430,10 @@ impl Partition {
     }
 
     /// Whether enough has accumulated for a flush: at least [`FLUSH_BYTES`], and at least the size of the state machine's
-    /// state, which every flush rewrites.
+    /// state, which every flush rewrites. The system ledger has [a further limit](SYSTEM_FLUSH_BLOCKS).
     pub fn should_flush(&self) -> bool {
         self.overlay_bytes() >= self.flushed_state_bytes.max(FLUSH_BYTES)
+            || self.shared.ledger == LedgerId::SYSTEM && self.stable_height >= self.flushed_height + SYSTEM_FLUSH_BLOCKS
     }
 
     /// Starts the state machine with the first body's configuration.

@@ -505,6 +505,9 @@ impl Reader {
             let covering = |certificate: &&Arc<Certificate>| certificate.checkpoint.height >= height;
             overlay.certificates.iter().find(covering).cloned()
         };
+        if recent.as_ref().is_some_and(|recent| recent.checkpoint.height == height) {
+            return Ok(recent);
+        }
         let start = Key::Certificate(self.shared.ledger, height).encode();
         let end = Key::Certificate(self.shared.ledger, Height::MAX).encode();
         match self.shared.archive.range(start..=end).next().transpose()? {

@@ -59,9 +59,8 @@ impl SystemState {
 
     /// The topics that are granted to an organisation, and that it has neither accepted nor declined.
     pub fn unanswered<'a>(&'a self, receiver: &'a OrgId, now_ms: u64) -> impl Iterator<Item = &'a Arc<Topic>> {
-        self.topics().filter(move |topic| {
-            !topic.unaccepted.is_empty()
-                && topic.owner != *receiver
+        self.unaccepted_topics().filter(move |topic| {
+            topic.owner != *receiver
                 && topic.grants_anything(receiver, now_ms)
                 && self.response_to_topic(receiver, &topic.owner, &topic.name).is_none()
                 && self.roster().part(&topic.owner).is_some()
@@ -74,7 +73,8 @@ impl SystemState {
         self.roster().viewer().is_some_and(|member| member != receiver && member != owner)
     }
 
-    pub(super) fn needs_acceptance(&self) -> bool {
+    /// Whether a grant is without effect until it is accepted.
+    pub fn needs_acceptance(&self) -> bool {
         self.responses.is_upgraded || self.founders().rules.know_acceptance()
     }
 
@@ -212,9 +212,8 @@ impl SystemState {
     }
 
     fn renew_grants(&mut self, receiver: &OrgId, owner: &OrgId) {
-        self.renew_policies(
-            self.topics_where(|topic| topic.owner == *owner && topic.grantees().any(|org| org == receiver)),
-        );
+        let granted = self.topics_owned_by(owner).filter(|topic| topic.grantees().any(|org| org == receiver));
+        self.renew_policies(granted.map(|topic| topic.id).collect::<BTreeSet<_>>());
     }
 }
 

@@ -27,7 +27,7 @@ impl SystemState {
         let mut ledgers: BTreeSet<_> = self.topics_differing_from(earlier).flat_map(|topic| topic.ledgers()).collect();
         // A topic says who has not accepted it. Whether they were asked by name, and have declined, is kept elsewhere.
         if !Arc::ptr_eq(&self.responses, &earlier.responses) || !Arc::ptr_eq(&self.access, &earlier.access) {
-            ledgers.extend(self.topics().filter(|it| !it.unaccepted.is_empty()).flat_map(|topic| topic.ledgers()));
+            ledgers.extend(self.unaccepted_topics().flat_map(|topic| topic.ledgers()));
         }
         if self.moves != earlier.moves {
             let moved = self.moves().chain(earlier.moves()).map(|(ledger, _)| ledger);

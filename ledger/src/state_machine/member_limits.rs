@@ -187,7 +187,7 @@ impl SystemState {
     }
 
     fn shared_partitions(&self, org: &OrgId) -> u64 {
-        self.on_ledger().topics.totals.get(org).map_or(0, |totals| totals.partitions as u64)
+        self.on_ledger().topics.totals(org).partitions as u64
     }
 
     /// The highest figure that more than half of the core reaches.

@@ -38,6 +38,12 @@ impl ShardKey for str {
     }
 }
 
+impl ShardKey for OrgId {
+    fn shard(&self) -> usize {
+        self.as_str().shard()
+    }
+}
+
 impl ShardKey for String {
     fn shard(&self) -> usize {
         self.as_str().shard()

@@ -268,9 +268,24 @@ impl SystemState {
         self.topics.by_id.iter().map(|(_, living)| &living.topic)
     }
 
+    /// An organisation's topics, in the order of their names.
+    pub fn topics_owned_by<'a>(&'a self, owner: &OrgId) -> impl Iterator<Item = &'a Arc<Topic>> + use<'a> {
+        self.topics.names_of(owner, "").filter_map(|(_, id)| self.topic(id))
+    }
+
+    /// Those of them whose name has a dot. Faster than filtering them.
+    pub fn dotted_topics_of<'a>(&'a self, owner: &OrgId) -> impl Iterator<Item = &'a Arc<Topic>> + use<'a> {
+        self.topics.names_of(owner, "").filter(|(name, _)| name.contains('.')).filter_map(|(_, id)| self.topic(id))
+    }
+
+    /// The topics that are granted to a partner that has not accepted them.
+    pub(super) fn unaccepted_topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.topics.unaccepted.iter().filter_map(|id| self.topic(*id))
+    }
+
     /// How many partitions each organisation's topics have.
     pub fn partition_counts(&self) -> impl Iterator<Item = (&OrgId, usize)> {
-        self.topics.totals.iter().map(|(owner, totals)| (owner, totals.partitions))
+        self.topics.all_totals().map(|(owner, totals)| (owner, totals.partitions))
     }
 
     /// The topic with this id.
@@ -347,7 +362,7 @@ impl SystemState {
     /// An owner's grants, including implicit ones for the partners that each topic was created with.
     pub fn grants_of(&self, owner: &OrgId) -> BTreeSet<Grant> {
         let grants = self.access.grants(owner).map(|(grant, _)| grant.clone());
-        let first = self.topics().filter(|topic| topic.owner == *owner).flat_map(|topic| {
+        let first = self.topics_owned_by(owner).flat_map(|topic| {
             self.access.first_partners(topic).map(|(partner, operation)| Grant {
                 topics: TopicPattern::Literal(topic.name.clone()),
                 partner: Some(partner.clone()),
@@ -747,7 +762,7 @@ impl SystemState {
     }
 
     fn totals(&self, org: &OrgId) -> Totals {
-        self.topics.totals.get(org).copied().unwrap_or_default()
+        self.topics.totals(org)
     }
 
     fn change(&mut self, call: &Call, change: &SystemChange) -> Option<SystemEvent> {
@@ -808,7 +823,7 @@ impl SystemState {
                 Some(SystemEvent::PartitionsAdded(topic))
             }
             SystemChange::ChangeNetwork(change) => {
-                let was_core = self.roster.is_core(&owner);
+                let (was_known, was_core) = (self.roster.has_known(&owner), self.roster.is_core(&owner));
                 Arc::make_mut(&mut self.roster).apply(change);
                 if was_core {
                     self.keep_accepting(&owner);
@@ -825,7 +840,9 @@ impl SystemState {
                     let Policy { readers, writers, .. } = &*topic.created_with;
                     topic.owner == owner || readers.contains(&owner) || writers.contains(&owner)
                 };
-                differing.extend(self.topics_where(is_its));
+                if was_known {
+                    differing.extend(self.topics_where(is_its));
+                }
                 self.renew_policies(differing);
                 Some(SystemEvent::NetworkChanged)
             }
@@ -924,11 +941,15 @@ impl SystemState {
         owner: &'a OrgId,
         topics: &'a TopicPattern,
     ) -> impl Iterator<Item = &'a Arc<Topic>> {
-        let name =
-            Some(topics.text()).filter(|text| matches!(topics, TopicPattern::Literal(_)) && *text != TopicPattern::ALL);
-        let named = name.into_iter().flat_map(|name| self.topics_named(name));
-        let all = name.is_none().then(|| self.topics()).into_iter().flatten();
-        named.chain(all).filter(move |topic| topics.matches(&topic.name) && topic.owner == *owner)
+        let prefix = match topics {
+            TopicPattern::Literal(name) if name == TopicPattern::ALL => "",
+            _ => topics.text(),
+        };
+        // A name comes before all that begin with it.
+        self.topics
+            .names_of(owner, prefix)
+            .take_while(|(name, _)| topics.matches(name))
+            .filter_map(|(_, id)| self.topic(id))
     }
 
     pub(super) fn topics_where(&self, fits: impl Fn(&Topic) -> bool) -> Vec<TopicId> {

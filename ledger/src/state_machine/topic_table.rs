@@ -3,7 +3,7 @@
 use super::sharded::Sharded;
 use super::topic::Topic;
 use super::topics::collision_key;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Digest, OrgId, TopicId};
@@ -15,8 +15,16 @@ pub(super) struct Topics {
     by_name: Sharded<String, Arc<Vec<(OrgId, TopicId)>>>,
     /// The ids of deleted topics, with their owners.
     pub deleted: Sharded<TopicId, OrgId>,
-    /// Derived: running totals, so that checking a limit does not scan all topics.
-    pub totals: BTreeMap<OrgId, Totals>,
+    /// Derived, so that a change for one organisation does not scan the topics of all.
+    by_owner: Sharded<OrgId, Owned>,
+    /// Derived: the topics that a partner has not accepted.
+    pub unaccepted: Arc<BTreeSet<TopicId>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Owned {
+    totals: Totals,
+    names: Arc<BTreeSet<(Arc<str>, TopicId)>>,
 }
 
 /// A topic that is not deleted.
@@ -49,6 +57,39 @@ impl Topics {
         self.listed(&from[..from.iter().take_while(|(other, _)| other == owner).count()])
     }
 
+    /// The names and ids of an owner's topics that begin with a prefix, in the order of the names.
+    pub fn names_of<'a>(
+        &'a self,
+        owner: &OrgId,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a str, TopicId)> + use<'a> {
+        let from = self
+            .by_owner
+            .get(owner)
+            .into_iter()
+            .flat_map(move |it| it.names.range((prefix.into(), TopicId([0; 16]))..));
+        from.map(|(name, id)| (&**name, *id)).take_while(move |(name, _)| name.starts_with(prefix))
+    }
+
+    pub fn totals(&self, owner: &OrgId) -> Totals {
+        self.by_owner.get(owner).map(|owned| owned.totals).unwrap_or_default()
+    }
+
+    pub fn all_totals(&self) -> impl Iterator<Item = (&OrgId, Totals)> {
+        self.by_owner.iter().map(|(owner, owned)| (owner, owned.totals))
+    }
+
+    fn owned_mut(&mut self, owner: &OrgId) -> &mut Owned {
+        self.by_owner.shard_mut(owner).entry(owner.clone()).or_default()
+    }
+
+    fn note_acceptance(&mut self, id: TopicId, is_unaccepted: bool) {
+        if self.unaccepted.contains(&id) != is_unaccepted {
+            let unaccepted = Arc::make_mut(&mut self.unaccepted);
+            _ = if is_unaccepted { unaccepted.insert(id) } else { unaccepted.remove(&id) };
+        }
+    }
+
     fn named_like(&self, name: &str) -> &[(OrgId, TopicId)] {
         self.by_name.get(&*collision_key(name)).map_or(&[], |all| all)
     }
@@ -70,7 +111,9 @@ impl Topics {
     /// Adds a topic of another table.
     pub fn insert(&mut self, living: Living) {
         let Living { topic, bytes, .. } = &living;
-        let totals = self.totals.entry(topic.owner.clone()).or_default();
+        self.note_acceptance(topic.id, !topic.unaccepted.is_empty());
+        let Owned { totals, names } = self.owned_mut(&topic.owner);
+        Arc::make_mut(names).insert((topic.name.as_str().into(), topic.id));
         totals.partitions += topic.partitions.len();
         totals.bytes += bytes;
         let name = collision_key(&topic.name);
@@ -85,6 +128,7 @@ impl Topics {
     /// Replaces a stored topic by the same topic with a different policy.
     pub fn replace(&mut self, topic: Arc<Topic>) {
         if let Some(living) = self.by_id.get(&topic.id).cloned() {
+            self.note_acceptance(topic.id, !topic.unaccepted.is_empty());
             self.by_id.insert(topic.id, Living { topic, ..living });
         }
     }
@@ -97,7 +141,9 @@ impl Topics {
 
     pub fn remove(&mut self, id: TopicId) -> Option<Arc<Topic>> {
         let Living { topic, bytes, .. } = self.by_id.remove(&id)?;
-        let totals = self.totals.entry(topic.owner.clone()).or_default();
+        self.note_acceptance(id, false);
+        let Owned { totals, names } = self.owned_mut(&topic.owner);
+        Arc::make_mut(names).remove(&(topic.name.as_str().into(), id));
         totals.partitions = totals.partitions.saturating_sub(topic.partitions.len());
         totals.bytes = totals.bytes.saturating_sub(bytes);
         let name = collision_key(&topic.name);
@@ -112,7 +158,7 @@ impl Topics {
     }
 
     pub fn bury(&mut self, id: TopicId, owner: OrgId) {
-        self.totals.entry(owner.clone()).or_default().deleted += 1;
+        self.owned_mut(&owner).totals.deleted += 1;
         self.deleted.insert(id, owner);
     }
 }

@@ -7,6 +7,7 @@
 
 use super::wire::{LEDGERS_PER_CALL_MAX, Offer, Verdict};
 use super::{Context, ROUND, registered};
+use crate::node::Movements;
 use crate::peers::Service;
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
@@ -31,8 +32,6 @@ struct Ledger {
     /// The newest checkpoint with countersignatures, and the nodes that have them all.
     newest: Option<Countersigned>,
     told: BTreeSet<NodeId>,
-    /// The stable height at which nothing was left to do.
-    settled_at: Option<Height>,
     /// The last round that had room for it.
     served_in: u64,
     rounds_behind: u32,
@@ -51,12 +50,16 @@ struct Turn {
 struct Offering {
     context: Context,
     ledgers: BTreeMap<LedgerId, Ledger>,
-    /// The responding nodes and the system ledger's version, from which witnesses and keepers were chosen.
-    chosen_from: (BTreeSet<NodeId>, u64),
+    movements: Movements,
+    /// The ledgers that had work to do in the last round.
+    unsettled: Vec<LedgerId>,
+    /// The nodes from which witnesses and keepers were chosen then.
+    responding: BTreeSet<NodeId>,
 }
 
 pub(super) async fn drive(context: Context) {
-    let mut offering = Offering { context, ledgers: BTreeMap::new(), chosen_from: Default::default() };
+    let (movements, (ledgers, unsettled, responding)) = (Movements::of(&context.replicas), Default::default());
+    let mut offering = Offering { context, ledgers, movements, unsettled, responding };
     for round in 1.. {
         waybill_tasks::tick(ROUND).await;
         let turns = offering.turns(round);
@@ -70,31 +73,31 @@ pub(super) async fn drive(context: Context) {
 impl Offering {
     /// The ledgers with work to do, those that have waited longest if there are too many.
     fn turns(&mut self, round: u64) -> BTreeMap<LedgerId, Turn> {
-        let Context { network, replicas, .. } = &self.context;
-        let now = (self.context.responding(), network.global().system_version());
-        let (system, roster) = (network.system(), network.roster());
-        if !system.rules().know_countersignatures() || roster.organisations().nth(1).is_none() {
+        let network = self.context.network.clone();
+        if !network.system().rules().know_countersignatures() || network.roster().organisations().nth(1).is_none() {
             return BTreeMap::new();
         }
-        if self.chosen_from != now {
-            self.chosen_from = now;
-            self.ledgers.retain(|ledger, _| replicas.contains(*ledger));
-            self.ledgers.values_mut().for_each(|state| state.settled_at = None);
-        }
+        let mut further = self.follow_responding();
+        further.append(&mut self.unsettled);
+        let moved = self.movements.take(further);
+        let (system, roster) = (network.system(), network.roster());
         let mut due = Vec::new();
-        replicas.for_each(|replica| {
-            let (progress, state) = (*replica.progress.borrow(), self.ledgers.get(&replica.ledger));
+        for (ledger, replica) in moved {
+            let Some(replica) = replica else {
+                self.ledgers.remove(&ledger);
+                continue;
+            };
+            let progress = *replica.progress.borrow();
             if progress.primary
                 && !progress.halted
-                && state.is_none_or(|state| state.settled_at != Some(progress.stable))
                 && replica.membership().is_only_of(network.org())
-                && let Some(topic) = registered(&system, replica.ledger)
+                && let Some(topic) = registered(&system, ledger)
             {
-                due.push((state.map_or(0, |state| state.served_in), replica.clone(), topic));
+                due.push((self.ledgers.get(&ledger).map_or(0, |state| state.served_in), replica, topic));
             }
-        });
+        }
         due.sort_by_key(|(served_in, ..)| *served_in);
-        let (responding, mut turns) = (&self.chosen_from.0, BTreeMap::new());
+        let (responding, mut turns) = (&self.responding, BTreeMap::new());
         for (_, replica, topic) in due {
             let Some(certificate) = replica.reader.latest_certificate() else { continue };
             let (height, state) = (certificate.checkpoint.height, self.ledgers.entry(replica.ledger).or_default());
@@ -104,8 +107,10 @@ impl Offering {
                 parties.filter(|node| responding.contains(node)).chain(witnesses.clone()).collect();
             witnesses.retain(|node| state.signed.get(node).is_none_or(|(signed, _)| *signed != height));
             if witnesses.is_empty() && (state.newest.is_none() || keepers.is_subset(&state.told)) {
-                state.settled_at = Some(height);
-            } else if turns.len() < LEDGERS_PER_CALL_MAX {
+                continue;
+            }
+            self.unsettled.push(replica.ledger);
+            if turns.len() < LEDGERS_PER_CALL_MAX {
                 state.served_in = round;
                 turns.insert(
                     replica.ledger,
@@ -114,6 +119,23 @@ impl Offering {
             }
         }
         turns
+    }
+
+    /// Notes which nodes respond now. Returns the ledgers that may have other witnesses or keepers because of that.
+    fn follow_responding(&mut self) -> Vec<LedgerId> {
+        let before = std::mem::replace(&mut self.responding, self.context.responding());
+        let (system, roster) = (self.context.network.system(), self.context.network.roster());
+        let orgs: BTreeSet<_> =
+            before.symmetric_difference(&self.responding).filter_map(|node| roster.owner(*node)).collect();
+        if orgs.is_empty() {
+            return Vec::new();
+        }
+        let has_core = orgs.iter().any(|org| roster.is_core(org));
+        let is_concerned = |ledger: &LedgerId| {
+            has_core
+                || system.topic(ledger.topic).is_some_and(|topic| topic.parties().any(|party| orgs.contains(party)))
+        };
+        self.ledgers.keys().copied().filter(is_concerned).collect()
     }
 
     /// Asks the witnesses.

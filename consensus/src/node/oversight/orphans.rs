@@ -7,7 +7,7 @@
 
 use super::wire::{Enquiry, Standing};
 use super::{Context, ROUND};
-use crate::node::Services;
+use crate::node::{Movements, Services};
 use crate::peers::{CallError, Service};
 use crate::replica::ReplicaHandle;
 use crate::replica::catch_up::comparing;
@@ -37,17 +37,17 @@ pub struct Diverged {
     pub extract: Option<Arc<CheckedListing>>,
 }
 
-/// Our replicas of orphans, each with its lost replicas.
-pub(super) fn all(context: &Context) -> Vec<(ReplicaHandle, Arc<Membership>)> {
+/// Those of these replicas that are of orphans, each with its lost replicas.
+pub(super) fn among(context: &Context, replicas: Vec<ReplicaHandle>) -> Vec<(ReplicaHandle, Arc<Membership>)> {
     let (roster, mut orphans) = (context.network.roster(), Vec::new());
     let system = context.network.system();
-    context.replicas.for_each(|replica| {
+    for replica in replicas {
         let lost = replica.reader.membership();
         // Nobody else would believe a successor that our root has admitted after our removal, so receipts must not name one.
         if replica.ledger != LedgerId::SYSTEM && roster.has_lost(&lost) && !system.is_frozen(replica.ledger.topic) {
-            orphans.push((replica.clone(), lost));
+            orphans.push((replica, lost));
         }
-    });
+    }
     orphans
 }
 
@@ -59,14 +59,17 @@ pub(super) fn register(context: &Context, services: &Services) {
 }
 
 pub(super) async fn drive(context: Context) {
+    let (mut movements, mut orphans) = (Movements::of(&context.replicas), Vec::new());
     loop {
         waybill_tasks::tick(ROUND).await;
         look_for_founder(&context).await;
         if context.network.roster().revision() == 0 {
             continue;
         }
+        let found = among(&context, movements.take(orphans).into_values().flatten().collect());
+        orphans = found.iter().map(|(replica, _)| replica.ledger).collect();
         let mut looks = Vec::new();
-        for (replica, lost) in all(&context).into_iter().filter(|(replica, _)| may_follow(&context, replica)) {
+        for (replica, lost) in found.into_iter().filter(|(replica, _)| may_follow(&context, replica)) {
             looks.push(look_for_successor(&context, replica, lost));
         }
         stream::iter(looks).buffer_unordered(LEDGERS_AT_A_TIME).count().await;

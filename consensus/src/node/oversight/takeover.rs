@@ -89,7 +89,7 @@ impl Oversight {
     /// See [`Node::plan_takeovers`](crate::node::Node::plan_takeovers).
     pub async fn plan_takeovers(&self, without: &BTreeSet<OrgId>) -> Vec<Plan> {
         let (deadline, mut plans) = (Instant::now() + LIMIT, Vec::new());
-        for (replica, lost) in orphans::all(&self.context) {
+        for (replica, lost) in orphans::among(&self.context, self.context.replicas.all()) {
             if lost.is_only_of(self.context.network.org()) {
                 plans.push(async move { (replica.ledger, self.plan(&replica, &lost, without, deadline).await) });
             }

@@ -2,6 +2,7 @@
 //! organisations the others would replace such a primary.
 
 use super::{Context, ROUND};
+use crate::node::Movements;
 use std::collections::BTreeMap;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_types::LedgerId;
@@ -12,19 +13,24 @@ const ROUNDS_MAX: u32 = 20;
 pub(super) async fn drive(context: Context) {
     // Each ledger's oldest envelope of ours, and for how many rounds it has been that.
     let mut waiting: BTreeMap<LedgerId, ((u64, u64), u32)> = BTreeMap::new();
+    let mut movements = Movements::of(&context.replicas);
     loop {
         waybill_tasks::tick(ROUND).await;
         let (before, responding) = (std::mem::take(&mut waiting), context.responding());
-        context.replicas.for_each(|replica| {
+        for replica in movements.take(before.keys().copied()).into_values().flatten() {
             let progress = *replica.progress.borrow();
-            let Some(oldest) = progress.relayed.filter(|_| progress.learner && !progress.halted) else { return };
+            let Some(oldest) = progress.relayed.filter(|_| progress.learner && !progress.halted) else { continue };
             let orderers = replica.membership();
             let there = orderers.members.iter().filter(|member| responding.contains(&member.node)).count();
-            let Some(owner) = orderers.members.first().map(|member| &member.org) else { return };
+            let Some(owner) = orderers.members.first().map(|member| &member.org) else { continue };
             // While we copy a backlog, the envelope may be in the blocks to come.
             let is_level = progress.executed >= context.network.global().height(replica.ledger);
-            if !orderers.is_of_one_organisation() || owner == context.network.org() || there < orderers.quorum() {
-                return;
+            if !orderers.is_of_one_organisation() || owner == context.network.org() {
+                continue;
+            }
+            if there < orderers.quorum() {
+                waiting.insert(replica.ledger, (oldest, 0));
+                continue;
             }
             let waited = before.get(&replica.ledger).filter(|(envelope, _)| *envelope == oldest);
             let rounds = waited.map_or(0, |(_, rounds)| rounds + u32::from(is_level));
@@ -33,6 +39,6 @@ pub(super) async fn drive(context: Context) {
                 let finding = Finding::failed(Check::Unordered, Subject::Partner(owner.clone())).on(replica.ledger);
                 context.findings.raise(finding.with("waiting for", format_args!("{} s", (ROUND * rounds).as_secs())));
             }
-        });
+        }
     }
 }

@@ -104,15 +104,16 @@ impl Quorums {
     /// All stalled partitions of the topics that our organisation owns, reads or writes, by topic name.
     pub fn unwritable(&self) -> Vec<Unwritable> {
         let (online, system) = (self.online(), self.node.global().system());
-        let are_all_online = self.node.linked().iter().all(|member| online.contains(&member.node));
-        let mut suspects = if are_all_online { self.bereft.lock().replicas() } else { self.node.replicas() };
-        suspects.extend(self.probes.iter().filter_map(|probe| self.node.replica(*probe.key())));
-        suspects.sort_unstable_by_key(|replica| replica.ledger);
-        suspects.dedup_by_key(|replica| replica.ledger);
         // A member may be off, and an organisation may have left. That matters only while somebody wants to write.
         let is_expected =
             |org: &OrgId| org == self.node.org() || system.roster().role(org).is_some_and(|role| role != Role::Member);
         self.refused_at.retain(|_, at| at.elapsed() < WRITER_REMEMBERED);
+        let are_all_online = self.node.linked().iter().all(|it| online.contains(&it.node) || !is_expected(&it.org));
+        let mut suspects = if are_all_online { self.bereft.lock().replicas() } else { self.node.replicas() };
+        suspects.extend(self.probes.iter().filter_map(|probe| self.node.replica(*probe.key())));
+        suspects.extend(self.refused_at.iter().filter_map(|refused| self.node.replica(*refused.key())));
+        suspects.sort_unstable_by_key(|replica| replica.ledger);
+        suspects.dedup_by_key(|replica| replica.ledger);
         let mut found = BTreeMap::new();
         for replica in suspects {
             let Progress { member, learner, .. } = *replica.progress().borrow();

@@ -77,9 +77,10 @@ impl Names<'_> {
     /// Reserves the prefixes that we use and that no organisation had before, and frees those of the organisations that an operator
     /// has accepted.
     pub(super) fn keep_prefixes(&self) -> Vec<NameChange> {
-        let topics = self.system.topics().filter(|topic| topic.owner == *self.org);
+        let topics = self.system.dotted_topics_of(self.org);
         let created = topics.filter_map(|topic| Some((prefix_of(&topic.name)?, topic.created_ms)));
-        let reserved = self.organisation.names().into_iter().filter(|(_, target)| target.is_reserved_by(self.org));
+        let reserved =
+            self.organisation.dotted_names().into_iter().filter(|(_, target)| target.is_reserved_by(self.org));
         // A reservation has no time, so it counts only while there is no such organisation.
         let reserved = reserved.filter_map(|(name, _)| Some((prefix_of(&name)?, u64::MAX)));
         let mut freed = BTreeSet::new();

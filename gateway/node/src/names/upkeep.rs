@@ -7,6 +7,7 @@ use std::time::Duration;
 use waybill_ledger::findings::{Check, Finding};
 use waybill_ledger::organisation::{BoundBy, NameTarget, PartnerTopic};
 use waybill_protocol::error::{Failure, Refusal};
+use waybill_types::OrgId;
 use waybill_types::access::PartnerOperation;
 
 /// Each look goes over all topics, so changes gather for this long.
@@ -100,13 +101,13 @@ impl Names<'_> {
     pub(super) fn conflicts(&self) -> BTreeMap<String, Finding> {
         let mut conflicts = BTreeMap::new();
         // Only a name of ours that begins like a full name can hide one. Most hubs have none, and thousands of partners' topics.
-        let names = self.organisation.names();
-        let own = self.system.topics().filter(|topic| topic.owner == *self.org).map(|topic| &topic.name);
+        let names = self.organisation.dotted_names();
+        let own = self.system.dotted_topics_of(self.org).map(|topic| &topic.name);
         let reserved = names.iter().filter(|(_, target)| target.is_reserved_by(self.org)).map(|(name, _)| name);
         let prefixes: BTreeSet<&str> = own.chain(reserved).filter_map(|name| Some(name.split_once('.')?.0)).collect();
-        for topic in
-            self.system.topics().filter(|topic| topic.owner != *self.org && prefixes.contains(topic.owner.as_str()))
-        {
+        let owners =
+            prefixes.into_iter().filter_map(|prefix| OrgId::new(prefix).ok()).filter(|owner| owner != self.org);
+        for topic in owners.flat_map(|owner| self.system.topics_owned_by(&owner)) {
             if !matches!(self.sharing(topic), Sharing::Shared { .. } | Sharing::Unaccepted)
                 || self.partners_topic(&topic.owner, &topic.name).is_none()
             {

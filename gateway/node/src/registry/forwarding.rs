@@ -153,7 +153,7 @@ fn topics_of<'a>(system: &'a SystemState, owner: &'a OrgId, change: &'a SystemCh
             removed.iter().chain(added).flat_map(|grant| system.topics_matching(owner, &grant.topics)).collect()
         }
         SystemChange::HoldPartner(hold) => Vec::from_iter(system.topic(hold.topic)),
-        _ => system.topics().filter(|topic| topic.owner == *owner).collect(),
+        _ => system.topics_owned_by(owner).collect(),
     }
 }
 

@@ -89,7 +89,9 @@ impl Directory {
             Known {
                 authorities: parts.iter().map(authority).collect(),
                 nodes: parts.iter().flat_map(|part| &part.nodes).map(listed).collect(),
-                ..known.clone()
+                tolerated: known.tolerated.clone(),
+                accepts_expired: known.accepts_expired,
+                linked: known.linked.clone(),
             }
         });
     }

@@ -1,12 +1,9 @@
 //! The signals that the ledgers have. Every node keeps the ledgers of its organisation's topics, so the detector reads its own copies.
 
 use super::{STALE_AFTER, Series, Signal, Subject, Tally};
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::HashMap;
 use std::ops::Range;
-use waybill_consensus::node::{Node, TopicEvents};
+use waybill_consensus::node::{Movements, Node};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::{ReadError, Reader};
 use waybill_ledger::state_machine::{Fuel, NoticeKind, RefuseReason, SystemState};
@@ -22,10 +19,8 @@ const DELAYS_PER_ROUND: usize = 16;
 /// Follows the ends of a node's ledgers. Idle ones cost nothing.
 pub(super) struct Tail {
     node: Node,
-    events: TopicEvents,
+    movements: Movements,
     cursors: HashMap<LedgerId, Cursor>,
-    /// Each is ready when its ledger has moved, or its replica has stopped.
-    moved: FuturesUnordered<BoxFuture<'static, LedgerId>>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -37,9 +32,8 @@ struct Cursor {
 impl Tail {
     /// Begins where the ledgers end now.
     pub fn new(node: Node) -> Self {
-        let mut tail =
-            Tail { events: node.topic_events(), node, cursors: HashMap::new(), moved: FuturesUnordered::new() };
-        for replica in tail.node.replicas() {
+        let mut tail = Tail { movements: Movements::new(&node), node, cursors: HashMap::new() };
+        for replica in tail.movements.take([]).into_values().flatten() {
             tail.advance(&replica);
         }
         tail
@@ -47,13 +41,11 @@ impl Tail {
 
     /// Adds the amounts of the blocks since the last call. Blocks the thread.
     pub fn read(&mut self, amounts: &mut Vec<(Series, Tally)>) {
-        let mut due: Vec<_> = std::iter::from_fn(|| self.moved.next().now_or_never().flatten()).collect();
-        let changed = self.events.take().map(|changed| changed.replicas(&self.node)).unwrap_or_default();
-        due.extend(changed.iter().map(|replica| replica.ledger).filter(|ledger| !self.cursors.contains_key(ledger)));
+        let moved = self.movements.take([]);
         let system = self.node.global().system();
         let since_ms = self.node.clock().now_ms().saturating_sub(STALE_AFTER.as_millis() as u64);
-        for ledger in due {
-            let Some(replica) = self.node.replica(ledger) else {
+        for (ledger, replica) in moved {
+            let Some(replica) = replica else {
                 self.cursors.remove(&ledger);
                 continue;
             };
@@ -69,13 +61,10 @@ impl Tail {
         }
     }
 
-    /// Moves a ledger's cursor to its end, and waits for more. Returns the old cursor and the new one.
+    /// Moves a ledger's cursor to its end. Returns the old cursor and the new one.
     fn advance(&mut self, replica: &ReplicaHandle) -> (Cursor, Cursor) {
-        let (ledger, mut progress) = (replica.ledger, replica.progress());
-        progress.mark_unchanged();
-        self.moved.push(Box::pin(async move { progress.changed().map(|_| ledger).await }));
         let end = Cursor { height: replica.reader.executed_height(), fuel: replica.reader.contract_fuel() };
-        (self.cursors.insert(ledger, end).unwrap_or_default(), end)
+        (self.cursors.insert(replica.ledger, end).unwrap_or_default(), end)
     }
 }
 
