@@ -415,6 +415,7 @@ mod tests {
     use ring::rand::SystemRandom;
     use ring::signature::{Ed25519KeyPair, KeyPair};
     use waybill_types::PublicKey;
+    use waybill_types::network::Role;
 
     struct Root(Ed25519KeyPair, Vec<u8>);
 
@@ -543,9 +544,7 @@ mod tests {
         for node in 2..5 {
             let root = Root::new();
             let part = root.part(&format!("guest-{node}"), &[node]);
-            agreement
-                .propose(agreement.roster().change_with_role(part.clone(), waybill_types::network::Role::Member))
-                .unwrap();
+            agreement.propose(agreement.roster().change_with_role(part.clone(), Role::Member)).unwrap();
             agreement.sign(&part, false, |bytes| root.sign(bytes)).unwrap();
             states.push(agreement.clone());
             agreement.sign(&own, false, |bytes| core.sign(bytes)).unwrap();

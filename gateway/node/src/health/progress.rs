@@ -46,7 +46,10 @@ impl Drop for ConsumerWait<'_> {
         } else if node.roster().nodes_of(sender).iter().any(|theirs| node.responds(theirs.id)) {
             format!("{sender} is connected and does not deliver it: the log says why")
         } else {
-            format!("{sender} is not connected. If it is gone for good, `waybill remove {sender}` lets consumers pass")
+            let place = if node.is_member() { " in the core" } else { "" };
+            format!(
+                "{sender} is not connected. If it is gone for good, `waybill remove {sender}`{place} lets consumers pass"
+            )
         };
         node.waits().note(
             *ledger,

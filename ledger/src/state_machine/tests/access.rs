@@ -68,6 +68,27 @@ fn grants_decide_who_reads_and_what_a_topic_was_created_with_can_be_taken_back()
 }
 
 #[test]
+fn a_pattern_selects_its_owners_topics_alone() {
+    let mut state = begun();
+    let names = [(1, "lab"), (1, "lab-"), (1, "lab.old"), (1, "labs"), (1, "la"), (1, "m"), (2, "lab"), (2, "lab-x")];
+    for (number, (node, name)) in (100..).zip(names) {
+        let beginnings = state.beginnings(&org("owner"), None, &[]);
+        let create =
+            CreateTopic { id: TopicId([number; 16]), name: name.into(), writers: Vec::new(), beginnings, ..create() };
+        assert_eq!(apply(&mut state, node, SystemChange::CreateTopic(create)).0, Outcome::Recorded);
+    }
+    assert_eq!(apply(&mut state, 1, SystemChange::DeleteTopic(TopicId([103; 16]))).0, Outcome::Recorded);
+
+    let owner = org("org-1");
+    let selected = |topics| Vec::from_iter(state.topics_matching(&owner, &topics).map(|topic| topic.name.clone()));
+    assert_eq!(selected(literal("lab")), ["lab"]);
+    assert_eq!(selected(literal("l")), [""; 0]);
+    assert_eq!(selected(TopicPattern::Prefixed("lab".into())), ["lab", "lab-", "lab-results", "lab.old"]);
+    assert_eq!(selected(literal("*")), ["la", "lab", "lab-", "lab-results", "lab.old", "m"]);
+    assert_eq!(Vec::from_iter(state.dotted_topics_of(&owner).map(|topic| &topic.name)), ["lab.old"]);
+}
+
+#[test]
 fn an_owner_can_have_several_prefixes_for_each_of_a_thousand_partners() {
     let mut state = begun();
     let prefix = |number| allow(TopicPattern::Prefixed(format!("supplier-{number}-")), "org-0", Read);
