@@ -5,25 +5,25 @@
 use crate::replica::ReplicaHandle;
 use std::collections::BTreeSet;
 use waybill_ledger::state_machine::{SystemState, Unaccepted};
-use waybill_types::{Admission, LedgerId, NodeId, OrgId};
+use waybill_types::{Admission, LedgerId, NodeId};
 
 /// The admission that brings a ledger in step with the system ledger, if it needs one.
 pub(super) fn wanted(system: &SystemState, replica: &ReplicaHandle) -> Option<Admission> {
     let (reader, roster) = (&replica.reader, system.roster());
     let (now, replicas, config, involved) =
         (reader.submitters(), reader.membership(), reader.config()?, reader.involved());
-    let organisations: BTreeSet<&OrgId> = match replica.ledger {
-        LedgerId::SYSTEM => roster.organisations().collect(),
+    let theirs: Vec<NodeId> = match replica.ledger {
+        LedgerId::SYSTEM => roster.members().iter().map(|member| member.node).collect(),
         ledger => {
             let topic = system.topic(ledger.topic)?;
             // The first configuration also has the readers that have never accepted the topic.
             let readers =
                 config.readers.iter().filter(|org| system.why_unaccepted(topic, org) != Some(Unaccepted::Unanswered));
-            topic.parties().chain(readers).chain(&config.writers).chain(&involved.senders).collect()
+            let organisations = topic.parties().chain(readers).chain(&config.writers).chain(&involved.senders);
+            organisations.flat_map(|org| roster.nodes_of(org)).map(|node| node.id).collect()
         }
     };
-    let theirs = organisations.into_iter().flat_map(|org| roster.nodes_of(org)).map(|node| node.id);
-    let mut nodes: BTreeSet<NodeId> = theirs.chain(now.present().keys().copied()).collect();
+    let mut nodes: BTreeSet<NodeId> = theirs.into_iter().chain(now.present().keys().copied()).collect();
     nodes.retain(|node| replicas.index_of(*node).is_none());
     let there = nodes.iter().filter_map(|node| roster.member(*node));
     let origins: Vec<_> = there.filter(|member| now.present().get(&member.node) != Some(member)).cloned().collect();

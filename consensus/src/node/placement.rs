@@ -34,6 +34,8 @@ use waybill_types::{Body, ClusterId, Height, LedgerId, Membership, NodeId, OrgId
 
 /// How many replicas can be waiting for their first block at a time.
 const BEGINNING_MAX: usize = 64;
+/// How many replicas are opened and replayed at a time, each on a thread.
+const STARTING_MAX: usize = 4;
 /// How long the queue waits for a replica that gets no first block, for example because too few nodes are up.
 const BEGINNING_WAIT: Duration = Duration::from_secs(2);
 /// Entries that were in flight when a topic was deleted arrive within this time.
@@ -76,6 +78,14 @@ struct Look {
     overstaying: BTreeSet<LedgerId>,
     /// The topics to which we are no party.
     foreign: BTreeSet<TopicId>,
+}
+
+/// A partition whose replica is to start, or to hear of its placement.
+struct Placed {
+    ledger: LedgerId,
+    learners: BTreeSet<NodeId>,
+    /// Whether it is dormant or dropped.
+    is_unwanted: bool,
 }
 
 impl Placer {
@@ -271,12 +281,11 @@ impl Placer {
         (Look { following, budgets, overstaying, foreign }, if is_alike { changed } else { Changed::Anything })
     }
 
-    fn start_topics(&self, system: &SystemState, changed: Changed) -> Result<(), NodeError> {
-        let mut beginning = Beginning::new(self.tasks.clone());
+    fn start_topics(self: &Arc<Self>, system: &Arc<SystemState>, changed: Changed) -> Result<(), NodeError> {
         let placed = placed_here(&self.network);
         let (look, changed) = self.next_look(system, changed);
         let Look { following, overstaying, .. } = &look;
-        let (me, mut is_complete) = (self.network.me(), true);
+        let (me, mut due) = (self.network.me(), Vec::new());
         for topic in changed.topics(system) {
             let is_dropped = self.network.has_dropped(topic.id);
             for ledger in topic.ledgers() {
@@ -287,44 +296,71 @@ impl Placer {
                 if is_unwanted {
                     learners.remove(&me);
                 }
-                let tell = |replica: &ReplicaHandle, learners| {
-                    // Other readers pull our batches, and only a replica says who may.
-                    if is_unwanted && !replica.reader.involved().senders.contains(self.network.org()) {
-                        self.retiring.lock().push(ledger);
-                        self.tell_learners(replica, learners);
-                    } else {
-                        self.tell_placement(replica, learners);
-                    }
-                };
                 if let Some(replica) = self.replicas.get(ledger) {
-                    tell(&replica, learners);
+                    self.tell(&replica, Placed { ledger, learners, is_unwanted });
                     continue;
                 }
                 let must_archive = is_unwanted && self.starter.recovered.needs_journal(ledger);
                 let has_work = must_archive || self.has_uncopied_blocks(ledger) || self.may_have_written(topic, ledger);
                 let is_kept = || !is_unwanted && self.is_kept(ledger);
-                if !placed(ledger, &membership, &learners) && !has_work && !is_kept() {
-                    continue;
+                if placed(ledger, &membership, &learners) || has_work || is_kept() {
+                    due.push(Placed { ledger, learners, is_unwanted });
                 }
-                let (Some(body), Some(cluster)) =
-                    (system.first_body(ledger), system.cluster(self.network.id(), ledger))
-                else {
-                    continue;
-                };
-                if beginning.wait_for_room_or_stop() {
-                    return Ok(());
-                }
-                let Some(replica) = self.start(ledger, (cluster, membership, body), learners.clone())? else {
-                    is_complete = false;
-                    continue;
-                };
-                self.kept.lock().entry(ledger).and_modify(|is_due| *is_due = false);
-                tell(&replica, learners);
-                beginning.add(replica.progress());
             }
         }
-        *self.last_look.lock() = is_complete.then_some(look);
+        *self.last_look.lock() = self.start_all(system, due)?.then_some(look);
         Ok(())
+    }
+
+    /// Starts replicas in this order, and returns whether all have started. No start is under way afterwards.
+    fn start_all(self: &Arc<Self>, system: &Arc<SystemState>, due: Vec<Placed>) -> Result<bool, NodeError> {
+        let (mut beginning, mut starting) = (Beginning::new(self.tasks.clone()), VecDeque::new());
+        let (mut unstarted, mut due, mut outcome) = (due.len(), due.into_iter(), Ok(()));
+        loop {
+            while starting.len() < STARTING_MAX
+                && outcome.is_ok()
+                && let Some(placed) = due.next()
+                && !beginning.wait_for_room_or_stop()
+            {
+                let (this, system) = (self.clone(), system.clone());
+                starting.push_back(spawn_blocking("placement", move || this.start_partition(&system, placed)));
+            }
+            let Some(oldest) = starting.pop_front() else { return outcome.map(|()| unstarted == 0) };
+            match waybill_tasks::block_on(oldest) {
+                Ok(Ok(Some(replica))) => {
+                    unstarted -= 1;
+                    beginning.add(replica.progress());
+                }
+                Ok(Err(error)) => outcome = outcome.and(Err(error)),
+                // A panic has been reported.
+                Ok(Ok(None)) | Err(_) => {}
+            }
+        }
+    }
+
+    fn start_partition(&self, system: &SystemState, placed: Placed) -> Result<Option<ReplicaHandle>, NodeError> {
+        let ledger = placed.ledger;
+        let (Some(cluster), Some(membership), Some(body)) =
+            (system.cluster(self.network.id(), ledger), system.membership(ledger), system.first_body(ledger))
+        else {
+            return Ok(None);
+        };
+        let started = self.start(ledger, (cluster, membership, body), placed.learners.clone())?;
+        if let Some(replica) = &started {
+            self.kept.lock().entry(ledger).and_modify(|is_due| *is_due = false);
+            self.tell(replica, placed);
+        }
+        Ok(started)
+    }
+
+    fn tell(&self, replica: &ReplicaHandle, Placed { ledger, learners, is_unwanted }: Placed) {
+        // Other readers pull our batches, and only a replica says who may.
+        if is_unwanted && !replica.reader.involved().senders.contains(self.network.org()) {
+            self.retiring.lock().push(ledger);
+            self.tell_learners(replica, learners);
+        } else {
+            self.tell_placement(replica, learners);
+        }
     }
 
     /// Whether a replica is due for the sake of our own batches. A short ledger may be in the journal alone, even after a clean stop.

@@ -95,7 +95,7 @@ use waybill_types::{
 /// The minimum amount of derived state that is worth a flush to the archive.
 const FLUSH_BYTES: usize = 256 << 10;
 /// The system ledger is flushed after this many blocks. A start executes the rest again, and hashes much of the state for each.
-const SYSTEM_FLUSH_BLOCKS: Height = 256;
+const SYSTEM_FLUSH_BLOCKS: Height = 512;
 
 /// One local ledger, owned by one task. No method blocks, and only [`Partition::open`] reads the disk.
 #[derive(Debug)]

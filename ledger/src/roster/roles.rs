@@ -1,6 +1,7 @@
 //! What the roster keeps about organisations whose role a change has named. All others are in the core.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use waybill_types::network::Role;
 use waybill_types::{NodeId, OrgId, OrganisationNodes, codec_struct};
 
@@ -16,7 +17,7 @@ struct Named {
     /// The revision of the last approved change that named its role, or 0.
     approved: u64,
     /// Its nodes after each change of them. The roster's own list has only the core's.
-    generations: Vec<Vec<NodeId>>,
+    generations: Arc<Vec<Vec<NodeId>>>,
 }
 codec_struct!(Named { role, approved, generations });
 
@@ -39,7 +40,11 @@ impl Roles {
 
     /// Begins to keep an organisation, with its nodes so far, unless it is kept already.
     pub fn begin(&mut self, org: &OrgId, generations: Vec<Vec<NodeId>>) {
-        self.named.entry(org.clone()).or_insert(Named { role: Role::Core, approved: 0, generations });
+        self.named.entry(org.clone()).or_insert(Named {
+            role: Role::Core,
+            approved: 0,
+            generations: generations.into(),
+        });
     }
 
     pub fn note_approved(&mut self, org: &OrgId, revision: u64) {
@@ -54,7 +59,7 @@ impl Roles {
         let nodes: Vec<NodeId> = part.nodes.iter().map(|node| node.id).collect();
         named.role = role;
         if !nodes.is_empty() && named.generations.last() != Some(&nodes) {
-            named.generations.push(nodes);
+            Arc::make_mut(&mut named.generations).push(nodes);
         }
     }
 }

@@ -22,7 +22,7 @@ pub(super) struct Responses {
     /// Whether a network that began under earlier rules has recorded who shared with whom.
     is_upgraded: bool,
     /// By receiver and owner.
-    given: BTreeMap<OrgId, BTreeMap<OrgId, ToOwner>>,
+    given: BTreeMap<OrgId, Arc<BTreeMap<OrgId, ToOwner>>>,
     /// The cached digest of the fields above. Cleared by any change.
     digest: Option<Digest>,
 }
@@ -237,11 +237,11 @@ impl Responses {
 
     fn to_mut(&mut self, receiver: &OrgId, owner: &OrgId) -> &mut ToOwner {
         self.digest = None;
-        self.given.entry(receiver.clone()).or_default().entry(owner.clone()).or_default()
+        Arc::make_mut(self.given.entry(receiver.clone()).or_default()).entry(owner.clone()).or_default()
     }
 
     fn topic_count(&self, receiver: &OrgId) -> usize {
-        self.given.get(receiver).into_iter().flat_map(BTreeMap::values).map(|given| given.topics.len()).sum()
+        self.given.get(receiver).into_iter().flat_map(|given| given.values()).map(|given| given.topics.len()).sum()
     }
 }
 

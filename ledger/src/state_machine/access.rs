@@ -76,7 +76,7 @@ codec_struct!(Withdrawn { topic, partner, operation });
 #[derive(Clone, Debug, Default)]
 pub(super) struct Access {
     /// Each owner's grants, with the height of the system block that added them.
-    grants: BTreeMap<OrgId, BTreeMap<Grant, Height>>,
+    grants: BTreeMap<OrgId, Arc<BTreeMap<Grant, Height>>>,
     withdrawn: BTreeSet<Withdrawn>,
     /// The full settings of each topic whose settings have changed since its creation.
     settings: BTreeMap<TopicId, Vec<(String, String)>>,
@@ -95,7 +95,7 @@ pub(super) struct Access {
 impl Access {
     /// An owner's grants, each with the height of the system block that added it.
     pub fn grants(&self, owner: &OrgId) -> impl Iterator<Item = (&Grant, Height)> {
-        self.grants.get(owner).into_iter().flatten().map(|(grant, height)| (grant, *height))
+        self.grants.get(owner).into_iter().flat_map(|grants| grants.iter()).map(|(grant, height)| (grant, *height))
     }
 
     pub fn offers(&self) -> impl Iterator<Item = Offer<'_>> {
@@ -129,7 +129,7 @@ impl Access {
 
     /// An owner's grants that match a topic: those that name it, and then the patterns.
     pub fn grants_about<'a>(&'a self, owner: &OrgId, name: &'a str) -> impl Iterator<Item = (&'a Grant, Height)> {
-        let grants = self.grants.get(owner);
+        let grants = self.grants.get(owner).map(Arc::as_ref);
         let has_prefixes = |grants: &&BTreeMap<Grant, Height>| {
             grants.last_key_value().is_some_and(|(last, _)| matches!(last.topics, TopicPattern::Prefixed(_)))
         };
@@ -257,7 +257,7 @@ impl Access {
             is_pattern(&grant.topics)
                 && grant.partner.as_ref().is_none_or(|partner| partner != owner && is_known(partner))
         };
-        let count = self.grants.get(owner).map_or(0, BTreeMap::len) + change.added.len();
+        let count = self.grants.get(owner).map_or(0, |grants| grants.len()) + change.added.len();
         let is_pattern = |grant: &&Grant| is_all(grant) || matches!(grant.topics, TopicPattern::Prefixed(_));
         let patterns = self.grants(owner).map(|(grant, _)| grant).chain(&change.added).filter(is_pattern).count();
         let valid = change.added.iter().all(is_valid)
@@ -276,7 +276,7 @@ impl Access {
         height: Height,
         topics: impl Fn(&str) -> Option<&'a Arc<Topic>>,
     ) -> BTreeSet<TopicPattern> {
-        let grants = self.grants.entry(owner.clone()).or_default();
+        let grants = Arc::make_mut(self.grants.entry(owner.clone()).or_default());
         let mut changed = BTreeSet::new();
         for grant in &change.removed {
             if grants.remove(grant).is_some() {
@@ -438,12 +438,15 @@ impl Access {
     }
 
     /// The digest of the state, or `None` while it is empty.
-    pub fn root(&mut self) -> Option<Digest> {
-        if self.is_empty() {
+    pub fn root(access: &mut Arc<Self>) -> Option<Digest> {
+        if access.is_empty() {
             return None;
         }
-        let digest = self.digest.unwrap_or_else(|| Hasher::digest(b"waybill-access-v1", &self.to_bytes()));
-        Some(*self.digest.insert(digest))
+        if access.digest.is_none() {
+            let digest = Hasher::digest(b"waybill-access-v1", &access.to_bytes());
+            Arc::make_mut(access).digest = Some(digest);
+        }
+        access.digest
     }
 }
 
@@ -562,7 +565,7 @@ impl Codec for Access {
             if grants.is_empty() || access.grants.last_key_value().is_some_and(|(last, _)| *last >= owner) {
                 return Err(DecodeError::Invalid("owners are not in ascending order"));
             }
-            access.grants.insert(owner, grants);
+            access.grants.insert(owner, Arc::new(grants));
         }
         access.withdrawn = Codec::decode(input)?;
         access.settings = Codec::decode(input)?;

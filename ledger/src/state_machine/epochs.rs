@@ -25,18 +25,26 @@ pub(crate) struct Epochs {
     /// The reconfiguration that reached a quorum in this block. `None` between blocks.
     next: Option<Arc<Reconfiguration>>,
     admissions: Admissions,
+    /// The cached digest of the state. Cleared by any change.
+    root: Option<Digest>,
 }
 
 impl Epochs {
     /// A ledger in its first epoch.
     pub fn new(first: Arc<Membership>) -> Self {
-        Epochs { terms: Terms::new(first), votes: BTreeMap::new(), next: None, admissions: Admissions::default() }
+        Epochs {
+            terms: Terms::new(first),
+            votes: BTreeMap::new(),
+            next: None,
+            admissions: Admissions::default(),
+            root: None,
+        }
     }
 
     /// Restores from a snapshot. Returns `None` if its epochs do not follow from `first`.
     pub fn restore(first: Arc<Membership>, snapshot: Snapshot) -> Option<Self> {
         let terms = Terms::with_later(first, snapshot.later)?;
-        Some(Epochs { terms, votes: snapshot.votes, next: None, admissions: snapshot.admissions })
+        Some(Epochs { terms, votes: snapshot.votes, next: None, admissions: snapshot.admissions, root: None })
     }
 
     /// Every epoch so far.
@@ -58,6 +66,7 @@ impl Epochs {
             return Err(Rejection::Invalid);
         }
         let wanted = Arc::new(wanted.clone());
+        self.root = None;
         self.votes.insert(origin, wanted.clone());
         if !is_decided(&current, &self.votes, &wanted) {
             return Ok(Outcome::Recorded);
@@ -85,6 +94,7 @@ impl Epochs {
         if named.any(|node| current.index_of(node).is_some()) {
             return Err(Rejection::Invalid);
         }
+        self.root = None;
         self.admissions.votes.insert(origin, Arc::new(wanted.clone()));
         if !is_decided(current, &self.admissions.votes, wanted) {
             return Ok(Outcome::Recorded);
@@ -103,6 +113,7 @@ impl Epochs {
     }
 
     fn begin(&mut self, term: Term) {
+        self.root = None;
         self.votes.clear();
         self.admissions.on_epoch(&term);
         self.terms.push(term);
@@ -121,8 +132,9 @@ impl Epochs {
     }
 
     /// The digest of the state.
-    pub fn root(&self) -> Digest {
-        Hasher::digest(b"waybill-epochs-v1", &self.snapshot().to_bytes())
+    pub fn root(&mut self) -> Digest {
+        let root = self.root.unwrap_or_else(|| Hasher::digest(b"waybill-epochs-v1", &self.snapshot().to_bytes()));
+        *self.root.insert(root)
     }
 
     /// The state between two blocks.

@@ -268,14 +268,14 @@ impl SystemState {
         self.topics.by_id.iter().map(|(_, living)| &living.topic)
     }
 
-    /// An organisation's topics, in the order of their names.
+    /// An organisation's topics, in no particular order.
     pub fn topics_owned_by<'a>(&'a self, owner: &OrgId) -> impl Iterator<Item = &'a Arc<Topic>> + use<'a> {
-        self.topics.names_of(owner, "").filter_map(|(_, id)| self.topic(id))
+        self.topics.owned_by(owner, "", |_| true)
     }
 
     /// Those of them whose name has a dot. Faster than filtering them.
     pub fn dotted_topics_of<'a>(&'a self, owner: &OrgId) -> impl Iterator<Item = &'a Arc<Topic>> + use<'a> {
-        self.topics.names_of(owner, "").filter(|(name, _)| name.contains('.')).filter_map(|(_, id)| self.topic(id))
+        self.topics.owned_by(owner, "", |traits| traits.has_dot)
     }
 
     /// The topics that are granted to a partner that has not accepted them.
@@ -362,7 +362,7 @@ impl SystemState {
     /// An owner's grants, including implicit ones for the partners that each topic was created with.
     pub fn grants_of(&self, owner: &OrgId) -> BTreeSet<Grant> {
         let grants = self.access.grants(owner).map(|(grant, _)| grant.clone());
-        let first = self.topics_owned_by(owner).flat_map(|topic| {
+        let first = self.topics.owned_by(owner, "", |traits| traits.has_first_partners).flat_map(|topic| {
             self.access.first_partners(topic).map(|(partner, operation)| Grant {
                 topics: TopicPattern::Literal(topic.name.clone()),
                 partner: Some(partner.clone()),
@@ -577,7 +577,7 @@ impl SystemState {
         if let Some(moves) = self.moves.root() {
             root.update(&moves.0);
         }
-        if let Some(access) = Arc::make_mut(&mut self.access).root() {
+        if let Some(access) = Access::root(&mut self.access) {
             root.update(&access.0);
         }
         if let Some(modules) = self.modules.root() {
@@ -941,15 +941,14 @@ impl SystemState {
         owner: &'a OrgId,
         topics: &'a TopicPattern,
     ) -> impl Iterator<Item = &'a Arc<Topic>> {
-        let prefix = match topics {
-            TopicPattern::Literal(name) if name == TopicPattern::ALL => "",
-            _ => topics.text(),
+        let (name, prefix) = match topics {
+            TopicPattern::Literal(name) if name == TopicPattern::ALL => (None, Some("")),
+            TopicPattern::Literal(name) => (Some(name), None),
+            TopicPattern::Prefixed(prefix) => (None, Some(prefix.as_str())),
         };
-        // A name comes before all that begin with it.
-        self.topics
-            .names_of(owner, prefix)
-            .take_while(|(name, _)| topics.matches(name))
-            .filter_map(|(_, id)| self.topic(id))
+        let named = name.into_iter().flat_map(|name| self.topics.colliding_of(owner, name));
+        let prefixed = prefix.into_iter().flat_map(|prefix| self.topics.owned_by(owner, prefix, |_| true));
+        named.chain(prefixed).filter(|topic| topics.matches(&topic.name))
     }
 
     pub(super) fn topics_where(&self, fits: impl Fn(&Topic) -> bool) -> Vec<TopicId> {

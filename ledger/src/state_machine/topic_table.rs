@@ -3,7 +3,7 @@
 use super::sharded::Sharded;
 use super::topic::Topic;
 use super::topics::collision_key;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use waybill_types::digest::Hasher;
 use waybill_types::{Codec, Digest, OrgId, TopicId};
@@ -24,7 +24,23 @@ pub(super) struct Topics {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Owned {
     totals: Totals,
-    names: Arc<BTreeSet<(Arc<str>, TopicId)>>,
+    topics: Arc<BTreeMap<(Head, TopicId), Traits>>,
+}
+
+/// The first bytes of a name, filled with zeros. Unlike names, thousands of them are copied quickly.
+type Head = [u8; 40];
+
+/// What few topics have, and is searched for often.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Traits {
+    /// In its name.
+    pub has_dot: bool,
+    /// Whether it was created with readers or writers.
+    pub has_first_partners: bool,
+}
+
+fn head_of(name: &str, filler: u8) -> Head {
+    std::array::from_fn(|place| name.as_bytes().get(place).copied().unwrap_or(filler))
 }
 
 /// A topic that is not deleted.
@@ -57,18 +73,17 @@ impl Topics {
         self.listed(&from[..from.iter().take_while(|(other, _)| other == owner).count()])
     }
 
-    /// The names and ids of an owner's topics that begin with a prefix, in the order of the names.
-    pub fn names_of<'a>(
+    /// An owner's topics whose names begin with a prefix, and whose traits fit.
+    pub fn owned_by<'a>(
         &'a self,
         owner: &OrgId,
         prefix: &'a str,
-    ) -> impl Iterator<Item = (&'a str, TopicId)> + use<'a> {
-        let from = self
-            .by_owner
-            .get(owner)
-            .into_iter()
-            .flat_map(move |it| it.names.range((prefix.into(), TopicId([0; 16]))..));
-        from.map(|(name, id)| (&**name, *id)).take_while(move |(name, _)| name.starts_with(prefix))
+        fits: fn(&Traits) -> bool,
+    ) -> impl Iterator<Item = &'a Arc<Topic>> + use<'a> {
+        let [first, last] = [0, u8::MAX].map(|filler| (head_of(prefix, filler), TopicId([filler; 16])));
+        let listed = self.by_owner.get(owner).into_iter().flat_map(move |owned| owned.topics.range(first..=last));
+        let found = listed.filter(move |(_, traits)| fits(traits)).filter_map(|((_, id), _)| self.by_id.get(id));
+        found.map(|living| &living.topic).filter(move |topic| topic.name.starts_with(prefix))
     }
 
     pub fn totals(&self, owner: &OrgId) -> Totals {
@@ -112,8 +127,10 @@ impl Topics {
     pub fn insert(&mut self, living: Living) {
         let Living { topic, bytes, .. } = &living;
         self.note_acceptance(topic.id, !topic.unaccepted.is_empty());
-        let Owned { totals, names } = self.owned_mut(&topic.owner);
-        Arc::make_mut(names).insert((topic.name.as_str().into(), topic.id));
+        let Owned { totals, topics } = self.owned_mut(&topic.owner);
+        let has_first_partners = !topic.created_with.readers.is_empty() || !topic.created_with.writers.is_empty();
+        let traits = Traits { has_dot: topic.name.contains('.'), has_first_partners };
+        Arc::make_mut(topics).insert((head_of(&topic.name, 0), topic.id), traits);
         totals.partitions += topic.partitions.len();
         totals.bytes += bytes;
         let name = collision_key(&topic.name);
@@ -142,8 +159,8 @@ impl Topics {
     pub fn remove(&mut self, id: TopicId) -> Option<Arc<Topic>> {
         let Living { topic, bytes, .. } = self.by_id.remove(&id)?;
         self.note_acceptance(id, false);
-        let Owned { totals, names } = self.owned_mut(&topic.owner);
-        Arc::make_mut(names).remove(&(topic.name.as_str().into(), id));
+        let Owned { totals, topics } = self.owned_mut(&topic.owner);
+        Arc::make_mut(topics).remove(&(head_of(&topic.name, 0), id));
         totals.partitions = totals.partitions.saturating_sub(topic.partitions.len());
         totals.bytes = totals.bytes.saturating_sub(bytes);
         let name = collision_key(&topic.name);

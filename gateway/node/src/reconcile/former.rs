@@ -4,7 +4,8 @@
 
 use super::Reconciler;
 use super::source::Source;
-use std::collections::BTreeSet;
+use crate::participation;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use waybill_consensus::node::Node;
@@ -36,9 +37,22 @@ pub(super) fn answer_others(node: &Node) {
 
 pub(super) async fn follow(all: Arc<Reconciler>) {
     let (node, global, mut asked) = (&all.node, all.node.global(), 0);
+    let (mut events, mut followed) = (node.topic_events(), HashSet::new());
     loop {
         waybill_tasks::tick(ASK_EVERY).await;
-        let mut former = all.partitions();
+        if let Some(changed) = events.take() {
+            followed.retain(|ledger| !changed.concerns(*ledger));
+            let replicas = changed.replicas(node).into_iter().filter(|replica| participation::follows(node, replica));
+            followed.extend(replicas.map(|replica| replica.ledger));
+        }
+        let mut former: Vec<_> = all
+            .partitions
+            .lock()
+            .iter()
+            .filter(|(ledger, _)| !followed.contains(*ledger))
+            .map(|(_, it)| it.clone())
+            .collect();
+        former.sort_by_key(|partition| partition.ledger);
         former.retain(|partition| {
             let (ledger, source) = (partition.ledger, Source::of(node, partition.ledger));
             source.replica().is_none()

@@ -3,6 +3,7 @@
 use super::handshake::{self, Handshake};
 use super::refusal::Refusal;
 use super::{Identity, IdentityError, Peer, node_name, place};
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
@@ -30,8 +31,8 @@ pub struct Directory {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Known {
-    authorities: BTreeMap<OrgId, CertificateDer<'static>>,
-    nodes: BTreeMap<NodeId, Listed>,
+    authorities: BTreeMap<OrgId, Bytes>,
+    nodes: BTreeMap<NodeId, Arc<Listed>>,
     /// Previous keys of nodes that links still accept.
     tolerated: BTreeSet<(NodeId, PublicKey)>,
     accepts_expired: bool,
@@ -55,7 +56,7 @@ pub struct LinkTarget {
     /// Where the node is dialled.
     pub address: String,
     key: PublicKey,
-    authority: Option<CertificateDer<'static>>,
+    authority: Option<Bytes>,
 }
 
 /// A peer whose certificate was accepted.
@@ -81,10 +82,10 @@ impl Directory {
     /// [`set_addresses`](Self::set_addresses) are kept for nodes whose entry is unchanged.
     pub fn update(&self, parts: &[OrganisationNodes]) {
         self.change(|known| {
-            let authority = |part: &OrganisationNodes| (part.org.id.clone(), part.org.ca_certificate.to_vec().into());
+            let authority = |part: &OrganisationNodes| (part.org.id.clone(), part.org.ca_certificate.clone());
             let listed = |agreed: &NodeEntry| {
                 let same = known.nodes.get(&agreed.id).filter(|listed| listed.agreed == *agreed).cloned();
-                (agreed.id, same.unwrap_or_else(|| Listed { agreed: agreed.clone(), entry: agreed.clone() }))
+                (agreed.id, same.unwrap_or_else(|| Arc::new(Listed { agreed: agreed.clone(), entry: agreed.clone() })))
             };
             Known {
                 authorities: parts.iter().map(authority).collect(),
@@ -120,7 +121,7 @@ impl Directory {
     pub fn set_addresses(&self, node: NodeId, peer_address: String, connector_address: Option<String>) {
         self.change(|known| {
             let mut nodes = known.nodes.clone();
-            if let Some(Listed { entry, .. }) = nodes.get_mut(&node) {
+            if let Some(Listed { entry, .. }) = nodes.get_mut(&node).map(Arc::make_mut) {
                 (entry.peer_address, entry.connector_address) = (peer_address, connector_address);
             }
             Known { nodes, ..known.clone() }
@@ -163,7 +164,8 @@ impl Directory {
     /// The [`LinkTarget`] of every node that we link to.
     pub fn link_targets(&self) -> BTreeMap<NodeId, LinkTarget> {
         let known = self.known();
-        let target = |(node, Listed { entry, .. }): (&NodeId, &Listed)| {
+        let target = |(node, listed): (&NodeId, &Arc<Listed>)| {
+            let entry = &listed.entry;
             let authority = known.authorities.get(&entry.org).cloned();
             (
                 *node,
@@ -294,7 +296,7 @@ impl Known {
         }
         let (first, _) = issuers.first_key_value().ok_or(Refusal::UnknownIssuer)?;
         let nodes = || {
-            let of_issuer = |listed: &&Listed| issuers.contains_key(&listed.agreed.org);
+            let of_issuer = |listed: &&Arc<Listed>| issuers.contains_key(&listed.agreed.org);
             self.nodes.values().filter(of_issuer).map(|listed| &listed.entry)
         };
         let names_key = |entry: &NodeEntry, key: &PublicKey| {
@@ -336,11 +338,12 @@ enum Validity {
 fn issued_by(
     certificate: &EndEntityCert<'_>,
     intermediates: &[CertificateDer<'_>],
-    authority: &CertificateDer<'_>,
+    authority: &Bytes,
     usage: KeyUsage,
     now: UnixTime,
 ) -> Option<Validity> {
-    let anchors = [webpki::anchor_from_trusted_cert(authority).ok()?];
+    let authority = CertificateDer::from(&authority[..]);
+    let anchors = [webpki::anchor_from_trusted_cert(&authority).ok()?];
     let verify = |at| {
         let algorithms = webpki::ALL_VERIFICATION_ALGS;
         certificate.verify_for_usage(algorithms, &anchors, intermediates, at, usage, None, None).map(drop)

@@ -70,15 +70,28 @@ fn grants_decide_who_reads_and_what_a_topic_was_created_with_can_be_taken_back()
 #[test]
 fn a_pattern_selects_its_owners_topics_alone() {
     let mut state = begun();
-    let names = [(1, "lab"), (1, "lab-"), (1, "lab.old"), (1, "labs"), (1, "la"), (1, "m"), (2, "lab"), (2, "lab-x")];
+    let long = ["a", "b"].map(|end| "x".repeat(100) + end);
+    let names = [
+        (2, &*long[0]),
+        (2, &long[1]),
+        (1, "lab"),
+        (1, "lab-"),
+        (1, "lab.old"),
+        (1, "labs"),
+        (1, "la"),
+        (1, "m"),
+        (2, "lab"),
+        (2, "lab-x"),
+    ];
     for (number, (node, name)) in (100..).zip(names) {
         let beginnings = state.beginnings(&org("owner"), None, &[]);
         let create =
             CreateTopic { id: TopicId([number; 16]), name: name.into(), writers: Vec::new(), beginnings, ..create() };
         assert_eq!(apply(&mut state, node, SystemChange::CreateTopic(create)).0, Outcome::Recorded);
     }
-    assert_eq!(apply(&mut state, 1, SystemChange::DeleteTopic(TopicId([103; 16]))).0, Outcome::Recorded);
+    assert_eq!(apply(&mut state, 1, SystemChange::DeleteTopic(TopicId([105; 16]))).0, Outcome::Recorded);
 
+    assert_eq!(state.topics_matching(&org("org-2"), &TopicPattern::Prefixed(long[1].clone())).count(), 1);
     let owner = org("org-1");
     let selected = |topics| Vec::from_iter(state.topics_matching(&owner, &topics).map(|topic| topic.name.clone()));
     assert_eq!(selected(literal("lab")), ["lab"]);
