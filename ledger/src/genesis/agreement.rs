@@ -537,8 +537,7 @@ mod tests {
     fn a_text_that_is_continued_is_the_one_that_is_rendered_whole() {
         let core = Root::new();
         let own = core.part("acme", &[1]);
-        let mut agreement =
-            Agreement::new(Genesis::of_parts("\n  \"changes\": [".into(), 1, vec![own.clone()], true, 50).unwrap());
+        let mut agreement = Agreement::new(Genesis::of_parts("trade".into(), 1, vec![own.clone()], true, 50).unwrap());
         let mut states = vec![agreement.clone()];
         agreement.sign(&own, false, |bytes| core.sign(bytes)).unwrap();
         for node in 2..5 {
