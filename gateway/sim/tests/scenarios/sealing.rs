@@ -12,6 +12,8 @@ const ACME: [&str; 2] = ["acme", "acme-2"];
 const STORE: &str = "globex";
 const GATEWAY: &str = "globex-2";
 const ON_RECEIPT: (&str, &str) = ("waybill.sealing", "key-on-receipt");
+/// What ListOffsets takes in place of a time, for the end of the log.
+const LATEST: i64 = -1;
 const ORDERS: &str = "0:a=open-before 1:b=hush-hush-1 2:c=hush-hush-2 3:d=open-after";
 
 #[test]
@@ -104,7 +106,7 @@ fn a_lost_key_is_an_error_until_its_backup_is_restored() {
             sim.eventually("the consumer is told", |sim| {
                 let read = sim.read(name, topic);
                 // A fetch ends without records while the pull is under way.
-                let is_waiting = read.as_deref() == Ok("") && sim.offset_at(name, topic, -1) == Ok(1);
+                let is_waiting = read.as_deref() == Ok("") && sim.offset_at(name, topic, LATEST) == Ok(1);
                 assert!(read.is_err() || is_waiting, "the topic must not look empty: {read:?}");
                 holds(read == refused(ResourceNotFound), &read)
             });
