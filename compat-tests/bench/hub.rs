@@ -1,8 +1,8 @@
 //! What a buyer and its suppliers pay in a network that hides its members, for `docs/reference/sizing.md`.
 //!
 //! Each organisation is a process. The buyer owns three topics for each supplier, and the supplier two. A record has gone each way.
-//! Thirty suppliers run: the twenty first, and the ten newest, which are the ones that are measured. The network is measured with a
-//! tenth of its suppliers, and again with all.
+//! Thirty suppliers run: the twenty first, and the ten newest, which are the ones that are measured. There are two networks, one with a
+//! tenth of the suppliers. They are measured in turns, since the speed of a shared machine drifts.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -21,6 +21,8 @@ use crate::traffic::Connections;
 const BUYER: &str = "buyer";
 const STAYING: usize = 20;
 const MEASURED: usize = 10;
+/// How often so many suppliers are measured. A compaction of the archive can take a tenth of one round.
+const ROUNDS: usize = 3;
 /// Suppliers that are not measured join so many at a time, since each mostly waits.
 const AT_ONCE: usize = 4;
 
@@ -29,59 +31,92 @@ type Figure = (&'static str, f64);
 
 /// Prints each figure at both sizes, and their ratio.
 pub fn measure(suppliers: usize, options: &Options) {
-    let mut buyer = Machine::default();
-    buyer.says(&format!("init {BUYER} --hide-members {}", buyer.flags(true)));
-    buyer.start();
-
-    let least = STAYING + MEASURED;
-    let few = (suppliers / 10).max(least);
-    let many = suppliers.max(few + MEASURED);
-    let _staying: Vec<_> = (0..STAYING).map(|number| add_supplier(&buyer, number)).collect();
-    let before = grow_and_measure(&mut buyer, STAYING, few, options);
-    let after = grow_and_measure(&mut buyer, few, many, options);
+    let few = (suppliers / 10).max(STAYING + ROUNDS * MEASURED);
+    let many = suppliers.max(few);
+    let mut hubs = [few, many].map(|size| Hub::grown_to(size - ROUNDS * MEASURED));
+    for _ in 1..ROUNDS {
+        // What the stopped suppliers have left to do is not the cost of the next.
+        thread::sleep(ARCHIVED);
+        for hub in &mut hubs {
+            hub.add_measured().iter_mut().for_each(Machine::terminate);
+        }
+    }
+    thread::sleep(ARCHIVED);
+    let [small, large] = hubs.map(|hub| hub.figures(options));
 
     println!("{:<52} {few:>10} {many:>10} {:>7}", "suppliers", "ratio");
-    for ((name, before), (_, after)) in before.into_iter().zip(after) {
-        println!("{name:<52} {before:>10.2} {after:>10.2} {:>7.2}", after / before);
+    for ((name, small), (_, large)) in small.into_iter().zip(large) {
+        println!("{name:<52} {small:>10.2} {large:>10.2} {:>7.2}", large / small);
     }
 }
 
-fn grow_and_measure(buyer: &mut Machine, from: usize, to: usize, options: &Options) -> Vec<Figure> {
-    let (next, first_measured) = (AtomicUsize::new(from), to - MEASURED);
-    let add_and_stop = || {
-        let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        for number in numbers.take_while(|number| *number < first_measured) {
-            add_supplier(buyer, number).terminate();
-            if number % 100 == 0 {
-                eprintln!("{number} suppliers have joined");
+/// One network.
+struct Hub {
+    buyer: Machine,
+    _staying: Vec<Machine>,
+    suppliers: usize,
+    /// For each round, the buyer's processor seconds for one supplier.
+    costs: Vec<f64>,
+    /// For each measured supplier, its own processor seconds.
+    first_starts: Vec<f64>,
+}
+
+impl Hub {
+    fn grown_to(suppliers: usize) -> Self {
+        let mut buyer = Machine::default();
+        buyer.says(&format!("init {BUYER} --hide-members {}", buyer.flags(true)));
+        buyer.start();
+        let staying = (0..STAYING).map(|number| add_supplier(&buyer, number)).collect();
+
+        let next = AtomicUsize::new(STAYING);
+        let add_and_stop = || {
+            let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+            for number in numbers.take_while(|number| *number < suppliers) {
+                add_supplier(&buyer, number).terminate();
+                if number % 100 == 0 {
+                    eprintln!("{number} suppliers have joined");
+                }
             }
+        };
+        thread::scope(|scope| (0..AT_ONCE).for_each(|_| drop(scope.spawn(add_and_stop))));
+        Hub { buyer, _staying: staying, suppliers, costs: Vec::new(), first_starts: Vec::new() }
+    }
+
+    /// One round. Returns its suppliers, which run.
+    fn add_measured(&mut self) -> Vec<Machine> {
+        let (used_before, mut newest) = (seconds_used(&self.buyer), Vec::new());
+        for _ in 0..MEASURED {
+            let supplier = add_supplier(&self.buyer, self.suppliers);
+            self.suppliers += 1;
+            self.first_starts.push(seconds_used(&supplier));
+            newest.push(supplier);
         }
-    };
-    thread::scope(|scope| (0..AT_ONCE).for_each(|_| drop(scope.spawn(add_and_stop))));
-    // What the stopped suppliers have left to do is not the cost of the next.
-    thread::sleep(ARCHIVED);
+        let cost = (seconds_used(&self.buyer) - used_before) / MEASURED as f64;
+        eprintln!("up to {} suppliers, one more has cost the buyer {cost:.2} s", self.suppliers);
+        self.costs.push(cost);
+        newest
+    }
 
-    let used_before = seconds_used(buyer);
-    let with_first_start = |supplier: Machine| (seconds_used(&supplier), supplier);
-    let (first_starts, newest): (Vec<_>, Vec<_>) =
-        (first_measured..to).map(|number| with_first_start(add_supplier(buyer, number))).unzip();
-    let each = (seconds_used(buyer) - used_before) / MEASURED as f64;
-
-    thread::sleep(ARCHIVED);
-    let (idle_percent, traffic) = idle(buyer, &newest, options.idle_length());
-    let of_newest = |figure: fn(&Machine) -> f64| mean(newest.iter().map(figure));
-    let mut figures = vec![
-        ("the buyer's processor seconds for one more supplier", each),
-        ("a supplier's first start, processor seconds", mean(first_starts)),
-        ("a supplier's memory, MB", of_newest(megabytes_resident)),
-        ("a supplier's disk, MB", of_newest(|supplier| used_bytes(&supplier.path("node")) as f64 / 1e6)),
-        ("a supplier's idle traffic, B/s", traffic),
-        ("the buyer's memory, MB", megabytes_resident(buyer)),
-        ("the buyer idle, % of a core", idle_percent),
-    ];
-    figures.push(("the buyer's start until a record is taken, seconds", restart(buyer, to - 1)));
-    figures.push(("the buyer's memory after that start, MB", megabytes_resident(buyer)));
-    figures
+    /// Runs the last round.
+    fn figures(mut self, options: &Options) -> Vec<Figure> {
+        let newest = self.add_measured();
+        thread::sleep(ARCHIVED);
+        let (idle_percent, traffic) = idle(&self.buyer, &newest, options.idle_length());
+        let of_newest = |figure: fn(&Machine) -> f64| mean(newest.iter().map(figure));
+        let mut figures = vec![
+            ("the buyer's processor seconds for one more supplier", mean(self.costs)),
+            ("a supplier's first start, processor seconds", mean(self.first_starts)),
+            ("a supplier's memory, MB", of_newest(megabytes_resident)),
+            ("a supplier's disk, MB", of_newest(|supplier| used_bytes(&supplier.path("node")) as f64 / 1e6)),
+            ("a supplier's idle traffic, B/s", traffic),
+            ("the buyer's memory, MB", megabytes_resident(&self.buyer)),
+            ("the buyer idle, % of a core", idle_percent),
+        ];
+        let start = restart(&mut self.buyer, self.suppliers - 1);
+        figures.push(("the buyer's start until a record is taken, seconds", start));
+        figures.push(("the buyer's memory after that start, MB", megabytes_resident(&self.buyer)));
+        figures
+    }
 }
 
 /// It joins, starts, shares its topics, and exchanges a record with the buyer in each direction.
