@@ -472,7 +472,7 @@ impl Node {
 
     /// Whether `node` is this node, or among its [`contacts`](Self::contacts).
     pub fn responds(&self, node: NodeId) -> bool {
-        node == self.id() || self.0.liveness.contact(node).is_some() && self.connected().contains(&node)
+        node == self.id() || self.0.liveness.contact(node).is_some() && self.0.peers.is_connected(node)
     }
 
     /// The round trip to a peer, without the time in queues. `None` before it is measured, and if the peer runs a release up to 0.2.

@@ -19,9 +19,7 @@ use waybill_ledger::roster::Roster;
 use waybill_ledger::state_machine::SystemState;
 use waybill_ledger::state_machine::home::Home;
 use waybill_types::digest::Hasher;
-use waybill_types::{
-    Height, LedgerId, Member, Membership, NetworkId, NodeId, OrgId, OrganisationNodes, PublicKey, Rules, TopicId,
-};
+use waybill_types::{Height, LedgerId, Member, Membership, NetworkId, NodeId, OrgId, PublicKey, Rules, TopicId};
 
 /// Organisations that joined after the genesis get a prefix in this upper range, derived from their name.
 const LATER_PREFIXES: u16 = 0x4000;
@@ -76,7 +74,7 @@ impl Network {
     ) -> Self {
         let ledgered = global.system().roster().clone();
         let roster = if only_dismisses_siblings(&ledgered, &roster, &identity) {
-            directory.update(&ledgered.parts().cloned().collect::<Vec<_>>());
+            directory.update(ledgered.parts());
             ledgered
         } else {
             roster
@@ -362,8 +360,7 @@ impl Network {
         if *followed == roster {
             return is_passing;
         }
-        let parts: Vec<OrganisationNodes> = roster.parts().cloned().collect();
-        self.directory.update(&parts);
+        self.directory.update(roster.parts());
         self.identity.follow(&self.directory);
         self.generations.follow(&roster, &self.identity.org);
         self.log_own_standing(&roster);
@@ -484,6 +481,7 @@ pub(super) fn prefix(founders: &[OrgId], org: &OrgId) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use waybill_types::OrganisationNodes;
     use waybill_types::network::Founding;
     use waybill_types::{NetworkChange, NodeEntry, OrgEntry};
 

@@ -314,28 +314,26 @@ impl Placer {
 
     /// Starts replicas in this order, and returns whether all have started. No start is under way afterwards.
     fn start_all(self: &Arc<Self>, system: &Arc<SystemState>, due: Vec<Placed>) -> Result<bool, NodeError> {
-        let (mut beginning, mut starting) = (Beginning::new(self.tasks.clone()), VecDeque::new());
-        let (mut unstarted, mut due, mut outcome) = (due.len(), due.into_iter(), Ok(()));
-        loop {
-            while starting.len() < STARTING_MAX
-                && outcome.is_ok()
-                && let Some(placed) = due.next()
-                && !beginning.wait_for_room_or_stop()
-            {
-                let (this, system) = (self.clone(), system.clone());
-                starting.push_back(spawn_blocking("placement", move || this.start_partition(&system, placed)));
+        let (mut beginning, mut due, mut are_all_started) = (Beginning::new(self.tasks.clone()), due.into_iter(), true);
+        let start = |placed| {
+            let (this, system) = (self.clone(), system.clone());
+            spawn_blocking("placement", move || this.start_partition(&system, placed))
+        };
+        while due.len() > 0 {
+            if beginning.wait_for_room_or_stop() {
+                return Ok(false);
             }
-            let Some(oldest) = starting.pop_front() else { return outcome.map(|()| unstarted == 0) };
-            match waybill_tasks::block_on(oldest) {
-                Ok(Ok(Some(replica))) => {
-                    unstarted -= 1;
-                    beginning.add(replica.progress());
-                }
-                Ok(Err(error)) => outcome = outcome.and(Err(error)),
+            let starting: Vec<_> = due.by_ref().take(STARTING_MAX).map(start).collect();
+            let outcomes: Vec<_> = starting.into_iter().map(waybill_tasks::block_on).collect();
+            for outcome in outcomes {
                 // A panic has been reported.
-                Ok(Ok(None)) | Err(_) => {}
+                match outcome.unwrap_or(Ok(None))? {
+                    Some(replica) => beginning.add(replica.progress()),
+                    None => are_all_started = false,
+                }
             }
         }
+        Ok(are_all_started)
     }
 
     fn start_partition(&self, system: &SystemState, placed: Placed) -> Result<Option<ReplicaHandle>, NodeError> {

@@ -44,13 +44,18 @@ impl Selection {
 
     /// The replicas that currently satisfy the condition.
     pub fn replicas(&mut self) -> Vec<ReplicaHandle> {
+        self.current().values().cloned().collect()
+    }
+
+    /// The same by their ledgers, without a copy.
+    pub fn current(&mut self) -> &BTreeMap<LedgerId, ReplicaHandle> {
         if let Some(changed) = self.events.take() {
             self.selected.retain(|ledger, _| !changed.concerns(*ledger));
             let selected =
                 changed.replicas(&self.node).into_iter().filter(|replica| (self.condition)(&self.node, replica));
             self.selected.extend(selected.map(|replica| (replica.ledger, replica)));
         }
-        self.selected.values().cloned().collect()
+        &self.selected
     }
 }
 

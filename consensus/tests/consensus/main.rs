@@ -19,6 +19,7 @@ mod journal;
 mod learners;
 mod links;
 mod misbehaving;
+mod movements;
 mod panics;
 mod refusals;
 mod releases;

@@ -18,7 +18,7 @@ use waybill_types::OrgId;
 use waybill_types::acceptance::{Respond, Response};
 use waybill_types::entry::SystemChange;
 
-/// Changes gather for this long.
+/// Each look goes over the topics of all unanswered partners, so changes gather for this long.
 const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How long the request that accepts a partner waits for its topic. Clients retry after that.
@@ -27,7 +27,7 @@ const USE_TIMEOUT: Duration = Duration::from_secs(3);
 /// `inviter` is the organisation that invited ours, if it is known.
 pub async fn follow(naming: &Naming, invitations: &Invitations, inviter: Option<&OrgId>) {
     let mut changes = naming.ledgers.consensus.system_changed();
-    // The roster of the last look that has left nothing to do. A guest comes only with another.
+    // The roster whose guests are all accepted. A new guest changes the roster.
     let mut settled: Option<Arc<Roster>> = None;
     loop {
         changes.borrow_and_update();

@@ -191,7 +191,7 @@ impl ProcessConfig {
         let missing = || self.wrong("genesis", format!("node {id} of {org} is not in {}: {ADD_NODE}", self.genesis()));
         let node = node.ok_or_else(missing)?;
         let directory = Directory::from_genesis(&genesis);
-        directory.update(&roster.parts().cloned().collect::<Vec<_>>());
+        directory.update(roster.parts());
         identity.follow(&directory);
         if node.key != identity.public_key() {
             let (path, keys) = (self.genesis(), self.keys.display());

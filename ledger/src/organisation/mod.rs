@@ -270,14 +270,14 @@ impl Organisation {
 
     /// All bound, reserved and awaited names, sorted.
     pub fn names(&self) -> Vec<(String, NameTarget)> {
-        self.state.read().names.iter().map(|(name, meaning)| (name.clone(), meaning.clone())).collect()
+        self.names_where(|_, _| true)
     }
 
-    /// Those of them that have a dot, as full names do.
-    pub fn dotted_names(&self) -> Vec<(String, NameTarget)> {
+    /// The [names](Self::names) that satisfy a condition. It runs under a lock, so it must not use this organisation.
+    pub fn names_where(&self, condition: impl Fn(&str, &NameTarget) -> bool) -> Vec<(String, NameTarget)> {
         let state = self.state.read();
-        let dotted = state.names.iter().filter(|(name, _)| name.contains('.'));
-        dotted.map(|(name, meaning)| (name.clone(), meaning.clone())).collect()
+        let selected = state.names.iter().filter(|(name, meaning)| condition(name, meaning));
+        selected.map(|(name, meaning)| (name.clone(), meaning.clone())).collect()
     }
 
     /// The local names bound to a partner's topic, sorted.

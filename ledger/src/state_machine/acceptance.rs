@@ -5,7 +5,7 @@
 
 use super::{SystemState, Topic, check_topic_name};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use waybill_types::acceptance::{Respond, Response};
 use waybill_types::access::PartnerOperation;
 use waybill_types::codec::{Codec, DecodeError, Reader};
@@ -24,7 +24,7 @@ pub(super) struct Responses {
     /// By receiver and owner.
     given: BTreeMap<OrgId, Arc<BTreeMap<OrgId, ToOwner>>>,
     /// The cached digest of the fields above. Cleared by any change.
-    digest: Option<Digest>,
+    digest: OnceLock<Digest>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -162,7 +162,7 @@ impl SystemState {
         }
         let responses = Arc::make_mut(&mut self.responses);
         responses.is_upgraded = true;
-        responses.digest = None;
+        responses.digest.take();
         self.accept_existing(Response::Earlier, |_| true);
         // No ledger says who invited whom. A core of one has let every member in.
         let roster = self.roster().clone();
@@ -223,12 +223,9 @@ impl Responses {
     }
 
     /// The digest of the state, or `None` while it is empty.
-    pub fn root(responses: &mut Arc<Self>) -> Option<Digest> {
-        if responses.digest.is_none() && !responses.is_empty() {
-            let digest = Hasher::digest(b"waybill-responses-v1", &responses.to_bytes());
-            Arc::make_mut(responses).digest = Some(digest);
-        }
-        responses.digest
+    pub fn root(&self) -> Option<Digest> {
+        let digest = || Hasher::digest(b"waybill-responses-v1", &self.to_bytes());
+        (!self.is_empty()).then(|| *self.digest.get_or_init(digest))
     }
 
     fn to(&self, receiver: &OrgId, owner: &OrgId) -> Option<&ToOwner> {
@@ -236,7 +233,7 @@ impl Responses {
     }
 
     fn to_mut(&mut self, receiver: &OrgId, owner: &OrgId) -> &mut ToOwner {
-        self.digest = None;
+        self.digest.take();
         Arc::make_mut(self.given.entry(receiver.clone()).or_default()).entry(owner.clone()).or_default()
     }
 
@@ -258,7 +255,7 @@ impl Codec for Responses {
     }
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (is_upgraded, given) = Codec::decode(input)?;
-        let responses = Responses { is_upgraded, given, digest: None };
+        let responses = Responses { is_upgraded, given, digest: OnceLock::new() };
         if responses.is_empty() { Err(DecodeError::Invalid("empty responses must be left out")) } else { Ok(responses) }
     }
 }

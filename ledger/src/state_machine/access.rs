@@ -7,7 +7,7 @@
 use super::partner_holds::PartnerHolds;
 use super::topic::Topic;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use waybill_types::access::{
     AccessRequest, AlterAccess, AskAccess, DeclineAccess, Grant, OfferTopics, PartnerOperation, TopicPattern,
 };
@@ -89,7 +89,7 @@ pub(super) struct Access {
     requests: BTreeMap<(OrgId, AccessRequest), Request>,
     partner_holds: PartnerHolds,
     /// The cached digest of the fields above. Cleared by any change.
-    digest: Option<Digest>,
+    digest: OnceLock<Digest>,
 }
 
 impl Access {
@@ -119,7 +119,7 @@ impl Access {
     }
 
     pub fn partner_holds_mut(&mut self) -> &mut PartnerHolds {
-        self.digest = None;
+        self.digest.take();
         &mut self.partner_holds
     }
 
@@ -311,7 +311,7 @@ impl Access {
         if grants.is_empty() {
             self.grants.remove(owner);
         }
-        self.digest = None;
+        self.digest.take();
         changed
     }
 
@@ -328,7 +328,7 @@ impl Access {
         let before = self.settings.insert(topic, settings).map_or(0, |settings| settings_bytes(&settings));
         let bytes = self.settings_bytes.entry(owner.clone()).or_default();
         *bytes = *bytes - before + after;
-        self.digest = None;
+        self.digest.take();
     }
 
     /// Recomputes `settings_bytes` after decoding. `owner` looks up a topic's owner.
@@ -350,7 +350,7 @@ impl Access {
         let before = self.withdrawn.len();
         self.withdrawn.retain(|withdrawn| withdrawn.topic != topic);
         if changed || self.withdrawn.len() != before {
-            self.digest = None;
+            self.digest.take();
         }
     }
 
@@ -379,7 +379,7 @@ impl Access {
             Some(to) => set(&mut self.addressed_offers, ((owner.clone(), to.clone()), topics), description),
             None => set(&mut self.offers, (owner.clone(), topics), description),
         }
-        self.digest = None;
+        self.digest.take();
     }
 
     /// Only offered topics can be requested. With `needs_addressed`, the offer must name the partner.
@@ -412,7 +412,7 @@ impl Access {
             Some(purpose) => self.requests.insert(key, Request { purpose: purpose.clone(), asked_ms, declined: None }),
             None => self.requests.remove(&key),
         };
-        self.digest = None;
+        self.digest.take();
     }
 
     pub fn check_decline(&self, owner: &OrgId, decline: &DeclineAccess) -> Result<(), Rejection> {
@@ -423,7 +423,7 @@ impl Access {
     pub fn decline(&mut self, owner: &OrgId, decline: &DeclineAccess) {
         if let Some(request) = self.requests.get_mut(&declined(owner, decline)) {
             request.declined = Some(decline.reason.clone());
-            self.digest = None;
+            self.digest.take();
         }
     }
 
@@ -438,15 +438,9 @@ impl Access {
     }
 
     /// The digest of the state, or `None` while it is empty.
-    pub fn root(access: &mut Arc<Self>) -> Option<Digest> {
-        if access.is_empty() {
-            return None;
-        }
-        if access.digest.is_none() {
-            let digest = Hasher::digest(b"waybill-access-v1", &access.to_bytes());
-            Arc::make_mut(access).digest = Some(digest);
-        }
-        access.digest
+    pub fn root(&self) -> Option<Digest> {
+        let digest = || Hasher::digest(b"waybill-access-v1", &self.to_bytes());
+        (!self.is_empty()).then(|| *self.digest.get_or_init(digest))
     }
 }
 

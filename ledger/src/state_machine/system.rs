@@ -18,7 +18,7 @@ use super::partner_holds::PartnerHolds;
 use super::rights::config_digest;
 use super::sharded::Sharded;
 use super::topic::Topic;
-use super::topic_table::{Living, Topics, Totals};
+use super::topic_table::{Living, Topics};
 use super::topics::check_topic_name;
 use super::{Call, Settings, conditions};
 use crate::epochs::wanted_rules;
@@ -273,9 +273,9 @@ impl SystemState {
         self.topics.owned_by(owner, "", |_| true)
     }
 
-    /// Those of them whose name has a dot. Faster than filtering them.
+    /// An organisation's topics whose names have a dot, in no particular order. It does not look at the others.
     pub fn dotted_topics_of<'a>(&'a self, owner: &OrgId) -> impl Iterator<Item = &'a Arc<Topic>> + use<'a> {
-        self.topics.owned_by(owner, "", |traits| traits.has_dot)
+        self.topics.owned_by(owner, "", |flags| flags.has_dot)
     }
 
     /// The topics that are granted to a partner that has not accepted them.
@@ -362,7 +362,7 @@ impl SystemState {
     /// An owner's grants, including implicit ones for the partners that each topic was created with.
     pub fn grants_of(&self, owner: &OrgId) -> BTreeSet<Grant> {
         let grants = self.access.grants(owner).map(|(grant, _)| grant.clone());
-        let first = self.topics.owned_by(owner, "", |traits| traits.has_first_partners).flat_map(|topic| {
+        let first = self.topics.owned_by(owner, "", |flags| flags.has_first_partners).flat_map(|topic| {
             self.access.first_partners(topic).map(|(partner, operation)| Grant {
                 topics: TopicPattern::Literal(topic.name.clone()),
                 partner: Some(partner.clone()),
@@ -577,7 +577,7 @@ impl SystemState {
         if let Some(moves) = self.moves.root() {
             root.update(&moves.0);
         }
-        if let Some(access) = Access::root(&mut self.access) {
+        if let Some(access) = self.access.root() {
             root.update(&access.0);
         }
         if let Some(modules) = self.modules.root() {
@@ -586,7 +586,7 @@ impl SystemState {
         if let Some(third) = self.encode_third() {
             root.update(&Hasher::digest(b"waybill-ordering-v1", &third).0);
         }
-        if let Some(responses) = Responses::root(&mut self.responses) {
+        if let Some(responses) = self.responses.root() {
             root.update(&responses.0);
         }
         if self.roster.revision() > 0 {
@@ -655,8 +655,8 @@ impl SystemState {
             && self.known_and_distinct(&create.writers)
             && check_settings(&create.settings, self.rules)
             && (1..=PARTITIONS_PER_TOPIC_MAX).contains(&create.partitions.len())
-            && self.totals(org).partitions + create.partitions.len() <= PARTITIONS_PER_ORGANISATION_MAX
-            && self.totals(org).bytes + topic_bytes(org, create) <= TOPIC_BYTES_PER_ORGANISATION_MAX
+            && self.topics.totals(org).partitions + create.partitions.len() <= PARTITIONS_PER_ORGANISATION_MAX
+            && self.topics.totals(org).bytes + topic_bytes(org, create) <= TOPIC_BYTES_PER_ORGANISATION_MAX
     }
 
     /// Whether the organisation has installed the contract that these settings name, if they name one.
@@ -672,7 +672,11 @@ impl SystemState {
 
     fn check_delete(&self, org: &OrgId, id: TopicId) -> Result<(), Rejection> {
         self.owned(org, id)?;
-        if self.totals(org).deleted < DELETED_TOPICS_PER_ORGANISATION_MAX { Ok(()) } else { Err(Rejection::Invalid) }
+        if self.topics.totals(org).deleted < DELETED_TOPICS_PER_ORGANISATION_MAX {
+            Ok(())
+        } else {
+            Err(Rejection::Invalid)
+        }
     }
 
     /// Only the partitions may differ, and existing ones must stay, because their ledgers have started.
@@ -694,8 +698,8 @@ impl SystemState {
             && count <= PARTITIONS_PER_TOPIC_MAX
             && self.unasked(topic, further.iter().flatten()).is_none()
             && further.iter().all(|placement| self.check_placement(org, placement))
-            && self.totals(org).partitions + further.len() <= PARTITIONS_PER_ORGANISATION_MAX
-            && self.totals(org).bytes - bytes + enlarged_bytes <= TOPIC_BYTES_PER_ORGANISATION_MAX
+            && self.topics.totals(org).partitions + further.len() <= PARTITIONS_PER_ORGANISATION_MAX
+            && self.topics.totals(org).bytes - bytes + enlarged_bytes <= TOPIC_BYTES_PER_ORGANISATION_MAX
             && Topic {
                 partitions: topic.partitions.clone(),
                 beginnings: topic.beginnings.clone(),
@@ -759,10 +763,6 @@ impl SystemState {
     /// How many organisations the network began with.
     pub fn founding_organisations(&self) -> usize {
         self.founders().nodes.iter().map(|member| &member.org).collect::<BTreeSet<_>>().len()
-    }
-
-    fn totals(&self, org: &OrgId) -> Totals {
-        self.topics.totals(org)
     }
 
     fn change(&mut self, call: &Call, change: &SystemChange) -> Option<SystemEvent> {

@@ -24,16 +24,16 @@ pub(super) struct Topics {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Owned {
     totals: Totals,
-    topics: Arc<BTreeMap<(Head, TopicId), Traits>>,
+    topics: Arc<BTreeMap<(Head, TopicId), Flags>>,
 }
 
 /// The first bytes of a name, filled with zeros. Unlike names, thousands of them are copied quickly.
 type Head = [u8; 40];
 
-/// What few topics have, and is searched for often.
+/// Rare properties of a topic. They are in the index, so that a search for them need not load each topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Traits {
-    /// In its name.
+pub(super) struct Flags {
+    /// Whether its name has a dot.
     pub has_dot: bool,
     /// Whether it was created with readers or writers.
     pub has_first_partners: bool,
@@ -73,16 +73,16 @@ impl Topics {
         self.listed(&from[..from.iter().take_while(|(other, _)| other == owner).count()])
     }
 
-    /// An owner's topics whose names begin with a prefix, and whose traits fit.
+    /// An owner's topics whose names begin with a prefix, and whose flags fit.
     pub fn owned_by<'a>(
         &'a self,
         owner: &OrgId,
         prefix: &'a str,
-        fits: fn(&Traits) -> bool,
+        fits: fn(&Flags) -> bool,
     ) -> impl Iterator<Item = &'a Arc<Topic>> + use<'a> {
         let [first, last] = [0, u8::MAX].map(|filler| (head_of(prefix, filler), TopicId([filler; 16])));
         let listed = self.by_owner.get(owner).into_iter().flat_map(move |owned| owned.topics.range(first..=last));
-        let found = listed.filter(move |(_, traits)| fits(traits)).filter_map(|((_, id), _)| self.by_id.get(id));
+        let found = listed.filter(move |(_, flags)| fits(flags)).filter_map(|((_, id), _)| self.by_id.get(id));
         found.map(|living| &living.topic).filter(move |topic| topic.name.starts_with(prefix))
     }
 
@@ -129,8 +129,8 @@ impl Topics {
         self.note_acceptance(topic.id, !topic.unaccepted.is_empty());
         let Owned { totals, topics } = self.owned_mut(&topic.owner);
         let has_first_partners = !topic.created_with.readers.is_empty() || !topic.created_with.writers.is_empty();
-        let traits = Traits { has_dot: topic.name.contains('.'), has_first_partners };
-        Arc::make_mut(topics).insert((head_of(&topic.name, 0), topic.id), traits);
+        let flags = Flags { has_dot: topic.name.contains('.'), has_first_partners };
+        Arc::make_mut(topics).insert((head_of(&topic.name, 0), topic.id), flags);
         totals.partitions += topic.partitions.len();
         totals.bytes += bytes;
         let name = collision_key(&topic.name);

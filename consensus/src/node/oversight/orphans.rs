@@ -37,7 +37,7 @@ pub struct Diverged {
     pub extract: Option<Arc<CheckedListing>>,
 }
 
-/// Those of these replicas that are of orphans, each with its lost replicas.
+/// Selects the replicas whose ledgers are orphans. Each comes with the membership that is lost.
 pub(super) fn among(context: &Context, replicas: Vec<ReplicaHandle>) -> Vec<(ReplicaHandle, Arc<Membership>)> {
     let (roster, mut orphans) = (context.network.roster(), Vec::new());
     let system = context.network.system();

@@ -10,9 +10,12 @@ use waybill_types::LedgerId;
 /// For how many rounds an envelope may wait. They are counted rather than timed, so that a pause of our own blames nobody.
 const ROUNDS_MAX: u32 = 20;
 
+/// A ledger's oldest envelope of ours, and for how many rounds it has been that.
+type Waiting = ((u64, u64), u32);
+
 pub(super) async fn drive(context: Context) {
-    // Each ledger's oldest envelope of ours, and for how many rounds it has been that.
-    let mut waiting: BTreeMap<LedgerId, ((u64, u64), u32)> = BTreeMap::new();
+    // `None` while the orderer is away.
+    let mut waiting: BTreeMap<LedgerId, Option<Waiting>> = BTreeMap::new();
     let mut movements = Movements::of(&context.replicas);
     loop {
         waybill_tasks::tick(ROUND).await;
@@ -29,12 +32,12 @@ pub(super) async fn drive(context: Context) {
                 continue;
             }
             if there < orderers.quorum() {
-                waiting.insert(replica.ledger, (oldest, 0));
+                waiting.insert(replica.ledger, None);
                 continue;
             }
-            let waited = before.get(&replica.ledger).filter(|(envelope, _)| *envelope == oldest);
+            let waited = before.get(&replica.ledger).copied().flatten().filter(|(envelope, _)| *envelope == oldest);
             let rounds = waited.map_or(0, |(_, rounds)| rounds + u32::from(is_level));
-            waiting.insert(replica.ledger, (oldest, rounds));
+            waiting.insert(replica.ledger, Some((oldest, rounds)));
             if is_level && rounds > 0 && rounds.is_multiple_of(ROUNDS_MAX) {
                 let finding = Finding::failed(Check::Unordered, Subject::Partner(owner.clone())).on(replica.ledger);
                 context.findings.raise(finding.with("waiting for", format_args!("{} s", (ROUND * rounds).as_secs())));

@@ -12,7 +12,7 @@ const COPYING_NODES_MIN: usize = 3;
 pub fn cost_of_a_lost_disk(node: &Node, has_backup: bool) -> String {
     let system = node.global().system();
     let nodes = system.roster().nodes_of(node.org());
-    let own = || system.topics().filter(|topic| topic.owner == *node.org());
+    let own = || system.topics_owned_by(node.org());
     if nodes.len() <= 1 {
         let private = own().filter(|topic| topic.is_at_home()).count();
         let extent = if has_backup { "what is newer than the last backup in" } else { "all of" };

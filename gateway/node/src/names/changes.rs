@@ -79,10 +79,9 @@ impl Names<'_> {
     pub(super) fn keep_prefixes(&self) -> Vec<NameChange> {
         let topics = self.system.dotted_topics_of(self.org);
         let created = topics.filter_map(|topic| Some((prefix_of(&topic.name)?, topic.created_ms)));
-        let reserved =
-            self.organisation.dotted_names().into_iter().filter(|(_, target)| target.is_reserved_by(self.org));
+        let reserved = self.dotted_reservations();
         // A reservation has no time, so it counts only while there is no such organisation.
-        let reserved = reserved.filter_map(|(name, _)| Some((prefix_of(&name)?, u64::MAX)));
+        let reserved = reserved.into_iter().filter_map(|(name, _)| Some((prefix_of(&name)?, u64::MAX)));
         let mut freed = BTreeSet::new();
         let mut kept = BTreeSet::new();
         for (prefix, used_ms) in created.chain(reserved) {
@@ -97,6 +96,11 @@ impl Names<'_> {
             };
         }
         freed.into_iter().map(NameChange::Free).chain(kept.iter().map(|entry| self.reservation(entry, None))).collect()
+    }
+
+    /// The reserved names that have a dot, as full names do.
+    pub(super) fn dotted_reservations(&self) -> Vec<(String, NameTarget)> {
+        self.organisation.names_where(|name, target| target.is_reserved_by(self.org) && name.contains('.'))
     }
 
     /// Brings the names of earlier rules into the form of rules 0.4. `deleted` are the names of our deleted topics.

@@ -101,9 +101,9 @@ impl Names<'_> {
     pub(super) fn conflicts(&self) -> BTreeMap<String, Finding> {
         let mut conflicts = BTreeMap::new();
         // Only a name of ours that begins like a full name can hide one. Most hubs have none, and thousands of partners' topics.
-        let names = self.organisation.dotted_names();
+        let reservations = self.dotted_reservations();
         let own = self.system.dotted_topics_of(self.org).map(|topic| &topic.name);
-        let reserved = names.iter().filter(|(_, target)| target.is_reserved_by(self.org)).map(|(name, _)| name);
+        let reserved = reservations.iter().map(|(name, _)| name);
         let prefixes: BTreeSet<&str> = own.chain(reserved).filter_map(|name| Some(name.split_once('.')?.0)).collect();
         let owners =
             prefixes.into_iter().filter_map(|prefix| OrgId::new(prefix).ok()).filter(|owner| owner != self.org);
@@ -125,10 +125,10 @@ impl Names<'_> {
             };
             conflicts.insert(key, self.finding(Check::NameHidden, &name, &full).with("remedy", remedy));
         }
-        let has_other_owner = |(name, target): &(String, NameTarget)| {
+        let has_other_owner = |name: &str, target: &NameTarget| {
             target.topic().zip(name.split_once('.')).is_some_and(|(bound, (prefix, _))| bound.owner.as_str() != prefix)
         };
-        for (name, _) in names.into_iter().filter(has_other_owner) {
+        for (name, _) in self.organisation.names_where(has_other_owner) {
             if let Err(UnresolvedName::Suspended(bound)) = self.resolve(&name, Use::Describe) {
                 let finding = self.finding(Check::NameSuspended, &name, &bound);
                 let remedy = format!("`waybill access free {name}`; the other topic's full name is {bound}");

@@ -5,10 +5,10 @@
 use super::Reconciler;
 use super::source::Source;
 use crate::participation;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use waybill_consensus::node::Node;
+use waybill_consensus::node::{Node, Selection};
 use waybill_consensus::peers::Service;
 use waybill_ledger::global::{Deletions, DeletionsWanted};
 use waybill_ledger::state_machine::Visibility;
@@ -37,22 +37,11 @@ pub(super) fn answer_others(node: &Node) {
 
 pub(super) async fn follow(all: Arc<Reconciler>) {
     let (node, global, mut asked) = (&all.node, all.node.global(), 0);
-    let (mut events, mut followed) = (node.topic_events(), HashSet::new());
+    let mut followed = Selection::new(node, participation::follows);
     loop {
         waybill_tasks::tick(ASK_EVERY).await;
-        if let Some(changed) = events.take() {
-            followed.retain(|ledger| !changed.concerns(*ledger));
-            let replicas = changed.replicas(node).into_iter().filter(|replica| participation::follows(node, replica));
-            followed.extend(replicas.map(|replica| replica.ledger));
-        }
-        let mut former: Vec<_> = all
-            .partitions
-            .lock()
-            .iter()
-            .filter(|(ledger, _)| !followed.contains(*ledger))
-            .map(|(_, it)| it.clone())
-            .collect();
-        former.sort_by_key(|partition| partition.ledger);
+        let (followed, mut former) = (followed.current(), all.partitions());
+        former.retain(|partition| !followed.contains_key(&partition.ledger));
         former.retain(|partition| {
             let (ledger, source) = (partition.ledger, Source::of(node, partition.ledger));
             source.replica().is_none()

@@ -80,7 +80,8 @@ impl Directory {
 
     /// Replaces the list of organisations and nodes. Anyone not listed is removed. Addresses from
     /// [`set_addresses`](Self::set_addresses) are kept for nodes whose entry is unchanged.
-    pub fn update(&self, parts: &[OrganisationNodes]) {
+    pub fn update<'a>(&self, parts: impl IntoIterator<Item = &'a OrganisationNodes>) {
+        let parts = Vec::from_iter(parts);
         self.change(|known| {
             let authority = |part: &OrganisationNodes| (part.org.id.clone(), part.org.ca_certificate.clone());
             let listed = |agreed: &NodeEntry| {
@@ -88,7 +89,7 @@ impl Directory {
                 (agreed.id, same.unwrap_or_else(|| Arc::new(Listed { agreed: agreed.clone(), entry: agreed.clone() })))
             };
             Known {
-                authorities: parts.iter().map(authority).collect(),
+                authorities: parts.iter().copied().map(authority).collect(),
                 nodes: parts.iter().flat_map(|part| &part.nodes).map(listed).collect(),
                 tolerated: known.tolerated.clone(),
                 accepts_expired: known.accepts_expired,

@@ -93,7 +93,11 @@ fn a_pattern_selects_its_owners_topics_alone() {
 
     assert_eq!(state.topics_matching(&org("org-2"), &TopicPattern::Prefixed(long[1].clone())).count(), 1);
     let owner = org("org-1");
-    let selected = |topics| Vec::from_iter(state.topics_matching(&owner, &topics).map(|topic| topic.name.clone()));
+    let selected = |topics| {
+        let mut names = Vec::from_iter(state.topics_matching(&owner, &topics).map(|topic| topic.name.clone()));
+        names.sort();
+        names
+    };
     assert_eq!(selected(literal("lab")), ["lab"]);
     assert_eq!(selected(literal("l")), [""; 0]);
     assert_eq!(selected(TopicPattern::Prefixed("lab".into())), ["lab", "lab-", "lab-results", "lab.old"]);
