@@ -14,7 +14,7 @@ use waybill_ledger::organisation::{Acl, PatternKind, QuotaChange, QuotaEntity, Q
 use waybill_node::feeds::Expectation;
 use waybill_protocol::text::{plain, size};
 use waybill_types::OrgId;
-use waybill_types::access::Grant;
+use waybill_types::access::{Grant, TopicPattern};
 
 /// One change, which a node makes as the command or the Kafka request for it would.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -120,6 +120,13 @@ impl Planner<'_> {
                 self.plan.refused.push(format!("{org} is this organisation itself: take it out of the file"));
                 continue;
             }
+            if let Some(topics) = self.denied_too_late(org) {
+                self.plan.refused.push(format!(
+                    "{org} cannot be denied {topics} before it has joined, and a grant for every organisation would give it access \
+                     until then: grant that to each partner instead"
+                ));
+                continue;
+            }
             let reason = if current.invited.contains(org.as_str()) {
                 format!("has not joined yet, so its grants wait. If its code is lost: waybill invite {org}")
             } else if current.removed.contains(org.as_str()) {
@@ -157,6 +164,18 @@ impl Planner<'_> {
         }
     }
 
+    /// Topics that the file denies to a newcomer, and grants to every organisation.
+    fn denied_too_late(&self, newcomer: &OrgId) -> Option<&TopicPattern> {
+        let grants = || self.wanted.grants.keys();
+        let is_open = |denial: &&Grant| {
+            let mut for_all =
+                grants().filter(|it| it.allow && it.partner.is_none() && it.operation == denial.operation);
+            for_all.any(|it| it.topics.covers(&denial.topics) || denial.topics.covers(&it.topics))
+        };
+        let mut denials = grants().filter(|it| !it.allow && it.partner.as_ref() == Some(newcomer));
+        denials.find(is_open).map(|denial| &denial.topics)
+    }
+
     fn topics(&mut self) {
         for (name, topic) in &self.wanted.topics {
             let Some(before) = self.now.topics.get(name).cloned() else {
@@ -187,11 +206,9 @@ impl Planner<'_> {
                     self.plan.refused.push(format!("\"{}\" {reason}", describe(grant)));
                 }
                 _ if has_ended || before == Some(*until_ms) => {}
-                _ if !grant.allow => self.add(DENIALS, Step::Grant(step)),
-                _ if grant.partner.as_ref().is_none_or(|org| self.has_joined(org)) => {
-                    self.add(GRANTS, Step::Grant(step))
-                }
-                _ => {}
+                // The ledger takes no rule about an organisation that it does not know.
+                _ if grant.partner.as_ref().is_some_and(|org| !self.has_joined(org)) => {}
+                _ => self.add(if grant.allow { GRANTS } else { DENIALS }, Step::Grant(step)),
             }
         }
         for (grant, until_ms) in self.now.grants.clone() {

@@ -72,6 +72,19 @@ fn a_denial_comes_before_its_grant_and_goes_after_it() {
 }
 
 #[test]
+fn a_denial_waits_for_its_partner_and_none_is_invited_who_could_read_meanwhile() {
+    let newcomer = json!({ "name": "initech", "grant": [{ "topics": "lab-x", "access": "read", "deny": true }] });
+    let beside = |topics: &str| {
+        let wanted = file(json!({ "grant": [{ "topics": topics, "access": "read" }], "partner": [newcomer] }));
+        let (steps, plan) = steps(&wanted, &having(Declaration::default()), false);
+        assert!(steps.len() == 1 && steps[0].starts_with("grant: "), "{steps:?}");
+        (plan.invite.len(), plan.refused.len())
+    };
+    assert_eq!(beside("prices"), (1, 0));
+    assert_eq!(beside("lab-*"), (0, 1));
+}
+
+#[test]
 fn a_prefix_must_not_cover_what_is_meant_for_another_partner() {
     let with = |prefix: &str| {
         let template = json!({ "grant": [{ "topics": prefix, "access": "read" }] });
