@@ -415,9 +415,15 @@ async fn inherit(node: &Node, source: &Source, state: RestoreState) -> Result<Re
 fn loss_to_system_ledger(rejoin: &RejoinClient) -> Option<String> {
     let ahead = rejoin.members_ahead();
     let (missing, members) = (ahead.values().max()?, some_of(ahead.keys().map(OrgId::to_string).collect()));
+    let decision = match rejoin.lacks_decision_to_hide() {
+        true => {
+            " By their word the core has hidden its members since. --lose-changes decides that again, and it cannot be undone."
+        }
+        false => "",
+    };
     Some(format!(
         "{members} can prove that the system ledger had {missing} more change(s) than this copy. Hidden members have no copy from \
-         which to get them back."
+         which to get them back.{decision}"
     ))
 }
 

@@ -84,8 +84,9 @@ impl Running<'_> {
             () = admitted => {}
             failed = trying => failed?,
         }
-        // The decision itself may be among the changes that are lost.
-        if rejoin.hides_members() && !node.global().system().hides_members() && node.roster().is_core(node.org()) {
+        // The decision itself may be among the changes that are lost. Members only claim that, so it takes the operator's consent.
+        let lacks_decision = rejoin.lacks_decision_to_hide() && !node.global().system().hides_members();
+        if lacks_decision && self.restore.loses_changes && node.roster().is_core(node.org()) {
             executed_by(self.deadline(), node.submit_change(SystemChange::HideMembers(true))?).await?;
         }
         let mut agreement = rejoin.agreement();

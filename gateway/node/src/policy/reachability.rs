@@ -120,7 +120,7 @@ mod tests {
         Grant { topics: topics.into(), partner, operation, allow, until_ms: None }
     }
 
-    /// Who could not exchange what after `changed`, under these grants. Globex and initech are without_address, and acme is not.
+    /// Who could not exchange what after `changed`, under these grants. Globex and initech lack an address, and acme has one.
     fn refusal(owner: &str, grants: &[&str], changed: &str) -> Option<String> {
         let [owner, globex, initech] = [owner, "globex", "initech"].map(|name| OrgId::new(name).unwrap());
         let (mut grants, changed): (Vec<_>, _) = (grants.iter().copied().map(grant).collect(), grant(changed));
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hidden_owner_shares_with_nobody_who_lacks_address_too() {
+    fn an_owner_without_an_address_shares_with_nobody_who_lacks_one_too() {
         let cases: [(&[&str], &str, _); 7] = [
             (&[], "allow acme read orders", None),
             (&[], "allow initech read orders", Some("initech globex orders")),

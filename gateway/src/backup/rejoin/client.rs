@@ -179,9 +179,10 @@ impl RejoinClient {
         self.known().ahead.clone()
     }
 
-    /// Whether the network hides its members, by our copy or by their word.
-    pub fn hides_members(&self) -> bool {
-        self.known().hides_members()
+    /// Whether members say that they are hidden, while our copy does not.
+    pub fn lacks_decision_to_hide(&self) -> bool {
+        let known = self.known();
+        known.hides_members() && !known.ours.hides_members
     }
 
     /// Takes in what a hidden member knows.

@@ -92,3 +92,20 @@ fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
         is_ignorant(sim, "globex", "vandelay", &["turbine", "rivet", "hooli"], &[]);
     });
 }
+
+#[test]
+fn a_backup_from_before_the_decision_hides_members_again_on_its_operators_word() {
+    scenario(|sim| {
+        sim.found("acme");
+        sim.join("globex", Joining::BehindFirewall);
+        sim.back_up("acme");
+        sim.waybill("acme", "network hide-members");
+        exchange(sim, ("acme", "globex"), "bolt-orders", &[]);
+
+        sim.lose_disk("acme");
+        sim.try_restore("acme", "").expect_refusal("--lose-changes decides that again");
+        sim.try_restore("acme", "--lose-changes").result().expect("a successor");
+        sim.start(&["acme"]);
+        sim.says("acme", "status", "hides its members");
+    });
+}
