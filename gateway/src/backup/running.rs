@@ -107,7 +107,12 @@ impl Running<'_> {
 
     /// One attempt. Returns what has prevented it.
     async fn found_anew(&self, agreement: &Agreement) -> Result<Option<Obstacle>, Failure> {
-        let step = match self.node.plan_founding(self.without()).await {
+        let mut without = self.without();
+        if self.restore.loses_changes && self.rejoin.lacks_decision_to_hide() {
+            // Our copy still takes them for learners, and they have no blocks to report.
+            without.extend(self.rejoin.members_ahead().into_keys());
+        }
+        let step = match self.node.plan_founding(without).await {
             Ok(step) => self.sign(step),
             Err(obstacle) => return Ok(Some(obstacle)),
         };

@@ -107,5 +107,11 @@ fn a_backup_from_before_the_decision_hides_members_again_on_its_operators_word()
         sim.try_restore("acme", "--lose-changes").result().expect("a successor");
         sim.start(&["acme"]);
         sim.says("acme", "status", "hides its members");
+        sim.alert("globex", "longer-history");
+        sim.eventually("globex follows", |sim| {
+            sim.try_waybill("globex", "recover --yes").result()?;
+            crate::common::holds(sim.get("globex", "/readyz").trim() == "ok", sim.get("globex", "/readyz"))
+        });
+        exchange(sim, ("acme", "globex"), "nail-orders", &[]);
     });
 }
