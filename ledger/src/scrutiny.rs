@@ -214,13 +214,21 @@ impl Scrutiny {
         {
             return Ok(());
         }
-        let checked = check(&self.keyring());
+        let keyring = self.keyring();
+        let checked = check(&keyring);
         let mut unknown_since = self.shared.unknown_since.lock();
         let Err(forgery) = &checked else {
             unknown_since.remove(&ledger);
             return checked;
         };
-        if !matches!(forgery, Forgery::UnknownKey(_))
+        let may_be_certified_later = match forgery {
+            Forgery::UnknownKey(_) => true,
+            // After a crash, a partition can know a node before our copy of the system ledger does again.
+            Forgery::NotSigned(node, _) => keyring.keys_of(*node).next().is_none(),
+            Forgery::Altered(_) => false,
+        };
+        drop(keyring);
+        if !may_be_certified_later
             || unknown_since.entry(ledger).or_insert_with(Instant::now).elapsed() >= UNKNOWN_KEY_GRACE
         {
             let finding = Finding::failed(Check::ForgedSignature, Subject::Topic).on(ledger);

@@ -36,6 +36,8 @@ fn a_key_counts_once_its_root_has_certified_it_and_receipts_then_carry_that() {
     let (mut system, mut orders) = by_acme(1);
     let archive = Archive::temporary();
     let global = anchored(archive.clone(), &[&system, &orders]);
+    let findings = Findings::default();
+    let behind = anchored(Archive::temporary(), &[&system]).reporting_to(findings.clone());
     let membership = Membership { epoch: 2, ..orders.membership.clone() };
     let next = Reconfiguration { origins: vec![member(7, "globex")], ..membership.into() };
     orders.execute(fixture::START_MS, vec![(1, vec![LedgerEntry::Reconfigure(next)])]);
@@ -56,7 +58,11 @@ fn a_key_counts_once_its_root_has_certified_it_and_receipts_then_carry_that() {
 
     let global = GlobalLedger::open(archive, Arc::new(rooted())).unwrap();
     orders.execute(fixture::START_MS, vec![(7, vec![fixture::receive(0, 0)])]);
-    orders.certify(&[0]);
+    let (certificate, tip) = (orders.certify(&[0]), global.head(ORDERS_0).unwrap());
+    let orderers = Membership { epoch: certificate.checkpoint.epoch, ..orders.membership.clone() };
+    let early = behind.scrutiny().verify_range(&tip, &orders.blocks[3..], &certificate, &orderers);
+    assert_eq!(early, Err(crate::partition::VerifyError::Forged(4)));
+    assert!(findings.take().is_empty(), "a node that lacks the key accuses nobody yet");
     assert_eq!(offer(&global, &orders, 4), None);
     let text =
         export(&rooted(), &global.view(LedgerId::SYSTEM), &global.view(ORDERS_0), "orders", 0).unwrap().to_text();
