@@ -21,7 +21,7 @@ use crate::traffic::Connections;
 const BUYER: &str = "buyer";
 const STAYING: usize = 20;
 const MEASURED: usize = 10;
-/// How often so many suppliers are measured. A compaction of the archive can take a tenth of one round.
+/// Rounds of `MEASURED` suppliers. One alone is too short to average out compactions of the archive.
 const ROUNDS: usize = 3;
 /// Suppliers that are not measured join so many at a time, since each mostly waits.
 const AT_ONCE: usize = 4;
@@ -82,7 +82,7 @@ impl Hub {
         Hub { buyer, _staying: staying, suppliers, costs: Vec::new(), first_starts: Vec::new() }
     }
 
-    /// One round. Returns its suppliers, which run.
+    /// Measures one round, and returns its suppliers while they are still running.
     fn add_measured(&mut self) -> Vec<Machine> {
         let (used_before, mut newest) = (seconds_used(&self.buyer), Vec::new());
         for _ in 0..MEASURED {
@@ -97,7 +97,7 @@ impl Hub {
         newest
     }
 
-    /// Runs the last round.
+    /// Measures the last round, and then memory, the idle load and the buyer's restart.
     fn figures(mut self, options: &Options) -> Vec<Figure> {
         let newest = self.add_measured();
         thread::sleep(ARCHIVED);

@@ -47,7 +47,7 @@ impl Selection {
         self.current().values().cloned().collect()
     }
 
-    /// The same by their ledgers, without a copy.
+    /// Like [`replicas`](Self::replicas), but borrowed and keyed by ledger.
     pub fn current(&mut self) -> &BTreeMap<LedgerId, ReplicaHandle> {
         if let Some(changed) = self.events.take() {
             self.selected.retain(|ledger, _| !changed.concerns(*ledger));

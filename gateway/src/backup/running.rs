@@ -109,7 +109,7 @@ impl Running<'_> {
     async fn found_anew(&self, agreement: &Agreement) -> Result<Option<Obstacle>, Failure> {
         let mut without = self.without();
         if self.restore.loses_changes && self.rejoin.lacks_decision_to_hide() {
-            // Our copy still takes them for learners, and they have no blocks to report.
+            // Our copy still lists hidden members as learners, but they have no blocks to report.
             without.extend(self.rejoin.members_ahead().into_keys());
         }
         let step = match self.node.plan_founding(without).await {

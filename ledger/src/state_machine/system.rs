@@ -273,7 +273,7 @@ impl SystemState {
         self.topics.owned_by(owner, "", |_| true)
     }
 
-    /// An organisation's topics whose names have a dot, in no particular order. It does not look at the others.
+    /// An organisation's topics whose names have a dot, in no particular order. Uses the index, and loads only those.
     pub fn dotted_topics_of<'a>(&'a self, owner: &OrgId) -> impl Iterator<Item = &'a Arc<Topic>> + use<'a> {
         self.topics.owned_by(owner, "", |flags| flags.has_dot)
     }
