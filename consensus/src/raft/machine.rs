@@ -22,6 +22,9 @@ pub trait Machine: Send + Sync + 'static {
     /// Applies a command and returns its answer. For Raft's own entries there is no command, and only `meta` changes.
     fn apply(&self, meta: Bytes, command: Option<&Bytes>) -> io::Result<Bytes>;
 
+    /// Follows each run of calls to [`apply`](Self::apply), before their answers are given and anyone hears of the progress.
+    fn end_batch(&self) {}
+
     /// Writes a consistent snapshot of the state, and returns its `meta`.
     fn write_snapshot(&self, out: &mut dyn Write) -> io::Result<Bytes>;
 

@@ -84,7 +84,7 @@ fn generations_of(ledger: &GlobalLedger) -> Vec<BTreeSet<u64>> {
 /// An organisation's own ledger. It lives in memory, and is restored from snapshot and log when the node starts.
 pub struct OrganisationMachine {
     ledger: Arc<Organisation>,
-    /// Told of each change at home, before the command's answer is given.
+    /// Told of changes at home before their commands' answers are given.
     directory: Arc<GlobalLedger>,
     /// Held while state and `meta` change together.
     applied: Mutex<Option<Bytes>>,
@@ -105,10 +105,14 @@ impl Machine for OrganisationMachine {
     fn apply(&self, meta: Bytes, command: Option<&Bytes>) -> io::Result<Bytes> {
         let mut applied = self.applied.lock();
         let answer = command.map(|command| self.ledger.apply(command)).unwrap_or_default();
-        self.directory.follow_own_erasures(self.ledger.own_erasures());
-        self.directory.follow_home(self.ledger.home());
         *applied = Some(meta);
         Ok(answer)
+    }
+
+    /// The directory shares the home's tables, so the next command copies those that it changes. A start replays thousands.
+    fn end_batch(&self) {
+        self.directory.follow_own_erasures(self.ledger.own_erasures());
+        self.directory.follow_home(self.ledger.home());
     }
 
     fn write_snapshot(&self, out: &mut dyn Write) -> io::Result<Bytes> {
@@ -130,8 +134,7 @@ impl Machine for OrganisationMachine {
         let snapshot = read(input)?;
         let mut applied = self.applied.lock();
         self.ledger.install(&snapshot).map_err(io::Error::other)?;
-        self.directory.follow_own_erasures(self.ledger.own_erasures());
-        self.directory.follow_home(self.ledger.home());
+        self.end_batch();
         *applied = Some(meta);
         Ok(())
     }

@@ -69,6 +69,7 @@ impl Shared {
             let answered = self.apply(&mut applied, entry);
             answers.push(answered.map_err(|error| StorageIOError::apply(log_id, AnyError::new(&error)))?);
         }
+        self.machine.end_batch();
         self.progress.send_replace(applied.log_id.map(|log_id| log_id.index));
         Ok((applied, answers))
     }
