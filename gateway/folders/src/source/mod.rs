@@ -176,7 +176,7 @@ impl Source {
         match outcome {
             Outcome::Remember(sent) => self.session.state.write([Row::Name(key).set(&sent)]),
             Outcome::Forget => self.session.state.write([Row::Name(key).unset(), Row::Attributes(key).unset()]),
-            Outcome::Leave | Outcome::Postpone(_) => {}
+            Outcome::Leave | Outcome::Postpone(_) | Outcome::AwaitReader(_) => {}
         }
         self.committing.lock().remove(&key);
         self.tracker.lock().on_outcome(key, outcome, Instant::now());

@@ -141,17 +141,17 @@ impl Source {
         };
         // A reader may have been added while the task was queued.
         if !self.session.topic.is_delivered(sent.manifest)? {
-            return Ok(Outcome::Postpone(sent.stamp));
+            return Ok(Outcome::AwaitReader(sent.stamp));
         }
         // A check can be signed a moment before the reader's copy is durable. One that declines in that moment never says so.
         let mut keepers = file.deliveries()?;
         keepers.retain(|reader, _| !self.session.topic.is_declined_by(reader));
         if keepers.is_empty() {
-            return Ok(Outcome::Postpone(sent.stamp));
+            return Ok(Outcome::AwaitReader(sent.stamp));
         }
         for reader in keepers.keys() {
             if !file.is_received_by(reader).await? {
-                return Ok(Outcome::Postpone(sent.stamp));
+                return Ok(Outcome::AwaitReader(sent.stamp));
             }
         }
         Ok(self.clear(&file.manifest.name, stamp).await.map(|()| Outcome::Forget)?)

@@ -13,6 +13,8 @@ use waybill_types::{Offset, codec_struct};
 const QUEUED_MAX: usize = 50_000;
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
+/// Nothing has failed while a reader is away, and its return should show soon.
+const AWAIT_READER_MAX: Duration = Duration::from_secs(15);
 
 /// What was sent under a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +53,8 @@ pub(super) enum Outcome {
     Leave,
     /// The task is repeated after a growing pause, or when the file has another stamp than this.
     Postpone(Option<Stamp>),
+    /// The same, with pauses that stay short.
+    AwaitReader(Option<Stamp>),
 }
 
 #[derive(Default)]
@@ -154,8 +158,9 @@ impl Tracker {
                 self.sent.remove(&key)
             }
             Outcome::Leave => self.sent.get(&key).copied(),
-            Outcome::Postpone(stamp) => {
-                let pause = next_pause(postponed.filter(|it| it.0 == stamp).map(|it| it.2));
+            Outcome::Postpone(stamp) | Outcome::AwaitReader(stamp) => {
+                let longest = if matches!(outcome, Outcome::AwaitReader(_)) { AWAIT_READER_MAX } else { RETRY_MAX };
+                let pause = next_pause(postponed.filter(|it| it.0 == stamp).map(|it| it.2)).min(longest);
                 self.postponed.insert(key, (stamp, now + pause, pause));
                 None
             }
@@ -213,5 +218,20 @@ mod tests {
         assert_eq!(scan(&mut tracker, false, now), Some(Task::Miss(sent, true)));
         tracker.on_outcome(KEY, Outcome::Postpone(None), now);
         assert_eq!([now, now + RETRY_FIRST].map(|now| scan(&mut tracker, false, now).is_some()), [false, true]);
+    }
+
+    #[test]
+    fn a_long_absence_of_a_reader_does_not_lengthen_the_wait_after_its_return() {
+        let (mut tracker, mut now) = (Tracker::new(true), Instant::now());
+        let sent = Sent { manifest: 5, size: 1, content: KEY, stamp: Some(STAMP) };
+        tracker.on_outcome(KEY, Outcome::Remember(sent), now);
+        for _ in 0..10 {
+            tracker.on_delivered(KEY, sent.manifest, now);
+            assert_eq!(scan(&mut tracker, true, now), Some(Task::TakeAway(sent)));
+            tracker.on_outcome(KEY, Outcome::AwaitReader(sent.stamp), now);
+            tracker.on_delivered(KEY, sent.manifest, now);
+            assert_eq!(scan(&mut tracker, true, now), None);
+            now += AWAIT_READER_MAX;
+        }
     }
 }
