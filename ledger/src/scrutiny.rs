@@ -31,6 +31,9 @@ pub enum Forgery {
     /// The key may be certified in a block of the system ledger that is not here yet.
     #[error("it names a key for node {} that the root of {} is not known to have certified", .0.node, .0.org)]
     UnknownKey(Member),
+    /// After a crash, a partition can know a node before our copy of the system ledger does again.
+    #[error("block {1} has something in the name of node {0}, for which no root is known to have certified a key")]
+    UnknownSigner(NodeId, Height),
     /// An envelope or a pull request is not by the node that it names.
     #[error("block {1} has something in the name of node {0} which that node has not signed")]
     NotSigned(NodeId, Height),
@@ -214,20 +217,13 @@ impl Scrutiny {
         {
             return Ok(());
         }
-        let keyring = self.keyring();
-        let checked = check(&keyring);
+        let checked = check(&self.keyring());
         let mut unknown_since = self.shared.unknown_since.lock();
         let Err(forgery) = &checked else {
             unknown_since.remove(&ledger);
             return checked;
         };
-        let may_be_certified_later = match forgery {
-            Forgery::UnknownKey(_) => true,
-            // After a crash, a partition can know a node before our copy of the system ledger does again.
-            Forgery::NotSigned(node, _) => keyring.keys_of(*node).next().is_none(),
-            Forgery::Altered(_) => false,
-        };
-        drop(keyring);
+        let may_be_certified_later = matches!(forgery, Forgery::UnknownKey(_) | Forgery::UnknownSigner(..));
         if !may_be_certified_later
             || unknown_since.entry(ledger).or_insert_with(Instant::now).elapsed() >= UNKNOWN_KEY_GRACE
         {
@@ -260,11 +256,15 @@ fn check_signatures(
     let Header { ledger, height, .. } = block.header;
     // Unlike the decoding for execution, this compares each envelope's root with its ledger entries.
     let body = Body::from_bytes(&block.body).map_err(|_| Forgery::Altered(height))?;
+    let not_signed_by = |node| match keyring.keys_of(node).next() {
+        Some(_) => Forgery::NotSigned(node, height),
+        None => Forgery::UnknownSigner(node, height),
+    };
     for envelope in &body.envelopes {
         let has_signed =
             |member: &Member| signatures::verify(&member.key, &envelope.header.preimage(), &envelope.signature);
         if !keyring.keys_of(envelope.header.origin).any(has_signed) {
-            return Err(Forgery::NotSigned(envelope.header.origin, height));
+            return Err(not_signed_by(envelope.header.origin));
         }
     }
     for leaf in verified.leaves.iter().filter(|leaf| leaf.outcome == Outcome::Recorded) {
@@ -275,7 +275,7 @@ fn check_signatures(
             let has_signed = |member: &Member| member.org == retrieve.receiver && signed.verifies(&member.key);
             let is_asked = asked.first <= retrieve.first && retrieve.last <= asked.last;
             if !is_asked || !keyring.keys_of(asked.signer).any(has_signed) {
-                return Err(Forgery::NotSigned(asked.signer, height));
+                return Err(not_signed_by(asked.signer));
             }
         }
     }

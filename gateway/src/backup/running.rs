@@ -84,9 +84,7 @@ impl Running<'_> {
             () = admitted => {}
             failed = trying => failed?,
         }
-        // The decision itself may be among the changes that are lost. Members only claim that, so it takes the operator's consent.
-        let lacks_decision = rejoin.lacks_decision_to_hide() && !node.global().system().hides_members();
-        if lacks_decision && self.restore.loses_changes && node.roster().is_core(node.org()) {
+        if self.hides_members_again() && !node.global().system().hides_members() && node.roster().is_core(node.org()) {
             executed_by(self.deadline(), node.submit_change(SystemChange::HideMembers(true))?).await?;
         }
         let mut agreement = rejoin.agreement();
@@ -105,10 +103,15 @@ impl Running<'_> {
         Ok(())
     }
 
+    /// The decision may be among the changes that are lost. Members only claim that, so it takes the operator's consent.
+    fn hides_members_again(&self) -> bool {
+        self.restore.loses_changes && self.rejoin.lacks_decision_to_hide()
+    }
+
     /// One attempt. Returns what has prevented it.
     async fn found_anew(&self, agreement: &Agreement) -> Result<Option<Obstacle>, Failure> {
         let mut without = self.without();
-        if self.restore.loses_changes && self.rejoin.lacks_decision_to_hide() {
+        if self.hides_members_again() {
             // Our copy still lists hidden members as learners, but they have no blocks to report.
             without.extend(self.rejoin.members_ahead().into_keys());
         }

@@ -51,6 +51,11 @@ impl TopicPattern {
             }
     }
 
+    /// The topics that both patterns match. Two patterns are disjoint, or one covers the other.
+    pub fn intersection<'a>(&'a self, other: &'a TopicPattern) -> Option<&'a TopicPattern> {
+        if self.covers(other) { Some(other) } else { other.covers(self).then_some(self) }
+    }
+
     /// The name or the prefix.
     pub fn text(&self) -> &str {
         match self {

@@ -7,7 +7,7 @@ use crate::commands::{PartnerCommand, describe};
 use crate::feeds::FeedCommand;
 use crate::wire::Hex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use waybill_ledger::organisation::partners::Limit;
 use waybill_ledger::organisation::{Acl, PatternKind, QuotaChange, QuotaEntity, QuotaKey};
@@ -115,12 +115,13 @@ impl Planner<'_> {
 
     fn partners(&mut self) {
         let (wanted, current, now) = (self.wanted, self.current, self.now.partners.clone());
+        let exceptions = exceptions(wanted);
         for org in wanted.partners.keys().filter(|org| !current.in_network.contains(org.as_str())) {
             if org.as_str() == current.organisation {
                 self.plan.refused.push(format!("{org} is this organisation itself: take it out of the file"));
                 continue;
             }
-            if let Some(topics) = self.denied_too_late(org) {
+            if let Some(topics) = exceptions.get(org) {
                 self.plan.refused.push(format!(
                     "{org} cannot be denied {topics} before it has joined, and a grant for every organisation would give it access \
                      until then: grant that to each partner instead"
@@ -162,18 +163,6 @@ impl Planner<'_> {
                 self.add(GRANTS, budget(org, limit, false));
             }
         }
-    }
-
-    /// Topics that the file denies to a newcomer, and grants to every organisation.
-    fn denied_too_late(&self, newcomer: &OrgId) -> Option<&TopicPattern> {
-        let grants = || self.wanted.grants.keys();
-        let is_open = |denial: &&Grant| {
-            let mut for_all =
-                grants().filter(|it| it.allow && it.partner.is_none() && it.operation == denial.operation);
-            for_all.any(|it| it.topics.covers(&denial.topics) || denial.topics.covers(&it.topics))
-        };
-        let mut denials = grants().filter(|it| !it.allow && it.partner.as_ref() == Some(newcomer));
-        denials.find(is_open).map(|denial| &denial.topics)
     }
 
     fn topics(&mut self) {
@@ -273,6 +262,16 @@ impl Planner<'_> {
             self.prune(REMOVALS, quota(whose, None));
         }
     }
+}
+
+/// For each partner that has any: topics that the file denies to it, and grants to every organisation.
+fn exceptions(wanted: &Wanted) -> BTreeMap<&OrgId, &TopicPattern> {
+    let for_all = Vec::from_iter(wanted.grants.keys().filter(|grant| grant.allow && grant.partner.is_none()));
+    let is_exception = |denial: &&Grant| {
+        for_all.iter().any(|it| it.operation == denial.operation && it.topics.intersection(&denial.topics).is_some())
+    };
+    let denials = wanted.grants.keys().filter(|grant| !grant.allow).filter(is_exception);
+    denials.filter_map(|denial| Some((denial.partner.as_ref()?, &denial.topics))).collect()
 }
 
 impl fmt::Display for Step {

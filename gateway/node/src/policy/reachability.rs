@@ -85,7 +85,7 @@ impl Access<'_> {
         within: &'b TopicPattern,
     ) -> impl Iterator<Item = (&'b OrgId, &'b TopicPattern)> {
         let grants = self.allowing.iter().filter(move |grant| grant.operation == operation);
-        let overlapping = grants.filter_map(move |grant| Some((*grant, narrower(&grant.topics, within)?)));
+        let overlapping = grants.filter_map(move |grant| Some((*grant, grant.topics.intersection(within)?)));
         overlapping.flat_map(move |(grant, topics)| {
             let partners = self.without_address.iter().filter(move |org| **org != self.owner && concerns(grant, org));
             partners.filter(move |org| !self.is_denied(org, operation, topics)).map(move |org| (*org, topics))
@@ -101,11 +101,6 @@ impl Access<'_> {
 
 fn concerns(grant: &Grant, org: &OrgId) -> bool {
     grant.partner.as_ref().is_none_or(|partner| partner == org)
-}
-
-/// The topics that both patterns match. Two patterns are disjoint, or one covers the other.
-fn narrower<'a>(one: &'a TopicPattern, other: &'a TopicPattern) -> Option<&'a TopicPattern> {
-    if one.covers(other) { Some(other) } else { other.covers(one).then_some(one) }
 }
 
 #[cfg(test)]

@@ -40,8 +40,8 @@ pub(super) async fn follow(all: Arc<Reconciler>) {
     let mut followed = Selection::new(node, participation::follows);
     loop {
         waybill_tasks::tick(ASK_EVERY).await;
-        let (followed, mut former) = (followed.current(), all.partitions());
-        former.retain(|partition| !followed.contains_key(&partition.ledger));
+        let followed = followed.current();
+        let mut former = all.partitions_where(|ledger| !followed.contains_key(ledger));
         former.retain(|partition| {
             let (ledger, source) = (partition.ledger, Source::of(node, partition.ledger));
             source.replica().is_none()

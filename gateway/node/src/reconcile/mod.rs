@@ -320,9 +320,14 @@ impl Reconciler {
 
     /// In the order of their ledgers.
     fn partitions(&self) -> Vec<Arc<Partition>> {
-        let mut all: Vec<_> = self.partitions.lock().values().cloned().collect();
-        all.sort_by_key(|partition| partition.ledger);
-        all
+        self.partitions_where(|_| true)
+    }
+
+    /// In the order of their ledgers. `is_wanted` is called under a lock.
+    fn partitions_where(&self, is_wanted: impl Fn(&LedgerId) -> bool) -> Vec<Arc<Partition>> {
+        let mut wanted = Vec::from_iter(self.partitions.lock().values().filter(|it| is_wanted(&it.ledger)).cloned());
+        wanted.sort_by_key(|partition| partition.ledger);
+        wanted
     }
 
     fn work<'a>(&'a self, partition: &'a Partition) -> Work<'a> {

@@ -1,9 +1,18 @@
 //! Lost and reset disks, at a hidden member and at a core of one node.
 
 use super::{exchange, hub, is_ignorant};
-use crate::common::{GAP, assert_has, is_healthy};
+use crate::common::{GAP, assert_has, holds, is_healthy};
 use std::time::Duration;
-use waybill_sim::{Joining, scenario};
+use waybill_sim::{Joining, Sim, scenario};
+
+/// Has a member give up its longer history, and waits until it is ready.
+fn follow_the_core(sim: &mut Sim, member: &str) {
+    sim.eventually(&format!("{member} follows"), |sim| {
+        sim.try_waybill(member, "recover --yes").result()?;
+        let readiness = sim.get(member, "/readyz");
+        holds(readiness.trim() == "ok", readiness)
+    });
+}
 
 #[test]
 fn a_member_that_was_reset_recovers() {
@@ -67,14 +76,11 @@ fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
         sim.start(&["acme"]);
         for name in ["globex", "initech", "vandelay"] {
             sim.alert(name, "longer-history");
-            sim.eventually("the member follows", |sim| {
-                sim.try_waybill(name, "recover --yes").result()?;
-                crate::common::holds(sim.get(name, "/readyz").trim() == "ok", sim.get(name, "/readyz"))
-            });
+            follow_the_core(sim, name);
         }
         sim.eventually("globex's revocation is in force again", |sim| {
             let topics = sim.topics("acme");
-            crate::common::holds(!topics.contains(&"globex.bolt-invoices".to_owned()), topics)
+            holds(!topics.contains(&"globex.bolt-invoices".to_owned()), topics)
         });
         exchange(sim, ("acme", "vandelay"), "rivet-orders", &[]);
 
@@ -83,10 +89,7 @@ fn a_lone_core_goes_on_below_a_members_proof_only_on_its_operators_word() {
         assert_has(&sim.alert("acme", "forgotten-member").to_string(), &["hooli"]);
         sim.waybill("acme", "invite hooli");
         sim.says("acme", "partner list", "hooli");
-        sim.eventually("hooli follows", |sim| {
-            sim.try_waybill("hooli", "recover --yes").result()?;
-            crate::common::holds(sim.get("hooli", "/readyz").trim() == "ok", sim.get("hooli", "/readyz"))
-        });
+        follow_the_core(sim, "hooli");
         exchange(sim, ("acme", "hooli"), "nail-orders", &[]);
         is_healthy(sim, "initech");
         is_ignorant(sim, "globex", "vandelay", &["turbine", "rivet", "hooli"], &[]);
@@ -108,10 +111,7 @@ fn a_backup_from_before_the_decision_hides_members_again_on_its_operators_word()
         sim.start(&["acme"]);
         sim.says("acme", "status", "hides its members");
         sim.alert("globex", "longer-history");
-        sim.eventually("globex follows", |sim| {
-            sim.try_waybill("globex", "recover --yes").result()?;
-            crate::common::holds(sim.get("globex", "/readyz").trim() == "ok", sim.get("globex", "/readyz"))
-        });
+        follow_the_core(sim, "globex");
         exchange(sim, ("acme", "globex"), "nail-orders", &[]);
     });
 }
