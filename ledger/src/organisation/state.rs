@@ -224,12 +224,7 @@ impl State {
             }
             Command::Leaders(changes) => Ok(Answer::Leaders(self.leaders.apply(changes))),
             Command::EraseOwn(erasure) => Ok(Answer::ErasedOwn(Arc::make_mut(&mut self.own_erasures).add(erasure))),
-            Command::Home(command) => {
-                let mut home = (*self.home).clone();
-                let answer = home.apply(command);
-                self.home = Arc::new(home);
-                Ok(Answer::Home(answer))
-            }
+            Command::Home(command) => Ok(Answer::Home(Arc::make_mut(&mut self.home).apply(command))),
             Command::Restore(part) => self.restore(part),
             Command::AlterQuotas(changes) => self.quotas.alter(changes),
             Command::AlterNames(changes) => self.names.alter(changes),
