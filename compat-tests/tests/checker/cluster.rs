@@ -136,12 +136,15 @@ impl<'round> Cluster<'round> {
         command::run(&mut command, b"", 3 * LIMIT)
     }
 
-    /// Runs `waybill backup` at a site's only node. Erasures go on, so it is repeated if it says that a rewrite has got in its way.
+    /// Runs `waybill backup` at a site's only node. It is repeated while it says that it is incomplete for a reason that must pass:
+    /// erasures go on rewriting batches, and a restored node asks for some of its own until all nodes of their readers have answered.
     pub fn back_up_by_command(&self, site: usize) {
         let node = self.nodes[site][0];
         let line = format!("backup {node}.backup --node {}", self.organisations.http(node));
-        let ended = eventually("a backup that no rewrite disturbs", 3 * LIMIT, || {
-            Some(self.try_waybill(site, &line)).filter(|ended| !ended.stderr.contains("rewritten"))
+        let ended = eventually("a complete backup", 3 * LIMIT, || {
+            let ended = self.try_waybill(site, &line);
+            let must_pass = ["rewritten", "are not on this node"].iter().any(|reason| ended.stderr.contains(reason));
+            (!must_pass).then_some(ended)
         });
         print!("{}", ended.expect_success(&line).text());
     }
