@@ -7,7 +7,7 @@
 use super::Delivery;
 use super::Seal;
 use crate::evidence::{Event, Receipt, join};
-use crate::model::{DeliverError, Fate, PullError, Removal};
+use crate::model::{BatchRef, DeliverError, Fate, PullError, Removal};
 use crate::sealing::cipher::DataKey;
 use crate::sealing::messages::{KEYS_MAX, KeyReply, KeyRequest, NoKey, Recipient};
 use crate::store::{Disposal, StoreError};
@@ -136,6 +136,13 @@ impl Delivery {
         });
         flight.in_inbox |= in_inbox;
         Fetching { node, outcome: Some(flight.outcome.clone()) }
+    }
+
+    /// Whether a batch of ours has an earlier payload here that opens. If the current one's key is lost, it is rewritten from that.
+    pub(crate) async fn can_rewrite_again(&self, batch: &BatchRef) -> bool {
+        self.is_ours(batch)
+            && !batch.former.is_empty()
+            && self.storage.holdings(std::slice::from_ref(batch)).await.is_ok_and(|all| all[0].can_read_former)
     }
 }
 
@@ -407,6 +414,12 @@ impl Fetcher {
             }
             // A key goes with its payload. If that has been rewritten or removed since the job began, nothing is lost.
             Some(Err(error)) if error.is_key_lost() && self.is_current(job) => {
+                // A sibling may have the earlier payload that we lack. If none has, the reconciler reports the loss.
+                let is_shared_rewrite = !batch.former.is_empty() && !delivery.siblings(batch).is_empty();
+                if error == DeliverError::KeyLost && (is_shared_rewrite || delivery.can_rewrite_again(batch).await) {
+                    tracing::debug!(ledger = %self.ledger, offset = batch.first, "no node has the key of a rewrite");
+                    return Ok(false);
+                }
                 counter!("waybill_connector_lost_keys_total", "node" => self.node.to_string()).increment(1);
                 if delivery.key_queues.is_loss_news() {
                     tracing::error!(parent: &delivery.ledgers.span_of(self.ledger), ledger = %self.ledger, offset = batch.first, %error,

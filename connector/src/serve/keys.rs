@@ -167,7 +167,7 @@ async fn fetch(server: &Server, caller: &Caller, missing: Vec<Allowed>, replies:
                     wanted.push(one);
                 }
                 Ok(_) => replies[one.place] = KeyReply::NoKey(NoKey::Replaced),
-                Err(error) => replies[one.place] = no_key(server, &caller.peer, &one, &error),
+                Err(error) => replies[one.place] = no_key(server, &caller.peer, &one, &error).await,
             }
         }
         if Instant::now() >= deadline {
@@ -175,16 +175,20 @@ async fn fetch(server: &Server, caller: &Caller, missing: Vec<Allowed>, replies:
         }
     }
     for (one, key) in wanted.iter().zip(delivery.keys(&seals, deadline).await) {
-        replies[one.place] = key.map_or_else(|error| no_key(server, &caller.peer, one, &error), KeyReply::Key);
+        replies[one.place] = match key {
+            Ok(key) => KeyReply::Key(key),
+            Err(error) => no_key(server, &caller.peer, one, &error).await,
+        };
     }
 }
 
-fn no_key(server: &Server, peer: &Peer, one: &Allowed, error: &DeliverError) -> KeyReply {
+async fn no_key(server: &Server, peer: &Peer, one: &Allowed, error: &DeliverError) -> KeyReply {
     let (ledger, offset) = (one.batch.ledger, one.batch.first);
-    // If the batch was deleted or rewritten meanwhile, nothing is lost.
+    // If the batch was deleted or rewritten meanwhile, or is about to be, nothing is lost.
+    let will_change = error.is_key_lost() && server.delivery.can_rewrite_again(&one.batch).await;
     let has_changed = permitted(server, peer, ledger, offset, one.commitment).as_ref() != Ok(&one.batch);
     KeyReply::NoKey(match error {
-        _ if has_changed || error.is_retriable() => NoKey::NotYet,
+        _ if has_changed || will_change || error.is_retriable() => NoKey::NotYet,
         DeliverError::Pull(_) if !error.is_key_lost() => NoKey::Refused,
         _ => {
             if peer.org != server.identity.org {

@@ -181,16 +181,23 @@ async fn a_copy_whose_key_was_replaced_first_gives_way_to_the_rewritten_batch() 
 
 #[tokio::test]
 async fn a_rewrite_whose_key_is_lost_gives_way_to_the_earlier_payload() {
-    let pair @ Pair { sender, .. } = &Pair::new();
+    let pair @ Pair { sender, receiver, .. } = &Pair::new();
     let sent = pair.send(0, KeyOnPull).await;
     let keyless = sender.connector.keep(vec![BATCH.to_uppercase().into()], PLAIN).await.unwrap();
     let mut rewritten = entry(&sender.org, 0, SendEntry { attributes: sent.send.attributes, ..metadata(&keyless, 1) });
     rewritten.versions = Some([sent.version(), rewritten.version()].into());
     pair.append(&Arc::new(rewritten));
     // A node submits its own key when it first has to ask for one.
-    let (read, ()) = tokio::join!(read(sender, 0, soon()), pair.publish(sender));
-    assert_eq!(read.unwrap(), BATCH);
+    let (at_sender, ()) = tokio::join!(read(sender, 0, soon()), pair.publish(sender));
+    assert_eq!(at_sender.unwrap(), BATCH);
     assert_eq!(sender.connector.obtain(&[sender.permit(0)]).await, [Err(waybill_connector::Lack::Outdated)]);
+
+    // The batch will be rewritten again, so its reader waits, and hears of no loss.
+    let permits = [receiver.permit(0)];
+    let obtaining = timeout(Duration::from_secs(1), receiver.connector.obtain(&permits));
+    let (obtained, ()) = tokio::join!(obtaining, pair.publish(receiver));
+    assert_eq!(obtained.ok(), None);
+    assert!(!sender.reports.now().iter().any(|entry| matches!(entry, LedgerEntry::Refuse(_))));
 }
 
 #[tokio::test]
