@@ -322,7 +322,7 @@ fn grant(
         !other.allow
             && other.operation == operation
             && (other.partner.is_none() || other.partner == rule.partner)
-            && (other.topics.covers(&rule.topics) || rule.topics.covers(&other.topics))
+            && other.topics.intersection(&rule.topics).is_some()
     });
     let may = format!("{partner} may {} {}.{}", verb(operation), ledgers.org, rule.topics);
     let exists = system.topics().any(|topic| topic.owner == ledgers.org && rule.topics.matches(&topic.name));
@@ -365,7 +365,7 @@ fn revoke(
 ) -> Result<Proposal, AccessError> {
     let allows = |rule: &Grant| {
         let is_for_it = rule.partner.as_ref().is_none_or(|named| named == partner);
-        let overlaps = rule.topics.covers(topics) || topics.covers(&rule.topics);
+        let overlaps = rule.topics.intersection(topics).is_some();
         let has_ended = rule.until_ms.is_some_and(|until_ms| until_ms <= ledgers.now_ms());
         rule.allow && is_for_it && overlaps && operations.contains(&rule.operation) && !has_ended
     };
