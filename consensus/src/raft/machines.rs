@@ -109,7 +109,7 @@ impl Machine for OrganisationMachine {
         Ok(answer)
     }
 
-    /// The directory shares the home's tables, so the next command copies those that it changes. A start replays thousands.
+    /// Once per batch rather than per command: the directory then shares the home's tables, and the next change has to copy them.
     fn end_batch(&self) {
         self.directory.follow_own_erasures(self.ledger.own_erasures());
         self.directory.follow_home(self.ledger.home());

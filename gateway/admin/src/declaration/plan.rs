@@ -264,7 +264,7 @@ impl Planner<'_> {
     }
 }
 
-/// For each partner that has any: topics that the file denies to it, and grants to every organisation.
+/// Maps partners to one of their denials that overlaps a grant for every organisation.
 fn exceptions(wanted: &Wanted) -> BTreeMap<&OrgId, &TopicPattern> {
     let for_all = Vec::from_iter(wanted.grants.keys().filter(|grant| grant.allow && grant.partner.is_none()));
     let is_exception = |denial: &&Grant| {

@@ -13,7 +13,7 @@ use waybill_types::{Offset, codec_struct};
 const QUEUED_MAX: usize = 50_000;
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
-/// Nothing has failed while a reader is away, and its return should show soon.
+/// The longest pause between checks for a reader's receipt, however long that reader has been away.
 const AWAIT_READER_MAX: Duration = Duration::from_secs(15);
 
 /// What was sent under a name.
@@ -53,7 +53,7 @@ pub(super) enum Outcome {
     Leave,
     /// The task is repeated after a growing pause, or when the file has another stamp than this.
     Postpone(Option<Stamp>),
-    /// The same, with pauses that stay short.
+    /// Like `Postpone`, but the pause is limited to [`AWAIT_READER_MAX`].
     AwaitReader(Option<Stamp>),
 }
 
