@@ -85,6 +85,7 @@ impl Connector {
             receiver: context.identity.org.clone(),
             ledgers: ledgers.clone(),
             requests: stores.requests.clone(),
+            served: stores.progress.served.clone(),
             linger: options.evidence.linger,
             batch_limit: options.evidence.batch_limit.clamp(1, BATCHES_PER_RECEIVE_MAX),
         };

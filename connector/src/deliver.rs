@@ -44,6 +44,11 @@ use waybill_tasks::Tasks;
 use waybill_types::conditions::Sealing;
 use waybill_types::{Commitment, LedgerId, NodeId, Offset, OrgId};
 
+/// While their receipts are deferred, small batches are stored at this interval, so that they share a sync.
+pub const STORE_EVERY: Duration = Duration::from_millis(200);
+/// A larger batch takes longer to write than to sync.
+const SMALL_BATCH_BYTES: u32 = 16 << 10;
+
 /// Why batches are fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
@@ -386,7 +391,7 @@ impl Delivery {
         let is_admitted = self.storage.admit(&batch, &pulled.payload);
         flight.resolve(Ok(pulled.payload.clone()));
         if is_admitted {
-            self.tasks.job("inbox-write", self.clone().keep(batch, pulled, flight));
+            self.tasks.job("inbox-write", self.clone().keep(batch, pulled, flight, cause));
         } else if batch.sealing == Some(Sealing::KeyOnReceipt) && cause == Cause::Asked {
             // Nothing else is signed for without being stored, but here the consumer gets no key otherwise.
             let this = self.clone();
@@ -400,8 +405,12 @@ impl Delivery {
     /// Stores a pulled payload, which waiters already have. The flight ends only once it is in the inbox, so that it is
     /// not pulled twice, and only durable payloads are acknowledged. The hold is released last, so that a backlog of
     /// reports stops further pulls.
-    async fn keep(self: Arc<Self>, batch: BatchRef, pulled: Pulled, flight: FlightGuard) {
+    async fn keep(self: Arc<Self>, batch: BatchRef, pulled: Pulled, flight: FlightGuard, cause: Cause) {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
+        let may_wait = cause == Cause::Asked && batch.size_bytes <= SMALL_BATCH_BYTES;
+        if let Some(due) = may_wait.then(|| self.ledgers.defer(batch.ledger, batch.first)).flatten() {
+            let _ = timeout_at(waybill_tasks::next_tick(STORE_EVERY), due).await;
+        }
         // Otherwise a sender could get our earlier copy removed without a check, by delivering it again.
         if !batch.former.is_empty() && self.storage.has(&batch.sender, pulled.payload.commitment()).await != Ok(false) {
             return self.storage.refund(&batch);

@@ -1,12 +1,13 @@
 //! Evidence about payloads for the ledger: who was served (`Retrieve`), what was received (`Receive`) and who was
 //! refused (`Refuse`).
 //!
-//! Events are collected briefly, merged into ranges and reported in batches. If a ledger records only the digest of a
+//! Events are collected briefly, or until their ledger's evidence is due. They are merged into ranges and reported in batches. If a ledger records only the digest of a
 //! signed pull request, the request is made durable here before its `Retrieve` is reported.
 
 use crate::model::{BatchRef, NodeLedgers};
 use crate::request::SignedPullRequest;
-use crate::store::{Record, Store};
+use crate::store::{Notes, Record, Store};
+use deferred::{Deferred, Due};
 use futures_util::future::join_all;
 use metrics::counter;
 use std::pin::{Pin, pin};
@@ -22,6 +23,7 @@ use waybill_types::receive::{BatchesRoot, ReceivedBatch};
 use waybill_types::{Commitment, Digest, LedgerEntry, LedgerId, Offset, OrgId, Salt};
 
 mod acknowledged;
+mod deferred;
 mod refusals;
 
 use acknowledged::Acknowledged;
@@ -132,6 +134,8 @@ pub(crate) struct Reporter {
     pub ledgers: Arc<dyn NodeLedgers>,
     /// Where signed pull requests are kept, under their digests.
     pub requests: Arc<dyn Store>,
+    /// Where deferred events about served batches are noted.
+    pub served: Notes,
     pub linger: Duration,
     pub batch_limit: usize,
 }
@@ -147,11 +151,14 @@ impl Reporter {
     async fn report(&self, events: &mut mpsc::Receiver<Event>, mut closing: Pin<&mut impl Future<Output = ()>>) {
         let mut acknowledged = Acknowledged::default();
         let mut refusals = RecentRefusals::default();
+        let mut deferred = Deferred::open(self.served.clone());
         loop {
-            let gathered = self.gather(events, closing.as_mut()).await;
-            if gathered.is_empty() {
+            let (mut gathered, due) = self.gather(events, &mut deferred, closing.as_mut()).await;
+            if gathered.is_empty() && due.is_empty() {
                 return;
             }
+            gathered = gathered.into_iter().filter_map(|event| deferred.offer(event, &*self.ledgers)).collect();
+            gathered.splice(0..0, due.iter().flat_map(|(ledger, _)| deferred.take(*ledger)).collect::<Vec<_>>());
             let mut entries = self.keep_requests(&gathered).await;
             entries.extend(join(&self.receiver, &new_receipts(&gathered, &mut acknowledged), &*self.ledgers));
             entries.extend(gathered.into_iter().filter_map(|event| refused(event, &mut refusals)));
@@ -159,15 +166,18 @@ impl Reporter {
                 counter!("waybill_connector_evidence_total").increment(entries.len() as u64);
                 self.ledgers.report(entries).await;
             }
+            deferred.note();
         }
     }
 
-    /// Waits for an event, then lingers briefly for more. An empty result means that the queue is closed.
+    /// Waits for an event and lingers briefly for more, or waits until deferred ones are due. An empty result means that the queue
+    /// is closed.
     async fn gather(
         &self,
         events: &mut mpsc::Receiver<Event>,
+        deferred: &mut Deferred,
         mut closing: Pin<&mut impl Future<Output = ()>>,
-    ) -> Vec<Event> {
+    ) -> (Vec<Event>, Vec<Due>) {
         let mut gathered = Vec::new();
         let mut until = None;
         while gathered.len() < self.batch_limit {
@@ -179,11 +189,12 @@ impl Reporter {
                     }
                     until.get_or_insert_with(|| Instant::now() + self.linger);
                 }
+                due = deferred.next_due() => return (gathered, due),
                 () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => break,
                 () = &mut closing, if !events.is_closed() => events.close(),
             }
         }
-        gathered
+        (gathered, Vec::new())
     }
 
     /// Makes signed requests durable before referring to them: a `Retrieve` whose request is lost would prove nothing.

@@ -87,7 +87,7 @@ mod verified_store;
 mod wire;
 
 pub use connector::{Connector, Replacement, Stores};
-pub use deliver::{Lack, OwnCopy};
+pub use deliver::{Lack, OwnCopy, STORE_EVERY};
 pub use model::{
     Acks, BatchCopy, DeliverError, Extent, Fate, InPlace, KeepError, Keeping, Mismatch, NetworkContext, NodeLedgers,
     Ordered, Originals, Payload, Permissions, Refusal, Removal, Submitted, Verified,

@@ -19,15 +19,15 @@
 //! | `stranded` | gets partners' ledgers from other nodes when their replicas give us no blocks |
 //! | `groups` | runs the two Raft groups |
 //! | `feed`, `anchor`, `sharing` | copies certified blocks into our copy of the global ledger; and from there to the core |
+//! | `hurrying` | has deferred upkeep done at once, here and at a ledger's other nodes |
 //! | `succession`, `admission`, `rules` | votes for a ledger's next epoch, and on who may submit; decides when newer rules apply |
 //! | `oversight` | countersigns what one organisation orders alone; proves forks; takes over from lost replicas |
 //! | `extract` | at a hidden member, follows and changes the system ledger without a replica; in the core, serves that |
 //! | `router`, `services`, `serving`, `disclosure` | passes on what peers send; knows who answers a call; answers calls about ledgers; withholds calls from hidden members |
 //! | `pings`, `contacts`, `presence` | finds out which peers respond, and which of our own nodes serve clients |
 //! | `probes`, `hand_over`, `reclaim` | measures load; gives up views under load; asks for the views of our own partitions back |
-//! | `activity`, `selection` | finds the replicas that periodic work of upper layers concerns |
+//! | `selection` | finds the replicas that periodic work of upper layers concerns |
 
-mod activity;
 mod admission;
 mod anchor;
 mod contacts;
@@ -41,6 +41,7 @@ mod gateways;
 mod groups;
 mod hand_over;
 mod history;
+mod hurrying;
 mod network;
 pub(crate) mod oversight;
 mod partners;
@@ -71,12 +72,12 @@ mod time;
 mod waits;
 
 pub use crate::events::{Changed, TopicEvents};
-pub use activity::Activity;
 pub use contacts::Contact;
 pub use copies::{Seeded, Seeding, Stretch};
 pub use ending::{ShownBy, Stop, Superseded};
 pub use following::Following;
 pub use history::{History, Statement};
+pub use hurrying::Awaited;
 pub use oversight::{Diverged, Obstacle, Plan};
 pub use presence::Siblings;
 pub use rules::{LeaveOutError, MEMBERS_AWAITED_DAYS, NodeStatus, RulesStatus};

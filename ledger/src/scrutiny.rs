@@ -272,7 +272,8 @@ fn check_signatures(
             && let Some(signed) = retrieve.signed_request(network, ledger, header.origin)
         {
             let asked = &signed.request;
-            let has_signed = |member: &Member| member.org == retrieve.receiver && signed.verifies(&member.key);
+            let has_signed =
+                |member: &Member| member.org == retrieve.receiver && signatures::verify_request(&signed, &member.key);
             let is_asked = asked.first <= retrieve.first && retrieve.last <= asked.last;
             if !is_asked || !keyring.keys_of(asked.signer).any(has_signed) {
                 return Err(not_signed_by(asked.signer));

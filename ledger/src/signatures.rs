@@ -6,6 +6,7 @@
 use parking_lot::Mutex;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use waybill_types::digest::Hasher;
+use waybill_types::request::SignedPullRequest;
 use waybill_types::{Digest, PublicKey, Signature};
 
 /// Takes 1 MiB. That holds the last seconds of a node that does nothing but verify.
@@ -25,6 +26,11 @@ pub fn verify(key: &PublicKey, message: &[u8], signature: &Signature) -> bool {
         VALID.lock()[place] = name;
     }
     is_valid
+}
+
+/// Like [`SignedPullRequest::verifies`].
+pub fn verify_request(signed: &SignedPullRequest, key: &PublicKey) -> bool {
+    verify(key, &signed.request.preimage(), &signed.signature)
 }
 
 /// Signs a message, and remembers that the signature is valid. Signing happens here so that no caller can have a signature

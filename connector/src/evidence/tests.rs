@@ -54,6 +54,7 @@ async fn report(events: Vec<Event>) -> (Vec<(LedgerId, LedgerEntry)>, Arc<Memory
         receiver: org("globex"),
         ledgers: sink.clone(),
         requests: requests.clone(),
+        served: crate::store::Progress::temporary().unwrap().served,
         linger: Duration::ZERO,
         batch_limit: 100,
     };

@@ -62,6 +62,12 @@ pub trait NodeLedgers: Send + Sync + 'static {
     /// implementation must therefore not wait for a stuck ledger, which would block the reports for all others.
     fn report(&self, entries: Vec<(LedgerId, LedgerEntry)>) -> BoxFuture<'_, ()>;
 
+    /// `None` if evidence about this offset is due now. Otherwise it resolves when that is so, to what must be kept until the
+    /// evidence is reported.
+    fn defer(&self, _ledger: LedgerId, _offset: Offset) -> Option<BoxFuture<'static, Box<dyn Send>>> {
+        None
+    }
+
     /// The organisations that state on the ledger that they verified and stored the batch at this offset.
     fn received_by(&self, ledger: LedgerId, offset: Offset) -> Vec<OrgId>;
 

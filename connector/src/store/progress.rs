@@ -44,6 +44,8 @@ pub struct Progress {
     pub(crate) stored: Notes,
     /// The offset before which an operator has had partners' batches dropped, although we may have signed for them.
     pub declined: Notes,
+    /// What was served, and is not reported yet.
+    pub(crate) served: Notes,
 }
 
 /// One value for each ledger. A crash may lose the newest.
@@ -108,6 +110,7 @@ impl Progress {
             decided: open("decided")?,
             stored: open("stored")?,
             declined: open("declined")?,
+            served: open("served")?,
         })
     }
 }

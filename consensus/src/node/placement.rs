@@ -214,11 +214,14 @@ impl Placer {
     fn stop_deleted(&self, changed: &Changed, ending: &mut HashMap<LedgerId, Instant>) -> bool {
         let (system, mut ended) = (self.network.system(), Vec::new());
         let before = std::mem::take(ending);
-        for ReplicaHandle { ledger, progress, .. } in changed.among(&self.replicas) {
+        for replica in changed.among(&self.replicas) {
+            let ledger = replica.ledger;
             if ledger == LedgerId::SYSTEM || system.topic(ledger.topic).is_some() {
                 continue;
             }
-            let (since, progress) = (before.get(&ledger).copied().unwrap_or_else(Instant::now), *progress.borrow());
+            replica.upkeep.hurry();
+            let (since, progress) =
+                (before.get(&ledger).copied().unwrap_or_else(Instant::now), *replica.progress.borrow());
             let is_certified = progress.halted || progress.stable == progress.executed;
             if since.elapsed() < if is_certified { LAST_BLOCKS_WITHIN } else { LAST_CERTIFICATE_WITHIN } {
                 ending.insert(ledger, since);

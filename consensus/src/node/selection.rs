@@ -2,12 +2,13 @@
 
 use super::replicas::Replicas;
 use super::{Changed, Node, TopicEvents};
-use crate::replica::ReplicaHandle;
+use crate::replica::{Progress, ReplicaHandle};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 use waybill_types::LedgerId;
 
@@ -67,6 +68,7 @@ pub struct Movements {
     waits: FuturesUnordered<BoxFuture<'static, LedgerId>>,
     /// The ledgers of those.
     awaited: BTreeSet<LedgerId>,
+    progress_of: fn(&ReplicaHandle) -> watch::Receiver<Progress>,
 }
 
 impl Movements {
@@ -77,7 +79,18 @@ impl Movements {
 
     pub(super) fn of(replicas: &Arc<Replicas>) -> Self {
         let events = replicas.events().subscribe();
-        Movements { replicas: replicas.clone(), events, waits: FuturesUnordered::new(), awaited: BTreeSet::new() }
+        Movements {
+            replicas: replicas.clone(),
+            events,
+            waits: FuturesUnordered::new(),
+            awaited: BTreeSet::new(),
+            progress_of: ReplicaHandle::progress,
+        }
+    }
+
+    /// Counts progress only when its [upkeep](crate::replica::Upkeep) is due.
+    pub fn of_upkeep(self) -> Self {
+        Movements { progress_of: |replica| replica.upkeep.progress(), ..self }
     }
 
     /// The ledgers that have moved since the last call, and the `further` ones, each with its replica if that runs.
@@ -93,7 +106,7 @@ impl Movements {
         }
         let moved: BTreeMap<_, _> = ledgers.into_iter().map(|ledger| (ledger, self.replicas.get(ledger))).collect();
         for replica in moved.values().flatten().filter(|replica| self.awaited.insert(replica.ledger)) {
-            let (ledger, mut progress) = (replica.ledger, replica.progress());
+            let (ledger, mut progress) = (replica.ledger, (self.progress_of)(replica));
             progress.mark_unchanged();
             // Tokio would otherwise report no more than 128 of them in one turn of the caller's task.
             self.waits.push(Box::pin(unconstrained(async move { progress.changed().map(|_| ledger).await })));

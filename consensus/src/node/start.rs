@@ -29,7 +29,7 @@ use crate::events::{Changed, EventSender};
 use crate::load::Load;
 use crate::peers::{Limits, Peers};
 use crate::raft::Group;
-use crate::replica::{self, Turns};
+use crate::replica::{self, Pacer, Turns};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -215,6 +215,7 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
     probes::register(&services, &network, &load);
     hand_over::register(&services, &replicas);
     reclaim::register(&services, &replicas);
+    super::hurrying::register(&services, &replicas);
     let ending = Ending::new(&dir, work.clone());
     let history =
         Arc::new(History::open(&dir, network.id(), identity.clone(), storage.journal.clone(), ending.clone()));
@@ -260,7 +261,10 @@ async fn assemble(parts: NodeParts, mode: Mode, segment_bytes: u64, tasks: Tasks
 
     let (stable, stable_out) = mpsc::unbounded_channel();
     let outdated_until_ms = if is_new { 0 } else { liveness.clock().now_ms() + timing.recall_wait_ms };
+    let pacer = Pacer::new(liveness.clock());
+    work.restarting("pacer", pacer.clone(), Pacer::drive);
     let starter = Starter {
+        pacer,
         network: network.clone(),
         identity: identity.clone(),
         storage: storage.clone(),

@@ -6,7 +6,9 @@ use super::storage::Storage;
 use crate::events::EventSender;
 use crate::load::Load;
 use crate::peers::Peers;
-use crate::replica::{self, BusyPartitions, Recovered, ReplicaHandle, ReplicaParts, StartError, Turns, stream_of};
+use crate::replica::{
+    self, BusyPartitions, Pacer, Recovered, ReplicaHandle, ReplicaParts, StartError, Turns, stream_of,
+};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -43,6 +45,7 @@ pub(super) struct Starter {
     pub(super) findings: Findings,
     pub(super) turns: Turns,
     pub(super) busy_partitions: Arc<BusyPartitions>,
+    pub(super) pacer: Arc<Pacer>,
     /// To the feed.
     pub(super) stable: mpsc::UnboundedSender<LedgerId>,
 }
@@ -99,6 +102,7 @@ impl Starter {
             },
             // The system ledger does not queue behind partitions.
             turns: if ledger == LedgerId::SYSTEM { Turns::default() } else { self.turns.clone() },
+            pacer: self.pacer.clone(),
             busy_partitions: if ledger == LedgerId::SYSTEM { Arc::default() } else { self.busy_partitions.clone() },
             boot: self.storage.journal.memory(),
             outdated_until_ms: self.outdated_until_ms,

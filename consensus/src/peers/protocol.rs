@@ -110,6 +110,8 @@ pub enum Service {
     Leaves = 55,
     /// The node's signature that such a list is complete.
     Complete = 56,
+    /// The caller waits for the node's deferred evidence on some ledgers.
+    Hurry = 57,
 }
 
 /// What a call can tell a hidden member about others.
@@ -161,6 +163,7 @@ impl Service {
             | Service::Listing
             | Service::Leaves
             | Service::Complete
+            | Service::Hurry
             | Service::OnlyCopies => false,
         }
     }
@@ -202,7 +205,8 @@ impl Service {
             | Service::NetworkChange
             | Service::Listing
             | Service::Leaves
-            | Service::Complete => Disclosed::Nothing,
+            | Service::Complete
+            | Service::Hurry => Disclosed::Nothing,
         }
     }
 
@@ -241,6 +245,7 @@ impl Service {
             | Service::Listing
             | Service::Leaves
             | Service::Complete
+            | Service::Hurry
             | Service::OnlyCopies => Protocol::Second,
         }
     }

@@ -2,7 +2,7 @@
 
 use super::Submission;
 use std::collections::BTreeSet;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use waybill_pbft::{Evidence, ReplicaIndex};
 use waybill_tasks::Tasks;
 use waybill_types::{Epoch, Equivocation, LedgerEntry, LedgerId, Outcome, Rejection};
@@ -31,8 +31,7 @@ impl Accusations {
             return;
         }
         let proof = Equivocation { epoch, replica, kind, view, sequence, first, second }.in_order();
-        let (outcome, executed) = oneshot::channel();
-        let submission = Submission { entry: LedgerEntry::Equivocation(Box::new(proof)), outcome };
+        let (submission, executed) = Submission::new(LedgerEntry::Equivocation(Box::new(proof)));
         let (ledger, submissions) = (self.ledger, self.submissions.clone());
         // The queue may be full, so wait in a separate task: the replica's own task is what drains it.
         self.tasks.job("accusation", async move {
@@ -73,7 +72,7 @@ mod tests {
         }
         drop(accusations);
         let mut accused = Vec::new();
-        while let Some(Submission { entry, outcome }) = queue.recv().await {
+        while let Some(Submission { entry, outcome, .. }) = queue.recv().await {
             let LedgerEntry::Equivocation(proof) = entry else { panic!("{entry:?}") };
             assert!(proof.first.0 < proof.second.0, "in the order in which the ledger takes them");
             accused.push((proof.epoch, proof.replica, proof.sequence));

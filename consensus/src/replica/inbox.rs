@@ -35,6 +35,10 @@ pub(super) enum Arrived {
     Anchored(Height),
     /// A peer has fallen silent. If it is the primary, its timeout is now shorter.
     PeerFellSilent,
+    /// Deferred upkeep is due.
+    UpkeepDue,
+    /// Somebody waits for it.
+    Hurried,
     /// A node, which may be ours, gives up its view.
     HandedOver(NodeId, Epoch, View),
     /// The owner's node, which is in this view, asks for the next one of its own.
@@ -67,6 +71,8 @@ struct Queues {
     leave_segments_before: Option<u64>,
     anchored: Option<Height>,
     peer_fell_silent: bool,
+    upkeep_is_due: bool,
+    is_hurried: bool,
     handed_over: Option<Arrived>,
     reclaimed: Option<Arrived>,
     about_lost_replicas: Option<Arrived>,
@@ -116,6 +122,16 @@ impl Inbox {
     /// Reports that a peer has fallen silent.
     pub(crate) fn peer_fell_silent(&self) {
         self.change(|queues| queues.peer_fell_silent = true);
+    }
+
+    /// Reports that deferred upkeep is due.
+    pub(super) fn upkeep_is_due(&self) {
+        self.change(|queues| queues.upkeep_is_due = true);
+    }
+
+    /// Reports that somebody waits for it.
+    pub(super) fn hurried(&self) {
+        self.change(|queues| queues.is_hurried = true);
     }
 
     /// The primary gives up its view.
@@ -186,6 +202,12 @@ impl InboxReader {
         if std::mem::take(&mut queues.peer_fell_silent) {
             return Some(Arrived::PeerFellSilent);
         }
+        if std::mem::take(&mut queues.upkeep_is_due) {
+            return Some(Arrived::UpkeepDue);
+        }
+        if std::mem::take(&mut queues.is_hurried) {
+            return Some(Arrived::Hurried);
+        }
         if let Some(about_view) = queues.handed_over.take().or_else(|| queues.reclaimed.take()) {
             return Some(about_view);
         }
@@ -212,6 +234,8 @@ impl InboxReader {
                 || queues.forked.is_some()
                 || queues.anchored.is_some()
                 || queues.peer_fell_silent
+                || queues.upkeep_is_due
+                || queues.is_hurried
                 || queues.handed_over.is_some()
                 || queues.reclaimed.is_some()
                 || queues.about_lost_replicas.is_some()

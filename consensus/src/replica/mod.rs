@@ -23,6 +23,7 @@
 //! | `relaying` | on a learner, sends these envelopes to replicas | those that are not executed yet |
 //! | `fetching` | asks other nodes for blocks and snapshots | whether a fetch is under way, when to ask again, and whom first |
 //! | `announcing` | sends certificates to the anchor, learners and stragglers | the channel to the anchor |
+//! | `deferring` | says how far upkeep is due | the batches whose evidence is deferred |
 //! | `accusations` | submits proofs against dishonest replicas | which replicas were accused |
 //! | `overhead` | bounds accepted entries that append nothing | each origin's credit |
 //! | `participants` | knows the ledger's nodes | past, present and future replicas, and learners |
@@ -35,6 +36,7 @@
 //! | `pushes` | certified blocks that learners get without asking |
 //! | `inbox`, `wake` | how other nodes and background work reach the task |
 //! | `turns` | how the partitions of a node take turns to submit |
+//! | `pacer` | whether batches come so steadily that upkeep is deferred, and until when |
 //! | `busy_partitions` | whether so many partitions are busy that upkeep should wait |
 //! | `refill` | the batches that answered producers are about to send |
 //! | `records` | the format of the journal's records, and how they are read back |
@@ -47,11 +49,13 @@ mod busy_partitions;
 pub(crate) mod catch_up;
 mod checks;
 mod decided;
+mod deferring;
 mod events;
 mod execution;
 mod fetching;
 mod inbox;
 mod overhead;
+mod pacer;
 mod participants;
 mod pushes;
 mod recorder;
@@ -68,6 +72,9 @@ mod waiters;
 mod wake;
 
 pub use busy_partitions::BusyPartitions;
+pub use deferring::{Deferral, Upkeep};
+pub use pacer::DEFERRED_MAX;
+pub(crate) use pacer::Pacer;
 pub use participants::Members;
 pub(crate) use participants::Placement;
 #[cfg(test)]
@@ -99,6 +106,15 @@ struct Halt(String);
 pub(crate) struct Submission {
     pub(crate) entry: LedgerEntry,
     pub(crate) outcome: oneshot::Sender<Executed>,
+    /// Has a hurry wait for the outcome.
+    deferral: Option<Deferral>,
+}
+
+impl Submission {
+    pub(crate) fn new(entry: LedgerEntry) -> (Self, oneshot::Receiver<Executed>) {
+        let (outcome, executed) = oneshot::channel();
+        (Submission { entry, outcome, deferral: None }, executed)
+    }
 }
 
 /// The result of a submitted entry.
@@ -190,7 +206,19 @@ pub(crate) const ENTRY_BYTES_MAX: usize = 512 << 10;
 
 /// A running replica, as the rest of the node sees it.
 #[derive(Clone, Debug)]
-pub struct ReplicaHandle {
+pub struct ReplicaHandle(Arc<Replica>);
+
+impl std::ops::Deref for ReplicaHandle {
+    type Target = Replica;
+
+    fn deref(&self) -> &Replica {
+        &self.0
+    }
+}
+
+/// What the handles of a replica share.
+#[derive(Debug)]
+pub struct Replica {
     /// The ledger.
     pub ledger: LedgerId,
     /// The cluster that orders it.
@@ -201,6 +229,8 @@ pub struct ReplicaHandle {
     pub reader: Reader,
     /// The batches that are about to come.
     pub refill: Refill,
+    /// How far upkeep is due.
+    pub upkeep: Upkeep,
     /// The busy partitions of this node.
     pub busy_partitions: Arc<BusyPartitions>,
     /// The last block of which the journal had a certificate when the replica started.
@@ -210,14 +240,13 @@ pub struct ReplicaHandle {
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) submissions: mpsc::Sender<Submission>,
     pub(crate) progress: watch::Receiver<Progress>,
-    /// In an `Arc`, since cloning a span asks the subscriber, and handles are cloned for each request.
-    span: Arc<Span>,
+    span: Span,
 }
 
 impl ReplicaHandle {
     /// Names the node, the topic and the partition in the log. Work on this partition enters it.
     pub fn span(&self) -> Span {
-        Span::clone(&self.span)
+        self.span.clone()
     }
 
     /// The replicas of the epoch in force.
@@ -288,8 +317,12 @@ impl ReplicaHandle {
         if bytes > ENTRY_BYTES_MAX {
             return Err(SubmitError::TooLarge(bytes));
         }
-        let (outcome, executed) = oneshot::channel();
-        match self.submissions.try_send(Submission { entry, outcome }) {
+        let is_evidence = matches!(entry, LedgerEntry::Retrieve(_) | LedgerEntry::Receive(_) | LedgerEntry::Commit(_));
+        let (submission, executed) = Submission::new(entry);
+        match self
+            .submissions
+            .try_send(Submission { deferral: is_evidence.then(|| self.upkeep.submitted()), ..submission })
+        {
             Ok(()) => Ok(executed),
             Err(mpsc::error::TrySendError::Full(_)) => Err(SubmitError::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(SubmitError::Stopped),

@@ -47,6 +47,11 @@ impl Members {
         self.ever.contains(&node) || self.learn(node) || self.sources.contains(&node)
     }
 
+    /// The current replicas and the learners.
+    pub(crate) fn keepers(&self) -> BTreeSet<NodeId> {
+        self.current.members.iter().map(|member| member.node).chain(self.learners.iter().copied()).collect()
+    }
+
     /// Whether the learners and the further sources are exactly these.
     pub(crate) fn has(&self, learners: &BTreeSet<NodeId>, sources: &BTreeSet<NodeId>) -> bool {
         *self.learners == *learners && *self.sources == *sources

@@ -4,6 +4,7 @@ use super::accusations::Accusations;
 use super::announcing::Announcing;
 use super::busy_partitions::{BusyPartitions, Growth};
 use super::checks::Checks;
+use super::deferring::Deferring;
 use super::execution::Execution;
 use super::fetching::Fetching;
 use super::inbox::Inbox;
@@ -20,7 +21,7 @@ use super::turns::{TurnQueue, Turns};
 use super::voting::Voting;
 use super::waiters::Waiters;
 use super::wake::Waker;
-use super::{Members, Progress, ReplicaHandle};
+use super::{Members, Pacer, Progress, Replica, ReplicaHandle};
 use crate::clock::Clock;
 use crate::events::EventSender;
 use crate::load::Load;
@@ -66,6 +67,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) scrutiny: Scrutiny,
     pub(crate) turns: Turns,
     pub(crate) busy_partitions: Arc<BusyPartitions>,
+    pub(crate) pacer: Arc<Pacer>,
     /// Identifies the machine's boot.
     pub(crate) boot: [u8; 16],
     /// See [`Restored::may_be_outdated`].
@@ -147,7 +149,9 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     let (participants, members) = Participants::new(me, members);
     let (inbox, inbox_in) = Inbox::new();
     let (submissions, submissions_in) = mpsc::channel(SUBMISSIONS_MAX);
+    let (deferring, upkeep) = Deferring::new(parts.pacer, reader.clone(), inbox.clone());
     let task = Task {
+        deferring,
         participants,
         voting,
         recorder,
@@ -170,7 +174,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
     if has_panicked {
         task.report_halt("its start has panicked");
     }
-    let span = Arc::new(parts.tasks.span().clone());
+    let span = parts.tasks.span().clone();
     let channels = Channels {
         inbox: inbox_in,
         submissions: submissions_in,
@@ -178,7 +182,8 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         turns: TurnQueue::new(parts.turns),
         tasks: parts.tasks,
     };
-    let handle = ReplicaHandle {
+    let replica = Replica {
+        upkeep,
         ledger,
         cluster,
         members,
@@ -192,7 +197,7 @@ pub(super) fn prepare(parts: ReplicaParts) -> Result<(Task, Channels, ReplicaHan
         progress: progress_out,
         span,
     };
-    Ok((task, channels, handle))
+    Ok((task, channels, ReplicaHandle(Arc::new(replica))))
 }
 
 /// Opens the ledger, and executes what the journal holds after the last flush.

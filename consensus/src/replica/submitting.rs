@@ -6,7 +6,7 @@ use super::waiters::Waiters;
 use super::{Executed, Submission, bytes_if_large};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use waybill_identity::Identity;
 use waybill_ledger::partition::Applied;
@@ -139,7 +139,7 @@ impl Submitting {
         self.known_as = takeover.successor.key;
         let changes = changes.into_iter().map(|change| LedgerEntry::System(SystemChange::ChangeNetwork(change)));
         let entries = std::iter::once(LedgerEntry::TakeOver(takeover)).chain(changes);
-        let submissions = entries.map(|entry| Submission { entry, outcome: oneshot::channel().0 });
+        let submissions = entries.map(|entry| Submission::new(entry).0);
         self.waiters.envelope(submissions.collect(), |preimage| self.identity.sign_as(&self.known_as, preimage))
     }
 

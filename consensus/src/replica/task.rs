@@ -24,6 +24,7 @@ use super::ahead::Ahead;
 use super::announcing::Announcing;
 use super::busy_partitions::Growth;
 use super::checks::Checks;
+use super::deferring::Deferring;
 use super::execution::Execution;
 use super::fetching::Fetching;
 use super::inbox::InboxReader;
@@ -78,6 +79,7 @@ pub(super) struct Task {
     pub(super) scrutiny: Scrutiny,
     pub(super) overhead: Overhead,
     pub(super) growth: Growth,
+    pub(super) deferring: Deferring,
     pub(super) clock: Clock,
     pub(super) progress: watch::Sender<Progress>,
     /// One more than the number, or 0.
@@ -141,6 +143,7 @@ impl Task {
                 self.turn();
             }
             self.note_growth();
+            self.note_upkeep();
             self.oldest_unanswered
                 .store(self.submitting.oldest_unanswered().map_or(0, |number| number + 1), Ordering::Relaxed);
         }
@@ -164,6 +167,14 @@ impl Task {
         }
         self.voting.tell(Input::Tick);
         self.turn();
+        self.note_upkeep();
+    }
+
+    fn note_upkeep(&mut self) {
+        let progress = *self.progress.borrow();
+        if self.deferring.follow(progress) {
+            self.announcing.tell_anchor();
+        }
     }
 
     fn note_growth(&mut self) {

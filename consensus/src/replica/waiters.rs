@@ -1,6 +1,6 @@
 //! Our envelopes in flight, and the callers that wait for their entries.
 
-use super::{Executed, Submission};
+use super::{Deferral, Executed, Submission};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 use waybill_types::envelope::EnvelopeHeader;
@@ -20,6 +20,7 @@ pub(super) struct Waiters {
 struct Outstanding {
     number: u64,
     waiting: Vec<Option<oneshot::Sender<Executed>>>,
+    _deferrals: Vec<Deferral>,
 }
 
 impl Waiters {
@@ -51,13 +52,18 @@ impl Waiters {
     }
 
     /// Makes the next envelope of these submissions.
-    pub(super) fn envelope(&mut self, submissions: Vec<Submission>, sign: impl FnOnce(&[u8]) -> Signature) -> Envelope {
+    pub(super) fn envelope(
+        &mut self,
+        mut submissions: Vec<Submission>,
+        sign: impl FnOnce(&[u8]) -> Signature,
+    ) -> Envelope {
         debug_assert!(!submissions.is_empty(), "an empty envelope has no outcome, and would stay outstanding");
+        let _deferrals = submissions.iter_mut().filter_map(|submission| submission.deferral.take()).collect();
         let (entries, waiting) =
             submissions.into_iter().map(|submission| (submission.entry, Some(submission.outcome))).unzip();
         let number = self.next_number;
         self.next_number += 1;
-        self.outstanding.push_back(Outstanding { number, waiting });
+        self.outstanding.push_back(Outstanding { number, waiting, _deferrals });
         Envelope::new(self.cluster, self.me, self.incarnation, number, entries, sign)
     }
 
@@ -87,8 +93,7 @@ mod tests {
     use waybill_types::{Digest, LedgerEntry, Outcome};
 
     fn submission() -> (Submission, oneshot::Receiver<Executed>) {
-        let (outcome, executed) = oneshot::channel();
-        (Submission { entry: LedgerEntry::Commit(Commit { group: Digest::ZERO, offset: 1 }), outcome }, executed)
+        Submission::new(LedgerEntry::Commit(Commit { group: Digest::ZERO, offset: 1 }))
     }
 
     #[test]

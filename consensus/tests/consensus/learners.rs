@@ -3,7 +3,7 @@
 use crate::story::{PATIENCE, batch, eventually, in_time};
 use crate::world::{ORDERS, World, send_all_the_while};
 use tokio::sync::watch;
-use waybill_consensus::node::{Activity, Node};
+use waybill_consensus::node::{Movements, Node};
 use waybill_consensus::peers::{CallError, Service};
 use waybill_types::entry::{CreateTopic, SendEntry, SystemChange};
 use waybill_types::{Codec, LedgerEntry, LedgerId, NodeId, Outcome, TopicId};
@@ -147,12 +147,12 @@ async fn only_a_ledger_that_makes_progress_is_reported_as_active() {
     world.create_orders(&[1, 2, 3, 4], &["ecma"]).await;
     let learner = world.node(5);
     let replica = eventually("the learner's ledger", || learner.replica(ORDERS)).await;
-    let mut activity = Activity::new(learner);
-    assert_eq!(activity.take(), [LedgerId::SYSTEM, ORDERS].into());
+    let mut movements = Movements::new(learner);
+    assert_eq!(Vec::from_iter(movements.take([]).into_keys()), [LedgerId::SYSTEM, ORDERS]);
     for _ in 0..2 {
-        eventually("idle ledgers are not reported", || activity.take().is_empty().then_some(())).await;
+        eventually("idle ledgers are not reported", || movements.take([]).is_empty().then_some(())).await;
         in_time("a batch", replica.submit(LedgerEntry::Send(batch())).unwrap()).await.unwrap();
-        eventually("the ledger is reported", || activity.take().contains(&ORDERS).then_some(())).await;
+        eventually("the ledger is reported", || movements.take([]).contains_key(&ORDERS).then_some(())).await;
     }
     for node in &world.nodes {
         node.shutdown().await;

@@ -201,6 +201,6 @@ impl Session {
     pub fn reader(&self) -> Result<Reader, FileError> {
         let replica = self.status.broker.ledgers.consensus.replica(self.topic.ledger());
         let replica = replica.filter(|_| !self.topic.is_closed());
-        replica.map(|replica| replica.reader).ok_or_else(|| FileError::NoTopic(self.status.topic.clone()))
+        replica.map(|replica| replica.reader.clone()).ok_or_else(|| FileError::NoTopic(self.status.topic.clone()))
     }
 }

@@ -16,7 +16,7 @@ use waybill_types::{Commitment, Height, LedgerId, Offset};
 /// They come from our replica while that follows the ledger and has them, and otherwise from the global ledger.
 pub fn entries(node: &Node, ledger: LedgerId, from: Offset, count: usize) -> Result<Vec<Arc<BatchEntry>>, SourceError> {
     let replica = node.replica(ledger).filter(|replica| participation::follows(node, replica));
-    match replica.map(|replica| replica.reader) {
+    match replica.map(|replica| replica.reader.clone()) {
         Some(reader) if (reader.log_start_offset()..reader.log_end_offset()).contains(&from) => {
             Ok(reader.entries(from, count)?)
         }

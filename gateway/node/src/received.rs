@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use waybill_consensus::node::Node;
+use waybill_consensus::node::{Awaited, Node};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::global::Covered;
 use waybill_ledger::organisation::{Answer, Command, Configure, Configured};
@@ -111,7 +111,8 @@ impl<'a> Wants<'a> {
 /// Waits until the global ledger has the blocks that these replicas have certified by now, or takes no more. Only then do [`Wants`]
 /// know of the receipts in them.
 pub async fn await_receipts(node: &Node, replicas: &[ReplicaHandle]) {
-    let global = node.global();
+    let (global, ledgers) = (node.global(), replicas.iter().map(|replica| replica.ledger).collect());
+    node.hurry(ledgers, Awaited::OwnEvidence, Instant::now() + FEED_STALLED_AFTER).await;
     let wanted: Vec<_> = replicas.iter().map(|replica| (replica.ledger, replica.progress().borrow().stable)).collect();
     let lacking =
         || wanted.iter().map(|(ledger, height)| height.saturating_sub(global.whole_height(*ledger))).sum::<u64>();

@@ -392,6 +392,10 @@ impl GlobalLedger {
         org: &OrgId,
         offsets: RangeInclusive<Offset>,
     ) -> Result<Vec<Covered>, StoreError> {
+        // The usual question is about a new batch, and needs no read.
+        if self.row(ledger).is_none_or(|row| row.tip.next_offset <= *offsets.start()) {
+            return Ok(Vec::new());
+        }
         self.ranges(ledger, Track { level: Level::Received, org, by: None }, offsets, usize::MAX)
     }
 

@@ -18,7 +18,7 @@ use super::users::{UserChange, UserOutcome};
 use crate::state_machine::home::{HomeAnswer, HomeCommand};
 use bytes::Bytes;
 use waybill_types::ids::{NodeId, Offset, TopicId};
-use waybill_types::{codec_enum, codec_struct};
+use waybill_types::{Codec, codec_enum, codec_struct};
 
 /// One change of the organisation's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,6 +123,19 @@ pub struct AsCoordinator {
     pub command: Bytes,
 }
 codec_struct!(AsCoordinator { epoch, command });
+
+impl Command {
+    /// False for the frequent commands that cannot change what a client may read, and where.
+    pub(super) fn may_change_access(&self) -> bool {
+        let is_routine = |command: &Command| {
+            matches!(command, Command::CommitOffsets(_) | Command::SaveGroup(_) | Command::Txn(_) | Command::Events(_))
+        };
+        match self {
+            Command::AsCoordinator(it) => !Command::from_bytes(&it.command).is_ok_and(|inner| is_routine(&inner)),
+            other => !is_routine(other),
+        }
+    }
+}
 
 /// Offsets that a group commits together.
 #[derive(Clone, Debug, PartialEq, Eq)]

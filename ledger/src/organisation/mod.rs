@@ -76,6 +76,7 @@ pub const PRODUCER_PREFIX_MAX: u16 = 0x7fff;
 pub struct Organisation {
     state: RwLock<State>,
     assignments_revision: AtomicU64,
+    access_revision: AtomicU64,
 }
 
 impl Organisation {
@@ -99,18 +100,22 @@ impl Organisation {
         if prefix > PRODUCER_PREFIX_MAX {
             return Err(DecodeError::Invalid("an organisation's prefix has at most 15 bits"));
         }
-        Ok(Organisation { state: RwLock::new(State::new(prefix, limits)), assignments_revision: AtomicU64::new(0) })
+        let (assignments_revision, access_revision) = Default::default();
+        Ok(Organisation { state: RwLock::new(State::new(prefix, limits)), assignments_revision, access_revision })
     }
 
     /// Applies an encoded [`Command`] and returns the encoded [`Answer`]. Bytes that do not decode change nothing.
     pub fn apply(&self, command: &Bytes) -> Bytes {
-        let answer = match Command::from_bytes(command) {
+        let command = Command::from_bytes(command);
+        let may_change_access = command.as_ref().is_ok_and(Command::may_change_access);
+        let answer = match command {
             Ok(command) => self.state.write().apply(command),
             Err(_) => Answer::Refused(Refusal::Malformed),
         };
         if matches!(answer, Answer::Leaders(_) | Answer::Restored(true)) {
             self.assignments_revision.fetch_add(1, Ordering::Release);
         }
+        self.access_revision.fetch_add(may_change_access.into(), Ordering::Release);
         answer.to_bytes()
     }
 
@@ -213,6 +218,11 @@ impl Organisation {
         self.assignments_revision.load(Ordering::Acquire)
     }
 
+    /// Differs after every change of what a name means, who may read it, or at which node. It is not the same at all nodes.
+    pub fn access_revision(&self) -> u64 {
+        self.access_revision.load(Ordering::Acquire)
+    }
+
     /// The private topics, and the changes of access on their way to the system ledger.
     pub fn home(&self) -> Arc<Home> {
         self.state.read().home.clone()
@@ -309,6 +319,7 @@ impl Organisation {
     pub fn install(&self, snapshot: &Bytes) -> Result<(), DecodeError> {
         let installed = State::from_bytes(snapshot)?;
         self.state.write().replace(installed)?;
+        self.access_revision.fetch_add(1, Ordering::Release);
         self.assignments_revision.fetch_add(1, Ordering::Release);
         Ok(())
     }

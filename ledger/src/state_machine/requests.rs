@@ -1,6 +1,7 @@
 //! Verifies the receiver's request in a `Retrieve`, so that a sender cannot report a pull that nobody asked for.
 
 use super::{Call, StateMachine};
+use crate::signatures::verify_request;
 use waybill_types::entry::Retrieve;
 
 impl StateMachine {
@@ -23,6 +24,6 @@ impl StateMachine {
         let mut keys = members.filter(|member| member.org == retrieve.receiver).map(|member| &member.key);
         let Some(newest) = keys.next() else { return false };
         // The key may have been rotated since the pull. Trying only one older key bounds the cost of a forgery.
-        signed.verifies(newest) || keys.next().is_some_and(|key| signed.verifies(key))
+        verify_request(&signed, newest) || keys.next().is_some_and(|key| verify_request(&signed, key))
     }
 }

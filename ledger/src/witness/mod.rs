@@ -47,7 +47,7 @@ impl Countersignature {
     pub fn verifies(&self, checkpoint: &Checkpoint, orderers: &Membership, keyring: &Keyring) -> bool {
         let has_signed = |member: &Member| {
             (&member.org, key_id(member)) == (&self.org, self.key_id)
-                && member.key.verifies(&message(checkpoint, self.time_s), &self.signature)
+                && crate::signatures::verify(&member.key, &message(checkpoint, self.time_s), &self.signature)
         };
         self.time_s.checked_mul(1000).is_some()
             && orderers.members.iter().all(|member| member.org != self.org)

@@ -273,6 +273,11 @@ impl Rules {
         self >= Rules::FOURTH
     }
 
+    /// Under a steady flow evidence is deferred, since every node hurries its own when another asks.
+    pub fn defer_evidence(self) -> bool {
+        self >= Rules::FOURTH
+    }
+
     /// A `Receive` has the root of its batches' commitments, and is repeated after an erasure's rewrite.
     pub fn receivers_sign_for_content(self) -> bool {
         self >= Rules::FOURTH

@@ -128,7 +128,13 @@ impl<S: Signatures> Replica<S> {
         let vote = CheckpointVote { checkpoint, signature };
         self.checkpoints.signed = self.checkpoints.signed.max(vote.checkpoint.height);
         self.checkpoints.own.insert(vote.checkpoint.height, vote.clone());
-        self.journal.persist(&Record::Checkpoint(vote.clone()), Then::Checkpoint(vote), out);
+        let (record, then) = (Record::Checkpoint(vote.clone()), Then::Checkpoint(vote));
+        if self.config.membership.size() > 1 {
+            return self.journal.persist(&record, then, out);
+        }
+        // The only replica's synced records already decide every block up to here, so after a power cut it signs the same again.
+        self.journal.record(&record, false, out);
+        self.journal.when_written(then);
     }
 
     /// Handles `<CHECKPOINT, n, d, i>`, regardless of the view.

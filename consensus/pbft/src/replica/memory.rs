@@ -19,7 +19,10 @@ impl<S: Signatures> Replica<S> {
     pub(crate) fn remembers_checkpoint(&mut self, certificate: &Certificate, out: &mut Vec<Output>) -> bool {
         let (me, height) = (self.config.me, certificate.checkpoint.height);
         let signed = certificate.signatures.iter().any(|(index, _)| *index == me);
-        let forgotten = signed && height > self.checkpoints.signed.max(self.log.low());
+        // The only replica does not sync its checkpoints.
+        let will_sign_again =
+            self.config.membership.size() == 1 && self.log.get(height).is_some_and(|slot| slot.prepared.is_some());
+        let forgotten = signed && !will_sign_again && height > self.checkpoints.signed.max(self.log.low());
         if forgotten {
             self.forget("a checkpoint", 0, height, out);
         }

@@ -39,14 +39,14 @@ impl Submitter {
         if bytes > ENTRY_BYTES_MAX {
             return Err(SubmitError::TooLarge(bytes));
         }
-        let (outcome, executed) = oneshot::channel();
-        self.sender.try_send(Submission { entry, outcome }).map_err(|_| SubmitError::Busy)?;
+        let (submission, executed) = Submission::new(entry);
+        self.sender.try_send(submission).map_err(|_| SubmitError::Busy)?;
         Ok(executed)
     }
 
     pub async fn drive(self: Arc<Self>) {
         let (mut queue, mut incarnation) = (self.queue.lock().await, 0);
-        while let Some(Submission { entry, outcome }) = queue.recv().await {
+        while let Some(Submission { entry, outcome, .. }) = queue.recv().await {
             let last = self.network.global().last_submitted_by(self.network.me()).and_then(|leaf| leaf.origin);
             let last = last.map_or(0, |(header, _)| header.incarnation);
             incarnation = crate::clock::wall_ms().max(last.max(incarnation) + 1);

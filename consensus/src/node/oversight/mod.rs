@@ -101,6 +101,19 @@ impl Oversight {
         if highest.as_ref().is_none_or(is_valid) { Ok(highest) } else { Err(CallError::Refused) }
     }
 
+    /// Whether one organisation orders a ledger alone, and a witness responds.
+    pub fn expects_countersignature(&self, ledger: LedgerId) -> bool {
+        let (context, system) = (&self.context, self.context.network.system());
+        let Some((topic, replica)) = registered(&system, ledger).zip(context.replicas.get(ledger)) else {
+            return false;
+        };
+        let (orderers, mut responding) = (replica.membership(), context.responding());
+        responding.insert(context.network.me());
+        orderers.is_only_of(&topic.owner)
+            && context.reaches_quorum(&orderers)
+            && !offering::witnesses(topic, &context.network.roster(), &topic.owner, &responding, false).is_empty()
+    }
+
     /// See [`Node::fork`](super::Node::fork).
     pub fn fork(&self, ledger: LedgerId) -> Option<Fork> {
         self.forks.proof(ledger)

@@ -58,7 +58,8 @@ struct Offering {
 }
 
 pub(super) async fn drive(context: Context) {
-    let (movements, (ledgers, unsettled, responding)) = (Movements::of(&context.replicas), Default::default());
+    let (movements, (ledgers, unsettled, responding)) =
+        (Movements::of(&context.replicas).of_upkeep(), Default::default());
     let mut offering = Offering { context, ledgers, movements, unsettled, responding };
     for round in 1.. {
         waybill_tasks::tick(ROUND).await;
@@ -247,7 +248,7 @@ fn place(checkpoint: &Checkpoint) -> (Height, u64) {
 /// One responding node each of some other organisations: readers, then writers, then those of the core in an order that varies by topic.
 ///
 /// With `is_core_first`, one of the core comes before all, so that a receipt has a witness which is no other member.
-fn witnesses(
+pub(super) fn witnesses(
     topic: &Topic,
     roster: &Roster,
     own: &OrgId,

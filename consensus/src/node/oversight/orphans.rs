@@ -59,7 +59,7 @@ pub(super) fn register(context: &Context, services: &Services) {
 }
 
 pub(super) async fn drive(context: Context) {
-    let (mut movements, mut orphans) = (Movements::of(&context.replicas), Vec::new());
+    let (mut movements, mut orphans) = (Movements::of(&context.replicas).of_upkeep(), Vec::new());
     loop {
         waybill_tasks::tick(ROUND).await;
         look_for_founder(&context).await;

@@ -26,6 +26,8 @@ impl Task {
                 Some(Arrived::LeaveSegmentsBefore(segment)) => self.leave_segments_before(segment),
                 Some(Arrived::Anchored(height)) => self.on_anchored(height),
                 Some(Arrived::PeerFellSilent) => self.voting.fit_timeout(self.clock.now_ms()),
+                Some(Arrived::UpkeepDue) => self.deferring.end(),
+                Some(Arrived::Hurried) => self.deferring.hurry(),
                 Some(Arrived::HandedOver(from, epoch, view)) => self.voting.on_handed_over(from, epoch, view),
                 Some(Arrived::Reclaimed(from, epoch, view)) => self.voting.on_reclaimed(from, epoch, view),
                 Some(Arrived::Forked(reason)) => {

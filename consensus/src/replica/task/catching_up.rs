@@ -143,6 +143,7 @@ impl Task {
         if self.is_learner() {
             self.sign_as_known();
         }
+        self.deferring.end();
         self.announcing.tell_anchor();
         self.ahead.take_if(|ahead| ahead.height() <= height);
         if self.voting.is_member() && self.ahead.is_none() {

@@ -104,6 +104,7 @@ impl Task {
         let applied = self.or_halt(applied)?;
         self.submitting.on_applied(&applied);
         self.checks.on_block(&applied);
+        self.deferring.on_block(&applied);
         if !applied.entries.is_empty() {
             self.overhead.earn(applied.entries.len(), self.execution.readers());
         }
@@ -134,7 +135,6 @@ impl Task {
         }
         self.note_progress();
         self.push_to_learners(certified_before, &certificate);
-        self.announcing.tell_anchor();
         self.prepare_flush();
     }
 

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use waybill_broker::access::Session;
+use waybill_consensus::node::Awaited;
 use waybill_http::{Connection, read_body};
 use waybill_node::ledgers::Ledgers;
-use waybill_node::lookup;
+use waybill_node::{hurrying, lookup};
 use waybill_tasks::BoxFuture;
 
 /// The largest command in JSON, which is a contract in Base64.
@@ -51,6 +52,13 @@ impl Call {
         let name = self.parameter(0)?;
         let known = lookup::ever(&self.port.broker.naming, name);
         Some(known.map_or_else(|| name.to_owned(), |known| known.topic.id.to_string()))
+    }
+
+    /// Waits for the deferred evidence of the topic in the path or, if that names none, of all topics.
+    pub async fn hurry(&mut self, awaited: Awaited) {
+        let topic = self.parameter(0).and_then(|name| lookup::ever(&self.port.broker.naming, name));
+        let node = self.ledgers().consensus.clone();
+        hurrying::before_reading(&node, topic.map(|known| known.topic.id), awaited).await;
     }
 
     /// Runs a handler. Its refusal calls the topic what the path does.

@@ -132,7 +132,7 @@ fn erased(ledgers: &Ledgers, topic: &str) -> Result<Vec<Erased>, ListError> {
     let mut all = Vec::new();
     for ledger in known.topic.ledgers() {
         let (global, reader) =
-            (ledgers.consensus.global(), ledgers.consensus.replica(ledger).map(|replica| replica.reader));
+            (ledgers.consensus.global(), ledgers.consensus.replica(ledger).map(|replica| replica.reader.clone()));
 
         // Our replica may have newer ones, but forgets those before the log start.
         let mut found = HashMap::new();

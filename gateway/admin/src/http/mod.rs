@@ -195,8 +195,11 @@ async fn answer(
     };
     match route {
         Some(route) => {
-            let call = Call { port, connection, session, head, body };
+            let mut call = Call { port, connection, session, head, body };
             route.needs.check(&call)?;
+            if let Some(awaited) = route.awaits {
+                call.hurry(awaited).await;
+            }
             call.answer(&*route.handler).await
         }
         None if head.method != Method::GET && !web::dropped::is_upload(&head) => {

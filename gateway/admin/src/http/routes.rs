@@ -17,6 +17,7 @@ use crate::reply::{Refused, Reply};
 use crate::status::Status;
 use axum::http::Method;
 use serde::de::DeserializeOwned;
+use waybill_consensus::node::Awaited;
 use waybill_ledger::organisation::AclOperation;
 use waybill_tasks::BoxFuture;
 
@@ -33,7 +34,15 @@ pub struct Route {
     pub trusts_loopback: bool,
     /// What a user needs for it.
     pub needs: Needs,
+    /// The deferred evidence that it waits for.
+    pub(super) awaits: Option<Awaited>,
     pub(super) handler: Box<dyn Fn(Call) -> BoxFuture<'static, Reply> + Send + Sync>,
+}
+
+impl Route {
+    fn awaiting(self, awaited: Awaited) -> Self {
+        Route { awaits: Some(awaited), ..self }
+    }
 }
 
 /// The permission for a route.
@@ -77,14 +86,15 @@ pub fn routes() -> Vec<Route> {
         get("/readyz", HttpPort, health::ready),
         get("/metrics", HttpPort, metrics::tell),
         get("/events", HttpPort, events::stream),
-        get("/v1/receipts/{topic}", Topics, receipts::of_range),
-        get("/v1/receipts/{topic}/{partition}/{offset}", Topics, receipts::of_offset),
-        get("/v1/statement", Topics, statements::send),
+        get("/v1/receipts/{topic}", Topics, receipts::of_range).awaiting(Awaited::Countersignature),
+        get("/v1/receipts/{topic}/{partition}/{offset}", Topics, receipts::of_offset)
+            .awaiting(Awaited::Countersignature),
+        get("/v1/statement", Topics, statements::send).awaiting(Awaited::Countersignature),
         get("/v1/forks/{topic}/{partition}", Topics, receipts::of_fork),
-        get("/v1/audit", Topics, audit::deliveries),
-        get("/v1/audit/{topic}", Topics, audit::deliveries),
-        get("/v1/evidence", Topics, audit::evidence),
-        get("/v1/evidence/{topic}", Topics, audit::evidence),
+        get("/v1/audit", Topics, audit::deliveries).awaiting(Awaited::Evidence),
+        get("/v1/audit/{topic}", Topics, audit::deliveries).awaiting(Awaited::Evidence),
+        get("/v1/evidence", Topics, audit::evidence).awaiting(Awaited::Evidence),
+        get("/v1/evidence/{topic}", Topics, audit::evidence).awaiting(Awaited::Evidence),
         get("/v1/permissions", Cluster, access::permissions),
         get("/v1/permissions/{topic}", Cluster, access::permissions),
         get("/v1/access", Cluster, access::tell),
@@ -96,18 +106,18 @@ pub fn routes() -> Vec<Route> {
         command::<Unbinding>(Unbinding::PATH),
         get("/v1/holds/{topic}", Topics, contracts::quarantined),
         post(Deciding::PATH, ByCommand, contracts::decide),
-        get(HoldCommand::PATH, Topics, partner_holds::tell),
+        get(HoldCommand::PATH, Topics, partner_holds::tell).awaiting(Awaited::Evidence),
         command::<HoldCommand>(HoldCommand::PATH),
         get(Partner::PATH, Cluster, health::partners),
         command::<PartnerCommand>(Partner::PATH),
-        get("/v1/partners/{organisation}", Cluster, hub::partner),
+        get("/v1/partners/{organisation}", Cluster, hub::partner).awaiting(Awaited::Evidence),
         get(Feed::PATH, Cluster, hub::feeds),
         command::<FeedCommand>(Feed::PATH),
         get(Declaration::PATH, APPLY, hub::declaration),
         post(Declaration::PATH, APPLY, hub::step),
-        get("/v1/delivery/{topic}", Topics, delivery::tell),
+        get("/v1/delivery/{topic}", Topics, delivery::tell).awaiting(Awaited::Evidence),
         command::<DeliveryCommand>("/v1/delivery"),
-        get("/v1/erasures/{topic}", Topics, erasures::tell),
+        get("/v1/erasures/{topic}", Topics, erasures::tell).awaiting(Awaited::Evidence),
         command::<Erasing>("/v1/erasures"),
         get(GivingUp::PATH, Topics, losses::tell),
         command::<GivingUp>(GivingUp::PATH),
@@ -129,7 +139,7 @@ pub fn routes() -> Vec<Route> {
         command::<InvitationCommand>(InvitationCommand::PATH),
         get(ProposalCommand::PATH, Cluster, proposals::tell),
         command::<ProposalCommand>(ProposalCommand::PATH),
-        get("/v1/unpulled/{organisation}", Cluster, unpulled::tell),
+        get("/v1/unpulled/{organisation}", Cluster, unpulled::tell).awaiting(Awaited::Evidence),
         get("/v1/network", Cluster, network::tell),
         // The organisations' roots have signed these changes, so the HTTP port takes them from anywhere.
         Route { trusts_loopback: false, ..post("/v1/network", SuperUser("change the network"), network::take) },
@@ -146,7 +156,7 @@ where
     F: Future<Output = Reply> + Send + 'static,
 {
     let handler = Box::new(move |call| Box::pin(handler(call)) as _);
-    Route { method: Method::GET, path, trusts_loopback: false, needs, handler }
+    Route { method: Method::GET, path, trusts_loopback: false, needs, awaits: None, handler }
 }
 
 /// Unless it executes an [`AdminCommand`], the handler must tell the audit log what it changes.

@@ -32,7 +32,7 @@ pub(super) async fn send(call: Call) -> Reply {
             block_on(sender.send(Ok(Bytes::from(piece)))).map_err(|_| "the client disconnected".into())
         };
         let local_of = |ledger| Local {
-            replica: node.replica(ledger).map(|replica| replica.reader),
+            replica: node.replica(ledger).map(|replica| replica.reader.clone()),
             is_behind: node.lacks_stranded_blocks(ledger),
         };
         if let Err(error) = statement::write(node.global(), &query, &local_of, &mut send) {

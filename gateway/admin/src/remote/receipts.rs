@@ -26,10 +26,12 @@ use waybill_broker::audit::Change;
 use waybill_broker::broker::Broker;
 use waybill_broker::exchange::disclose::{openings, readable};
 use waybill_broker::files::FileError;
+use waybill_consensus::node::Awaited;
 use waybill_ledger::organisation::AclOperation;
 use waybill_ledger::receipt::{
     ContentIo, ExportError, Exported, Extent, Opening, Selection, SourceError, export_content,
 };
+use waybill_node::hurrying;
 use waybill_protocol::batch::read_for_receipt;
 use waybill_protocol::error::{Failure, Refusal};
 use waybill_tasks::{block_on, spawn_blocking};
@@ -158,6 +160,7 @@ pub(super) async fn of_records(mut call: Call) -> Reply {
     let change = Change::export("topic", "receipt", &topic).with("partition", partition).with("first", from);
     let change = change.with("last", Some(to).filter(|to| *to < Offset::MAX)).with("whole_batches", whole_batches);
     let change = change.with("listed", only.as_ref().map(|only| only.ranges.len()));
+    hurrying::before_reading(&broker.ledgers.consensus, Some(id), Awaited::Countersignature).await;
     // Before any content leaves: whoever reads it may then cut the export off.
     session.begin(change).end_with(None);
     let (global, (sender, steps)) = (broker.ledgers.consensus.global().clone(), mpsc::channel(1));

@@ -62,7 +62,9 @@ use tokio::sync::Semaphore;
 use viewer::Viewer;
 use waybill_broker::broker::Broker;
 use waybill_broker::security::tls::Keystore;
+use waybill_consensus::node::Awaited;
 use waybill_http::{Admission, Closing, Protocol, Server};
+use waybill_node::hurrying;
 use waybill_tasks::{Tasks, spawn_blocking};
 use waybill_transport::TcpListener;
 
@@ -147,6 +149,15 @@ impl Site {
             return response::text(StatusCode::URI_TOO_LONG, "The address is too long: search for a shorter text.");
         }
         let query = Fields::parse(query.as_bytes());
+        let awaited = match uri.path() {
+            "/ui/receipt" | pages::receipt::FILE | pages::evidence::CONTENT => Some(Awaited::Countersignature),
+            "/ui/topic" | records::PATH => Some(Awaited::Evidence),
+            _ => None,
+        };
+        let named = |name: &str| viewer.evidence_topic(query.text(name).trim()).ok().map(|named| named.topic.id);
+        if let Some((awaited, topic)) = awaited.and_then(|it| Some((it, named("topic").or_else(|| named("name"))?))) {
+            hurrying::before_reading(&self.broker.ledgers.consensus, Some(topic), awaited).await;
+        }
         let loaded = match uri.path() {
             "/ui/topic" => Loaded::Files(Box::pin(files::load(&self.broker, &viewer, &query)).await),
             "/ui/groups" | "/ui/group" => Loaded::Groups(Box::pin(groups::load(&self.broker)).await),

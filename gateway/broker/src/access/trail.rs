@@ -114,9 +114,14 @@ impl Session {
         self.note(&Entry { resource, action, name, reason, ..Entry::new(&who, Event::Denied) });
     }
 
+    /// Whether the audit log counts each access to a topic.
+    pub fn counts_access(&self) -> bool {
+        self.gate.audit.has(Level::Access)
+    }
+
     pub(super) fn note_access(&self, operation: AclOperation, topic: &str) {
         let action = match operation {
-            _ if !self.gate.audit.has(Level::Access) => return,
+            _ if !self.counts_access() => return,
             AclOperation::Read => "Read",
             AclOperation::Write => "Write",
             _ => return,

@@ -36,7 +36,7 @@ fn producers(exchange: &Exchange, topic: &Authorised<NamedTopic>, index: i32) ->
     if !topic.has_ledgers() && topic.has(index) {
         return Ok(Vec::new());
     }
-    let reader = exchange.partition(topic, index)?.replica.reader;
+    let reader = exchange.partition(topic, index)?.replica.reader.clone();
     let unknown = |id| ProducerState::default().with_producer_id(ProducerId(id)).with_coordinator_epoch(-1);
     let mut states = BTreeMap::new();
     for ((id, org), last) in reader.producers().map_err(deliver::internal)? {

@@ -383,6 +383,7 @@ impl Broker {
     /// Stops everything. All acknowledged data is durable.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         let stopping = async {
+            waybill_node::hurrying::before_stop(&self.ledgers.consensus).await;
             self.tasks.shutdown().await;
             self.audit.close().await;
             self.exchange.shutdown().await;

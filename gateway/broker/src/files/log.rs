@@ -89,7 +89,7 @@ impl Log {
     }
 
     pub fn reader(&self) -> Result<Reader, FileError> {
-        Ok(self.partition()?.replica.reader)
+        Ok(self.partition()?.replica.reader.clone())
     }
 
     /// Waits until the catalogue has all that any of the organisation's nodes has acknowledged, and the names from those partners

@@ -125,7 +125,7 @@ impl FileTopic {
         let passed =
             async { self.log.seen.subscribe().wait_for(|(_, end)| *end > from).await.map_or(from, |seen| seen.1) };
         let end = tokio::time::timeout(TIMEOUT / 6, passed).await.unwrap_or(from);
-        let reader = self.allow(PartnerOperation::Read)?.replica.reader;
+        let reader = self.allow(PartnerOperation::Read)?.replica.reader.clone();
         let mut entries = reader.entries(from, 4 * AT_ONCE)?;
         entries.retain(|entry| entry.base_offset < end);
         let next = entries.last().map_or(end, |last| last.last_offset() + 1);

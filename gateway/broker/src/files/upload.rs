@@ -64,7 +64,7 @@ impl FileTopic {
     }
 
     async fn find_uploads(&self, id: Option<Offset>) -> Result<Vec<Result<Upload, FileError>>, FileError> {
-        let reader = self.allow(PartnerOperation::Write)?.replica.reader;
+        let reader = self.allow(PartnerOperation::Write)?.replica.reader.clone();
         self.log.settle().await?;
         let uploads = reader.uploads();
         let ours = uploads.iter().filter(|(_, it)| it.sender == *self.log.org() && it.stage == UploadStage::Open);

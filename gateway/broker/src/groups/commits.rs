@@ -1,20 +1,23 @@
 //! Puts consumer groups' commits on the partitions' ledgers as evidence. They are batched, and only the newest offset
-//! of each group and partition is sent.
+//! of each group and partition is sent, once the partition's evidence is due.
 //!
 //! The organisation's own ledger is the source of truth. If a coordinator stops before its commits are on the
 //! partitions' ledgers, the next one finds and submits them.
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use ring::hmac;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use waybill_consensus::node::Node;
+use waybill_consensus::replica::Deferral;
 use waybill_node::coordination::CoordinatorState;
 use waybill_node::names::events_topic;
 use waybill_node::participation;
-use waybill_tasks::{Tasks, contain_now};
+use waybill_tasks::{BoxFuture, Tasks, contain_now};
 use waybill_types::entry::Commit;
 use waybill_types::{Digest, LedgerEntry, LedgerId, Offset, TopicId};
 
@@ -55,9 +58,15 @@ impl Commits {
         stop: Tasks,
     ) {
         coordinator_state.mark_changed();
+        let mut deferred = Deferred::default();
         loop {
             tokio::select! {
                 () = self.some.notified() => {}
+                Some((ledger, _kept)) = deferred.waits.next() => {
+                    let offsets = deferred.offsets.remove(&ledger).unwrap_or_default();
+                    offsets.into_iter().for_each(|(group, offset)| self.submit(&node, ledger, &group, offset));
+                    continue;
+                }
                 Ok(()) = coordinator_state.changed() => {
                     if let CoordinatorState::Active(_) = *coordinator_state.borrow_and_update() {
                         // It reads partners' ledgers, which must not be able to end the process.
@@ -70,27 +79,34 @@ impl Commits {
                 () = tokio::time::sleep(LINGER) => {}
                 () = stop.stopping() => {}
             }
-            self.submit(&node);
+            let pending = std::mem::take(&mut *self.pending.lock());
+            for ((ledger, group), offset) in pending {
+                if !deferred.offer(&node, ledger, &group, offset) {
+                    self.submit(&node, ledger, &group, offset);
+                }
+            }
         }
-        self.submit(&node);
+        let mut left = std::mem::take(&mut *self.pending.lock());
+        for (ledger, offsets) in deferred.offsets {
+            offsets.into_iter().for_each(|(group, offset)| _ = left.entry((ledger, group)).or_insert(offset));
+        }
+        left.into_iter().for_each(|((ledger, group), offset)| self.submit(&node, ledger, &group, offset));
     }
 
-    fn submit(&self, node: &Node) {
-        let Some(secret) = node.organisation().secret() else {
-            // Another node already has the secret, and this one will shortly.
-            return self.some.notify_one();
+    fn submit(&self, node: &Node, ledger: LedgerId, group: &str, offset: Offset) {
+        let Some(replica) = node.replica(ledger) else { return };
+        let again = || {
+            self.pending.lock().entry((ledger, group.to_owned())).or_insert(offset);
+            self.some.notify_one();
         };
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
-        let pending = std::mem::take(&mut *self.pending.lock());
-        for ((ledger, group), offset) in pending {
-            let Some(replica) = node.replica(ledger) else { continue };
-            let commit = Commit { group: group_digest(&key, &group), offset };
-            // The outcome is not awaited. The receipt will show it.
-            if let Err(error) = replica.submit(LedgerEntry::Commit(commit)) {
-                tracing::debug!(%ledger, %error, "a commit was not submitted; the next one will cover it");
-                if participation::reads(node, &replica) {
-                    self.passed(&group, ledger.topic, ledger.partition, offset);
-                }
+        // Another node already has the secret, and this one will shortly.
+        let Some(secret) = node.organisation().secret() else { return again() };
+        let commit = Commit { group: group_digest(&hmac::Key::new(hmac::HMAC_SHA256, &secret), group), offset };
+        // The outcome is not awaited. The receipt will show it.
+        if let Err(error) = replica.submit(LedgerEntry::Commit(commit)) {
+            tracing::debug!(%ledger, %error, "a commit was not submitted; the next one will cover it");
+            if participation::reads(node, &replica) {
+                again();
             }
         }
     }
@@ -109,6 +125,29 @@ impl Commits {
                 }
             }
         }
+    }
+}
+
+/// The commits that wait until their partitions' evidence is due.
+#[derive(Default)]
+struct Deferred {
+    offsets: HashMap<LedgerId, BTreeMap<String, Offset>>,
+    /// One for each of those ledgers.
+    waits: FuturesUnordered<BoxFuture<'static, (LedgerId, Deferral)>>,
+}
+
+impl Deferred {
+    /// Keeps a commit, and returns whether it did. One that moves a group backwards does not replace its evidence.
+    fn offer(&mut self, node: &Node, ledger: LedgerId, group: &str, offset: Offset) -> bool {
+        let replica = node.replica(ledger).filter(|replica| offset <= replica.reader.log_end_offset());
+        let Some(deferral) = replica.and_then(|it| it.upkeep.defer(offset.saturating_sub(1))) else { return false };
+        let offsets = self.offsets.entry(ledger).or_insert_with(|| {
+            self.waits.push(Box::pin(async move { (ledger, deferral.due().await) }));
+            BTreeMap::new()
+        });
+        let kept = offsets.entry(group.to_owned()).or_insert(offset);
+        *kept = offset.max(*kept);
+        true
     }
 }
 

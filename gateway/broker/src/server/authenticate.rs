@@ -159,6 +159,7 @@ mod tests {
             principal: Principal::Anonymous,
             fetch_session: Default::default(),
             placeholders: Default::default(),
+            idle: Default::default(),
             software: Default::default(),
         }
     }

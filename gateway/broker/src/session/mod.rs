@@ -1,9 +1,11 @@
 //! What is known of a client's connection and of each of its requests, and why connections end.
 
 mod error;
+mod idle;
 mod placeholders;
 
 pub use error::ConnectionError;
+pub use idle::{IdlePartitions, Watched};
 pub use placeholders::Placeholders;
 
 use crate::security::Principal;
@@ -32,6 +34,8 @@ pub struct Caller {
     pub fetch_session: FetchSession,
     /// The awaited topics that the connection has fetched from.
     pub placeholders: Placeholders,
+    /// The partitions in which its last fetches have found nothing.
+    pub idle: IdlePartitions,
     /// Which client library it uses.
     pub software: Software,
 }
@@ -65,6 +69,8 @@ pub struct Context {
     pub fetch_session: FetchSession,
     /// The awaited topics that the connection has fetched from.
     pub placeholders: Placeholders,
+    /// The partitions in which its last fetches have found nothing.
+    pub idle: IdlePartitions,
     /// The client library of its connection.
     pub software: Software,
 }
@@ -82,6 +88,7 @@ impl Context {
             throttle_time: Duration::ZERO,
             fetch_session: caller.fetch_session.clone(),
             placeholders: caller.placeholders.clone(),
+            idle: caller.idle.clone(),
             software: caller.software.clone(),
         }
     }
@@ -98,6 +105,7 @@ impl Context {
             throttle_time: Duration::ZERO,
             fetch_session: Default::default(),
             placeholders: Default::default(),
+            idle: Default::default(),
             software: Default::default(),
         }
     }

@@ -37,7 +37,8 @@ pub(super) async fn write(ledgers: &Ledgers, ledger: LedgerId, marker: Marker, s
         let is_shut_out = system
             .topic(ledger.topic)
             .is_some_and(|topic| topic.owner != *org && !topic.allows(org, PartnerOperation::Write, now_ms));
-        let has_nothing_to_end = replica.is_some_and(|ReplicaHandle { reader, .. }| {
+        let has_nothing_to_end = replica.is_some_and(|replica| {
+            let reader = &replica.reader;
             reader.config().is_some_and(|config| !may_write(&config, org))
                 && reader.pending_txns().of(org, marker.producer_id).is_none()
         });

@@ -12,7 +12,7 @@ use waybill_types::{NodeId, Offset, Rules};
 /// From a nearer sender ordinary pulls are nearly as quick, and cheaper, since each takes many batches.
 pub const FAR: Duration = Duration::from_millis(5);
 /// How long a pull stays open after a fetch. On a lazy topic that only bridges the time until the consumer's next one.
-const LINGER: Duration = Duration::from_secs(10);
+pub const LINGER: Duration = Duration::from_secs(10);
 const LAZY_LINGER: Duration = Duration::from_millis(250);
 /// A consumer that is further behind will not ask for new batches soon.
 const BEHIND_BYTES_MAX: u64 = 16 << 20;

@@ -65,6 +65,11 @@ impl NodeLedgers for EvidenceLedgers {
         })
     }
 
+    fn defer(&self, ledger: LedgerId, offset: Offset) -> Option<Pending<'static, Box<dyn Send>>> {
+        let deferral = self.0.replica(ledger)?.upkeep.defer(offset)?;
+        Some(Box::pin(async { Box::new(deferral.due().await) as _ }))
+    }
+
     fn span_of(&self, ledger: LedgerId) -> Span {
         self.0.span_of(ledger)
     }
@@ -133,7 +138,7 @@ impl NodeLedgers for EvidenceLedgers {
     }
 
     fn sent_under_first_rules(&self, ledger: LedgerId, offset: Offset) -> Option<Commitment> {
-        let reader = self.0.replica(ledger)?.reader;
+        let reader = self.0.replica(ledger)?.reader.clone();
         reader.config().filter(|config| config.rules == Rules::FIRST)?;
         let entry = reader.entry_at(offset).ok()??;
         let sent = entry.former().first().map_or(entry.send.commitment, |version| version.commitment);

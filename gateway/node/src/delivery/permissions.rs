@@ -153,7 +153,7 @@ impl Permissions for OwnLedgers {
         Box::pin(async move {
             let mut progress = self.node.replica(ledger)?.progress();
             loop {
-                let reader = self.readable(org, ledger, from).ok()?.0.reader;
+                let reader = self.readable(org, ledger, from).ok()?.0.reader.clone();
                 let entries =
                     reader.rules().is_some_and(Rules::deliver_at_once).then(|| reader.entries(from, limit).ok())??;
                 if !entries.is_empty() {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waybill_consensus::node::{Activity, Node};
+use waybill_consensus::node::{Movements, Node};
 use waybill_consensus::peers::Service;
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_types::{Codec, Height, LedgerId, NodeId};
@@ -80,14 +80,14 @@ struct Unconfirmed {
 /// Keeps `lagging` current, for ever.
 pub(super) async fn follow(quorums: &Arc<Quorums>, lagging: &Lagging) {
     let node = quorums.node();
-    let mut activity = Activity::new(node);
+    let mut movements = Movements::new(node);
     let mut unconfirmed = Unconfirmed { missed: BTreeMap::new(), lagging: lagging.clone() };
     // The last certificate that was looked at. A change of the system ledger can report idle partitions as active.
     let mut seen = BTreeMap::<LedgerId, Height>::new();
     loop {
         waybill_tasks::tick(INTERVAL).await;
         let now = Instant::now();
-        for ledger in activity.take() {
+        for ledger in movements.take([]).into_keys() {
             match signers(node, ledger) {
                 Some((height, _)) if seen.insert(ledger, height) == Some(height) => {}
                 Some((height, members)) => unconfirmed.on_certificate(ledger, height, &members, now),
@@ -109,7 +109,7 @@ pub(super) async fn follow(quorums: &Arc<Quorums>, lagging: &Lagging) {
 
 /// The height of a ledger's newest certificate, and for each of its other replicas whether it has signed that.
 fn signers(node: &Node, ledger: LedgerId) -> Option<(Height, Vec<(NodeId, bool)>)> {
-    let reader = node.replica(ledger).filter(|_| ledger != LedgerId::SYSTEM)?.reader;
+    let reader = &node.replica(ledger).filter(|_| ledger != LedgerId::SYSTEM)?.reader;
     let certificate = reader.latest_certificate()?;
     let height = certificate.checkpoint.height;
     let has_signed = |index| certificate.signatures.iter().any(|(signer, _)| usize::from(*signer) == index);

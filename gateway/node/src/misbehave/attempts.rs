@@ -111,7 +111,7 @@ impl Liar<'_> {
 
     /// The permit that we would have as a reader.
     fn permit(&self, topic: &str) -> Option<ReadPermit> {
-        let reader = self.replica(topic)?.reader;
+        let reader = self.replica(topic)?.reader.clone();
         let config = Config { readers: vec![self.node.org().clone()], ..Arc::unwrap_or_clone(reader.config()?) };
         authorise(&config, self.node.org(), &reader.entry_at(0).ok()??).ok()
     }

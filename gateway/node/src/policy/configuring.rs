@@ -3,6 +3,7 @@
 //!
 //! Revocations take effect sooner, because gateways and connectors also check the system ledger.
 
+use crate::hurrying;
 use crate::names::is_own_state;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeSet;
@@ -22,6 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const AT_ONCE: usize = 256;
 /// How often to check for configurations that another node should have submitted, and for expired access.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How long before access expires the parties are asked for their deferred evidence.
+const SOON_MS: u64 = 4_000;
 /// How long each further node of the owner waits for those before it.
 const TURN: Duration = Duration::from_secs(3);
 
@@ -58,6 +61,12 @@ pub async fn follow(node: Node) {
         if let Some(changed) = events.take() {
             warn_of_shared_state(&node, &changed, &mut warned);
         }
+        let ending: Vec<_> =
+            unsettled.current().values().filter(|it| ends_access_soon(&node, it)).map(|it| it.ledger).collect();
+        if !ending.is_empty() {
+            let hurried = node.clone();
+            node.tasks().job("hurry", async move { hurrying::before_leaving(&hurried, ending).await });
+        }
         let behind: Vec<_> = unsettled.replicas().iter().filter_map(|replica| if_behind(&node, replica)).collect();
         if behind.is_empty() {
             behind_since = None;
@@ -79,6 +88,14 @@ pub async fn follow(node: Node) {
 
 fn own_topic(node: &Node, replica: &ReplicaHandle) -> Option<Arc<Topic>> {
     node.global().system().topic(replica.ledger.topic).filter(|topic| topic.owner == *node.org()).cloned()
+}
+
+/// Whether the policy in force is about to change by time alone.
+fn ends_access_soon(node: &Node, replica: &ReplicaHandle) -> bool {
+    let now_ms = node.time().latest_ms();
+    own_topic(node, replica).is_some_and(|topic| {
+        next_config(&topic, replica, now_ms).is_none() && next_config(&topic, replica, now_ms + SOON_MS).is_some()
+    })
 }
 
 /// A partition of ours with its topic, if it lacks the policy in force.

@@ -19,8 +19,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::sync::watch::error::RecvError;
 use tokio::time::{Instant, sleep, sleep_until};
-use waybill_connector::{Lack, Tally};
+use waybill_connector::{Lack, STORE_EVERY, Tally};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::findings::{Check, Finding, Subject};
 use waybill_ledger::partition::{BatchEntry, Reader};
@@ -105,9 +106,12 @@ impl Work<'_> {
             Box::pin(unsigned::sign_for_stored(self.node, self.connector, replica)).await;
         }
         let (mut paces, mut running) = (HashMap::<OrgId, Pace>::new(), FuturesUnordered::new());
+        let mut upkeep = replica.upkeep.progress();
         let (mut noted_at, mut erased_through) = (Instant::now(), 0);
         while Source::of(self.node, self.ledger).replica().is_some() {
             progress.mark_unchanged();
+            upkeep.mark_unchanged();
+            let deferred = replica.upkeep.deferred();
             if self.partition.fills_anew.swap(false, Ordering::Relaxed) {
                 running.clear();
                 paces.clear();
@@ -121,6 +125,9 @@ impl Work<'_> {
                 for (sender, lane) in &mut filling.lanes {
                     let pace = paces.entry(sender.clone()).or_insert_with(Pace::new);
                     lane.cut(reader.log_start_offset());
+                    if let Some((first, until)) = deferred {
+                        lane.defer_unsigned(first, until);
+                    }
                     if is_erased {
                         lane.hurry(now);
                     }
@@ -155,7 +162,7 @@ impl Work<'_> {
                 );
                 (due_at, filling.cursor())
             };
-            let note_at = noted_at + replica.busy_partitions.stretch(NOTE_EVERY);
+            let note_at = deferred.map_or(noted_at + replica.busy_partitions.stretch(NOTE_EVERY), |(_, until)| until);
             if cursor != noted && now >= note_at {
                 notes.write(self.ledger, &cursor)?;
                 (noted, noted_at) = (cursor, now);
@@ -168,8 +175,11 @@ impl Work<'_> {
                 hurry.mark_unchanged();
             }
             let executed = async {
-                sleep_until(now + LOOK_EVERY).await;
-                progress.changed().await
+                if self.has_every_new_batch(reader) { upkeep.changed().await } else { progress.changed().await }?;
+                // By then a consumer has pulled what it waits for.
+                let is_trickle = deferred.is_some() && now.elapsed() >= STORE_EVERY;
+                sleep_until(if is_trickle { waybill_tasks::next_tick(STORE_EVERY) } else { now + LOOK_EVERY }).await;
+                Ok::<_, RecvError>(())
             };
             tokio::select! {
                 Some((sender, attempt, began, outcome)) = running.next() => {
@@ -182,6 +192,13 @@ impl Work<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether no other node can add a batch to this ledger.
+    fn has_every_new_batch(self, reader: &Reader) -> bool {
+        let org = self.node.org();
+        self.node.organisation_size() == 1
+            && reader.config().is_some_and(|it| it.owner == *org && it.writers.iter().all(|writer| writer == org))
     }
 
     /// Puts new batches into their senders' lanes. True if there are more.

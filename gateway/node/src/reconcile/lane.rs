@@ -144,6 +144,12 @@ impl Lane {
         failed.for_each(|run| run.due = run.due.min(now));
     }
 
+    /// Our receipts from this offset on are deferred until a time, so there is no need to look for them before.
+    pub fn defer_unsigned(&mut self, first: Offset, until: Instant) {
+        let unsigned = self.runs.range_mut(first..).filter(|(_, run)| run.open == Open::Unsigned);
+        unsigned.for_each(|(_, run)| run.due = until + run.open.pause(1));
+    }
+
     /// Makes the runs due that begin at these offsets.
     pub fn resume(&mut self, starts: &[Offset], now: Instant) {
         for start in starts {

@@ -393,7 +393,7 @@ impl<'a> Work<'a> {
                 steps.attempts.iter_mut().for_each(Retry::hurry);
             }
             let source = Source::of(self.node, self.ledger).with(self.partition.heard.lock().clone());
-            let progress = source.replica().map(|replica| replica.progress());
+            let progress = source.replica().map(|replica| replica.upkeep.progress());
             // Boxed, since a node has thousands of idle partitions.
             if !Box::pin(self.dispose(&source, &mut steps)).await {
                 continue;

@@ -97,7 +97,7 @@ pub(super) fn answer_others(reconciler: &Arc<Reconciler>) {
         let ours = ours.clone();
         async move {
             let (ledger, offsets) = <(LedgerId, Vec<Offset>)>::from_bytes(&request).ok()?;
-            let reader = ours.node.replica(ledger)?.reader;
+            let reader = ours.node.replica(ledger)?.reader.clone();
             let entries: Vec<_> = offsets.into_iter().map_while(|offset| reader.entry_at(offset).ok()?).collect();
             Some(ours.has_each(&entries).await.ok()?.to_bytes())
         }

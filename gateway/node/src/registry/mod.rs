@@ -22,7 +22,7 @@ mod system;
 pub use system::{check_in_network, reaches_system};
 
 use crate::ledgers::Ledgers;
-use crate::names;
+use crate::{hurrying, names};
 use tokio::time::Instant;
 use waybill_ledger::organisation::{Answer, Command};
 use waybill_ledger::state_machine::home::{HomeAnswer, HomeCommand, HomeStep};
@@ -36,6 +36,7 @@ use waybill_types::{OrgId, Outcome, Rejection, TopicId};
 pub fn order(ledgers: &Ledgers, change: SystemChange, deadline: Instant) -> BoxFuture<'_, Result<Outcome, Failure>> {
     Box::pin(async move {
         apart::check(ledgers, &change)?;
+        hurrying::before_change(&ledgers.consensus, &change).await;
         apart::explain(route(ledgers, change, deadline).await?)
     })
 }

@@ -182,7 +182,9 @@ impl Directory {
         let known = self.known();
         let earlier = known.tolerated.iter().filter(|(tolerated, _)| *tolerated == node).map(|(_, key)| key);
         let now = known.nodes.get(&node).map(|listed| &listed.entry.key);
-        now.is_some_and(|now| earlier.chain([now]).any(|key| key.verifies(message, signature)))
+        now.is_some_and(|now| {
+            earlier.chain([now]).any(|key| waybill_ledger::signatures::verify(key, message, signature))
+        })
     }
 
     /// Where a node's connector serves pulls.

@@ -241,6 +241,7 @@ impl<'a> Cluster<'a> {
             events: Default::default(),
             turns: Default::default(),
             busy_partitions: Default::default(),
+            pacer: crate::replica::Pacer::new(Clock::start()),
             stable: mpsc::unbounded_channel().0,
             tasks: Default::default(),
         };

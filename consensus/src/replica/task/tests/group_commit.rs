@@ -74,6 +74,7 @@ impl Partition {
             events: Default::default(),
             turns: Default::default(),
             busy_partitions: Default::default(),
+            pacer: crate::replica::Pacer::new(Clock::start()),
             stable: mpsc::unbounded_channel().0,
             tasks: Default::default(),
         };

@@ -12,7 +12,7 @@ use waybill_node::ledgers::Ledgers;
 use waybill_protocol::batch::{TOO_LARGE_FOR_PAGE, read_for_page};
 use waybill_types::{LedgerId, Offset, Rules};
 
-pub(super) const FILE: &str = "/ui/receipt/file";
+pub(in crate::web) const FILE: &str = "/ui/receipt/file";
 const STORIES_SHOWN: usize = 10;
 const CONTENT_BYTES_SHOWN: usize = 64 << 10;
 

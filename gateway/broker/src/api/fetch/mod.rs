@@ -7,10 +7,12 @@
 //! - Permission is checked for every batch at every fetch, so a revocation takes effect at once.
 
 mod plan;
+use std::collections::BTreeMap;
 use waybill_node::ledgers::Changes;
 use waybill_tasks::Tasks;
+use waybill_types::TopicId;
 
-use crate::access::{Authorised, Session};
+use crate::access::Session;
 use crate::exchange::Exchange;
 use crate::exchange::deliver::{self, Isolation};
 use crate::observe::detector::Signal;
@@ -18,27 +20,21 @@ use crate::observe::events::{Events, topic};
 use crate::quotas::{Quotas, answer_bytes_max};
 use crate::session::ConnectionError;
 use futures_util::future::OptionFuture;
-use futures_util::stream::{self, FuturesUnordered, StreamExt};
+use futures_util::stream::{self, StreamExt};
 use kafka_protocol::messages::FetchRequest;
-use plan::{Plan, PlannedPartition};
+use plan::{Found, Plan, PlannedPartition, PlannedTopic};
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::Instrument;
 use waybill_connector::Awaited;
-use waybill_consensus::replica::Progress;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
-use waybill_node::delivery::awaiting::FAR;
-use waybill_node::ledgers::Partition;
-use waybill_node::names::NamedTopic;
+use waybill_node::delivery::awaiting::{FAR, LINGER};
 use waybill_protocol::batch::Stamped;
 use waybill_protocol::error::Refusal;
 use waybill_protocol::fetch::aborted;
 use waybill_protocol::fetch::encode::{self, Asked, FetchedPartition, FetchedTopic};
 use waybill_protocol::wire::response::Response;
 
-/// The first version whose clients are sure to know zstd.
-const ZSTD_SINCE: i16 = 10;
 /// The longest a fetch waits for new batches.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 /// How long a fetch may wait for another organisation's payload even if the client's limit is shorter, so that a client
@@ -70,9 +66,11 @@ pub async fn handle(
     let deadline = started + wait + wait.min(Duration::from_millis(1));
     // As in Kafka, never wait for more bytes than the response can carry.
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(plan::bytes_max(&request));
-    let named: Vec<_> = request
-        .topics
-        .iter()
+    let (node, mut watched) = (&exchange.ledgers.consensus, context.idle.take(idle_for(session, exchange, wait)));
+    let mut system = node.system_changed();
+    watched.refresh((*system.borrow_and_update(), node.organisation().access_revision()));
+    let unknown = request.topics.iter().filter(|it| it.partitions.iter().any(|one| watched.idle(it, one).is_none()));
+    let named: Vec<_> = unknown
         .filter_map(|topic| session.topic_by_name_or_id(&topic.topic, topic.topic_id, AclOperation::Read).ok())
         .collect();
     events.naming.bind_names(named.iter().map(|topic| &**topic)).await;
@@ -81,14 +79,12 @@ pub async fn handle(
         if new_events.is_some() { open_events(events, &request).await } else { Err(Refusal::GatewayBehind) };
     let mut awaited = None;
     loop {
-        // Subscribe before checking, so that no change between the check and the wait is missed.
-        let mut system = exchange.ledgers.consensus.system_changed();
-        let mut progress = subscriptions(session, exchange, &request);
-        let plan = Plan::make(session, exchange, &request, events_opened);
+        watched.refresh((*system.borrow_and_update(), node.organisation().access_revision()));
+        let plan = Plan::make(session, exchange, &request, events_opened, &mut watched);
         awaited.get_or_insert_with(|| await_batches(exchange, &plan));
         let at_once = plan.is_empty() || plan.refused || stop.is_stopping();
         if at_once || plan.bytes >= min_bytes || Instant::now() >= deadline {
-            let mut answer = read(exchange, context.version, plan, deadline.max(started + PULL_WAIT_MIN)).await;
+            let mut answer = read(exchange, plan, deadline.max(started + PULL_WAIT_MIN)).await;
             if answer.bytes == 0 && stop.is_stopping() {
                 // A stopping node answers early, so it must not send empty batches alone.
                 answer
@@ -99,20 +95,29 @@ pub async fn handle(
             }
             if at_once || answer.bytes >= min_bytes || answer.refused || Instant::now() >= deadline {
                 let throttle_time = quotas.charge(context, QuotaKey::ConsumerByteRate, answer.bytes);
-                count_read(session, &named, &answer);
+                answer.read.iter().for_each(|(topic, bytes)| session.count(Some(*topic), Signal::ReadBytes, *bytes));
+                context.idle.put_back(watched);
                 let session_id = context.fetch_session.reduce(&mut answer.topics);
                 return Ok(encode::response(asked, session_id, answer.topics, throttle_time));
             }
         }
-        let mut changes: FuturesUnordered<_> = progress.iter_mut().map(next_change).collect();
         tokio::select! {
-            Some(()) = changes.next(), if !changes.is_empty() => {}
+            () = watched.next_change() => {}
             Some(()) = OptionFuture::from(new_events.as_mut().map(Changes::next)) => {}
             // Report a topic's deletion at once.
             Ok(()) = system.changed() => {}
             () = tokio::time::sleep_until(deadline) => {}
             () = stop.stopping() => {}
         }
+    }
+}
+
+/// For how long what earlier fetches have found still counts. A distant sender's pulls must stay open until this one ends.
+fn idle_for(session: &Session, exchange: &Exchange, wait: Duration) -> Duration {
+    match exchange.ledgers.consensus.longest_round_trip() {
+        _ if session.counts_access() => Duration::ZERO,
+        round_trip if round_trip < FAR => LINGER,
+        _ => LINGER.saturating_sub(wait),
     }
 }
 
@@ -134,111 +139,60 @@ async fn open_events(events: &Events, request: &FetchRequest) -> Result<(), Refu
     topic::open_at(events, offset.unwrap_or(0)).await
 }
 
-/// Both lists are in the order of the request, and `named` lacks the topics that were refused.
-fn count_read(session: &Session, named: &[Authorised<NamedTopic>], answer: &Answer) {
-    let mut left = named;
-    for fetched in &answer.topics {
-        let batches = fetched.partitions.iter().flat_map(|partition| &partition.batches);
-        let bytes: usize = batches.map(Stamped::size_bytes).sum();
-        let is_it = |topic: &Authorised<NamedTopic>| {
-            if fetched.id.is_nil() {
-                topic.name == fetched.name.as_str()
-            } else {
-                topic.id().0 == fetched.id.into_bytes()
-            }
-        };
-        if bytes > 0
-            && let Some(index) = left.iter().position(is_it)
-        {
-            session.count(Some(left[index].topic.id), Signal::ReadBytes, bytes as u64);
-            left = &left[index..];
-        }
-    }
-}
-
 struct Answer {
     topics: Vec<FetchedTopic>,
     /// The size of the batches that have records.
     bytes: usize,
+    /// The size of all batches, for each topic that has any.
+    read: BTreeMap<TopicId, u64>,
     refused: bool,
 }
 
-fn subscriptions(session: &Session, exchange: &Exchange, request: &FetchRequest) -> Vec<watch::Receiver<Progress>> {
-    let partitions = request.topics.iter().flat_map(|topic| {
-        let known = session.topic_by_name_or_id(&topic.topic, topic.topic_id, AclOperation::Read).ok();
-        let partitions = topic.partitions.iter();
-        partitions.filter_map(move |partition| exchange.partition(known.as_ref()?, partition.partition).ok())
-    });
-    partitions.map(|partition| partition.replica.progress()).collect()
-}
-
-/// Waits for progress. Never resolves if the replica has stopped.
-async fn next_change(progress: &mut watch::Receiver<Progress>) {
-    if progress.changed().await.is_err() {
-        std::future::pending().await
-    }
-}
-
 /// Reads the payloads of a plan, several partitions at a time.
-async fn read(exchange: &Exchange, version: i16, plan: Plan, deadline: Instant) -> Answer {
-    let mut answer = Answer { topics: Vec::with_capacity(plan.topics.len()), bytes: 0, refused: false };
-    let (names, partitions): (Vec<_>, Vec<_>) =
-        plan.topics.into_iter().map(|topic| ((topic.name, topic.id, topic.partitions.len()), topic.partitions)).unzip();
-    let reading = partitions
-        .into_iter()
-        .flatten()
-        .map(|planned| read_partition(exchange, (version, plan.isolation), planned, deadline));
-    let mut fetched = stream::iter(reading).buffered(READ_AT_ONCE);
-    for (name, id, count) in names {
-        let mut topic = FetchedTopic { name, id, partitions: Vec::with_capacity(count) };
-        while topic.partitions.len() < count {
-            let Some(partition) = fetched.next().await else { break };
-            answer.bytes +=
-                partition.batches.iter().filter(|batch| batch.has_records()).map(Stamped::size_bytes).sum::<usize>();
-            answer.refused |= partition.refusal.is_some_and(|refusal| !plan::is_transient(refusal));
-            topic.partitions.push(partition);
+async fn read(exchange: &Exchange, plan: Plan, deadline: Instant) -> Answer {
+    let topics = Vec::with_capacity(plan.topics.len());
+    let (mut answer, mut unread) =
+        (Answer { topics, bytes: 0, read: BTreeMap::new(), refused: plan.refused }, Vec::new());
+    for PlannedTopic { name, id, real_id, partitions } in plan.topics {
+        let mut topic = FetchedTopic { name, id, partitions: Vec::with_capacity(partitions.len()) };
+        for PlannedPartition { index, found } in partitions {
+            let place = (answer.topics.len(), topic.partitions.len());
+            topic.partitions.push(match found {
+                Ok(Found { ends, batches, events }) => {
+                    if batches.as_ref().is_some_and(|(_, wanted)| wanted.bytes_max > 0) || events.is_some() {
+                        unread.push((place, real_id, batches, events));
+                    }
+                    let aborted = (plan.isolation == Isolation::ReadCommitted).then(Vec::new);
+                    FetchedPartition { index, refusal: None, ends, batches: Vec::new(), aborted }
+                }
+                Err(refusal) => FetchedPartition::refused(index, refusal),
+            });
         }
         answer.topics.push(topic);
     }
+    let reading = unread.into_iter().map(|(place, topic, batches, events)| async move {
+        let Some((partition, wanted)) = batches else { return (place, topic, Ok(Vec::from_iter(events))) };
+        exchange.ledgers.consensus.load().note_use(partition.replica.ledger, None);
+        (place, topic, deliver::read(exchange, &partition, wanted, deadline).instrument(partition.replica.span()).await)
+    });
+    let mut reading = stream::iter(reading).buffered(READ_AT_ONCE);
+    while let Some(((topic_index, index), topic, batches)) = reading.next().await {
+        let fetched = &mut answer.topics[topic_index].partitions[index];
+        match batches {
+            Ok(batches) => fetched.batches = batches,
+            // Not an error for the client: it retries, and meanwhile gets other partitions' data.
+            Err(Refusal::PayloadUnreachable) => {}
+            Err(refusal) => fetched.refusal = Some(refusal),
+        }
+        if let Some(list) = &mut fetched.aborted {
+            *list = aborted::list(&mut fetched.batches);
+        }
+        answer.refused |= fetched.refusal.is_some_and(|refusal| !plan::is_transient(refusal));
+        answer.bytes += fetched.batches.iter().filter(|it| it.has_records()).map(Stamped::size_bytes).sum::<usize>();
+        if let Some(topic) = topic.filter(|_| !fetched.batches.is_empty()) {
+            *answer.read.entry(topic).or_default() +=
+                fetched.batches.iter().map(Stamped::size_bytes).sum::<usize>() as u64;
+        }
+    }
     answer
-}
-
-async fn read_partition(
-    exchange: &Exchange,
-    (version, isolation): (i16, Isolation),
-    planned: PlannedPartition,
-    deadline: Instant,
-) -> FetchedPartition {
-    let found = match planned.found {
-        Ok(found) => found,
-        Err(refusal) => return FetchedPartition::refused(planned.index, refusal),
-    };
-    if version < ZSTD_SINCE && found.batches.as_ref().is_some_and(|(partition, _)| is_zstd(partition)) {
-        return FetchedPartition::refused(planned.index, Refusal::UnsupportedCompression);
-    }
-    let mut fetched = FetchedPartition {
-        index: planned.index,
-        refusal: None,
-        ends: found.ends,
-        batches: Vec::from_iter(found.events),
-        aborted: (isolation == Isolation::ReadCommitted).then(Vec::new),
-    };
-    let Some((partition, wanted)) = found.batches.filter(|(_, wanted)| wanted.bytes_max > 0) else { return fetched };
-    exchange.ledgers.consensus.load().note_use(partition.replica.ledger, None);
-    match deliver::read(exchange, &partition, wanted, deadline).instrument(partition.replica.span()).await {
-        Ok(batches) => fetched.batches = batches,
-        // Not an error for the client: it retries, and meanwhile gets other partitions' data.
-        Err(Refusal::PayloadUnreachable) => {}
-        Err(refusal) => fetched.refusal = Some(refusal),
-    }
-    if let Some(list) = &mut fetched.aborted {
-        *list = aborted::list(&mut fetched.batches);
-    }
-    fetched
-}
-
-/// Whether the topic is configured for zstd, which old clients cannot read (KIP-110). As in Kafka, only the setting
-/// counts and batches are not inspected: some clients support zstd but fetch with version 4 (rskafka).
-fn is_zstd(partition: &Partition) -> bool {
-    partition.topic.policy.settings.iter().any(|(name, value)| name == "compression.type" && value == "zstd")
 }

@@ -6,16 +6,23 @@ use crate::exchange::Exchange;
 use crate::exchange::deliver::{Isolation, Wanted, served_bytes};
 use crate::leaders::Traffic;
 use crate::observe::events;
+use crate::session::Watched;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::{FetchRequest, TopicName};
+use std::cell::OnceCell;
 use uuid::Uuid;
 use waybill_ledger::organisation::AclOperation;
+use waybill_node::delivery::awaiting::FAR;
+use waybill_node::holds;
 use waybill_node::ledgers::Partition;
 use waybill_node::names::NamedTopic;
 use waybill_protocol::batch::Stamped;
 use waybill_protocol::error::Refusal;
 use waybill_protocol::fetch::encode::Ends;
+use waybill_types::{Offset, TopicId};
 
+/// The first version whose clients are sure to know zstd.
+const ZSTD_SINCE: i16 = 10;
 /// The most that one response carries, whatever the client asks for.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// How many entries are looked up at a time. Clients fetch 1 MiB by default, and Java's batches have a little less than 16 KiB.
@@ -34,6 +41,8 @@ pub(super) struct Plan {
 pub(super) struct PlannedTopic {
     pub(super) name: TopicName,
     pub(super) id: Uuid,
+    /// `None` if it is refused, or all its partitions are idle.
+    pub(super) real_id: Option<TopicId>,
     pub(super) partitions: Vec<PlannedPartition>,
 }
 
@@ -46,10 +55,22 @@ pub(super) struct PlannedPartition {
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) ends: Ends,
-    /// The whole batches that fit. `None` for an awaited topic.
+    /// The whole batches that fit. `None` for an awaited topic, and for a partition that is known to be idle.
     pub(super) batches: Option<(Partition, Wanted)>,
     /// For the event log, which is in memory, the batch itself.
     pub(super) events: Option<Stamped>,
+}
+
+impl Found {
+    /// Whether a further fetch at this offset has nothing to do until the ledger changes. One at a distant sender of a lazy topic must
+    /// keep its pull open.
+    fn stays_empty(&self, exchange: &Exchange, offset: Offset) -> bool {
+        let node = &exchange.ledgers.consensus;
+        self.batches.as_ref().is_some_and(|(Partition { replica, .. }, _)| {
+            offset == self.ends.high_watermark
+                && (node.longest_round_trip() < FAR || !holds::pulls_lazily(node, replica.ledger))
+        })
+    }
 }
 
 /// The response's size limit. Only its first batch may exceed it.
@@ -64,31 +85,43 @@ impl Plan {
         exchange: &Exchange,
         request: &FetchRequest,
         events_opened: Result<(), Refusal>,
+        watched: &mut Watched,
     ) -> Self {
         let (bytes_max, isolation) = (bytes_max(request), Isolation::of(request.isolation_level));
         let mut plan = Plan { topics: Vec::with_capacity(request.topics.len()), isolation, bytes: 0, refused: false };
         for topic in &request.topics {
-            let known = session.topic_by_name_or_id(&topic.topic, topic.topic_id, AclOperation::Read);
-            let is_outdated = known.as_ref().is_ok_and(|named| session.context.placeholders.is_outdated(named, topic));
+            let resolved = OnceCell::new();
+            let resolve = || {
+                let known = session.topic_by_name_or_id(&topic.topic, topic.topic_id, AclOperation::Read);
+                let is_outdated = known.as_ref().is_ok_and(|it| session.context.placeholders.is_outdated(it, topic));
+                // After this error every client renews its metadata, and so finds the other partitions.
+                if is_outdated { Err(Refusal::NotLeader) } else { known.map_err(|failure| failure.refusal) }
+            };
             let partitions = topic.partitions.iter().map(|wanted| {
+                if let Some(ends) = watched.idle(topic, wanted) {
+                    return PlannedPartition { index: wanted.partition, found: Ok(Found { ends, ..Found::default() }) };
+                }
                 let left = limit(wanted.partition_max_bytes).min(bytes_max.saturating_sub(plan.bytes));
-                let found = match &known {
-                    // After this error every client renews its metadata, and so finds the other partitions.
-                    Ok(_) if is_outdated => Err(Refusal::NotLeader),
-                    Ok(topic) if topic.is_awaited() => nothing_yet(topic, wanted),
-                    Ok(topic) if topic.is_events() => topic
+                let found = match resolved.get_or_init(resolve) {
+                    Ok(named) if named.is_awaited() => nothing_yet(named, wanted),
+                    Ok(named) if named.is_events() => named
                         .ledger(wanted.partition)
                         .and(events_opened)
                         .and_then(|()| find_events(exchange, wanted, left, plan.bytes == 0)),
-                    Ok(topic) => exchange.partition(topic, wanted.partition).and_then(|partition| {
+                    Ok(named) => exchange.partition(named, wanted.partition).and_then(|partition| {
+                        watched.watch(topic, wanted, &partition.replica);
                         exchange.redirects.check(
                             partition.replica.ledger,
                             &session.context.listener,
                             Traffic::Fetch,
                         )?;
-                        find(exchange, partition, wanted, isolation, left, plan.bytes == 0)
+                        let found = find(session, exchange, partition, wanted, isolation, (left, plan.bytes == 0))?;
+                        if !named.is_unbound() && found.stays_empty(exchange, wanted.fetch_offset) {
+                            watched.note_idle(topic, wanted, found.ends);
+                        }
+                        Ok(found)
                     }),
-                    Err(failure) => Err(failure.refusal),
+                    Err(refusal) => Err(*refusal),
                 };
                 match &found {
                     Ok(Found { events: Some(batch), .. }) => plan.bytes += batch.size_bytes(),
@@ -98,7 +131,8 @@ impl Plan {
                 PlannedPartition { index: wanted.partition, found }
             });
             let partitions = partitions.collect();
-            plan.topics.push(PlannedTopic { name: topic.topic.clone(), id: topic.topic_id, partitions });
+            let real_id = resolved.get().and_then(|named| Some(named.as_ref().ok()?.topic.id));
+            plan.topics.push(PlannedTopic { name: topic.topic.clone(), id: topic.topic_id, real_id, partitions });
         }
         plan
     }
@@ -148,12 +182,12 @@ fn find_events(
 }
 
 fn find(
+    session: &Session,
     exchange: &Exchange,
     partition: Partition,
     wanted: &FetchPartition,
     isolation: Isolation,
-    bytes_max: usize,
-    first_whole: bool,
+    (bytes_max, first_whole): (usize, bool),
 ) -> Result<Found, Refusal> {
     exchange.check_readable(&partition)?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
@@ -172,6 +206,9 @@ fn find(
     if wanted.fetch_offset == high_watermark && partition.has_halted() {
         // Nothing more will come from this node.
         return Err(Refusal::StoreUnavailable);
+    }
+    if session.context.version < ZSTD_SINCE && is_zstd(&partition) {
+        return Err(Refusal::UnsupportedCompression);
     }
     let mut wanted = Wanted { offsets: wanted.fetch_offset..end, isolation, bytes_max, batch_count: 0, first_whole };
     (wanted.bytes_max, wanted.batch_count) = fitting(&partition, wanted.clone())?;
@@ -206,4 +243,10 @@ fn fitting(
         }
     }
     Ok((bytes, count))
+}
+
+/// Whether the topic is configured for zstd, which old clients cannot read (KIP-110). As in Kafka, only the setting
+/// counts and batches are not inspected: some clients support zstd but fetch with version 4 (rskafka).
+fn is_zstd(partition: &Partition) -> bool {
+    partition.topic.policy.settings.iter().any(|(name, value)| name == "compression.type" && value == "zstd")
 }

@@ -24,11 +24,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use waybill_consensus::node::Awaited;
 use waybill_ledger::organisation::{AclOperation, QuotaKey};
 use waybill_ledger::partition::BatchEntry;
 use waybill_ledger::state_machine::Topic;
-use waybill_node::holds;
 use waybill_node::payloads::with_records;
+use waybill_node::{holds, hurrying};
 use waybill_protocol::batch::Canonical;
 use waybill_tasks::BoxFuture;
 use waybill_types::Offset;
@@ -160,6 +161,8 @@ impl Search {
 
 impl Scan<'_> {
     async fn run(&mut self) -> Result<(), SearchError> {
+        // A batch counts as ours once our receipt is on the ledger.
+        hurrying::before_reading(&self.exchange.ledgers.consensus, Some(self.topic.id), Awaited::OwnEvidence).await;
         while !self.progress.is_finished() {
             let log = Log::open(self.exchange, self.topic, self.progress.partition);
             let mut remaining = match self.progress.remaining.take() {

@@ -52,7 +52,7 @@ impl<'a> Source<'a> {
         if ledger == LedgerId::SYSTEM && node.is_hidden() {
             return Some(Source { node, ledger, reader: None, is_party: true });
         }
-        let reader = node.replica(ledger).map(|replica| replica.reader);
+        let reader = node.replica(ledger).map(|replica| replica.reader.clone());
         let (is_party, may_have_been) = match &reader {
             Some(reader) => {
                 let config = reader.config()?;

@@ -3,7 +3,7 @@
 use super::{Backlog, PartitionBacklog, Reader, Snapshot, position};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use waybill_consensus::node::Activity;
+use waybill_consensus::node::Movements;
 use waybill_ledger::global::StoreError;
 use waybill_ledger::state_machine::{SystemState, Topic};
 use waybill_node::names::Naming;
@@ -15,7 +15,7 @@ type Commits = HashMap<LedgerId, BTreeMap<String, Offset>>;
 
 pub(super) struct Tracker {
     naming: Naming,
-    activity: Activity,
+    movements: Movements,
     /// The partitions to measure next. One stays queued until the global ledger, where receipts are looked up, has its blocks.
     due: BTreeSet<LedgerId>,
     commits: Commits,
@@ -26,14 +26,14 @@ pub(super) struct Tracker {
 
 impl Tracker {
     pub(super) fn new(naming: Naming) -> Self {
-        let activity = Activity::new(&naming.ledgers.consensus);
+        let movements = Movements::new(&naming.ledgers.consensus).of_upkeep();
         let (due, commits, backlogs) = Default::default();
-        Tracker { naming, activity, due, commits, commits_index: None, backlogs }
+        Tracker { naming, movements, due, commits, commits_index: None, backlogs }
     }
 
     /// Queues the partitions that were active, and returns whether an update is needed. Does no I/O.
     pub(super) fn collect_due(&mut self) -> bool {
-        self.due.append(&mut self.activity.take());
+        self.due.extend(self.movements.take([]).into_keys());
         !self.due.is_empty() || self.commits_index != self.applied_index()
     }
 
@@ -88,7 +88,7 @@ impl Tracker {
             return Ok(measured);
         };
         // Asked first: what arrives during the look-ups must not be missed.
-        let is_anchored = node.global().whole_height(ledger) >= replica.progress().borrow().stable;
+        let is_anchored = node.global().whole_height(ledger) >= replica.upkeep.progress().borrow().stable;
         for partner in partners(&system, topic, &ledgers.org, ledgers.now_ms()) {
             let reader = Reader::Partner(partner.clone());
             let known = self.backlogs.get(&topic.id).and_then(|readers| readers.get(&reader));

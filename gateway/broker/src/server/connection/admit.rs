@@ -43,6 +43,7 @@ pub(crate) async fn drive(
         principal: Principal::Anonymous,
         fetch_session: Default::default(),
         placeholders: Default::default(),
+        idle: Default::default(),
         software: Default::default(),
     };
     let share = budget.share_of(caller.host());

@@ -103,13 +103,14 @@ pub async fn follow(node: Node, connector: Arc<Connector>, backoff: Duration, ou
     }
 }
 
-fn may_need_cleaning(connector: &Connector, ReplicaHandle { ledger, reader, .. }: &ReplicaHandle) -> bool {
+fn may_need_cleaning(connector: &Connector, replica: &ReplicaHandle) -> bool {
+    let reader = &replica.reader;
     reader.is_rewritten()
         || !reader.erasures().is_empty()
         || reader.config().is_some_and(|config| config.compacted)
         || !matches!(deleted_of_first_batch(reader), Ok(None))
         // A pending rewrite blocks an erasure's confirmation, even after the log start has passed its batch.
-        || !matches!(connector.pending_rewrite(*ledger), Ok(None))
+        || !matches!(connector.pending_rewrite(replica.ledger), Ok(None))
 }
 
 /// The offsets before the log start that are in the same batch as it.

@@ -1,0 +1,226 @@
+//! Says how far a partition's upkeep is due: the work that follows a block, and that no client waits for.
+//!
+//! While the node's [pacer](super::pacer) finds the flow steady, new batches are not due until the partition's next moment. A block with
+//! anything else in it is due at once, but not its batches: one party's evidence must not set off that of all the others.
+
+use super::Progress;
+use super::inbox::Inbox;
+use super::pacer::{DEFERRED_MAX, Pacer};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use waybill_ledger::partition::{Applied, Reader};
+use waybill_types::conditions::Sealing;
+use waybill_types::{Height, LedgerId, Offset, Outcome};
+
+/// So many batches are worth their own upkeep.
+const BATCHES_MAX: usize = 64;
+/// Nothing is deferred for this long after a hurry, so that it also covers what is under way.
+const HURRIED_FOR: Duration = Duration::from_secs(5);
+/// Upkeep that has become due is done within this time.
+const DONE_WITHIN: Duration = Duration::from_secs(3);
+/// Stands for evidence that is submitted, and so is due whatever it is about.
+const SUBMITTED: Offset = Offset::MIN;
+
+/// The task's side.
+pub(super) struct Deferring {
+    pacer: Arc<Pacer>,
+    reader: Reader,
+    inbox: Arc<Inbox>,
+    due: watch::Sender<Progress>,
+    times: Arc<Mutex<Times>>,
+    deferred: Option<Deferred>,
+    hurried_until: Instant,
+}
+
+/// What has collected since upkeep was last due.
+struct Deferred {
+    batches: usize,
+    /// The last block that is due nevertheless.
+    due_height: Height,
+    /// The log start and the newest erasure. Payloads are removed without delay when they change.
+    deleted: (Offset, Height),
+}
+
+#[derive(Debug)]
+struct Times {
+    /// When the last batch was executed that any party may defer the evidence of. At first, the replica's start.
+    last_batch: Instant,
+    /// When deferred upkeep is due at the latest, or has last become due.
+    due_by: Option<Instant>,
+}
+
+/// How far a partition's upkeep is due, as the rest of the node sees it.
+#[derive(Debug)]
+pub struct Upkeep {
+    due: watch::Receiver<Progress>,
+    times: Arc<Mutex<Times>>,
+    /// How many [`Deferral`]s there are for each offset.
+    deferrals: watch::Sender<BTreeMap<Offset, usize>>,
+    inbox: Arc<Inbox>,
+}
+
+/// Evidence that this node has yet to put on the ledger. A hurry waits until this is dropped.
+#[derive(Debug)]
+pub struct Deferral {
+    offset: Offset,
+    due: watch::Receiver<Progress>,
+    all: watch::Sender<BTreeMap<Offset, usize>>,
+}
+
+impl Deferring {
+    pub(super) fn new(pacer: Arc<Pacer>, reader: Reader, inbox: Arc<Inbox>) -> (Self, Upkeep) {
+        let (now, (due, watched)) = (Instant::now(), watch::channel(Progress::default()));
+        let times = Arc::new(Mutex::new(Times { last_batch: now, due_by: None }));
+        let upkeep =
+            Upkeep { due: watched, times: times.clone(), deferrals: watch::Sender::default(), inbox: inbox.clone() };
+        (Deferring { pacer, reader, inbox, due, times, deferred: None, hurried_until: now }, upkeep)
+    }
+
+    /// The ledger has executed a block.
+    pub(super) fn on_block(&mut self, applied: &Applied) {
+        let height = applied.header.height;
+        if applied.config_changed || applied.next_membership.is_some() || !self.may_defer() {
+            return self.end();
+        }
+        if !applied.entries.is_empty() {
+            self.times.lock().last_batch = Instant::now();
+            if self.pacer.note_block() && self.deferred.is_none() && Instant::now() >= self.hurried_until {
+                self.times.lock().due_by = Some(self.pacer.defer(self.reader.ledger(), &self.inbox));
+                self.deferred = Some(Deferred { batches: 0, due_height: height - 1, deleted: deleted(&self.reader) });
+            }
+        }
+        let Some(deferred) = &mut self.deferred else { return };
+        deferred.batches += applied.entries.len();
+        let has_other_entries = applied.outcomes.contains(&Outcome::Recorded);
+        if has_other_entries {
+            deferred.due_height = height;
+        }
+        // The first block may have had both kinds.
+        let has_deleted = has_other_entries
+            && (deferred.batches == applied.entries.len() || deferred.deleted != deleted(&self.reader));
+        if deferred.batches >= BATCHES_MAX || has_deleted {
+            self.end();
+        }
+    }
+
+    /// A sender of files, a contract, a deadline and a key that comes after the receipt all wait for evidence.
+    fn may_defer(&self) -> bool {
+        let Some(config) = self.reader.config().filter(|config| config.ledger != LedgerId::SYSTEM) else {
+            return false;
+        };
+        let conditions = &config.conditions;
+        self.reader.rules().is_some_and(|rules| rules.defer_evidence())
+            && !config.has_files
+            && conditions.contract.is_none()
+            && conditions.delivery_deadline_ms.is_none()
+            && conditions.sealing != Some(Sealing::KeyOnReceipt)
+    }
+
+    /// Makes everything due.
+    pub(super) fn end(&mut self) {
+        if self.deferred.take().is_some() {
+            self.times.lock().due_by = Some(Instant::now());
+        }
+    }
+
+    /// The same, and what comes in the next seconds too.
+    pub(super) fn hurry(&mut self) {
+        self.hurried_until = Instant::now() + HURRIED_FOR;
+        self.end();
+    }
+
+    /// Publishes as much of the replica's progress as is due. Returns whether that has a new certificate.
+    pub(super) fn follow(&mut self, now: Progress) -> bool {
+        let before = *self.due.borrow();
+        let role = |it: Progress| (it.member, it.learner, it.view, it.halted);
+        if role(before) != role(now) {
+            self.end();
+        }
+        let due = match &self.deferred {
+            None => now,
+            Some(deferred) if before.stable < deferred.due_height => {
+                Progress { high_watermark: before.high_watermark, ..now }
+            }
+            Some(_) => before,
+        };
+        self.due.send_if_modified(|published| std::mem::replace(published, due) != due);
+        due.stable > before.stable
+    }
+}
+
+fn deleted(reader: &Reader) -> (Offset, Height) {
+    (reader.log_start_offset(), reader.erasures().newest())
+}
+
+impl Upkeep {
+    /// Like [`ReplicaHandle::progress`](super::ReplicaHandle::progress), as far as upkeep is due. It signals from now on.
+    pub fn progress(&self) -> watch::Receiver<Progress> {
+        let mut due = self.due.clone();
+        due.mark_unchanged();
+        due
+    }
+
+    /// The first offset that is not due, and when it will be at the latest. `None` unless upkeep is deferred.
+    pub fn deferred(&self) -> Option<(Offset, Instant)> {
+        let due_by = self.times.lock().due_by.filter(|due_by| Instant::now() < *due_by)?;
+        Some((self.due.borrow().high_watermark, due_by))
+    }
+
+    /// `None` if evidence about this offset is due now.
+    pub fn defer(&self, offset: Offset) -> Option<Deferral> {
+        self.deferred().filter(|(first, _)| offset >= *first).map(|_| self.deferral(offset))
+    }
+
+    /// For evidence that is submitted, until it has its outcome.
+    pub(super) fn submitted(&self) -> Deferral {
+        self.deferral(SUBMITTED)
+    }
+
+    fn deferral(&self, offset: Offset) -> Deferral {
+        self.deferrals.send_if_modified(|all| {
+            *all.entry(offset).or_default() += 1;
+            false
+        });
+        Deferral { offset, due: self.due.clone(), all: self.deferrals.clone() }
+    }
+
+    /// Whether the newest batch is so young that some party may not have done its upkeep.
+    pub(crate) fn is_recent(&self) -> bool {
+        self.times.lock().last_batch.elapsed() < DEFERRED_MAX + DONE_WITHIN
+    }
+
+    /// Makes everything due, also in the next seconds. Returns whether deferred upkeep may be undone here.
+    pub(crate) fn hurry(&self) -> bool {
+        self.inbox.hurried();
+        self.times.lock().due_by.is_some_and(|due_by| Instant::now() < due_by + DONE_WITHIN)
+    }
+
+    /// Waits until our deferred evidence about the offsets before `end` has its outcome.
+    pub(crate) async fn await_evidence(&self, end: Offset) {
+        let is_done = |all: &BTreeMap<Offset, usize>| all.first_key_value().is_none_or(|(first, _)| *first >= end);
+        // We hold a sender.
+        let _ = self.deferrals.subscribe().wait_for(is_done).await;
+    }
+}
+
+impl Deferral {
+    /// Waits until it is due, or the replica has stopped. The evidence must be submitted before the result is dropped.
+    pub async fn due(mut self) -> Self {
+        let offset = self.offset;
+        let _ = self.due.wait_for(|due| offset < due.high_watermark).await;
+        self
+    }
+}
+
+impl Drop for Deferral {
+    fn drop(&mut self) {
+        self.all.send_modify(|all| {
+            all.entry(self.offset).and_modify(|count| *count -= 1);
+            all.retain(|_, count| *count > 0);
+        });
+    }
+}
