@@ -88,7 +88,7 @@ guards *options:
 seed number n="4":
     cargo run --release -p waybill-pbft --bin pbft-sim -- --seed {{number}} --n {{n}}
 
-# Throughput and latency on this machine: `just bench --seconds 10 --json results.json`; beside Apache Kafka: `just bench --against kafka --json kafka.json --plot kafka.svg`; far apart: `just bench --distance 80`; many members: `just bench --organisations 100`; a hub: `just bench --organisations 1000 --only hub`.
+# Throughput and latency on this machine: `just bench --seconds 10 --json results.json`; beside Apache Kafka: `just bench --against kafka --json kafka.json --plot kafka.svg`; many quiet topics: `just bench --companies`; far apart: `just bench --distance 80`; many members: `just bench --organisations 100`; a hub: `just bench --organisations 1000 --only hub`.
 bench *options:
     cargo run --release -p waybill-compat-tests --features programs --bin bench -- {{options}}
 

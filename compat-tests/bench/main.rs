@@ -16,6 +16,8 @@
 //! `--sizing` measures disk, memory and traffic by the kind of node ([`sizing`]).
 //! The environment's `WAYBILL_BIN` chooses another build of the binary.
 //!
+//! `--companies` measures what a record costs among many quiet topics: see [`companies`].
+//!
 //! `--balance` compares the values of `load.policy` in a network with slow nodes: see [`balance`].
 //!
 //! `--distance 80` measures with so many milliseconds of round trip between organisations: see [`distance`].
@@ -23,11 +25,12 @@
 //! `--organisations 100` measures what members and the core pay in a network of that size. `--only hub` keeps the network
 //! that hides its members, and `--only open` the one that does not: see [`hub`] and [`members`].
 //!
-//! `--against kafka` compares with Apache Kafka instead, `--against floor` with the least that Waybill must do, and `--against PATH`
-//! with another build of `waybill`. Several may be named: see [`against`].
+//! `--against kafka` compares with Apache Kafka instead, `--against kafka-sync` with one that has `flush.messages=1`, `--against floor` with
+//! the least that Waybill must do, and `--against PATH` with another build of `waybill`. Several may be named: see [`against`].
 
 mod against;
 mod balance;
+mod companies;
 mod distance;
 mod files;
 mod hub;
@@ -68,6 +71,9 @@ fn main() {
     if !options.starts.is_empty() {
         println!("{}", starts::measure(&options.starts));
         return;
+    }
+    if options.companies {
+        return companies::measure(&options).unwrap_or_else(|reason| fail(&reason));
     }
     if options.files {
         return files::measure(&options);

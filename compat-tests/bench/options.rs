@@ -14,8 +14,8 @@ use crate::timing::Timing;
 
 /// What is printed after a mistake.
 pub const USAGE: &str = "usage: bench [--seconds N] [--short] [--only WORD,...] [--json FILE]
-             [--against kafka|floor|PATH [--against ...] [--rounds N] [--plot FILE] [--setups owner-1,owner-3,network]]
-             [--starts GB:BATCHES,...] [--soak GB]
+             [--against kafka|kafka-sync|floor|PATH [--against ...] [--rounds N] [--plot FILE] [--setups owner-1,owner-3,network]]
+             [--companies [--against kafka|PATH ...]] [--starts GB:BATCHES,...] [--soak GB]
              [--balance [--pause-ms N] [--rounds N]] [--sizing] [--distance MS [--loss PERCENT] [--backlog-mb N] [--minutes N]]
              [--organisations N] [--files [--rounds N | --distance MS]]";
 
@@ -45,6 +45,8 @@ pub struct Options {
     pause: Option<Duration>,
     /// Whether disk, memory and traffic are measured.
     pub sizing: bool,
+    /// Many topics with few records.
+    pub companies: bool,
     /// Files instead of records.
     pub files: bool,
     /// The size of a network with members.
@@ -102,6 +104,7 @@ impl Options {
                     let count = Some(parsed(&flag, &value()?)?).filter(|count| (members::FEW..=1_000).contains(count));
                     options.organisations = Some(count.ok_or("--organisations must be from 10 to 1000")?);
                 }
+                "--companies" => options.companies = true,
                 "--files" => options.files = true,
                 "--sizing" => options.sizing = true,
                 "--starts" => options.starts = History::parse_all(&value()?)?,
@@ -135,6 +138,7 @@ impl Options {
     pub fn timing(&self) -> Timing {
         let seconds = match self.against[..] {
             _ if self.short => 1,
+            _ if self.companies => 40,
             [] => 10,
             _ => 20,
         };

@@ -6,6 +6,10 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use waybill_compat_tests::process::{processor_time, resident_bytes, thread_time};
 
+/// Processes are quiet if they take at most [`QUIET_TIME`] of a processor in so long. Idle Kafka brokers keep polling each other.
+const QUIET_WINDOW: Duration = Duration::from_millis(200);
+const QUIET_TIME: Duration = Duration::from_millis(30);
+
 /// A measurement under way.
 pub struct Window {
     pids: Vec<u32>,
@@ -31,7 +35,7 @@ impl Window {
             started: Instant::now(),
             network,
             load,
-            compiling: compiling_time(pids, load_pid),
+            compiling: compiling_time(&[pids, &[load_pid]].concat()),
         }
     }
 
@@ -44,14 +48,17 @@ impl Window {
             network_cpu_seconds: (processor_time_of(&self.pids) - self.network).as_secs_f64(),
             load_cpu_seconds: (processor_time(self.load_pid) - self.load).as_secs_f64(),
             // Java ends compilers that are idle.
-            compiling_seconds: compiling_time(&self.pids, self.load_pid).saturating_sub(self.compiling).as_secs_f64(),
+            compiling_seconds: compiling_time(&[&self.pids[..], &[self.load_pid]].concat())
+                .saturating_sub(self.compiling)
+                .as_secs_f64(),
         }
     }
 }
 
-fn compiling_time(pids: &[u32], load_pid: u32) -> Duration {
+/// The processor time of Java's compilers in these processes.
+pub fn compiling_time(pids: &[u32]) -> Duration {
     // HotSpot's `C1 CompilerThread0` and its like, of which Linux keeps 15 characters.
-    pids.iter().chain([&load_pid]).map(|pid| thread_time(*pid, " CompilerThre")).sum()
+    pids.iter().map(|pid| thread_time(*pid, " CompilerThre")).sum()
 }
 
 /// How much in how long, and at what cost.
@@ -187,6 +194,21 @@ impl Report {
 /// The processor time that these processes have used together.
 pub fn processor_time_of(pids: &[u32]) -> Duration {
     pids.iter().copied().map(processor_time).sum()
+}
+
+/// Waits until these processes are quiet. False if they are not at the limit.
+pub fn await_quiet(pids: &[u32], limit: Duration) -> bool {
+    // What one system has left to the kernel must not be written during another's turn.
+    rustix::fs::sync();
+    let started = Instant::now();
+    while started.elapsed() < limit {
+        let before = processor_time_of(pids);
+        std::thread::sleep(QUIET_WINDOW);
+        if processor_time_of(pids) - before <= QUIET_TIME {
+            return true;
+        }
+    }
+    false
 }
 
 /// The time that this share of the times does not exceed, in milliseconds.

@@ -19,11 +19,18 @@ pub struct Machine {
     home: Harness,
     /// For other nodes, Kafka clients and operators.
     ports: [HeldPort; 3],
+    /// The build that is installed here, unless it is the one under test.
+    program: Option<PathBuf>,
     /// The environment of its commands.
     pub variables: Vec<(&'static str, String)>,
 }
 
 impl Machine {
+    /// One without a node, on which this build is installed.
+    pub fn run_by(program: &Path) -> Self {
+        Machine { program: Some(program.into()), ..Machine::default() }
+    }
+
     /// One whose node has founded a network, and runs.
     pub fn founder(name: &str) -> Self {
         let mut machine = Machine::default();
@@ -77,7 +84,11 @@ impl Machine {
 
     /// `waybill` with these words, which are split at white space.
     pub fn command(&self, words: &str) -> Command {
-        self.command_of(binary::waybill(), words)
+        self.command_of(self.program(), words)
+    }
+
+    fn program(&self) -> &Path {
+        self.program.as_deref().unwrap_or_else(|| binary::waybill())
     }
 
     fn command_of(&self, program: &Path, words: &str) -> Command {
@@ -172,7 +183,8 @@ impl Machine {
 
     /// Starts the node.
     pub fn launch(&mut self) {
-        self.launch_release(binary::waybill());
+        let program = self.program().to_owned();
+        self.launch_release(&program);
     }
 
     /// Starts the node with this program. Commands still use the one under test.

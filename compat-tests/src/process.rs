@@ -76,6 +76,15 @@ pub fn thread_time(pid: u32, name: &str) -> Duration {
     stats.filter(|stat| stat.contains(name)).map(|stat| time_in(&stat)).sum()
 }
 
+/// How often a process's running threads have waited, and were woken.
+pub fn wake_ups(pid: u32) -> u64 {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("a running process");
+    let count = |status: String| -> Option<u64> {
+        status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:")?.trim().parse().ok())
+    };
+    threads.filter_map(|thread| count(fs::read_to_string(thread.ok()?.path().join("status")).ok()?)).sum()
+}
+
 fn time_in(stat: &str) -> Duration {
     // The second field is the program's name in parentheses and may hold spaces; the 14th and 15th are times.
     let after_name = stat.rsplit_once(')').expect("proc(5)").1;

@@ -36,6 +36,7 @@ pub fn verify_request(signed: &SignedPullRequest, key: &PublicKey) -> bool {
 /// Signs a message, and remembers that the signature is valid. Signing happens here so that no caller can have a signature
 /// remembered that was neither made nor verified.
 pub fn sign(pair: &Ed25519KeyPair, message: &[u8]) -> Signature {
+    metrics::counter!("waybill_signatures_total").increment(1);
     let mut key = PublicKey([0; 32]);
     key.0.copy_from_slice(pair.public_key().as_ref());
     let mut signature = Signature([0; 64]);

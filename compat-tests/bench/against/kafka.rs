@@ -1,5 +1,4 @@
-//! Apache Kafka as a system to compare: KRaft on loopback, each broker a controller too, every partition on all brokers, and
-//! Kafka's default of leaving flushes to the operating system.
+//! Apache Kafka as a system to compare: KRaft on loopback, each broker a controller too, and every partition on all brokers.
 
 use std::fs;
 use std::path::Path;
@@ -22,9 +21,19 @@ const HEAP: [&str; 2] = ["-Xmx1G", "-Xms1G"];
 /// Any 16 bytes in Base64.
 const CLUSTER_ID: &str = "d2F5YmlsbC1iZW5jaC0wMQ";
 
+/// When a broker writes its log to the disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Flush {
+    /// Kafka's default: when the operating system does.
+    Later,
+    /// `flush.messages=1`: before it acknowledges, as Waybill does.
+    EachBatch,
+}
+
 /// A cluster.
 pub struct Kafka {
     size: usize,
+    flush: Flush,
     bootstrap: String,
     /// Each is killed before its directory is removed.
     brokers: Vec<(Running, TempDir)>,
@@ -32,14 +41,14 @@ pub struct Kafka {
 
 impl Kafka {
     /// One of so many brokers that is not started yet.
-    pub fn new(size: usize) -> Self {
-        Self { size, bootstrap: String::new(), brokers: Vec::new() }
+    pub fn new(size: usize, flush: Flush) -> Self {
+        Self { size, flush, bootstrap: String::new(), brokers: Vec::new() }
     }
 }
 
 impl System for Kafka {
     fn name(&self) -> String {
-        format!("kafka-{}", self.size)
+        format!("kafka-{}{}", self.size, if self.flush == Flush::EachBatch { "-sync" } else { "" })
     }
 
     fn start(&mut self) {
@@ -47,8 +56,9 @@ impl System for Kafka {
         let addresses: Vec<_> = (0..2 * self.size).map(free).collect();
         let (listeners, controllers) = addresses.split_at(self.size);
         self.bootstrap = listeners.join(",");
-        self.brokers =
-            listeners.iter().enumerate().map(|(id, listener)| spawn(id, listener, controllers, None)).collect();
+        let settings = if self.flush == Flush::EachBatch { "log.flush.interval.messages=1" } else { "" };
+        let spawn = |(id, listener): (usize, &String)| spawn(id, listener, controllers, None, settings);
+        self.brokers = listeners.iter().enumerate().map(spawn).collect();
         for listener in listeners {
             let client: BaseConsumer = config(listener, &[]).create().expect("a consumer's configuration");
             eventually("Kafka's brokers know each other", LIMIT, || {
@@ -78,11 +88,18 @@ impl System for Kafka {
     }
 }
 
-/// Starts one broker without any data, on an organisation's machine if one is named.
-pub fn spawn(id: usize, listener: &str, controllers: &[String], machine: Option<&str>) -> (Running, TempDir) {
+/// Starts one broker without any data, on an organisation's machine if one is named. `settings` are further lines of its file.
+pub fn spawn(
+    id: usize,
+    listener: &str,
+    controllers: &[String],
+    machine: Option<&str>,
+    settings: &str,
+) -> (Running, TempDir) {
     let directory = TempDir::with_prefix("waybill-bench-kafka-").expect("a temporary directory");
     let file = directory.path().join("server.properties");
-    fs::write(&file, properties(id, listener, controllers, &directory.path().join("data"))).expect("a file of ours");
+    fs::write(&file, properties(id, listener, controllers, &directory.path().join("data")) + settings)
+        .expect("a file of ours");
     let mut format = java::command(&JAVA_OPTIONS);
     format.args(["kafka.tools.StorageTool", "format", "--cluster-id", CLUSTER_ID, "--config"]).arg(&file);
     command::run(&mut format, b"", LIMIT).expect_success("formatting Kafka's storage");

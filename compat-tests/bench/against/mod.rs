@@ -12,8 +12,9 @@ pub mod floor;
 pub mod java;
 pub mod kafka;
 mod measure;
+pub mod mirror_maker;
 pub mod plot;
-mod results;
+pub mod results;
 pub mod setup;
 mod system;
 mod waybill;
@@ -30,7 +31,7 @@ use waybill_compat_tests::process::is_running;
 use crate::options::Options;
 use crate::timing::Timing;
 use floor::Floor;
-use kafka::Kafka;
+use kafka::{Flush, Kafka};
 use measure::Turn;
 use results::{Against, Conditions, Figure, Results};
 use setup::Setup;
@@ -44,7 +45,7 @@ const FIRST_WARM_UP_FACTOR: u32 = 15;
 /// What Waybill is compared with.
 pub enum Other {
     /// Apache Kafka.
-    Kafka,
+    Kafka(Flush),
     /// See [`floor`].
     Floor,
     /// This build of `waybill`.
@@ -56,10 +57,11 @@ impl FromStr for Other {
 
     fn from_str(text: &str) -> Result<Self, String> {
         match (text, std::fs::canonicalize(text)) {
-            ("kafka", _) => Ok(Other::Kafka),
+            ("kafka", _) => Ok(Other::Kafka(Flush::Later)),
+            ("kafka-sync", _) => Ok(Other::Kafka(Flush::EachBatch)),
             ("floor", _) => Ok(Other::Floor),
             (_, Ok(path)) if path.is_file() => Ok(Other::Build(path)),
-            _ => Err(format!("{text} is not `kafka`, `floor` or a file")),
+            _ => Err(format!("{text} is not `kafka`, `kafka-sync`, `floor` or a file")),
         }
     }
 }
@@ -68,7 +70,7 @@ impl Other {
     /// Its system's name in a setup. `place` tells several builds apart.
     fn name(&self, place: usize, setup: Setup) -> String {
         match self {
-            Other::Kafka => Kafka::new(setup.brokers()).name(),
+            Other::Kafka(flush) => Kafka::new(setup.brokers(), *flush).name(),
             Other::Floor => Floor::new(setup).name(),
             Other::Build(_) => format!("other-{}-{}", place + 1, setup.name()),
         }
@@ -76,7 +78,8 @@ impl Other {
 
     fn saved(&self) -> Result<Against, String> {
         match self {
-            Other::Kafka => Ok(Against::Kafka),
+            Other::Kafka(Flush::Later) => Ok(Against::Kafka),
+            Other::Kafka(Flush::EachBatch) => Ok(Against::KafkaSync),
             Other::Floor => Ok(Against::Floor),
             Other::Build(binary) => fingerprint(binary).map(Against::Build),
         }
@@ -102,7 +105,7 @@ pub fn compare(options: &Options) -> Result<Results, String> {
     results.save(file)?;
     workloads.iter_mut().for_each(|Workload { name, setups, .. }| setups.retain(|setup| !results.has(*setup, name)));
     workloads.retain(|workload| !workload.setups.is_empty());
-    let has_kafka = others.iter().any(|other| matches!(other, Other::Kafka));
+    let has_kafka = others.iter().any(|other| matches!(other, Other::Kafka(_)));
     if workloads.iter().any(|workload| has_kafka || matches!(workload.work, Work::Java)) {
         java::install()?;
     }
@@ -117,7 +120,9 @@ pub fn compare(options: &Options) -> Result<Results, String> {
     }
     // Each starts with its first turn.
     let mut systems: Vec<Box<dyn System>> = installations.iter().map(|it| Box::new(Waybill::new(it)) as _).collect();
-    systems.extend([1, 3].map(|brokers| Box::new(Kafka::new(brokers)) as _));
+    for flush in [Flush::Later, Flush::EachBatch] {
+        systems.extend([1, 3].map(|brokers| Box::new(Kafka::new(brokers, flush)) as _));
+    }
     systems.extend(Setup::ALL.map(|setup| Box::new(Floor::new(setup)) as _));
     let mut run = Run { options, results, started: Instant::now() };
     for workload in &workloads {

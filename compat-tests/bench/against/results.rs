@@ -122,6 +122,7 @@ pub struct Conditions {
 #[serde(rename_all = "lowercase")]
 pub enum Against {
     Kafka,
+    KafkaSync,
     Floor,
     /// The beginning of its SHA-256.
     Build(String),
@@ -132,6 +133,7 @@ impl Against {
     pub fn name(&self) -> &str {
         match self {
             Against::Kafka => "Kafka",
+            Against::KafkaSync => "Kafka that syncs",
             Against::Floor => "floor",
             Against::Build(build) => build,
         }
@@ -210,6 +212,8 @@ impl Results {
                 (Against::Build(_), _) => "the other build",
                 (Against::Kafka, 1) => "one Kafka broker",
                 (Against::Kafka, _) => "three Kafka brokers",
+                (Against::KafkaSync, 1) => "one Kafka broker that syncs",
+                (Against::KafkaSync, _) => "three Kafka brokers that sync",
             };
             (format!("{}, against {other}", rows[0].setup.title()), rows)
         })

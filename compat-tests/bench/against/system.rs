@@ -1,14 +1,9 @@
 //! What the comparison needs of Waybill and of Kafka alike.
 
 use std::path::Path;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::report::processor_time_of;
-
-/// A system is quiet if it takes at most [`QUIET_TIME`] of a processor in so long. Idle Kafka brokers keep polling each other.
-const QUIET_WINDOW: Duration = Duration::from_millis(200);
-const QUIET_TIME: Duration = Duration::from_millis(30);
+use crate::report::await_quiet;
 
 /// Brokers on this machine. They are killed when it is dropped.
 pub trait System {
@@ -54,16 +49,6 @@ pub trait System {
 
     /// Waits until it is quiet. False if it is not at the limit.
     fn settle(&self, limit: Duration) -> bool {
-        // What one system has left to the kernel must not be written during another's turn.
-        rustix::fs::sync();
-        let (pids, started) = (self.pids(), Instant::now());
-        while started.elapsed() < limit {
-            let before = processor_time_of(&pids);
-            thread::sleep(QUIET_WINDOW);
-            if processor_time_of(&pids) - before <= QUIET_TIME {
-                return true;
-            }
-        }
-        false
+        await_quiet(&self.pids(), limit)
     }
 }

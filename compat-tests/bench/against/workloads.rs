@@ -81,7 +81,7 @@ pub fn all() -> Vec<Workload> {
     let table = [
         ("16KiB-five-requests", Work::Produce(five), each),
         ("java-defaults", Work::Java, each),
-        ("latency-100/s", Work::Latency(100), replicated),
+        ("latency-100/s", Work::Latency(100), each),
         ("latency-1000/s", Work::Latency(1_000), replicated),
         ("1MB-plain", Work::Produce(large), each),
         ("1MB-idempotent", Work::Produce(idempotent), each),

@@ -2,7 +2,7 @@
 //!
 //! Each node has a network namespace of its own, and packets between them are delayed, so TCP's windows count. Clients are next to
 //! their own organisation's node. Acme owns every topic and produces, and globex reads. For comparison there is one Apache Kafka at
-//! each of the two, with MirrorMaker 2 between them ([`mirror`]).
+//! each of the two, with a tuned MirrorMaker 2 between them ([`mirror`]).
 //!
 //! | `--only` | measures |
 //! |---|---|

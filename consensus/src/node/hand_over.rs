@@ -5,7 +5,7 @@
 
 use super::replicas::Replicas;
 use super::services::Services;
-use crate::load::{Load, is_clearly_worse, milliseconds};
+use crate::load::{LASTING, Load, is_clearly_worse, milliseconds};
 use crate::peers::{Peers, Service};
 use bytes::Bytes;
 use std::collections::HashMap;
@@ -16,8 +16,6 @@ use waybill_pbft::{View, primary_of};
 use waybill_tasks::Tasks;
 use waybill_types::{Codec, Epoch, Height, LedgerId, NodeId};
 
-/// For how long the node must have been busier than the next primary.
-const BUSIER_FOR: Duration = Duration::from_secs(1);
 /// Views that are given up at one look. Each costs all replicas signatures and syncs, and the first ones may be relief enough.
 const AT_ONCE_MAX: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,7 +43,7 @@ impl HandOver {
                 continue;
             };
             let (since, height) = before.remove(&ledger).unwrap_or((Instant::now(), progress.executed));
-            if since.elapsed() < BUSIER_FOR || progress.executed == height || given_up == AT_ONCE_MAX {
+            if since.elapsed() < LASTING || progress.executed == height || given_up == AT_ONCE_MAX {
                 self.0.insert(ledger, (since, height));
                 continue;
             }

@@ -26,7 +26,7 @@ use super::storage::Storage;
 use crate::raft::{GroupId, LogRecovery};
 use crate::replica::{Recovered, stream_of};
 use bytes::Bytes;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -215,11 +215,11 @@ fn digest_of(note: &[u8]) -> Digest {
     Hasher::digest(b"waybill-recovery-v1", note)
 }
 
-/// Opens the journal, and reads the records that no note covers yet.
+/// Opens the journal, and reads the records that no note covers yet. Those of `deleted` streams are skipped.
 pub(super) fn open_journal(
     dir: &Path,
     identity: &Identity,
-    applied: &Applied,
+    (applied, deleted): (&Applied, &HashSet<StreamId>),
     segment_bytes: u64,
     preallocate: bool,
 ) -> Result<(Arc<Journal>, Recovery), NodeError> {
@@ -236,7 +236,10 @@ pub(super) fn open_journal(
             scan_from: recovery.last,
             ..Options::new(identity.org.to_string())
         };
-        let journal = Journal::open(dir, options, &mut |mut visited| recovery.visit(applied, &mut visited))?;
+        recovery.ledgers.retain(|stream, _| !deleted.contains(stream));
+        let journal = Journal::open(dir, options, &mut |mut visited| {
+            if deleted.contains(&visited.stream) { Ok(()) } else { recovery.visit(applied, &mut visited) }
+        })?;
         recovery.forget_before(first);
         Ok((journal, recovery))
     };

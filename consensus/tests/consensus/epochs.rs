@@ -16,7 +16,7 @@ async fn replicas_are_replaced_added_and_removed_while_a_sender_goes_on() {
     let stop = watch::Sender::new(false);
     let sender = tokio::spawn(send_all_the_while(world.node(1).clone(), stop.subscribe()));
     let sent_more = async |by: i64| {
-        let reader = world.node(1).replica(ORDERS).unwrap().reader;
+        let reader = world.node(1).replica(ORDERS).unwrap().reader.clone();
         let goal = reader.high_watermark() + by;
         eventually("the sender goes on", || (reader.high_watermark() >= goal).then_some(())).await;
     };
@@ -35,7 +35,7 @@ async fn replicas_are_replaced_added_and_removed_while_a_sender_goes_on() {
 
     let global = world.node(5).global();
     let system = global.view(LedgerId::SYSTEM);
-    let reader = world.node(5).replica(ORDERS).unwrap().reader;
+    let reader = world.node(5).replica(ORDERS).unwrap().reader.clone();
     let export = || receipt::export(&world.genesis, &system, &reader, "orders", sent - 1).ok();
     let receipt = eventually("a receipt of the last batch", export).await;
     assert_eq!(receipt.partition_steps.len(), 3);

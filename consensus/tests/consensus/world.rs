@@ -159,7 +159,7 @@ impl World {
 
     /// These nodes' ledgers come to hold as much as the first one's do now, and the same.
     pub async fn agree(&self, members: &[u32]) {
-        let first = self.node(members[0]).replica(ORDERS).unwrap().reader;
+        let first = self.node(members[0]).replica(ORDERS).unwrap().reader.clone();
         let height = first.executed_height();
         let head = first.header(height).unwrap().unwrap().hash();
         for number in &members[1..] {

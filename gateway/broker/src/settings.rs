@@ -41,6 +41,8 @@ pub struct Settings {
     /// How long this node keeps the blocks of deleted batches, counted from when they were ordered. `None` means
     /// forever.
     pub ledger_retention: Option<Duration>,
+    /// `evidence.retention`. `None` keeps our own evidence for ever.
+    pub evidence_retention: Option<Duration>,
     /// The event log and webhooks.
     pub events: events::Settings,
     /// The company's own schema registry, if it has one.
@@ -96,6 +98,7 @@ impl Settings {
             retention_check_interval: Duration::from_secs(300),
             cleaner_backoff: Duration::from_secs(15),
             ledger_retention: None,
+            evidence_retention: None,
             events: events::Settings::default(),
             schema_registry: None,
             detector: detector::Settings::default(),

@@ -33,4 +33,4 @@ mod workload;
 pub use kafka::{Batch, KafkaError, Producer};
 pub use plan::Plan;
 pub use process::{keep_trace, levels_or_exit, run, scenario};
-pub use sim::{DAY_MS, Finished, Joining, Sim};
+pub use sim::{DAY_MS, Finished, Joining, Sending, Sim, Work};

@@ -151,6 +151,9 @@ impl Plan {
         for (trader, has_three) in TRADERS.into_iter().zip(self.has_three_nodes).filter(|_| self.has_archives) {
             sim.add_archive(nodes_of(trader)[if has_three { 2 } else { 0 }]);
         }
+        if self.has_archives {
+            sim.configure("*", "evidence.retention", "10s");
+        }
         if self.network == Network::CoreOfFour {
             sim.core_of_four();
         } else {

@@ -75,6 +75,7 @@ impl ConnectorConfig {
         settings.own_files = self.process.own_files("connector.toml");
         settings.cleaner_backoff = self.process.cleaner_backoff;
         settings.ledger_retention = self.process.ledger_retention;
+        settings.evidence_retention = self.process.evidence_retention;
         settings.events = self.process.events.clone();
         settings.audit = self.process.audit.clone();
         settings.detector = self.process.detector;

@@ -321,6 +321,7 @@ impl NodeConfig {
             own_files: self.process.own_files("node.toml"),
             cleaner_backoff: self.process.cleaner_backoff,
             ledger_retention: self.process.ledger_retention,
+            evidence_retention: self.process.evidence_retention,
             events: self.process.events.clone(),
             schema_registry: self.schemas.registry.clone(),
             detector: self.process.detector,

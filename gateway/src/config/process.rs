@@ -56,6 +56,7 @@ pub struct ProcessConfig {
     pub(super) cleaner_backoff: Duration,
     /// How long the blocks of deleted batches are kept. `None` means forever.
     pub(super) ledger_retention: Option<Duration>,
+    pub(super) evidence_retention: Option<Duration>,
     /// The event log and webhooks.
     pub(super) events: waybill_broker::observe::events::Settings,
     /// The audit log.
@@ -112,6 +113,7 @@ impl ProcessConfig {
         let keeps_erased = values.read("payload.keep.erased", "", payload::reason);
         let backoff_ms = values.read("log.cleaner.backoff.ms", "15000", |text| number(text, 1..=WEEK_MS));
         let ledger_retention = values.read("ledger.retention", "never", duration_or_never);
+        let evidence_retention = values.read("evidence.retention", "never", duration_or_never);
         let events = super::events::read(values, &dir);
         let audit = super::audit::read(values, &dir);
         let own = [
@@ -140,6 +142,7 @@ impl ProcessConfig {
             keeps_erased: keeps_erased?,
             cleaner_backoff: Duration::from_millis(backoff_ms?.unsigned_abs()),
             ledger_retention: ledger_retention?,
+            evidence_retention: evidence_retention?,
             events: events?,
             audit: audit?,
             folders: folders?,

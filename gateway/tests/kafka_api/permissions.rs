@@ -102,6 +102,21 @@ fn users_do_what_rules_allow_and_the_rest_is_as_if_there_were_none() {
 }
 
 #[test]
+fn a_consumer_at_the_end_of_a_partition_notices_a_new_rule_and_a_new_record() {
+    let name = "permissions-idle";
+    let (mut operator, mut bob) = (acme_with_topic(name), user(1));
+    let look =
+        |bob: &mut Client| fetched(bob, 12, &fetch_request(name, vec![fetch_partition(0, 0)]).with_max_wait_ms(0));
+    assert_eq!([(); 3].map(|()| look(&mut bob).error_code), [0; 3]);
+    add(&mut operator, creation("User:alice", name, WRITE, ALLOW));
+    assert_eq!(look(&mut bob).error_code, code::TOPIC_AUTHORIZATION_FAILED);
+    remove(&mut operator, "User:alice", name);
+    assert_eq!([(); 3].map(|()| look(&mut bob).high_watermark), [0; 3]);
+    append(&mut operator, name, batch(&["news"]));
+    assert_eq!(look(&mut bob).high_watermark, 1);
+}
+
+#[test]
 fn a_group_is_its_users_alone() {
     let name = "permissions-group";
     let (mut operator, mut alice, mut bob) = (Client::connect(acme()), user(0), user(1));

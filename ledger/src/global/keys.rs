@@ -33,6 +33,7 @@ pub(super) const WRITERS: u8 = GLOBAL + 29;
 const HEARD: u8 = GLOBAL + 30;
 pub(crate) const EXTRACT_LEAF: u8 = GLOBAL + 31;
 pub(crate) const ATTESTATION: u8 = GLOBAL + 32;
+const FORGOTTEN: u8 = GLOBAL + 33;
 
 /// A key of the global ledger. Except for the first four kinds, a row is written once and stays unchanged until its
 /// ledger is cut.
@@ -94,6 +95,8 @@ pub(super) enum Key<'a> {
     Writers(LedgerId, u64),
     /// The erasures that others have [proved](super::deletions) after the last block here. Rewritten when more are.
     Heard(LedgerId),
+    /// How much of what was kept before the cut is [removed](super::forget) too.
+    Forgotten(LedgerId),
     /// A leaf of a hidden member's [extract](super::extract), with its proof.
     ExtractLeaf(u64),
     /// The core's word that this extract was complete, by a running number. The last may be rewritten.
@@ -123,6 +126,7 @@ impl Key<'_> {
             | Key::HomeTopic(_)
             | Key::Cut(_)
             | Key::Heard(_)
+            | Key::Forgotten(_)
             | Key::OwnTxn(..) => {}
             Key::Gap(_, leaf) | Key::Excerpt(_, leaf) | Key::TxnEnd(_, _, leaf) => leaf.encode(&mut key),
             Key::Block(_, number) | Key::Certificate(_, number) | Key::Countersigned(_, number) => {
@@ -172,6 +176,7 @@ impl Key<'_> {
             Key::Succession(ledger, _) => of(SUCCESSION, ledger),
             Key::Rewritten(ledger, offset, _) => keys::rewritten_batch(*ledger, *offset),
             Key::Heard(ledger) => of(HEARD, ledger),
+            Key::Forgotten(ledger) => of(FORGOTTEN, ledger),
             Key::ExtractLeaf(_) => of(EXTRACT_LEAF, &LedgerId::SYSTEM),
             Key::Attestation(_) => of(ATTESTATION, &LedgerId::SYSTEM),
             Key::Cut(ledger) => of(CUT, ledger),
@@ -192,6 +197,11 @@ pub(super) fn tracks_prefix(ledger: LedgerId) -> Vec<u8> {
 /// What the keys [`Key::TxnEnd`] of a ledger start with.
 pub(super) fn txn_ends_prefix(ledger: LedgerId) -> Vec<u8> {
     of(TXN_END, &ledger)
+}
+
+/// The same for [`Key::OwnTxn`].
+pub(super) fn own_txns_prefix(ledger: LedgerId) -> Vec<u8> {
+    of(OWN_TXN, &ledger)
 }
 
 fn of(kind: u8, rest: &impl Codec) -> Vec<u8> {

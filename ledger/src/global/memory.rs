@@ -57,6 +57,21 @@ impl Memory {
         self.extracted().unwrap_or(&self.ledgered)
     }
 
+    /// Reads the rows of the topics that are not known to be deleted.
+    pub fn load_living(&mut self, stage: &Stage<'_>) -> Result<(), StoreError> {
+        for row in stage.each(keys::LEDGER) {
+            self.know_ledger(row?);
+        }
+        for epoch in stage.each(keys::EPOCH) {
+            self.know_epoch(Arc::new(epoch?));
+        }
+        for known in stage.each::<KnownTopic>(keys::TOPIC) {
+            let known = Some(known?).filter(|known| !self.system.is_deleted(known.topic.id));
+            self.topics.extend(known.map(|known| (known.topic.id, Arc::new(known))));
+        }
+        Ok(())
+    }
+
     pub fn know_ledger(&mut self, row: LedgerRow) {
         self.revision += 1;
         if !self.system.is_deleted(row.tip.ledger.topic) {

@@ -20,7 +20,8 @@
 //! receipts and audits there are indices of sends, deliveries, equivocations and reconfigurations. Each command is
 //! written in one atomic batch with Raft's log id, so after a crash Raft resumes from what the archive really holds.
 //!
-//! Each node may [cut](GlobalLedger::cut) the blocks of deleted batches off its own copy.
+//! Each node may [cut](GlobalLedger::cut) the blocks of deleted batches off its own copy, and later [forget](GlobalLedger::forget)
+//! what that has kept.
 
 mod anchor;
 mod command;
@@ -32,6 +33,7 @@ mod epochs;
 mod equivocations;
 mod extract;
 mod feed;
+mod forget;
 mod hashes;
 pub(crate) mod keys;
 mod memory;
@@ -58,6 +60,7 @@ pub use deliveries::{Covered, SentBatch};
 pub use epochs::KnownEpoch;
 pub use equivocations::RecordedEquivocation;
 pub use extract::{CheckedListing, Completeness, EARLIER_CONTRACTS, ExtractError, Listing, ListingWanted};
+pub use forget::Forgotten;
 pub(crate) use news::News;
 pub use rows::KnownTopic;
 pub use snapshot::SnapshotError;
@@ -76,14 +79,13 @@ use bytes::Bytes;
 use keys::Key;
 use memory::Memory;
 use parking_lot::{Mutex, RwLock};
-use rows::LedgerRow;
 use stage::Stage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_storage::archive::Archive;
 use waybill_storage::table::TableError;
 use waybill_types::{
-    Block, Certificate, Codec, DecodeError, Header, Height, Leaf, LedgerId, NetworkChange, NetworkId, Rules,
+    Block, Certificate, Codec, DecodeError, Epoch, Header, Height, Leaf, LedgerId, NetworkChange, NetworkId, Rules,
 };
 
 /// Called with the directory after each block of the system ledger and each change of the home, and after each reconfiguration of a ledger.
@@ -187,19 +189,13 @@ impl GlobalLedger {
             epochs: BTreeMap::new(),
             rejected_elsewhere: stage.get(&Key::RejectedElsewhere)?.unwrap_or(0),
         };
-        for row in stage.rows::<LedgerRow>(keys::LEDGER)? {
-            memory.know_ledger(row);
-        }
-        // Read the epochs first, ordered by ledger and number: under newer rules the other rows may mean something
-        // else.
-        for epoch in stage.rows::<KnownEpoch>(keys::EPOCH)? {
-            if let Some(rules) = wanted_rules(&epoch.term.left).filter(|_| epoch.ledger == LedgerId::SYSTEM) {
-                check_rules(rules)?;
-            }
+        // The system ledger comes first. Under newer rules the other rows may mean something else, and it says which are deleted.
+        stage.get(&Key::Ledger(LedgerId::SYSTEM))?.into_iter().for_each(|row| memory.know_ledger(row));
+        let epochs = |epoch| Key::Epoch(LedgerId::SYSTEM, epoch);
+        for row in stage::stored::<KnownEpoch>(&archive, &epochs(0), &epochs(Epoch::MAX)) {
+            let (_, epoch) = row?;
+            wanted_rules(&epoch.term.left).map_or(Ok(()), check_rules)?;
             memory.know_epoch(Arc::new(epoch));
-        }
-        for topic in stage.rows::<KnownTopic>(keys::TOPIC)? {
-            memory.topics.insert(topic.topic.id, Arc::new(topic));
         }
         let ledger = GlobalLedger {
             archive,
@@ -223,6 +219,7 @@ impl GlobalLedger {
         let mut memory = ledger.memory.write();
         (memory.shared, memory.ledgered) = (shared, ledgered);
         memory.renew_directory();
+        memory.load_living(&Stage::new(&ledger.archive))?;
         drop(memory);
         ledger.load_extract()?;
         Ok(ledger)

@@ -35,7 +35,9 @@ pub enum ExportError {
     #[error("no batch of topic {0} is certified at these offsets")]
     Empty(String),
     /// The ledger is cut here, and this offset's evidence was not kept.
-    #[error("offset {0} lies before the cut of this node's ledger: ask a node of its sender or of a receiver")]
+    #[error(
+        "offset {0} lies before the cut of this node's ledger: ask a node of its sender or of a receiver, or look in a receipt archive"
+    )]
     CutOff(Offset),
     /// The batch is not certified yet. Retry in a moment.
     #[error("offset {0} is not certified yet")]

@@ -33,7 +33,7 @@ pub(super) fn start(broker: &Arc<Broker>, connector: Option<Arc<Connector>>, che
         tasks.restarting("cleaner", state, move |(node, ours, outdated)| cleaner::follow(node, ours, pause, outdated));
     }
     controller::start(&ledgers.consensus, payload_work, tasks);
-    if let Some(kept) = settings.ledger_retention {
+    if let Some(kept) = cutting::Retention::of(settings.ledger_retention, settings.evidence_retention) {
         let limit = settings.events.enabled.then_some(events::cut_limit_ms as cutting::CutLimit);
         tasks.restarting("cutting", node(), move |node| cutting::follow(node, connector.clone(), kept, limit));
     }

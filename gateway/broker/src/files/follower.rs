@@ -4,6 +4,7 @@
 use super::catalogue::Version;
 use super::log::{AT_ONCE, Log, concerns};
 use super::{FILES_MAX, FileError, checking};
+use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use waybill_ledger::findings::{Check, Finding, Subject};
@@ -49,7 +50,7 @@ pub(super) async fn follow(log: &Log) {
     };
     tokio::select! {
         () = following => {}
-        () = log.unread.drive(AT_ONCE, |page| async move { read_names(log, &page).await.unwrap_or(page) }) => {}
+        () = log.unread.drive(2 * AT_ONCE, |page| read_page(log, page)) => {}
     }
 }
 
@@ -134,7 +135,13 @@ async fn await_room_or_reader(log: &Log, offsets: &[Offset]) -> Result<(), FileE
     Ok(())
 }
 
-/// Returns the manifests that cannot be read now.
+/// Returns the manifests that cannot be read now. The store reads some parts on other threads while this one takes in the rest.
+async fn read_page(log: &Log, page: Vec<Offset>) -> Vec<Offset> {
+    let read = |part| async move { read_names(log, part).await.unwrap_or_else(|_| part.to_vec()) };
+    join_all(page.chunks(AT_ONCE / 2).map(read)).await.concat()
+}
+
+/// The same for one part.
 async fn read_names(log: &Log, offsets: &[Offset]) -> Result<Vec<Offset>, FileError> {
     await_room_or_reader(log, offsets).await?;
     let mut entries = log.entries(offsets)?;

@@ -1,17 +1,17 @@
 //! When a partition moves, and where to.
 //!
-//! Three things keep it from moving back and forth: the gain must be clear, it must last for [`CONFIRM_MS`], and each move is followed by a
+//! Three things keep it from moving back and forth: the gain must be clear, it must be [`LASTING`], and each move is followed by a
 //! stay that doubles while moves keep coming. Only a leader that is away, and an operator, override the stay.
 
 use super::Policy;
 use super::baselines::{TwoChoices, round_robin};
 use super::cost::Signals;
 use std::collections::HashMap;
-use waybill_consensus::load::is_clearly_worse;
+use waybill_consensus::load::{LASTING, is_clearly_worse};
 use waybill_ledger::organisation::Assignment;
 use waybill_types::{LedgerId, NodeId};
 
-/// For how long a reason to move must have held.
+/// For how long any other reason than load must have held.
 const CONFIRM_MS: u64 = 1_000;
 const STAY_MS_MIN: u64 = 5_000;
 const STAY_MS_MAX: u64 = 300_000;
@@ -112,7 +112,12 @@ impl Judge {
         let before = self.pending.remove(&situation.ledger);
         let (node, reason) = self.wanted(situation, now_ms).filter(|(node, _)| *node != situation.assignment.leader)?;
         let since_ms = before.filter(|(before, _)| *before == reason).map_or(now_ms, |(_, since_ms)| since_ms);
-        if reason == Reason::Reassigned || now_ms.saturating_sub(since_ms) >= CONFIRM_MS {
+        let confirm_ms = match reason {
+            Reason::Reassigned => 0,
+            Reason::Load if self.policy == Policy::Cost => LASTING.as_millis() as u64,
+            _ => CONFIRM_MS,
+        };
+        if now_ms.saturating_sub(since_ms) >= confirm_ms {
             return Some((node, reason));
         }
         self.pending.insert(situation.ledger, (reason, since_ms));

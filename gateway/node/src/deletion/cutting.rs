@@ -1,9 +1,10 @@
-//! Cuts this node's ledgers as `ledger.retention` says.
+//! Cuts this node's ledgers as `ledger.retention` and `evidence.retention` say.
 
 use crate::unarchived;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 use waybill_connector::Connector;
 use waybill_consensus::node::Node;
 use waybill_ledger::global::CutLimits;
@@ -16,6 +17,26 @@ const LOOKS_PER_RETENTION: u32 = 10;
 const LOOK_EVERY_MIN: Duration = Duration::from_secs(1);
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(3600);
 
+/// A node's receipt archive is on the organisation's ledger this soon after its start.
+const ARCHIVES_KNOWN_AFTER: Duration = Duration::from_secs(10);
+/// Removing evidence goes over all that is kept of transactions, so it may be rarer.
+const FORGET_EVERY_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// For how long a node keeps what concerns deleted batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention {
+    blocks: Duration,
+    own_evidence: Option<Duration>,
+}
+
+impl Retention {
+    /// From `ledger.retention` and `evidence.retention`. `None` if everything is kept.
+    pub fn of(blocks: Option<Duration>, own_evidence: Option<Duration>) -> Option<Self> {
+        // Blocks contain the evidence.
+        Some(Retention { blocks: blocks.into_iter().chain(own_evidence).min()?, own_evidence })
+    }
+}
+
 /// Up to which time, in milliseconds since 1970, a ledger may be cut.
 pub type CutLimit = fn(&Node, LedgerId) -> Result<u64, Box<dyn Error + Send + Sync>>;
 
@@ -24,7 +45,7 @@ pub type CutLimit = fn(&Node, LedgerId) -> Result<u64, Box<dyn Error + Send + Sy
 pub async fn follow(
     node: Node,
     connector: Option<Arc<Connector>>,
-    retention: Duration,
+    retention: Retention,
     events_limit: Option<CutLimit>,
 ) {
     // Only the organisation's ledger knows whether events are collected, and how far the receipt archives are.
@@ -32,17 +53,33 @@ pub async fn follow(
         tokio::time::sleep(LOOK_EVERY_MIN).await;
     }
     node.time().first_look().await;
+    // An archive that was set up with this start must be able to say so.
+    if retention.own_evidence.is_some() {
+        tokio::time::sleep(ARCHIVES_KNOWN_AFTER).await;
+    }
+    let mut forget_at = Instant::now();
     loop {
-        let time_ms = node.time().removal_ms().saturating_sub(retention.as_millis() as u64);
+        let before = |age: Duration| node.time().removal_ms().saturating_sub(age.as_millis() as u64);
+        let own_evidence = retention.own_evidence.filter(|_| Instant::now() >= forget_at);
+        let (cut_ms, forget_ms) = (before(retention.blocks), own_evidence.map(before));
         let living = node.global().ledgers().into_iter().map(|(ledger, _)| ledger);
         for ledger in living.chain(node.global().deleted_ledgers(None)) {
-            if node.global().deleted_before(ledger) > 0
-                && let Err(error) = cut(&node, connector.as_deref(), ledger, time_ms, events_limit).await
-            {
+            if node.global().deleted_before(ledger) == 0 {
+                continue;
+            }
+            if let Err(error) = cut(&node, connector.as_deref(), ledger, cut_ms, events_limit).await {
                 tracing::error!(parent: &node.span_of(ledger), %ledger, %error, "a ledger cannot be cut now");
             }
+            let Some(time_ms) = forget_ms.map(|it| it.min(unarchived::cut_limit_ms(&node, ledger))) else { continue };
+            let global = node.global().clone();
+            if let Err(error) = blocking(move || global.forget(ledger, time_ms)).await {
+                tracing::error!(parent: &node.span_of(ledger), %ledger, %error, "old evidence cannot be removed now");
+            }
         }
-        tokio::time::sleep((retention / LOOKS_PER_RETENTION).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX)).await;
+        if let Some(age) = own_evidence {
+            forget_at = Instant::now() + (age / LOOKS_PER_RETENTION).min(FORGET_EVERY_MAX);
+        }
+        tokio::time::sleep((retention.blocks / LOOKS_PER_RETENTION).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX)).await;
     }
 }
 

@@ -144,6 +144,14 @@ impl Sim {
         self.world.set_max_message_latency(latency_max);
     }
 
+    /// Each segment between this machine and the other nodes takes this long. [`heal`](Self::heal) does not undo that.
+    pub fn move_away(&mut self, name: &str, latency: Duration) {
+        self.note(format_args!("{name} is {latency:?} away"));
+        for other in self.machines().into_iter().filter(|other| *other != name) {
+            self.world.set_link_latency(name, other, latency);
+        }
+    }
+
     /// Ends partitions and delays.
     pub fn heal(&mut self) {
         self.note("the links are healthy");

@@ -11,11 +11,13 @@
 //! | `roots` | changes that roots sign offline |
 //! | `secrets` | what a member could find out about another |
 //! | `clients` | topics and records |
+//! | `measuring` | what a record costs, and how long it takes |
 //! | `traffic` | writers in the background, and [`Sim::settle`] |
 
 mod accidents;
 mod clients;
 mod faults;
+mod measuring;
 mod misdeeds;
 mod nodes;
 mod operator;
@@ -24,6 +26,7 @@ mod secrets;
 mod traffic;
 
 pub use accidents::DAY_MS;
+pub use measuring::{Sending, Work};
 pub use operator::{Finished, Joining};
 
 use crate::system::{self, Machine, TICK, trace};

@@ -96,6 +96,7 @@ impl Disk {
     }
 
     pub(super) fn sync(&mut self, fd: BorrowedFd<'_>) {
+        super::count(|counts| &counts.syncs);
         if let Some((inode, _)) = regular_file(fd) {
             self.unsynced.retain(|(known, _)| *known != inode);
         }

@@ -122,7 +122,18 @@ pub struct Machine {
     pub has_aborted: AtomicBool,
     /// All that it has received over TLS, if that is being recorded.
     pub decrypted: Mutex<Option<Vec<u8>>>,
+    pub counts: Counts,
     process: Mutex<Option<Process>>,
+}
+
+/// What the operating system has done for a machine, in all its processes.
+#[derive(Default)]
+pub struct Counts {
+    /// Writes to sockets.
+    pub messages: AtomicU64,
+    pub syncs: AtomicU64,
+    /// Polls of tasks, blocking jobs, and waits of threads.
+    pub wake_ups: AtomicU64,
 }
 
 /// What a machine loses in a crash.
@@ -135,8 +146,8 @@ struct Process {
 
 impl Machine {
     pub fn new(name: &'static str) -> &'static Machine {
-        let (disk, clock_offset_ms, has_aborted, decrypted, process) = Default::default();
-        Box::leak(Box::new(Machine { name, disk, clock_offset_ms, has_aborted, decrypted, process }))
+        let (disk, clock_offset_ms, has_aborted, decrypted, counts, process) = Default::default();
+        Box::leak(Box::new(Machine { name, disk, clock_offset_ms, has_aborted, decrypted, counts, process }))
     }
 
     /// The machine whose code is running. `None` in the scenario itself.
@@ -193,6 +204,11 @@ impl Machine {
 /// The machine of code that can run nowhere else.
 fn this_machine() -> &'static Machine {
     Machine::current().expect("the product's code runs on a machine")
+}
+
+/// Adds one to a count of the running machine.
+fn count(which: fn(&Counts) -> &AtomicU64) {
+    Machine::current().inspect(|machine| _ = which(&machine.counts).fetch_add(1, Ordering::Relaxed));
 }
 
 /// Whether the running machine's process has aborted in this step. Its tasks go on until the step ends, as if the abort took that long.

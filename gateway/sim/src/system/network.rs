@@ -80,6 +80,7 @@ impl AsyncRead for Socket {
 
 impl AsyncWrite for Socket {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        super::count(|counts| &counts.messages);
         let mixed = traffic_digest() ^ (elapsed().as_millis() as u64) << 24 ^ bytes.len() as u64;
         TRAFFIC.store(Random(mixed).below(usize::MAX) as u64, Ordering::Relaxed);
         self.poll(|stream| stream.poll_write(context, bytes))

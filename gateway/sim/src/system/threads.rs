@@ -19,6 +19,7 @@ pub(super) struct Threads {
 
 impl waybill_tasks::simulation::Scheduler for System {
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        super::count(|counts| &counts.wake_ups);
         let (job, delay) = (Coroutine::new(Kind::Job, work), delay());
         tokio::spawn(async move {
             if !delay.is_zero() {
@@ -32,8 +33,12 @@ impl waybill_tasks::simulation::Scheduler for System {
         coroutine::block_on(future);
     }
 
-    fn preemptible(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        Box::pin(preemption::run(task))
+    fn preemptible(&self, mut task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        let counted = std::future::poll_fn(move |context| {
+            super::count(|counts| &counts.wake_ups);
+            task.as_mut().poll(context)
+        });
+        Box::pin(preemption::run(Box::pin(counted)))
     }
 
     fn on_preemption_point(&self) {
@@ -74,6 +79,7 @@ impl waybill_storage::simulation::Scheduler for System {
             let threads = this_machine().with_process(|process| process.threads.all.clone());
             return threads.into_iter().for_each(Coroutine::resume);
         }
+        super::count(|counts| &counts.wake_ups);
         let waker = coroutine::waker();
         this_machine().with_process(|process| {
             process.threads.waiting.retain(|(_, known)| !known.will_wake(&waker));

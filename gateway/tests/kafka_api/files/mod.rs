@@ -73,7 +73,7 @@ fn await_check(file: &File) {
 }
 
 fn reader(topic: &FileTopic) -> Reader {
-    brokers()[0].ledgers.consensus.replica(topic.ledger()).unwrap().reader
+    brokers()[0].ledgers.consensus.replica(topic.ledger()).unwrap().reader.clone()
 }
 
 fn entries(topic: &FileTopic) -> Vec<Arc<BatchEntry>> {

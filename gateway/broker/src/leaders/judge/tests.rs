@@ -40,7 +40,7 @@ fn among_equal_nodes_nothing_moves_despite_noise_and_short_stalls() {
     let noisy = |second: u64, situation: &mut Situation| {
         for node in 1..=3 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let processor_ms = if second % 60 == u64::from(node) * 10 { 500.0 } else { (random >> 61) as f64 };
+            let processor_ms = if second % 60 / 14 == u64::from(node) { 500.0 } else { (random >> 61) as f64 };
             *signals(situation, node) = Signals { processor_ms, ..Signals::default() };
         }
     };
@@ -62,12 +62,12 @@ fn each_signal_moves_a_busy_partition_away_and_it_returns_afterwards() {
             move |second, situation: &mut Situation| {
                 (situation.is_busy, situation.candidates[1].others_led) = (is_busy, 1);
                 [2, 3].into_iter().for_each(|node| signals(situation, node).is_learner = false);
-                if (10..20).contains(&second) {
+                if (10..40).contains(&second) {
                     *signals(situation, 1) = fault;
                 }
             }
         };
-        let expected = [(11, 3, Reason::Load), (42, 1, Reason::Preferred)];
+        let expected = [(25, 3, Reason::Load), (56, 1, Reason::Preferred)];
         assert_eq!(moves(Policy::Cost, 600, slow(true)), expected, "{fault:?}");
         assert_eq!(moves(Policy::Cost, 600, slow(false)), [], "idle");
     }
@@ -81,7 +81,7 @@ fn the_node_that_has_the_payload_keeps_a_partition_that_would_just_move() {
             [2, 3].into_iter().for_each(|node| signals(situation, node).lacks_payload = lacks_payload);
         }
     };
-    assert_eq!(moves(Policy::Cost, 60, just_worse(false)), [(1, 2, Reason::Load)]);
+    assert_eq!(moves(Policy::Cost, 60, just_worse(false)), [(15, 2, Reason::Load)]);
     assert_eq!(moves(Policy::Cost, 60, just_worse(true)), []);
 }
 
@@ -111,7 +111,7 @@ fn a_reassignment_moves_the_leader_at_once_and_load_does_not_undo_it_for_a_minut
         situation.preferred = NodeId(2);
         signals(situation, 2).processor_ms = 200.0;
     });
-    assert_eq!(moves, [(0, 2, Reason::Reassigned), (61, 3, Reason::Load)]);
+    assert_eq!(moves, [(0, 2, Reason::Reassigned), (75, 3, Reason::Load)]);
 }
 
 #[test]

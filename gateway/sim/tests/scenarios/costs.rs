@@ -1,0 +1,71 @@
+//! What a record costs its sender and its reader, beyond what they do while idle. The bounds leave room for other seeds.
+
+use std::time::Duration;
+use waybill_sim::{Sim, Work, scenario};
+
+const NODES: [&str; 2] = ["acme", "globex"];
+const PARTITIONS: i32 = 20;
+/// Twice the time for which evidence is deferred.
+const LENGTH: Duration = Duration::from_secs(50);
+
+#[test]
+fn a_lone_record_costs_no_more_than_this() {
+    scenario(|sim| {
+        let idle = make_network(sim);
+        let mut producer = Some(sim.producer("acme", None));
+        let work = during(sim, |sim| {
+            for _ in 0..5 {
+                producer = producer.take().map(|producer| sim.send_with(producer, "orders", "a=1"));
+                sim.sleep(LENGTH / 6);
+            }
+        });
+        let sender = Work { blocks: 0.0, signatures: 0.0, messages: 0.0, syncs: 0.0, wake_ups: 0.0 };
+        let reader = Work { blocks: 0.0, signatures: 0.0, messages: 0.0, syncs: 0.0, wake_ups: 0.0 };
+        assert_within(work, idle, 5, [sender, reader]);
+    });
+}
+
+#[test]
+fn a_record_in_a_steady_flow_costs_no_more_than_this() {
+    scenario(|sim| {
+        let idle = make_network(sim);
+        let every = Duration::from_secs(2);
+        let start = |partition| {
+            sim.sleep(every / PARTITIONS as u32);
+            sim.keep_sending("acme", "orders", partition, every)
+        };
+        let producers: Vec<_> = (0..PARTITIONS).map(start).collect();
+        sim.sleep(LENGTH / 2);
+        let count = || producers.iter().map(|producer| producer.take_times().len()).sum();
+        count();
+        let work = during(sim, |_| {});
+        let sender = Work { blocks: 0.0, signatures: 0.0, messages: 0.0, syncs: 0.0, wake_ups: 0.0 };
+        let reader = Work { blocks: 0.0, signatures: 0.0, messages: 0.0, syncs: 0.0, wake_ups: 0.0 };
+        assert_within(work, idle, count(), [sender, reader]);
+    });
+}
+
+/// Returns what the nodes do while idle.
+fn make_network(sim: &mut Sim) -> [Work; 2] {
+    sim.two_companies();
+    sim.create_with_partitions("acme", "orders", PARTITIONS, &[]);
+    sim.grant("acme", "globex", "orders");
+    sim.sleep(LENGTH);
+    during(sim, |_| {})
+}
+
+/// The nodes' work in [`LENGTH`], which begins with these steps.
+fn during(sim: &mut Sim, steps: impl FnOnce(&mut Sim)) -> [Work; 2] {
+    let (before, end) = (NODES.map(|name| sim.work(name)), sim.now() + LENGTH);
+    steps(sim);
+    sim.sleep(end - sim.now());
+    [0, 1].map(|node| sim.work(NODES[node]).zip(before[node], |after, before| after - before))
+}
+
+#[track_caller]
+fn assert_within(work: [Work; 2], idle: [Work; 2], records: usize, bounds: [Work; 2]) {
+    let each = [0, 1].map(|node| work[node].zip(idle[node], |work, idle| (work - idle) / records as f64));
+    println!("each of {records} records costs {each:.2?}");
+    let is_within = each.iter().zip(bounds).all(|(each, bound)| each.zip(bound, f64::max) == bound);
+    assert!(is_within && each[1].blocks > 0.9, "{each:.2?}");
+}

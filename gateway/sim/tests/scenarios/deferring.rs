@@ -1,0 +1,166 @@
+//! Under a steady flow, evidence waits for up to 25 seconds. Whoever needs it earlier gets it, and no accident loses it.
+
+use crate::common::{BY_NETWORK, assert_has, holds};
+use std::time::Duration;
+use waybill_sim::{Sending, Sim, scenario};
+
+const RECEIPT: &str = "/v1/receipts/orders/0/2";
+const DELIVERED: [&str; 2] = ["\nretrieved ", "\nreceived globex\n"];
+
+#[test]
+fn deferred_evidence_comes_by_itself_within_half_a_minute() {
+    scenario(|sim| {
+        sim.two_companies();
+        let _flows = defer_a_delivery(sim, &[]);
+        let before = evidence(sim);
+        sim.sleep(Duration::from_secs(25));
+        assert!(evidence(sim) >= before + 2.0);
+    });
+}
+
+#[test]
+fn the_senders_export_has_the_deferred_evidence_at_once() {
+    exports_at_once("acme");
+}
+
+#[test]
+fn the_readers_export_has_the_deferred_evidence_at_once() {
+    exports_at_once("globex");
+}
+
+fn exports_at_once(name: &'static str) {
+    scenario(move |sim| {
+        sim.two_companies();
+        let _flows = defer_a_delivery(sim, &[]);
+        sim.waybill(name, "receipt export --topic orders --partition 0 --offset 2 -o r.receipt");
+        let said = sim.offline("receipt verify r.receipt --genesis genesis.json");
+        assert_has(&said, &["received ", "by globex", "countersigned"]);
+    });
+}
+
+#[test]
+fn a_statement_has_the_deferred_evidence() {
+    scenario(|sim| {
+        sim.two_companies();
+        let _flows = defer_a_delivery(sim, &[]);
+        let said = sim.waybill("acme", "statement --partner globex --month 2027-01");
+        assert!(!said.contains("not signed for") && !said.contains("not countersigned"), "{said}");
+    });
+}
+
+#[test]
+fn a_revocation_leaves_the_reader_time_to_sign() {
+    has_evidence_after(|sim| sim.revoke("acme", "globex", "orders"));
+}
+
+#[test]
+fn a_deletion_leaves_the_reader_time_to_sign() {
+    scenario(|sim| {
+        sim.two_companies();
+        let _flows = defer_a_delivery(sim, &[]);
+        sim.delete_topic("acme", "orders");
+        let said = sim.waybill("acme", "statement --partner globex --month 2027-01");
+        assert!(said.contains("acme.orders") && !said.contains("not signed for"), "{said}");
+    });
+}
+
+#[test]
+fn a_reader_signs_before_it_stops() {
+    has_evidence_after(|sim| sim.stop("globex"));
+}
+
+#[test]
+fn a_kill_at_both_ends_loses_no_deferred_evidence() {
+    has_evidence_after(|sim| sim.kill_and_restart(&["acme", "globex"]));
+}
+
+#[test]
+fn a_backup_has_the_deferred_evidence() {
+    has_evidence_after(|sim| {
+        sim.back_up("acme");
+        sim.kill("globex");
+        sim.lose_disk("acme");
+        sim.start(&["globex"]);
+        sim.restore("acme");
+    });
+}
+
+#[test]
+fn an_absent_reader_does_not_hold_up_an_export() {
+    scenario(|sim| {
+        sim.two_companies();
+        let _flows = defer_a_delivery(sim, &[]);
+        sim.cut_off(&["globex"]);
+        let began = sim.now();
+        assert_has(&sim.get("acme", RECEIPT), &DELIVERED[..1]);
+        assert!(sim.now() - began < Duration::from_secs(5));
+        sim.heal();
+        sim.has_signed("acme", "orders", 2, "received globex");
+    });
+}
+
+#[test]
+fn an_erasure_is_not_deferred() {
+    scenario(|sim| {
+        sim.two_companies();
+        let _flows = defer_a_delivery(sim, &[]);
+        sim.erase("acme", "orders", 2);
+        sim.sleep(Duration::from_secs(10));
+        assert!(!sim.is_on_disk("acme", "a-private-matter") && !sim.is_on_disk("globex", "a-private-matter"));
+    });
+}
+
+#[test]
+fn any_of_three_nodes_exports_the_deferred_evidence() {
+    scenario(|sim| {
+        sim.core(&["acme", "globex"]);
+        sim.grow_to_three("acme");
+        let _flows = defer_a_delivery(sim, &[]);
+        assert_has(&sim.get("acme-3", RECEIPT), &DELIVERED);
+    });
+}
+
+#[test]
+fn a_witness_that_orders_the_topic_exports_the_deferred_evidence() {
+    scenario(|sim| {
+        sim.core_of_four();
+        let _flows = defer_a_delivery(sim, &[BY_NETWORK]);
+        assert_has(&sim.get("notary", RECEIPT), &DELIVERED);
+    });
+}
+
+fn has_evidence_after(accident: fn(&mut Sim)) {
+    scenario(move |sim| {
+        sim.two_companies();
+        let _flows = defer_a_delivery(sim, &[]);
+        accident(sim);
+        DELIVERED.iter().for_each(|line| _ = sim.shows("acme", RECEIPT, line));
+    });
+}
+
+/// Has globex read offset 2 of `orders` just after that topic's evidence was due, while both organisations write to other topics.
+fn defer_a_delivery(sim: &mut Sim, settings: &[(&str, &str)]) -> [Sending; 2] {
+    sim.share("acme", "orders", settings, &["globex"]);
+    sim.send("acme", "orders", "a=first");
+    sim.has_signed("acme", "orders", 0, "received globex");
+    let flows = ["acme", "globex"].map(|name| {
+        sim.create(name, "private", &[]);
+        sim.keep_sending(name, "private", 0, Duration::from_millis(500))
+    });
+    sim.sleep(Duration::from_secs(10));
+
+    let before = evidence(sim);
+    sim.send("acme", "orders", "b=second");
+    sim.eventually("the evidence is due", |sim| holds(evidence(sim) >= before + 2.0, "not yet"));
+    let before = evidence(sim);
+    sim.send("acme", "orders", "c=a-private-matter");
+    sim.reads("globex", "orders", "0:a=first 1:b=second 2:c=a-private-matter");
+    sim.sleep(Duration::from_secs(2));
+    assert_eq!(evidence(sim), before, "the evidence is not deferred");
+    flows
+}
+
+/// How many ledger entries all connectors have reported.
+fn evidence(sim: &mut Sim) -> f64 {
+    sim.machines().iter().map(|name| sim.metric(name, "waybill_connector_evidence_total")).sum()
+}

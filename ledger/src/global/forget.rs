@@ -1,0 +1,162 @@
+//! Removes the evidence that a [cut](super::cut) has [kept](super::sift) about our own batches, once that is old enough too.
+//!
+//! All evidence of a batch comes after it. So whatever precedes the oldest batch that stays is about earlier ones, and can go.
+
+use super::deliveries::{Covered, SentRun};
+use super::keys::{Key, own_txns_prefix, tracks_prefix, txn_ends_prefix};
+use super::stage::{Stage, decode, stored};
+use super::{GlobalLedger, StoreError};
+use crate::keys::trailing_number;
+use crate::partition::{Boundary, Excerpt};
+use crate::tiles::TILE_WIDTH;
+use crate::witness::Countersigned;
+use waybill_types::{Codec, LedgerId, Offset, codec_struct};
+
+const ROWS_AT_ONCE: usize = 1024;
+/// How far behind a file's first piece its later ones are looked for.
+const PIECES_AHEAD_MAX: usize = 16 << 10;
+
+/// How much of its own evidence a node has removed from a ledger.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Forgotten {
+    /// That of all batches before this offset.
+    pub next_offset: Offset,
+    /// When the last of them was sent, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The first leaf that stays.
+    tree_size: u64,
+    /// False while rows are being removed.
+    is_done: bool,
+}
+codec_struct!(Forgotten { next_offset, time_ms, tree_size, is_done });
+
+impl GlobalLedger {
+    /// `None` if this node has all the evidence that its cuts have kept.
+    pub fn forgotten(&self, ledger: LedgerId) -> Result<Option<Forgotten>, StoreError> {
+        Stage::new(&self.archive).get(&Key::Forgotten(ledger))
+    }
+
+    /// Removes the evidence of the batches before the cut that were sent up to this time. After a crash the next call finishes that.
+    /// Must not be called concurrently with itself or with [`cut`](Self::cut).
+    pub fn forget(&self, ledger: LedgerId, time_ms: u64) -> Result<(), StoreError> {
+        let Some(sifted) = self.row(ledger).map(|row| row.sifted) else { return Ok(()) };
+        let before = self.forgotten(ledger)?.unwrap_or(Forgotten { is_done: true, ..Forgotten::default() });
+        let next = self.next_forgotten(ledger, before, sifted, time_ms)?;
+        if next.is_done {
+            return Ok(());
+        }
+        let note = |forgotten: Forgotten| {
+            self.archive.write([(Key::Forgotten(ledger).encode(), Some(forgotten.to_bytes().into()))]);
+        };
+        note(next);
+        // The batches go first, so that none is shown without its evidence.
+        self.forget_batches(ledger, next.next_offset)?;
+        self.forget_tracks(ledger, next.next_offset)?;
+        self.forget_leaves(ledger, next.tree_size)?;
+        note(Forgotten { is_done: true, ..next });
+        Ok(())
+    }
+
+    fn next_forgotten(
+        &self,
+        ledger: LedgerId,
+        before: Forgotten,
+        sifted: Boundary,
+        time_ms: u64,
+    ) -> Result<Forgotten, StoreError> {
+        let (mut walk, mut newest_ms) = (self.walk(ledger, before.next_offset), None);
+        let mut next = walk.next_batch()?;
+        while let Some(batch) = next.take_if(|it| it.base_offset < sifted.next_offset && it.time_ms <= time_ms) {
+            newest_ms = newest_ms.max(Some(batch.time_ms));
+            next = walk.next_batch()?;
+        }
+        let Some(newest_ms) = newest_ms else { return Ok(before) };
+        // A file's receipt needs all its pieces.
+        let (mut next_offset, mut looked_at) = (next.as_ref().map_or(Offset::MAX, |it| it.base_offset), 0);
+        while let Some(file) = next.and_then(|it| it.send.file(it.base_offset)).filter(|_| looked_at < PIECES_AHEAD_MAX)
+        {
+            (next_offset, looked_at) = (next_offset.min(file), looked_at + 1);
+            next = walk.next_batch()?;
+        }
+        let next_offset = next_offset.min(sifted.next_offset);
+        if next_offset <= before.next_offset {
+            return Ok(before);
+        }
+        let first_kept = self.sent_from(ledger, next_offset)?;
+        let leaf = first_kept.map_or(u64::MAX, |batch| batch.leaf_index).min(sifted.tree_size);
+        // An envelope stays whole.
+        let around = Stage::new(&self.archive).at_or_before::<Excerpt>(&Key::Excerpt(ledger, leaf))?;
+        let tree_size = around.filter(|(_, it)| it.indices().contains(&leaf)).map_or(leaf, |(first, _)| first);
+        Ok(Forgotten { next_offset, time_ms: newest_ms.max(before.time_ms), tree_size, is_done: false })
+    }
+
+    fn forget_batches(&self, ledger: LedgerId, end: Offset) -> Result<(), StoreError> {
+        let (archive, stage) = (&self.archive, Stage::new(&self.archive));
+        let remove = |first: Key, end: Key| archive.remove(first.encode()..end.encode());
+        if let Some((first, SentRun(mut batches))) = stage.at_or_before(&Key::Sent(ledger, end - 1))? {
+            let key = Key::Sent(ledger, first as Offset);
+            remove(Key::Sent(ledger, 0), key.clone())?;
+            batches.retain(|batch| batch.base_offset >= end);
+            archive.write([(key.encode(), (!batches.is_empty()).then(|| SentRun(batches).to_bytes().into()))]);
+        }
+        if let Some((_, last)) = stage.at_or_before::<Offset>(&Key::Own(ledger, end))?.filter(|(_, last)| *last >= end)
+        {
+            archive.write([(Key::Own(ledger, end).encode(), Some(last.to_bytes().into()))]);
+        }
+        remove(Key::Own(ledger, 0), Key::Own(ledger, end))?;
+        remove(Key::Rewritten(ledger, 0, 0), Key::Rewritten(ledger, end, 0))?;
+        self.remove_where(&own_txns_prefix(ledger), |key, row| Ok(decode::<Offset>(key, row)? < end))
+    }
+
+    fn forget_tracks(&self, ledger: LedgerId, end: Offset) -> Result<(), StoreError> {
+        let (archive, all) = (&self.archive, tracks_prefix(ledger));
+        let mut before = [&all[..], &[u8::MAX]].concat();
+        while let Some((last, _)) = archive.range(all.clone()..before).next_back().transpose()? {
+            let track = last[..last.len() - size_of::<Offset>()].to_vec();
+            let mut earlier = track.clone()..[&track[..], &end.to_be_bytes()].concat();
+            if let Some((key, row)) = archive.range(earlier.clone()).next_back().transpose()?
+                && decode::<Covered>(&key, &row)?.last >= end
+            {
+                earlier.end = key.to_vec();
+            }
+            archive.remove(earlier)?;
+            before = track;
+        }
+        Ok(())
+    }
+
+    fn forget_leaves(&self, ledger: LedgerId, end: u64) -> Result<(), StoreError> {
+        let remove = |first: Key, end: Key| self.archive.remove(first.encode()..end.encode());
+        remove(Key::Excerpt(ledger, 0), Key::Excerpt(ledger, end))?;
+        remove(Key::Hashes(ledger, 0, 0), Key::Hashes(ledger, 0, end / TILE_WIDTH * TILE_WIDTH))?;
+        // That of the cut itself may be needed for the cut's next step.
+        let (key, cut) = (|height| Key::Countersigned(ledger, height), self.cut_at(ledger).height);
+        let mut first_kept = cut;
+        for row in stored::<Countersigned>(&self.archive, &key(0), &key(cut)) {
+            let (height, record) = row?;
+            if record.certificate.checkpoint.tree_size > end {
+                first_kept = height;
+                break;
+            }
+        }
+        remove(key(0), key(first_kept))?;
+        self.remove_where(&txn_ends_prefix(ledger), |key, _| Ok(trailing_number(key).is_some_and(|leaf| leaf < end)))
+    }
+
+    fn remove_where(
+        &self,
+        prefix: &[u8],
+        is_gone: impl Fn(&[u8], &[u8]) -> Result<bool, StoreError>,
+    ) -> Result<(), StoreError> {
+        let mut gone = Vec::new();
+        for row in self.archive.scan(prefix) {
+            let (key, row) = row?;
+            gone.extend(is_gone(&key, &row)?.then(|| (key.to_vec(), None)));
+            if gone.len() == ROWS_AT_ONCE {
+                self.archive.write(std::mem::take(&mut gone));
+            }
+        }
+        self.archive.write(gone);
+        Ok(())
+    }
+}
