@@ -300,6 +300,23 @@ mod tests {
     }
 
     #[test]
+    fn an_archive_that_loses_as_many_rows_as_it_gets_stays_small() {
+        let dir = tempfile::tempdir().unwrap();
+        let archive = Archive::open(dir.path()).unwrap();
+        // Each ledger has its own keys, so no file is ever all deleted.
+        let key = |ledger: u8, number: u8| vec![ledger, number];
+        for number in 0..60 {
+            archive.write((0..16).map(|ledger| (key(ledger, number), Some(vec![7; 64 << 10]))));
+            (0..16).for_each(|ledger| archive.remove(key(ledger, 0)..key(ledger, number)).unwrap());
+            archive.flush().unwrap();
+        }
+        let files = std::fs::read_dir(dir.path().join("tables")).unwrap();
+        let megabytes = files.map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>() >> 20;
+        assert!(megabytes < 10, "{megabytes} MB");
+        assert_eq!(archive.scan(&[]).count(), 16);
+    }
+
+    #[test]
     fn a_large_range_gives_its_room_back_and_takes_nothing_else_along() {
         let dir = tempfile::tempdir().unwrap();
         let archive = Archive::open(dir.path()).unwrap();

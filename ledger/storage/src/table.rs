@@ -10,7 +10,7 @@ use lsm_tree::{AbstractTree, AnyTree, Cache, Config, DescriptorTable, Guard, Seq
 use parking_lot::{Mutex, RwLock};
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::ops::RangeBounds;
+use std::ops::{RangeBounds, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -27,6 +27,8 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 /// The maximum number of merges after one flush. A large backlog is worked off over several flushes.
 const MERGES_MAX: usize = 8;
 
+/// The sizes of the tables that are worth rewriting whole. In a larger one, ordinary merges keep deleted rows to a share of it.
+const SHRUNK_BYTES: RangeInclusive<u64> = 2 * FILE_BYTES_MIN..=128 << 20;
 /// A marker file: the table was found to be damaged, so the next opening fails too.
 pub(crate) const DAMAGED_MARKER: &str = "condemned";
 const LOCK_FILE: &str = "lock";
@@ -174,6 +176,17 @@ impl Table {
         let strategy = Arc::new(Leveled::default().with_table_target_size(file_bytes));
         // Each call does at most one merge, and is very cheap if none is due.
         (0..MERGES_MAX).try_for_each(|_| self.read(self.tree.compact(strategy.clone(), outdated)))
+    }
+
+    /// Rewrites a small table if about half of its rows are deletions, or deleted. Merges go by the sizes of levels, and would leave
+    /// some 100 MB of those. Flushes wait meanwhile.
+    pub(crate) fn shrink(&self) -> Result<(), TableError> {
+        let _one_at_a_time = self.flushing.lock();
+        let is_wasteful = 4 * self.tree.tombstone_count() >= self.tree.approximate_len() as u64;
+        if !is_wasteful || !SHRUNK_BYTES.contains(&self.tree.disk_space()) {
+            return Ok(());
+        }
+        self.read(self.tree.major_compact(FILE_BYTES_MIN, self.numbers.get()))
     }
 
     /// Deletes the files that lie entirely within this range. Other rows in the range stay, and some deleted ones may

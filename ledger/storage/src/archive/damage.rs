@@ -85,7 +85,13 @@ pub(super) fn open_repairing(dir: &Path) -> Result<Table, TableError> {
 }
 
 pub(super) fn flush_with_parity(table: &Table) -> Result<(), TableError> {
-    table.flush().inspect(|()| update_parity(table))
+    table.flush()?;
+    // The rows are durable without this, and a full disk must not make them look as if they were not.
+    if let Err(error) = table.shrink() {
+        tracing::warn!(%error, "the space of deleted rows cannot be reclaimed yet");
+    }
+    update_parity(table);
+    Ok(())
 }
 
 fn update_parity(table: &Table) {
