@@ -129,6 +129,26 @@ impl Load {
         waits.is_some_and(|(own, peer)| is_clearly_worse(milliseconds(own.total_us()), milliseconds(peer.wait_us)))
     }
 
+    /// Whether some nodes are clearly farther from `me` than from another of them. Only our organisation's nodes tell their round trips.
+    pub(crate) fn is_farther_than(&self, (me, other): (NodeId, NodeId), nodes: &[NodeId]) -> bool {
+        let state = self.state.lock();
+        let median_ms = |from: NodeId| {
+            let known = &state.reports.get(&from)?.round_trips_us;
+            let others = nodes.iter().filter(|node| **node != from);
+            let mut round_trips_us: Vec<_> = others.map(|node| known.get(node).copied().unwrap_or(u32::MAX)).collect();
+            round_trips_us.sort_unstable();
+            round_trips_us.get(round_trips_us.len().checked_sub(1)? / 2).copied().map(milliseconds)
+        };
+        median_ms(me).zip(median_ms(other)).is_some_and(|(own_ms, other_ms)| is_clearly_worse(own_ms, other_ms))
+    }
+
+    /// Whether this node has any wait or round trip by which it could be clearly worse than another.
+    pub(crate) fn may_be_slow(&self) -> bool {
+        let state = self.state.lock();
+        let mut times_us = state.round_trips().map(|(_, time_us)| time_us).chain(state.waits().map(Waits::total_us));
+        times_us.any(|time_us| is_clearly_worse(milliseconds(time_us), 0.0))
+    }
+
     /// How long work waits here; none just after the start.
     pub(crate) fn waits(&self) -> Option<Waits> {
         self.state.lock().waits()

@@ -162,6 +162,10 @@ impl Anchoring {
         if !progress.primary && !stands_still || !self.sharing.is_open() || is_refused {
             return Next::Later;
         }
+        if stands_still && let Err(reason) = self.adopt_unshared_cut(&known.replica).await {
+            tracing::debug!(%ledger, %reason, "a ledger cannot be continued from its cut yet");
+            return Next::Later;
+        }
         let from = if stands_still { shared } else { shared.max(known.told) };
         match self.share(&known.replica, from).await {
             Ok((height, more)) => {
@@ -176,6 +180,19 @@ impl Anchoring {
                 Next::Later
             }
         }
+    }
+
+    /// A replica that was restored from a cut waits for Raft to bring the earlier blocks. If no other organisation orders the ledger, and
+    /// Raft does not have them, nobody will.
+    async fn adopt_unshared_cut(&self, replica: &ReplicaHandle) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let (global, ledger) = (self.global.clone(), replica.ledger);
+        let is_missing = replica.reader.skipped_height() > global.whole_height(ledger);
+        if !is_missing || self.network.is_member() || !replica.membership().is_only_of(self.network.org()) {
+            return Ok(());
+        }
+        self.sharing.catch_up().await?;
+        let cut = replica.reader.cut()?.ok_or("the replica's cut is missing")?;
+        Ok(spawn_blocking("anchor", move || global.feed_cut(ledger, cut)).await??)
     }
 
     fn has_replica_in_core(&self, replica: &ReplicaHandle) -> bool {

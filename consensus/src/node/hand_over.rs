@@ -1,11 +1,11 @@
-//! An overloaded primary gives up its views.
+//! An overloaded or distant primary gives up its views.
 //!
 //! It asks the backups to wish for the next view, and the usual view change follows. So it chooses only the moment, not its successor,
 //! and gains nothing that it could not get by falling silent.
 
 use super::replicas::Replicas;
 use super::services::Services;
-use crate::load::{LASTING, Load, is_clearly_worse, milliseconds};
+use crate::load::{LASTING, Load};
 use crate::peers::{Peers, Service};
 use bytes::Bytes;
 use std::collections::HashMap;
@@ -20,7 +20,7 @@ use waybill_types::{Codec, Epoch, Height, LedgerId, NodeId};
 const AT_ONCE_MAX: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The ledgers that this node leads while it is busier than their next primary: since when, and their height then.
+/// The ledgers that this node leads while it is busier or farther away than their next primary: since when, and their height then.
 #[derive(Default)]
 pub(super) struct HandOver(HashMap<LedgerId, (Instant, Height)>);
 
@@ -28,7 +28,7 @@ impl HandOver {
     /// Gives up the views of ledgers that have work. An idle one keeps its primary.
     pub(super) fn look(&mut self, replicas: &Replicas, load: &Load, peers: &Peers, tasks: &Tasks) {
         let mut before = std::mem::take(&mut self.0);
-        if !load.waits().is_some_and(|waits| is_clearly_worse(milliseconds(waits.total_us()), 0.0)) {
+        if !load.may_be_slow() {
             return;
         }
         let mut given_up = 0;
@@ -39,7 +39,12 @@ impl HandOver {
             }
             let (ledger, members) = (replica.ledger, replica.membership());
             let next = members.members.get(usize::from(primary_of(ledger, members.size(), progress.view + 1)));
-            let Some(next) = next.map(|next| next.node).filter(|next| load.is_busier_than(*next)) else {
+            let nodes: Vec<_> = members.members.iter().map(|member| member.node).collect();
+            // In a cluster of several organisations, the owner would ask for the view again.
+            let is_farther =
+                |next| members.is_of_one_organisation() && load.is_farther_than((peers.me(), next), &nodes);
+            let Some(next) = next.map(|next| next.node).filter(|next| load.is_busier_than(*next) || is_farther(*next))
+            else {
                 continue;
             };
             let (since, height) = before.remove(&ledger).unwrap_or((Instant::now(), progress.executed));
@@ -48,7 +53,7 @@ impl HandOver {
                 continue;
             }
             given_up += 1;
-            tracing::info!(parent: &replica.span(), %ledger, view = progress.view, %next, "this node is overloaded and hands over its view");
+            tracing::info!(parent: &replica.span(), %ledger, view = progress.view, %next, "this node is slow and hands over its view");
             metrics::counter!("waybill_pbft_views_handed_over_total").increment(1);
             replica.inbox.handed_over(peers.me(), members.epoch, progress.view);
             let request = (ledger, (members.epoch, progress.view)).to_bytes();

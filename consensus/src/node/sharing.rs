@@ -53,6 +53,11 @@ impl Sharing {
         if self.network.is_member() { !self.connected_core().is_empty() } else { self.group.leader().is_some() }
     }
 
+    /// In the core: waits until our copy has all that commands have shared so far.
+    pub(super) async fn catch_up(&self) -> Result<(), Box<dyn Error + Send + Sync>> {
+        Ok(self.group.barrier(WRITE_TIMEOUT).await?)
+    }
+
     /// Any answer but that of our own copy may be false.
     pub(super) async fn write(&self, command: &Command) -> Result<Answer, Box<dyn Error + Send + Sync>> {
         let answer = if self.network.is_member() {

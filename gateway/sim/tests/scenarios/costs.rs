@@ -19,8 +19,8 @@ fn a_lone_record_costs_no_more_than_this() {
                 sim.sleep(LENGTH / 6);
             }
         });
-        let sender = Work { blocks: 0.0, signatures: 0.0, messages: 0.0, syncs: 0.0, wake_ups: 0.0 };
-        let reader = Work { blocks: 0.0, signatures: 0.0, messages: 0.0, syncs: 0.0, wake_ups: 0.0 };
+        let sender = Work { blocks: 3.0, signatures: 7.0, messages: 13.0, syncs: 24.0, wake_ups: 220.0 };
+        let reader = Work { blocks: 3.0, signatures: 5.0, messages: 10.0, syncs: 24.0, wake_ups: 140.0 };
         assert_within(work, idle, 5, [sender, reader]);
     });
 }
@@ -39,8 +39,8 @@ fn a_record_in_a_steady_flow_costs_no_more_than_this() {
         let count = || producers.iter().map(|producer| producer.take_times().len()).sum();
         count();
         let work = during(sim, |_| {});
-        let sender = Work { blocks: 0.0, signatures: 0.0, messages: 0.0, syncs: 0.0, wake_ups: 0.0 };
-        let reader = Work { blocks: 0.0, signatures: 0.0, messages: 0.0, syncs: 0.0, wake_ups: 0.0 };
+        let sender = Work { blocks: 1.3, signatures: 2.5, messages: 5.0, syncs: 3.8, wake_ups: 42.0 };
+        let reader = Work { blocks: 1.3, signatures: 1.5, messages: 1.8, syncs: 2.4, wake_ups: 38.0 };
         assert_within(work, idle, count(), [sender, reader]);
     });
 }

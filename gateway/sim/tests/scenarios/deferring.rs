@@ -76,12 +76,16 @@ fn a_kill_at_both_ends_loses_no_deferred_evidence() {
 
 #[test]
 fn a_backup_has_the_deferred_evidence() {
-    has_evidence_after(|sim| {
+    scenario(|sim| {
+        sim.two_companies();
+        let flows = defer_a_delivery(sim, &[]);
         sim.back_up("acme");
+        flows.into_iter().for_each(|flow| flow.end(sim));
         sim.kill("globex");
         sim.lose_disk("acme");
-        sim.start(&["globex"]);
-        sim.restore("acme");
+        sim.try_restore("acme", "--without globex").result().expect("a restore");
+        sim.spawn("acme");
+        DELIVERED.iter().for_each(|line| _ = sim.shows("acme", RECEIPT, line));
     });
 }
 

@@ -6,8 +6,8 @@ use waybill_sim::{Sending, Sim, scenario};
 const ORGANISATIONS: [&str; 2] = ["acme", "globex"];
 const FAULTY: [&str; 2] = ["acme-2", "globex-2"];
 const SHORT: Duration = Duration::from_secs(10);
-/// By then a fault is a lasting one, and leaders have moved.
-const REACTION: Duration = Duration::from_secs(25);
+/// By then a fault is a lasting one, and the primary and then the leader have moved.
+const REACTION: Duration = Duration::from_secs(40);
 /// What chance and the simulator's steps can add to a p99.
 const TIE: (f64, Duration) = (1.1, Duration::from_millis(30));
 

@@ -234,6 +234,27 @@ fn receipts_stay_countersigned_when_the_ledger_is_cut() {
 }
 
 #[test]
+fn a_successor_exports_the_receipts_behind_its_backups_cut() {
+    scenario(|sim| {
+        sim.configure("acme", "ledger.retention", "10s");
+        sim.configure("acme", "log.retention.check.interval.ms", "1000");
+        sim.two_companies();
+        sim.share("acme", "orders", &SHORT_LIVED, &["globex"]);
+        for (offset, records) in (0..).zip(["a=1", "b=2"]) {
+            sim.send("acme", "orders", records);
+            sim.has_signed("acme", "orders", offset, "received globex");
+        }
+        sim.counts("acme", "waybill_ledger_cut_blocks_total");
+        sim.sleep(Duration::from_secs(15));
+        sim.back_up("acme");
+        sim.restore("acme");
+        sim.receipt_says("acme", "orders", 1, "by globex");
+        sim.send("acme", "orders", "c=3");
+        sim.receipt_says("acme", "orders", 2_000_000_002, "by globex");
+    });
+}
+
+#[test]
 fn a_search_of_a_deleted_topic_is_incomplete_after_a_restore() {
     scenario(|sim| {
         sim.two_companies();
