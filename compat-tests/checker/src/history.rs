@@ -165,6 +165,8 @@ pub struct Confirmations {
     pub signed: BTreeSet<(String, String)>,
     /// The answers that are missing.
     pub owed: Vec<Finding>,
+    /// Whether owners have `evidence.retention`, and so need not list the erasures of deleted batches.
+    pub may_forget: bool,
 }
 
 impl Confirmations {
@@ -176,7 +178,7 @@ impl Confirmations {
             let offset = write.offset.expect("erased by its offset");
             let erasure = listed.iter().find(|it| it["partition"] == write.partition && it["first"] == offset);
             let answers = erasure.and_then(|erasure| erasure["copies"].as_array()).filter(|all| !all.is_empty());
-            if answers.is_none() {
+            if answers.is_none() && !(self.may_forget && log.topic.deletion != Deletion::Never) {
                 owed.entry("the list of erasures").or_default().push(offset);
             }
             for answer in answers.into_iter().flatten() {

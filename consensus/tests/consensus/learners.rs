@@ -148,7 +148,7 @@ async fn only_a_ledger_that_makes_progress_is_reported_as_active() {
     let learner = world.node(5);
     let replica = eventually("the learner's ledger", || learner.replica(ORDERS)).await;
     let mut movements = Movements::new(learner);
-    assert_eq!(Vec::from_iter(movements.take([]).into_keys()), [LedgerId::SYSTEM, ORDERS]);
+    assert_eq!(Vec::from_iter(movements.take([]).into_keys()), [ORDERS, LedgerId::SYSTEM]);
     for _ in 0..2 {
         eventually("idle ledgers are not reported", || movements.take([]).is_empty().then_some(())).await;
         in_time("a batch", replica.submit(LedgerEntry::Send(batch())).unwrap()).await.unwrap();

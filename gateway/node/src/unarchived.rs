@@ -11,6 +11,7 @@
 //! Payloads wait only for an archive that takes content. A partner's count towards its budget meanwhile.
 
 use std::time::Duration;
+use waybill_connector::BatchCopy;
 use waybill_consensus::node::Node;
 use waybill_ledger::organisation::Command;
 use waybill_ledger::organisation::sinks::{Archived, Mark, SinkId};
@@ -23,6 +24,13 @@ const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(60);
 /// How far all archives that take content have come in a ledger. `None` if there is none to wait for.
 pub(crate) fn content_mark(node: &Node, ledger: LedgerId) -> Option<Mark> {
     mark(node, ledger, |archived| archived.has_content)
+}
+
+/// Whether a batch is before its log's start, and an archive has yet to take its content. One that was on its way is still signed for, so
+/// it must be stored too.
+pub(crate) fn awaits_deleted(node: &Node, copy: BatchCopy) -> bool {
+    node.replica(copy.ledger).is_some_and(|replica| copy.last < replica.reader.log_start_offset())
+        && content_mark(node, copy.ledger).is_some_and(|mark| mark.deleted_before <= copy.first)
 }
 
 /// Up to which time, in milliseconds since 1970, the archives let a ledger be cut.

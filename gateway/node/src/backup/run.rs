@@ -7,8 +7,8 @@ use super::catch_up::RestoreCatchUp;
 use super::format::{BackupRequest, Batches, Frame, Index, IndexError, Lacking, Piece, Signed, State};
 use super::partition::{Copier, Point};
 use super::selection::Selection;
-use crate::participation;
 use crate::received::Origin;
+use crate::{hurrying, participation};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use waybill_connector::Connector;
 use waybill_connector::backup::RootLock;
-use waybill_consensus::node::Superseded;
+use waybill_consensus::node::{Awaited, Superseded};
 use waybill_consensus::node::{Node, ShownBy};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_identity::Identity;
@@ -263,6 +263,7 @@ impl Run {
             if ledger == LedgerId::SYSTEM { !node.is_hidden() } else { system.topic(ledger.topic).is_some() }
         };
         replicas.retain(|replica| is_kept(replica.ledger));
+        hurrying::before_reading(&node, None, Awaited::Countersignature).await;
         self.await_signatures(&replicas).await;
         let points = join_all(replicas.iter().map(|replica| Point::now(&node, replica))).await;
         let state = self.state(organisation).await?;

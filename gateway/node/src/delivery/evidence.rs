@@ -6,6 +6,7 @@ use crate::backup::RestoreCatchUp;
 use crate::budgets;
 use crate::ledgers::{submit_when_ready, when_ready};
 use crate::siblings::{self, CopyRule};
+use crate::unarchived;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use tracing::Span;
@@ -188,6 +189,9 @@ impl NodeLedgers for EvidenceLedgers {
                 Fate::Erased
             }
             Fate::Kept if self.is_deleted(copy.ledger) => Fate::Deleted,
+            Fate::Deleted if unarchived::awaits_deleted(&self.0, copy) && !self.0.has_dropped(copy.ledger.topic) => {
+                Fate::Kept
+            }
             Fate::Kept if self.0.has_dropped(copy.ledger.topic) => Fate::Declined,
             fate => fate,
         }

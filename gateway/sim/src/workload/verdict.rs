@@ -26,7 +26,9 @@ pub async fn judge(workload: Arc<Workload>, machines: Vec<&'static Machine>, sto
         stuck.map(|flow| Kind::Stuck.at(format!("{} takes no changes", flow.topic.name))).collect();
     let kept: Vec<_> = flows.iter().filter(|flow| !flow.log.lock().is_deleted).cloned().collect();
     // Before the consumers, whose reads could make up for what a node has not done by itself.
-    let Confirmations { signed, owed } = confirmations(&kept).await;
+    // Plans with receipt archives have `evidence.retention`.
+    let may_forget = !workload.archives.lock().is_empty();
+    let Confirmations { signed, owed, .. } = confirmations(&kept, may_forget).await;
     findings.extend(owed);
     findings.extend(search_disks(&flows, &machines, &signed).await);
     let mut storing = machines.clone();
@@ -55,10 +57,10 @@ pub async fn judge(workload: Arc<Workload>, machines: Vec<&'static Machine>, sto
 }
 
 /// Waits until no organisation owes an answer to an erasure.
-async fn confirmations(flows: &[Arc<Flow>]) -> Confirmations {
+async fn confirmations(flows: &[Arc<Flow>], may_forget: bool) -> Confirmations {
     let deadline = Instant::now() + LIMIT;
     loop {
-        let mut confirmations = Confirmations::default();
+        let mut confirmations = Confirmations { may_forget, ..Confirmations::default() };
         for flow in flows {
             let listed = http::get(flow.owners[0], format!("/v1/erasures/{}?format=json", flow.topic.name)).await;
             confirmations.add(&flow.log.lock(), &listed.map(|(_, json)| json).unwrap_or_default());

@@ -115,6 +115,25 @@ fn an_erasure_is_not_deferred() {
 }
 
 #[test]
+fn a_batch_that_is_deleted_just_after_it_was_read_reaches_the_receipt_archive() {
+    scenario(|sim| {
+        sim.configure("globex", "receipt.archive.path", "../globex.share/receipts");
+        sim.configure("globex", "receipt.archive.content", "true");
+        sim.configure("globex", "receipt.archive.interval.ms", "2000");
+        sim.two_companies();
+        let _flows = defer_a_delivery(sim, &[]);
+        for offset in 3..13 {
+            sim.send("acme", "orders", "d=short-lived");
+            assert!(sim.try_fetch("globex", "orders", offset).is_ok_and(|bytes| bytes > 0));
+            sim.delete_records("acme", "orders", offset + 1);
+            sim.sleep(Duration::from_millis(6_030));
+        }
+        let alerts = sim.alerts("globex");
+        assert!(alerts.is_empty(), "{alerts:?}");
+    });
+}
+
+#[test]
 fn any_of_three_nodes_exports_the_deferred_evidence() {
     scenario(|sim| {
         sim.core(&["acme", "globex"]);
