@@ -408,9 +408,10 @@ impl Delivery {
     async fn keep(self: Arc<Self>, batch: BatchRef, pulled: Pulled, flight: FlightGuard, cause: Cause) {
         counter!("waybill_connector_pulled_payloads_total").increment(1);
         let may_wait = cause == Cause::Asked && batch.size_bytes <= SMALL_BATCH_BYTES;
-        if let Some(due) = may_wait.then(|| self.ledgers.defer(batch.ledger, batch.first)).flatten() {
-            let _ = timeout_at(waybill_tasks::next_tick(STORE_EVERY), due).await;
-        }
+        let awaited = match may_wait.then(|| self.ledgers.defer(batch.ledger, batch.first)).flatten() {
+            Some(due) => timeout_at(waybill_tasks::next_tick(STORE_EVERY), due).await.ok(),
+            None => None,
+        };
         // Otherwise a sender could get our earlier copy removed without a check, by delivering it again.
         if !batch.former.is_empty() && self.storage.has(&batch.sender, pulled.payload.commitment()).await != Ok(false) {
             return self.storage.refund(&batch);
@@ -438,6 +439,9 @@ impl Delivery {
                 tracing::error!(parent: &self.ledgers.span_of(batch.ledger), %error, ledger = %batch.ledger, offset = batch.first,
                     "failed to store a payload in the inbox");
             }
+        }
+        if let Some(awaited) = awaited {
+            self.evidence.note(Event::Awaited(batch.ledger, Arc::new(awaited.into()))).await;
         }
         drop(pulled.hold);
     }

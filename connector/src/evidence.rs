@@ -10,6 +10,7 @@ use crate::store::{Notes, Record, Store};
 use deferred::{Deferred, Due};
 use futures_util::future::join_all;
 use metrics::counter;
+use parking_lot::Mutex;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,7 +84,7 @@ pub(crate) fn join(receiver: &OrgId, receipts: &[Receipt], ledgers: &dyn NodeLed
 }
 
 /// Something that happened to a payload.
-#[derive(Clone, Debug)]
+#[derive(Clone, derive_more::Debug)]
 pub(crate) enum Event {
     /// A batch of another organisation is verified and durable here.
     Received(Receipt),
@@ -91,6 +92,8 @@ pub(crate) enum Event {
     Retrieved { first: Offset, last: Offset, request: Arc<SignedPullRequest> },
     /// An organisation was refused one of our batches.
     Refused { ledger: LedgerId, to: OrgId, offset: Offset, reason: RefuseReason },
+    /// Somebody may wait for the events before this one, until it is dropped.
+    Awaited(LedgerId, #[debug(skip)] Arc<Mutex<Box<dyn Send>>>),
 }
 
 /// The sending end of the event queue.
@@ -153,11 +156,7 @@ impl Reporter {
         let mut refusals = RecentRefusals::default();
         let mut deferred = Deferred::open(self.served.clone());
         loop {
-            let (mut gathered, due) = self.gather(events, &mut deferred, closing.as_mut()).await;
-            if gathered.is_empty() && due.is_empty() {
-                return;
-            }
-            gathered = gathered.into_iter().filter_map(|event| deferred.offer(event, &*self.ledgers)).collect();
+            let Some((mut gathered, due)) = self.gather(events, &mut deferred, closing.as_mut()).await else { return };
             gathered.splice(0..0, due.iter().flat_map(|(ledger, _)| deferred.take(*ledger)).collect::<Vec<_>>());
             let mut entries = self.keep_requests(&gathered).await;
             entries.extend(join(&self.receiver, &new_receipts(&gathered, &mut acknowledged), &*self.ledgers));
@@ -166,35 +165,42 @@ impl Reporter {
                 counter!("waybill_connector_evidence_total").increment(entries.len() as u64);
                 self.ledgers.report(entries).await;
             }
-            deferred.note();
+            drop(due);
+            deferred.note().await;
         }
     }
 
-    /// Waits for an event and lingers briefly for more, or waits until deferred ones are due. An empty result means that the queue
-    /// is closed.
+    /// Waits for an event and lingers briefly for more, or waits until deferred ones are due. Returns the events that are not
+    /// deferred, or `None` if the queue is closed.
     async fn gather(
         &self,
         events: &mut mpsc::Receiver<Event>,
         deferred: &mut Deferred,
         mut closing: Pin<&mut impl Future<Output = ()>>,
-    ) -> (Vec<Event>, Vec<Due>) {
-        let mut gathered = Vec::new();
+    ) -> Option<(Vec<Event>, Vec<Due>)> {
+        let (mut arrived, mut gathered, mut due) = (Vec::new(), Vec::new(), Vec::<Due>::new());
         let mut until = None;
-        while gathered.len() < self.batch_limit {
+        while gathered.len() < self.batch_limit && due.is_empty() {
             let room = self.batch_limit - gathered.len();
             tokio::select! {
-                received = events.recv_many(&mut gathered, room) => {
-                    if received == 0 {
-                        break;
-                    }
-                    until.get_or_insert_with(|| Instant::now() + self.linger);
+                            received = events.recv_many(&mut arrived, room) => {
+                                if received == 0 {
+                                    return until.map(|_| (gathered, due));
+                                }
+                                until.get_or_insert_with(|| Instant::now() + self.linger);
+                            }
+                            now_due = deferred.next_due() => due = now_due,
+                            () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => break,
+                            () = &mut closing, if !events.is_closed() => events.close(),
+            }
+            for event in arrived.drain(..) {
+                match event {
+                    Event::Awaited(ledger, kept) => due.push((ledger, Box::new(kept))),
+                    event => gathered.extend(deferred.offer(event, &*self.ledgers)),
                 }
-                due = deferred.next_due() => return (gathered, due),
-                () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => break,
-                () = &mut closing, if !events.is_closed() => events.close(),
             }
         }
-        (gathered, Vec::new())
+        Some((gathered, due))
     }
 
     /// Makes signed requests durable before referring to them: a `Retrieve` whose request is lost would prove nothing.

@@ -5,7 +5,7 @@
 use super::Event;
 use crate::model::NodeLedgers;
 use crate::request::SignedPullRequest;
-use crate::store::Notes;
+use crate::store::{Notes, StoreError};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -49,7 +49,7 @@ impl Deferred {
         let (ledger, offset) = match &event {
             Event::Received(receipt) => (receipt.ledger, receipt.batch.first),
             Event::Retrieved { first, request, .. } => (request.request.ledger, *first),
-            Event::Refused { .. } => return Some(event),
+            Event::Refused { .. } | Event::Awaited(..) => return Some(event),
         };
         let has_room = self.events.get(&ledger).is_none_or(|events| events.len() < EVENTS_PER_LEDGER_MAX);
         let Some(wait) = ledgers.defer(ledger, offset).filter(|_| has_room) else { return Some(event) };
@@ -81,19 +81,25 @@ impl Deferred {
         events
     }
 
-    /// Brings the notes up to date.
-    pub fn note(&mut self) {
+    /// Brings the notes up to date, so that they survive the end of the process.
+    pub async fn note(&mut self) {
+        if !self.unnoted.is_empty()
+            && let Err(error) = self.write_notes().await
+        {
+            tracing::warn!(%error, "cannot note what was served, so a crash may lose its evidence");
+        }
+    }
+
+    async fn write_notes(&mut self) -> Result<(), StoreError> {
         for ledger in std::mem::take(&mut self.unnoted) {
             let served = self.events.get(&ledger).into_iter().flatten().filter_map(|event| match event {
                 Event::Retrieved { first, last, request } => Some(((*first, *last), request.as_ref().clone())),
                 _ => None,
             });
             let served: Served = served.collect();
-            let noted = if served.is_empty() { self.notes.remove(ledger) } else { self.notes.write(ledger, &served) };
-            if let Err(error) = noted {
-                tracing::warn!(%ledger, %error, "cannot note what was served, so a crash may lose its evidence");
-            }
+            if served.is_empty() { self.notes.remove(ledger) } else { self.notes.write(ledger, &served) }?;
         }
+        self.notes.flush().await
     }
 }
 

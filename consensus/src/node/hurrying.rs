@@ -17,7 +17,7 @@ use waybill_types::{Codec, Height, LedgerId, NodeId};
 /// How long a called node waits for its evidence to be ordered.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
 const LEDGERS_PER_CALL_MAX: usize = 4096;
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// What a hurry waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +48,9 @@ impl Node {
             heights.sort_unstable();
             for (ledger, height) in BTreeMap::from_iter(heights) {
                 while !self.has_done_upkeep(ledger, height, awaited) {
+                    if awaited == Awaited::Countersignature {
+                        self.0.oversight.hurry();
+                    }
                     sleep(LOOK_EVERY).await;
                 }
             }

@@ -8,7 +8,7 @@ use waybill_types::access::AlterAccess;
 use waybill_types::entry::SystemChange;
 use waybill_types::{LedgerId, OrgId, TopicId};
 
-/// How long a reader of evidence waits. A round of countersignatures alone takes up to a second.
+/// How long a reader of evidence waits. A countersignature that another node asks for takes up to a second.
 const READER_WAITS: Duration = Duration::from_secs(4);
 /// How long a slow partner can delay a revocation, a deletion or this node's stop.
 const CHANGE_WAITS: Duration = Duration::from_secs(1);
@@ -27,9 +27,9 @@ pub async fn before_stop(node: &Node) {
     node.hurry(all(node), Awaited::OwnEvidence, Instant::now() + CHANGE_WAITS).await;
 }
 
-/// Has all parties put their evidence on ledgers that some of them are about to leave.
+/// Has all parties put their evidence on ledgers that some of them are about to leave, and countersign it.
 pub(crate) async fn before_leaving(node: &Node, ledgers: Vec<LedgerId>) {
-    node.hurry(ledgers, Awaited::Evidence, Instant::now() + CHANGE_WAITS).await;
+    node.hurry(ledgers, Awaited::Countersignature, Instant::now() + CHANGE_WAITS).await;
 }
 
 /// The same for the ledgers that a change of ours makes somebody leave.

@@ -17,7 +17,10 @@ pub fn write_table(rows: Rows<'_>, out: &mut dyn Write) -> Result<u64, io::Error
         write_row(&row, out)?;
     }
     if is_cut {
-        writeln!(out, "the ledger is cut at this node (ledger.retention): deleted batches may be missing")?;
+        writeln!(
+            out,
+            "the ledger is cut at this node (ledger.retention or evidence.retention): deleted batches may be missing"
+        )?;
     } else if count == 0 {
         writeln!(out, "nothing was sent")?;
     }

@@ -36,7 +36,7 @@ pub enum ExportError {
     Empty(String),
     /// The ledger is cut here, and this offset's evidence was not kept.
     #[error(
-        "offset {0} lies before the cut of this node's ledger: ask a node of its sender or of a receiver, or look in a receipt archive"
+        "offset {0} lies before the cut of this node's ledger (ledger.retention or evidence.retention): ask a node of its sender or of a receiver that keeps more, or look in a receipt archive"
     )]
     CutOff(Offset),
     /// The batch is not certified yet. Retry in a moment.

@@ -199,14 +199,17 @@ impl Lines<'_> {
         if self.topic.created_ms >= month.end || !was_used(Direction::Sent) || !was_used(Direction::Received) {
             return Ok(gaps);
         }
-        if let Some(forgotten) = global.forgotten(ledger)?.filter(|forgotten| forgotten.time_ms >= month.start) {
+        let forgotten = global.forgotten(ledger)?.filter(|forgotten| forgotten.time_ms >= month.start);
+        if let Some(forgotten) = forgotten {
             gaps.push(format!(
                 "removed by evidence.retention: the batches before offset {}, which were sent until {}",
                 forgotten.next_offset,
                 utc(forgotten.time_ms)
             ));
         }
-        if let Some(cut) = global.cut_of(ledger)?.filter(|cut| cut.tip.time_ms >= month.start) {
+        if let Some(cut) = global.cut_of(ledger)?.filter(|cut| cut.tip.time_ms >= month.start)
+            && forgotten.is_none_or(|forgotten| forgotten.next_offset < cut.tip.next_offset)
+        {
             gaps.push(format!(
                 "cut off: before offset {}, this node has only the batches that {} sent or pulled while the node followed the topic",
                 cut.tip.next_offset, self.query.org

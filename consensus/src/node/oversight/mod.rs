@@ -35,6 +35,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use waybill_identity::Identity;
 use waybill_ledger::epochs::Terms;
 use waybill_ledger::findings::Findings;
@@ -65,6 +66,8 @@ pub(super) struct Oversight {
     context: Context,
     witness: Arc<Witness>,
     forks: Arc<Forks>,
+    /// Starts a round of countersigning before its time.
+    hurried: Arc<Notify>,
 }
 
 impl Oversight {
@@ -75,11 +78,17 @@ impl Oversight {
         forks.register(services);
         witness.register(services);
         tasks.restarting("forks", forks.clone(), Forks::drive);
-        tasks.restarting("countersigning", context.clone(), offering::drive);
+        let hurried = Arc::new(Notify::new());
+        tasks.restarting("countersigning", (context.clone(), hurried.clone()), offering::drive);
         orphans::register(&context, services);
         tasks.restarting("orphans", context.clone(), orphans::drive);
         tasks.restarting("unordered", context.clone(), unordered::drive);
-        Oversight { context, witness, forks }
+        Oversight { context, witness, forks, hurried }
+    }
+
+    /// Has the ledgers that this node leads countersigned now.
+    pub fn hurry(&self) {
+        self.hurried.notify_one();
     }
 
     /// See [`Node::countersigned_by`](super::Node::countersigned_by).

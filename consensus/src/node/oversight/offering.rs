@@ -12,6 +12,8 @@ use crate::peers::Service;
 use crate::replica::ReplicaHandle;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::Notify;
 use waybill_ledger::partition::Reader;
 use waybill_ledger::roster::Roster;
 use waybill_ledger::state_machine::Topic;
@@ -57,15 +59,18 @@ struct Offering {
     responding: BTreeSet<NodeId>,
 }
 
-pub(super) async fn drive(context: Context) {
+pub(super) async fn drive((context, hurried): (Context, Arc<Notify>)) {
     let (movements, (ledgers, unsettled, responding)) =
         (Movements::of(&context.replicas).of_upkeep(), Default::default());
     let mut offering = Offering { context, ledgers, movements, unsettled, responding };
     for round in 1.. {
-        waybill_tasks::tick(ROUND).await;
+        let is_timed = tokio::select! {
+            () = waybill_tasks::tick(ROUND) => true,
+            () = hurried.notified() => false,
+        };
         let turns = offering.turns(round);
         if !turns.is_empty() {
-            offering.collect(&turns).await;
+            offering.collect(&turns, is_timed).await;
             offering.hand_out(&turns).await;
         }
     }
@@ -139,8 +144,8 @@ impl Offering {
         self.ledgers.keys().copied().filter(is_concerned).collect()
     }
 
-    /// Asks the witnesses.
-    async fn collect(&mut self, turns: &BTreeMap<LedgerId, Turn>) {
+    /// Asks the witnesses. Only timed rounds count towards [`ROUNDS_BEHIND_MAX`].
+    async fn collect(&mut self, turns: &BTreeMap<LedgerId, Turn>, is_timed: bool) {
         let mut wanted = Vec::new();
         for (ledger, Turn { replica, certificate, witnesses, .. }) in turns {
             for witness in witnesses {
@@ -177,7 +182,8 @@ impl Offering {
         }
         for (ledger, turn) in turns {
             let state = self.ledgers.entry(*ledger).or_default();
-            state.rounds_behind = if ahead.contains_key(ledger) { state.rounds_behind + 1 } else { 0 };
+            state.rounds_behind =
+                if ahead.contains_key(ledger) { state.rounds_behind + u32::from(is_timed) } else { 0 };
             if let Some(height) = ahead.get(ledger).filter(|_| state.rounds_behind >= ROUNDS_BEHIND_MAX) {
                 turn.replica.inbox.forked(format!(
                     "a witness has countersigned block {height}, which this node has lost, perhaps with a restored backup: \

@@ -1,4 +1,6 @@
 //! What a record costs its sender and its reader, beyond what they do while idle. The bounds leave room for other seeds.
+//!
+//! Syncs include two for each flush of a connector's notes, which sled does without.
 
 use std::time::Duration;
 use waybill_sim::{Sim, Work, scenario};
@@ -39,7 +41,7 @@ fn a_record_in_a_steady_flow_costs_no_more_than_this() {
         let count = || producers.iter().map(|producer| producer.take_times().len()).sum();
         count();
         let work = during(sim, |_| {});
-        let sender = Work { blocks: 1.3, signatures: 2.5, messages: 5.0, syncs: 3.8, wake_ups: 42.0 };
+        let sender = Work { blocks: 1.3, signatures: 2.5, messages: 5.0, syncs: 4.5, wake_ups: 42.0 };
         let reader = Work { blocks: 1.3, signatures: 1.5, messages: 1.8, syncs: 2.4, wake_ups: 38.0 };
         assert_within(work, idle, count(), [sender, reader]);
     });

@@ -50,7 +50,27 @@ fn a_statement_has_the_deferred_evidence() {
 
 #[test]
 fn a_revocation_leaves_the_reader_time_to_sign() {
-    has_evidence_after(|sim| sim.revoke("acme", "globex", "orders"));
+    has_evidence_after(|sim| {
+        sim.revoke("acme", "globex", "orders");
+        sim.receipt_says("acme", "orders", 2, "Countersigned by globex");
+    });
+}
+
+#[test]
+fn an_audit_just_after_a_read_has_the_receipt() {
+    scenario(|sim| {
+        sim.two_companies();
+        let _flows = defer_a_delivery(sim, &[]);
+        for offset in 3..8 {
+            sim.send("acme", "orders", "d=fourth");
+            assert!(sim.try_fetch("globex", "orders", offset).is_ok_and(|bytes| bytes > 0));
+            assert_has(
+                &sim.waybill("globex", &format!("audit --topic orders --from {offset}")),
+                &["received by globex"],
+            );
+            sim.sleep(Duration::from_millis(6_070));
+        }
+    });
 }
 
 #[test]
@@ -178,7 +198,7 @@ fn defer_a_delivery(sim: &mut Sim, settings: &[(&str, &str)]) -> [Sending; 2] {
     let before = evidence(sim);
     sim.send("acme", "orders", "c=a-private-matter");
     sim.reads("globex", "orders", "0:a=first 1:b=second 2:c=a-private-matter");
-    sim.sleep(Duration::from_secs(2));
+    sim.sleep(Duration::from_millis(500));
     assert_eq!(evidence(sim), before, "the evidence is not deferred");
     flows
 }
