@@ -1,8 +1,8 @@
 //! Evidence about payloads for the ledger: who was served (`Retrieve`), what was received (`Receive`) and who was
 //! refused (`Refuse`).
 //!
-//! Events are collected briefly, or until their ledger's evidence is due. They are merged into ranges and reported in batches. If a ledger records only the digest of a
-//! signed pull request, the request is made durable here before its `Retrieve` is reported.
+//! Events are collected briefly, or until their ledger's evidence is due. They are merged into ranges and reported in batches. If a
+//! ledger records only the digest of a signed pull request, the request is made durable here before its `Retrieve` is reported.
 
 use crate::model::{BatchRef, NodeLedgers};
 use crate::request::SignedPullRequest;
@@ -183,15 +183,15 @@ impl Reporter {
         while gathered.len() < self.batch_limit && due.is_empty() {
             let room = self.batch_limit - gathered.len();
             tokio::select! {
-                            received = events.recv_many(&mut arrived, room) => {
-                                if received == 0 {
-                                    return until.map(|_| (gathered, due));
-                                }
-                                until.get_or_insert_with(|| Instant::now() + self.linger);
-                            }
-                            now_due = deferred.next_due() => due = now_due,
-                            () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => break,
-                            () = &mut closing, if !events.is_closed() => events.close(),
+                received = events.recv_many(&mut arrived, room) => {
+                    if received == 0 {
+                        return until.map(|_| (gathered, due));
+                    }
+                    until.get_or_insert_with(|| Instant::now() + self.linger);
+                }
+                now_due = deferred.next_due() => due = now_due,
+                () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => break,
+                () = &mut closing, if !events.is_closed() => events.close(),
             }
             for event in arrived.drain(..) {
                 match event {

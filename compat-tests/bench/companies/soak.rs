@@ -12,7 +12,8 @@ use crate::load::{Pace, Target, produce_paced};
 use crate::timing::Timing;
 
 const STEPS: usize = 12;
-const PACE: Pace = Pace { per_second: 2_000, unbatched: true };
+/// A cut executes its blocks again, and falls behind where the load leaves no processor time.
+const PACE: Pace = Pace { per_second: 500, unbatched: true };
 const SETTINGS: [&str; 2] = ["evidence.retention", "ledger.retention"];
 
 /// Prints the archives' sizes after each step. Fails if they still grow with `evidence.retention`.

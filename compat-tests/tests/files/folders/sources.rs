@@ -57,7 +57,8 @@ fn a_sealed_file_is_served_from_its_original_only_while_that_is_unchanged() {
     for node in ["acme", "globex"] {
         story.misses_no_payload(node);
         let mut grep = Command::new("grep");
-        grep.args(["-rlE", "merger|draft"]).args([organisations.data(node), organisations.log(node)]);
+        // The journal has "raft" after bytes of any value, so "draft" alone would be found now and then.
+        grep.args(["-rlE", "merger|(first|final) draft"]).args([organisations.data(node), organisations.log(node)]);
         assert_eq!(command::run(&mut grep, b"", LIMIT).text(), "");
     }
 }
