@@ -118,9 +118,10 @@ impl Controller {
             tokio::select! {
                 Ok(()) = system.changed() => {
                     let before = known_system.replace(global.system());
-                    for ledger in global.deleted_ledgers(before.as_deref()) {
-                        heights.remove(&ledger);
-                        self.reconcile(ledger);
+                    let deleted = global.deleted_ledgers(before.as_deref());
+                    deleted.iter().for_each(|ledger| _ = heights.remove(ledger));
+                    if !deleted.is_empty() {
+                        self.tasks.restarting_job(reconcile::TASK, (self.clone(), deleted), Self::reconcile_deleted);
                     }
                 }
                 _ = looks.tick() => {
@@ -134,6 +135,17 @@ impl Controller {
                     }
                 }
             }
+        }
+    }
+
+    /// A start finds all partitions that were ever deleted, and most of them need no worker any more.
+    async fn reconcile_deleted((this, deleted): (Self, Vec<LedgerId>)) {
+        let Some(reconciler) = &this.reconciler else { return };
+        for ledger in deleted {
+            if !reconciler.is_done_with(ledger).await {
+                this.reconcile(ledger);
+            }
+            tokio::task::coop::consume_budget().await;
         }
     }
 

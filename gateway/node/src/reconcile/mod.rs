@@ -314,6 +314,11 @@ impl Reconciler {
         }
     }
 
+    /// Whether a deleted partition has no worker, and has left nothing for one.
+    pub(crate) async fn is_done_with(&self, deleted: LedgerId) -> bool {
+        self.partition(deleted).is_none() && self.work(&Partition::new(deleted)).is_all_removed().await.unwrap_or(false)
+    }
+
     fn partition(&self, ledger: LedgerId) -> Option<Arc<Partition>> {
         self.partitions.lock().get(&ledger).cloned()
     }

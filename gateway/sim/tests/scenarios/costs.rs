@@ -47,6 +47,28 @@ fn a_record_in_a_steady_flow_costs_no_more_than_this() {
     });
 }
 
+#[test]
+fn a_deleted_topic_costs_a_start_nothing_once_its_payloads_are_removed() {
+    scenario(|sim| {
+        sim.two_companies();
+        sim.create_with_partitions("acme", "orders", 5 * PARTITIONS, &[]);
+        sim.grant("acme", "globex", "orders");
+        sim.send("acme", "orders", "a=1");
+        sim.reads("globex", "orders", "0:a=1");
+        sim.delete_topic("acme", "orders");
+        sim.kill_and_restart(&NODES);
+        NODES.iter().for_each(|name| sim.counts(name, "waybill_connector_removed_payloads_total"));
+        let idle = during(sim, |_| {});
+
+        sim.stop_all();
+        sim.start(&NODES);
+        for (started, idle) in during(sim, |_| {}).iter().zip(idle) {
+            // A partition's worker would wake each second.
+            assert!(started.wake_ups < idle.wake_ups + 2_000.0, "{started:?} against {idle:?}");
+        }
+    });
+}
+
 /// Returns what the nodes do while idle.
 fn make_network(sim: &mut Sim) -> [Work; 2] {
     sim.two_companies();
