@@ -344,11 +344,22 @@ fn after_a_backup(sim: &mut Sim, name: &str, lose_node: impl FnOnce(&mut Sim)) {
     let waits_at_once =
         |flow: &Flow| flow.owner() == name && flow.topic.is_private() || flow.topic.writer == Writer::Once;
     let _private = sim.pause_erasures(waits_at_once);
-    sim.eventually("a complete backup", |sim| sim.try_waybill(name, &format!("backup {name}.backup")).result());
-    sim.sleep(Duration::from_secs(6));
-    let _shared = sim.pause_erasures(|flow| flow.owner() == name && !waits_at_once(flow));
-    sim.sleep(Duration::from_secs(5));
-    lose_node(sim);
+    loop {
+        let published = keys_published(sim);
+        sim.eventually("a complete backup", |sim| sim.try_waybill(name, &format!("backup {name}.backup")).result());
+        sim.sleep(Duration::from_secs(6));
+        let _shared = sim.pause_erasures(|flow| flow.owner() == name && !waits_at_once(flow));
+        sim.sleep(Duration::from_secs(5));
+        // Hidden members cannot bring that change of the system ledger back either, so it needs another backup.
+        if keys_published(sim) == published {
+            return lose_node(sim);
+        }
+    }
+}
+
+/// How often nodes have submitted their keys for sealed topics, which each does when it first needs one.
+fn keys_published(sim: &mut Sim) -> usize {
+    sim.machines().into_iter().map(|name| sim.log(name).matches("publishing this node's key").count()).sum()
 }
 
 fn wait_until_all_are_ready(sim: &mut Sim) {

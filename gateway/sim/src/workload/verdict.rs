@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use waybill_checker::history::{Confirmations, Finding, Kind, Outcome, Seen, marker};
 use waybill_checker::receipts;
+use waybill_checker::topics::Deletion;
 
 /// How long the network may take for each promise.
 const LIMIT: Duration = Duration::from_secs(180);
@@ -45,7 +46,7 @@ pub async fn judge(workload: Arc<Workload>, machines: Vec<&'static Machine>, sto
     }
     if findings.is_empty() {
         findings.extend(search_disks(&flows, &machines, &signed).await);
-        findings.extend(compare_ledgers(&kept).await);
+        findings.extend(compare_ledgers(&kept, may_forget).await);
         findings.extend(unproved(&kept).await);
         findings.extend(unarchived(&workload, &kept).await);
     }
@@ -189,7 +190,7 @@ async fn consume(flow: Arc<Flow>, machine: &'static Machine) -> Vec<Finding> {
 }
 
 /// Waits until all parties' audits agree on what was sent and who received it.
-async fn compare_ledgers(flows: &[Arc<Flow>]) -> Vec<Finding> {
+async fn compare_ledgers(flows: &[Arc<Flow>], may_forget: bool) -> Vec<Finding> {
     let (mut findings, deadline) = (Vec::new(), Instant::now() + LIMIT);
     for flow in flows.iter().filter(|flow| !flow.topic.is_private()) {
         loop {
@@ -197,7 +198,13 @@ async fn compare_ledgers(flows: &[Arc<Flow>]) -> Vec<Finding> {
             for machine in flow.owners.iter().chain(&flow.readers) {
                 audits.push(http::get(machine, format!("/v1/audit/{}?format=json", flow.name_at(machine))).await);
             }
-            if audits.iter().all(|audit| matches!(audit, Some((200, _))) && *audit == audits[0]) {
+            let texts: Vec<_> = audits.iter().flatten().filter(|it| it.0 == 200).map(|(_, text)| text).collect();
+            // A node cuts only where it has a certificate, so each may have removed the evidence of other deleted batches.
+            let may_begin_later = may_forget && flow.topic.deletion != Deletion::Never;
+            let agree = |left: &String, right: &String| {
+                left == right || may_begin_later && (left.ends_with(right) || right.ends_with(left))
+            };
+            if texts.len() == audits.len() && texts.iter().all(|left| texts.iter().all(|right| agree(left, right))) {
                 break;
             }
             if Instant::now() >= deadline {
