@@ -176,20 +176,24 @@ impl Work<'_> {
             erased.truncate(2 * ERASURES_MAX);
             *self.partition.erased.lock() = erased;
         }
-        // Every node destroys its own copies, but only one submits the answer.
-        if self.node.looks_after(self.ledger) {
-            for erasure in self.erased_everywhere(state.at(Stage::CarriedOut)).await {
-                let destroy = Destroy { first: erasure.first, last: erasure.last, kept: self.all.keeps_erased.clone() };
-                let outcome = match order(replica, LedgerEntry::Destroy(destroy)).await {
-                    Ok(outcome) => outcome,
-                    Err(error) => {
-                        tracing::debug!(ledger = %self.ledger, erasure.first, %error, "an erasure is not answered yet");
-                        break;
-                    }
-                };
-                tracing::debug!(ledger = %self.ledger, erasure.first, ?outcome, "answered an erasure");
-                state.stages.insert(erasure, Stage::Answered);
-            }
+        // Every node destroys its own copies, but only one submits the answer. The others cannot see it once they have removed the
+        // batch's evidence, so they then answer too.
+        let mut unanswered = state.at(Stage::CarriedOut);
+        if !self.node.looks_after(self.ledger) {
+            let forgotten_before = self.node.global().forgotten(self.ledger)?.map_or(0, |it| it.next_offset);
+            unanswered.retain(|erasure| erasure.first < forgotten_before);
+        }
+        for erasure in self.erased_everywhere(unanswered).await {
+            let destroy = Destroy { first: erasure.first, last: erasure.last, kept: self.all.keeps_erased.clone() };
+            let outcome = match order(replica, LedgerEntry::Destroy(destroy)).await {
+                Ok(outcome) => outcome,
+                Err(error) => {
+                    tracing::debug!(ledger = %self.ledger, erasure.first, %error, "an erasure is not answered yet");
+                    break;
+                }
+            };
+            tracing::debug!(ledger = %self.ledger, erasure.first, ?outcome, "answered an erasure");
+            state.stages.insert(erasure, Stage::Answered);
         }
         self.note_wait(source, state);
         Ok(state.stages.values().all(|stage| *stage >= Stage::Answered))
