@@ -159,7 +159,8 @@ impl Reporter {
             let Some((mut gathered, due)) = self.gather(events, &mut deferred, closing.as_mut()).await else { return };
             gathered.splice(0..0, due.iter().flat_map(|(ledger, _)| deferred.take(*ledger)).collect::<Vec<_>>());
             let mut entries = self.keep_requests(&gathered).await;
-            entries.extend(join(&self.receiver, &new_receipts(&gathered, &mut acknowledged), &*self.ledgers));
+            let receipts = new_receipts(&gathered, &mut acknowledged, &*self.ledgers);
+            entries.extend(join(&self.receiver, &receipts, &*self.ledgers));
             entries.extend(gathered.into_iter().filter_map(|event| refused(event, &mut refusals)));
             if !entries.is_empty() {
                 counter!("waybill_connector_evidence_total").increment(entries.len() as u64);
@@ -228,11 +229,13 @@ impl Reporter {
 }
 
 /// The receipts among these events that were not reported before, in the order of their ledgers and offsets.
-fn new_receipts(events: &[Event], acknowledged: &mut Acknowledged) -> Vec<Receipt> {
+fn new_receipts(events: &[Event], acknowledged: &mut Acknowledged, ledgers: &dyn NodeLedgers) -> Vec<Receipt> {
     let receipt = |event: &Event| if let Event::Received(receipt) = event { Some(receipt.clone()) } else { None };
     let mut receipts: Vec<_> = events.iter().filter_map(receipt).collect();
     receipts.sort_by_key(|receipt| (receipt.ledger, receipt.batch.first));
-    receipts.retain(|Receipt { ledger, batch, .. }| acknowledged.insert(*ledger, batch.first, batch.last));
+    receipts.retain(|Receipt { ledger, batch, .. }| {
+        acknowledged.insert(*ledger, ledgers.config_version(*ledger), batch.first, batch.last)
+    });
     receipts
 }
 

@@ -1,5 +1,8 @@
 //! Offsets acknowledged since this process started, so that a batch that is both prefetched and requested is
 //! acknowledged only once.
+//!
+//! A ledger takes no `Receive` from an organisation that has just lost its access. So this is forgotten when the ledger's
+//! configuration changes, and such a batch is acknowledged again once access is back.
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;
@@ -11,19 +14,22 @@ const RANGES_PER_LEDGER_MAX: usize = 1024;
 /// Ledgers remembered. Forgetting one costs at most a duplicate `Receive`, which is harmless.
 const LEDGERS_MAX: usize = 16_384;
 
-/// Sets of offsets, by ledger, as ranges.
+/// Sets of offsets, by ledger, as ranges. Each has the version of the configuration under which it was acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct Acknowledged {
-    ledgers: HashMap<LedgerId, BTreeMap<Offset, Offset>>,
+    ledgers: HashMap<LedgerId, (u32, BTreeMap<Offset, Offset>)>,
 }
 
 impl Acknowledged {
-    /// Records a batch. Returns false if it was already recorded.
-    pub fn insert(&mut self, ledger: LedgerId, first: Offset, last: Offset) -> bool {
+    /// Records a batch. Returns false if it was already recorded under this configuration.
+    pub fn insert(&mut self, ledger: LedgerId, config_version: u32, first: Offset, last: Offset) -> bool {
         if self.ledgers.len() >= LEDGERS_MAX && !self.ledgers.contains_key(&ledger) {
             self.ledgers.clear();
         }
-        let ranges = self.ledgers.entry(ledger).or_default();
+        let (version, ranges) = self.ledgers.entry(ledger).or_default();
+        if std::mem::replace(version, config_version) != config_version {
+            ranges.clear();
+        }
         let before = ranges.range(..=first).next_back().map(|(first, last)| (*first, *last));
         let (mut start, mut end) = (first, last);
         if let Some((range_start, range_end)) = before {
@@ -56,23 +62,33 @@ mod tests {
     #[test]
     fn a_batch_is_news_once_and_neighbours_become_one_range() {
         let mut acknowledged = Acknowledged::default();
-        assert!(acknowledged.insert(LEDGER, 0, 4));
-        assert!(acknowledged.insert(LEDGER, 10, 14));
-        assert!(acknowledged.insert(LEDGER, 5, 9));
-        assert!(acknowledged.insert(OTHER, 5, 9));
+        assert!(acknowledged.insert(LEDGER, 1, 0, 4));
+        assert!(acknowledged.insert(LEDGER, 1, 10, 14));
+        assert!(acknowledged.insert(LEDGER, 1, 5, 9));
+        assert!(acknowledged.insert(OTHER, 1, 5, 9));
         for (first, last) in [(0, 4), (5, 9), (10, 14)] {
-            assert!(!acknowledged.insert(LEDGER, first, last), "{first}..={last}");
+            assert!(!acknowledged.insert(LEDGER, 1, first, last), "{first}..={last}");
         }
-        assert_eq!(acknowledged.ledgers[&LEDGER], BTreeMap::from([(0, 14)]));
+        assert_eq!(acknowledged.ledgers[&LEDGER].1, BTreeMap::from([(0, 14)]));
+    }
+
+    #[test]
+    fn a_batch_is_news_again_under_another_configuration() {
+        let mut acknowledged = Acknowledged::default();
+        assert!(acknowledged.insert(LEDGER, 1, 0, 4));
+        assert!(acknowledged.insert(OTHER, 1, 0, 4));
+        assert!(acknowledged.insert(LEDGER, 2, 0, 4));
+        assert!(!acknowledged.insert(LEDGER, 2, 0, 4));
+        assert!(!acknowledged.insert(OTHER, 1, 0, 4));
     }
 
     #[test]
     fn memory_is_bounded_however_scattered_the_offsets() {
         let mut acknowledged = Acknowledged::default();
         for number in 0..3000 {
-            assert!(acknowledged.insert(LEDGER, 2 * number, 2 * number));
+            assert!(acknowledged.insert(LEDGER, 1, 2 * number, 2 * number));
         }
-        assert_eq!(acknowledged.ledgers[&LEDGER].len(), RANGES_PER_LEDGER_MAX);
-        assert!(!acknowledged.insert(LEDGER, 5998, 5998));
+        assert_eq!(acknowledged.ledgers[&LEDGER].1.len(), RANGES_PER_LEDGER_MAX);
+        assert!(!acknowledged.insert(LEDGER, 1, 5998, 5998));
     }
 }

@@ -111,6 +111,11 @@ pub trait NodeLedgers: Send + Sync + 'static {
         (0, 0)
     }
 
+    /// The version of a ledger's configuration, which says who may read. Must not block.
+    fn config_version(&self, _ledger: LedgerId) -> u32 {
+        0
+    }
+
     /// Whether a ledger's topic is deleted.
     fn is_deleted(&self, _ledger: LedgerId) -> bool {
         false

@@ -118,6 +118,10 @@ impl NodeLedgers for EvidenceLedgers {
         self.0.replica(ledger).map_or((0, 0), |it| (it.reader.executed_height(), it.reader.log_end_offset()))
     }
 
+    fn config_version(&self, ledger: LedgerId) -> u32 {
+        self.0.replica(ledger).and_then(|replica| replica.reader.config()).map_or(0, |config| config.version)
+    }
+
     fn is_deleted(&self, ledger: LedgerId) -> bool {
         self.0.global().system().is_deleted(ledger.topic)
     }
