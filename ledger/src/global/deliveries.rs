@@ -320,7 +320,12 @@ impl GlobalLedger {
             let (first, last) = batch.offsets().into_inner();
             Some(ReceivedBatch { sender: batch.sender.clone(), first, last, commitment })
         };
-        Ok(batches.iter().map_while(received).collect())
+        // Read last, since they are written before the rows above are removed.
+        let mut all = self.forgotten_batches(ledger, &offsets, revision)?;
+        let forgotten_through = all.last().map(|last| last.last);
+        all.extend(batches.iter().filter(|batch| Some(batch.base_offset) > forgotten_through).map_while(received));
+        all.truncate(count);
+        Ok(all)
     }
 
     /// The leaf of the valid rewrite that gave a batch this payload.

@@ -1,6 +1,9 @@
 //! Removes the evidence that a [cut](super::cut) has [kept](super::sift) about our own batches, once that is old enough too.
 //!
 //! All evidence of a batch comes after it. So whatever precedes the oldest batch that stays is about earlier ones, and can go.
+//!
+//! A receiver signs one root for several batches, and a receipt for any of them takes the hashes of the others. So the commitments of
+//! the last removed batches stay.
 
 use super::deliveries::{Covered, SentRun};
 use super::keys::{Key, own_txns_prefix, tracks_prefix, txn_ends_prefix};
@@ -10,7 +13,10 @@ use crate::keys::trailing_number;
 use crate::partition::{Boundary, Excerpt};
 use crate::tiles::TILE_WIDTH;
 use crate::witness::Countersigned;
-use waybill_types::{Codec, LedgerId, Offset, codec_struct};
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use waybill_types::receive::{BatchesRoot, ReceivedBatch};
+use waybill_types::{Codec, Commitment, LedgerId, Offset, OrgId, codec_struct};
 
 const ROWS_AT_ONCE: usize = 1024;
 /// How far behind a file's first piece its later ones are looked for.
@@ -30,6 +36,16 @@ pub struct Forgotten {
 }
 codec_struct!(Forgotten { next_offset, time_ms, tree_size, is_done });
 
+/// What a [`BatchesRoot`] may have of a removed batch.
+struct Remnant {
+    sender: OrgId,
+    first: Offset,
+    last: Offset,
+    /// By revision.
+    payloads: Vec<Commitment>,
+}
+codec_struct!(Remnant { sender, first, last, payloads });
+
 impl GlobalLedger {
     /// `None` if this node has all the evidence that its cuts have kept.
     pub fn forgotten(&self, ledger: LedgerId) -> Result<Option<Forgotten>, StoreError> {
@@ -45,16 +61,50 @@ impl GlobalLedger {
         if next.is_done {
             return Ok(());
         }
-        let note = |forgotten: Forgotten| {
-            self.archive.write([(Key::Forgotten(ledger).encode(), Some(forgotten.to_bytes().into()))]);
-        };
-        note(next);
+        let note = |forgotten: Forgotten| (Key::Forgotten(ledger).encode(), Some(forgotten.to_bytes().into()));
+        let remnants = self.next_remnants(ledger, before.next_offset, next.next_offset)?;
+        self.archive.write([note(next), (Key::LastForgotten(ledger).encode(), Some(remnants.to_bytes().into()))]);
         // The batches go first, so that none is shown without its evidence.
         self.forget_batches(ledger, next.next_offset)?;
         self.forget_tracks(ledger, next.next_offset)?;
         self.forget_leaves(ledger, next.tree_size)?;
-        note(Forgotten { is_done: true, ..next });
+        self.archive.write([note(Forgotten { is_done: true, ..next })]);
         Ok(())
+    }
+
+    /// Those of the last removed batches that begin at these offsets, each with the payload that it had after `revision` rewrites.
+    pub(super) fn forgotten_batches(
+        &self,
+        ledger: LedgerId,
+        offsets: &RangeInclusive<Offset>,
+        revision: u32,
+    ) -> Result<Vec<ReceivedBatch>, StoreError> {
+        let received = |Remnant { sender, first, last, payloads }| {
+            Some(ReceivedBatch { sender, first, last, commitment: *payloads.get(revision as usize)? })
+        };
+        Ok(self.remnants(ledger)?.into_iter().filter(|it| offsets.contains(&it.first)).map_while(received).collect())
+    }
+
+    fn remnants(&self, ledger: LedgerId) -> Result<Vec<Remnant>, StoreError> {
+        Ok(Stage::new(&self.archive).get(&Key::LastForgotten(ledger))?.unwrap_or_default())
+    }
+
+    /// What stays once the batches from `first` up to `end` are removed too.
+    fn next_remnants(&self, ledger: LedgerId, first: Offset, end: Offset) -> Result<Vec<Remnant>, StoreError> {
+        let (mut walk, mut newest) = (self.walk(ledger, first), VecDeque::new());
+        while let Some(batch) = walk.next_batch()?.filter(|it| it.base_offset < end) {
+            if newest.len() == BatchesRoot::COUNT_MAX {
+                newest.pop_front();
+            }
+            newest.push_back(batch);
+        }
+        let mut remnants = self.remnants(ledger)?;
+        for batch in newest {
+            let payloads = self.payloads_of(ledger, std::slice::from_ref(&batch))?.into_iter().map(|it| it.1).collect();
+            let (first, last) = batch.offsets().into_inner();
+            remnants.push(Remnant { sender: batch.sender, first, last, payloads });
+        }
+        Ok(remnants.split_off(remnants.len().saturating_sub(BatchesRoot::COUNT_MAX)))
     }
 
     fn next_forgotten(

@@ -97,6 +97,8 @@ pub(super) enum Key<'a> {
     Heard(LedgerId),
     /// How much of what was kept before the cut is [removed](super::forget) too.
     Forgotten(LedgerId),
+    /// The last of the batches that were removed so. Rewritten when more are.
+    LastForgotten(LedgerId),
     /// A leaf of a hidden member's [extract](super::extract), with its proof.
     ExtractLeaf(u64),
     /// The core's word that this extract was complete, by a running number. The last may be rewritten.
@@ -128,6 +130,7 @@ impl Key<'_> {
             | Key::Heard(_)
             | Key::Forgotten(_)
             | Key::OwnTxn(..) => {}
+            Key::LastForgotten(_) => key.push(0),
             Key::Gap(_, leaf) | Key::Excerpt(_, leaf) | Key::TxnEnd(_, _, leaf) => leaf.encode(&mut key),
             Key::Block(_, number) | Key::Certificate(_, number) | Key::Countersigned(_, number) => {
                 number.encode(&mut key)
@@ -176,7 +179,7 @@ impl Key<'_> {
             Key::Succession(ledger, _) => of(SUCCESSION, ledger),
             Key::Rewritten(ledger, offset, _) => keys::rewritten_batch(*ledger, *offset),
             Key::Heard(ledger) => of(HEARD, ledger),
-            Key::Forgotten(ledger) => of(FORGOTTEN, ledger),
+            Key::Forgotten(ledger) | Key::LastForgotten(ledger) => of(FORGOTTEN, ledger),
             Key::ExtractLeaf(_) => of(EXTRACT_LEAF, &LedgerId::SYSTEM),
             Key::Attestation(_) => of(ATTESTATION, &LedgerId::SYSTEM),
             Key::Cut(ledger) => of(CUT, ledger),

@@ -30,6 +30,25 @@ fn the_evidence_of_deleted_batches_goes_where_that_is_configured_and_the_rest_ve
 }
 
 #[test]
+fn a_batch_keeps_its_receipt_if_it_was_signed_for_together_with_removed_ones() {
+    scenario(|sim| {
+        configure(sim, "acme");
+        sim.two_companies();
+        sim.share("acme", "orders", &[("file.delete.delay.ms", "0")], &["globex"]);
+        sim.stop("globex");
+        ["a=1", "b=2", "c=3", "d=4"].iter().for_each(|records| sim.send("acme", "orders", records));
+        sim.start(&["globex"]);
+        sim.has_signed("acme", "orders", 3, "received globex");
+        for kept in [2, 3] {
+            sim.delete_records("acme", "orders", kept);
+            forgets(sim, "acme", kept - 1);
+            sim.receipt_says("acme", "orders", kept, "by globex");
+            sim.has_signed("acme", "orders", kept, "received globex");
+        }
+    });
+}
+
+#[test]
 fn it_waits_for_the_receipt_archive() {
     scenario(|sim| {
         configure(sim, "globex");
