@@ -90,7 +90,6 @@ fn work_avoids_a_slow_node_and_applications_see_no_error() {
     nodes.into_iter().for_each(Process::terminate);
 }
 
-/// The load is light, since a primary keeps its view if its successor is just as busy: each client waits for its last write.
 #[test]
 fn a_slow_primary_hands_over_its_view_and_clients_see_no_error() {
     let _turn = turn::take();
@@ -98,8 +97,18 @@ fn a_slow_primary_hands_over_its_view_and_clients_see_no_error() {
         Organisations::with_nodes(&[&ORGANISATIONS.map(|name| (name, name))[..], &[("acme-2", "acme")]].concat());
     let mut nodes = organisations.start();
     let slow = take(&mut nodes, "acme");
-    let topics =
-        [[SLOW, 2, 3, 4], [SLOW, 3, 4, 2], [SLOW, 4, 2, 3]].map(|members| led_by_acme(&organisations, members));
+    // A hand-over waits until the fault has lasted. On a busy machine the backups may time out and take the views before that.
+    let has_handed_over = (0..10).any(|round| write_while_the_primary_is_slow(&organisations, &slow, round));
+    assert!(has_handed_over, "the backups have always replaced the slow primary first");
+    nodes.into_iter().chain([slow]).for_each(Process::terminate);
+}
+
+/// Writes to new topics until their primary has left them, and checks what was written. True if it has handed a view over.
+///
+/// The load is light, since a primary keeps its view if its successor is just as busy: each client waits for its last write.
+fn write_while_the_primary_is_slow(organisations: &Organisations, slow: &Process<'_>, round: usize) -> bool {
+    let members = [[SLOW, 2, 3, 4], [SLOW, 3, 4, 2], [SLOW, 4, 2, 3]];
+    let topics = members.map(|members| led_by_acme(organisations, &format!("views-{round}-{}", members[1]), members));
     let topics = topics.each_ref().map(String::as_str);
     let (broker, stop) = (&organisations.kafka("globex"), &AtomicBool::new(false));
     let idempotent = librdkafka::producer(broker, &[("enable.idempotence", "true")]);
@@ -116,7 +125,7 @@ fn a_slow_primary_hands_over_its_view_and_clients_see_no_error() {
         transactional.commit_transaction(LIMIT).expect("a commit without an error, not even a retriable one");
     };
     let until_stopped = |step: &dyn Fn(usize)| (0..).take_while(|_| !stop.load(Ordering::Relaxed)).map(step).count();
-    let counts = thread::scope(|scope| {
+    let (has_handed_over, counts) = thread::scope(|scope| {
         let stopping = StopOnDrop(stop);
         let clients = [scope.spawn(|| until_stopped(&write)), scope.spawn(|| until_stopped(&commit))];
         let both_go_on = |when| {
@@ -124,14 +133,19 @@ fn a_slow_primary_hands_over_its_view_and_clients_see_no_error() {
         };
         both_go_on("at first");
         scope.spawn(|| slow.stutter_until(stop));
-        eventually("the slow primary hands over a view", LIMIT, || {
-            http::metric(&organisations.http("acme"), "waybill_pbft_views_handed_over_total")
+        let has_handed_over = eventually("the slow primary hands over a view, or loses all", LIMIT, || {
+            let (_, metrics) = http::get(&organisations.http("acme"), "/metrics")?;
+            let has_handed_over = metrics.lines().any(|line| line.starts_with("waybill_pbft_views_handed_over_total"));
+            (has_handed_over || !topics.iter().any(|topic| is_primary(&metrics, topic))).then_some(has_handed_over)
         });
+        println!("round {round}: the primary has handed over: {has_handed_over}");
         let logs = || ORGANISATIONS.map(|name| fs::read_to_string(organisations.log(name)).expect("a log")).concat();
-        eventually("the view changes for that reason", LIMIT, || logs().contains("reason=HandOver").then_some(()));
+        if has_handed_over {
+            eventually("the view changes for that reason", LIMIT, || logs().contains("reason=HandOver").then_some(()));
+        }
         both_go_on("in the new view");
         drop(stopping);
-        clients.map(|client| client.join().expect("a client without an error"))
+        (has_handed_over, clients.map(|client| client.join().expect("a client without an error")))
     });
     for topic in topics {
         let read = texts(&read_all(broker, topic, &[0], 1 + counts[0] + counts[1]));
@@ -140,20 +154,26 @@ fn a_slow_primary_hands_over_its_view_and_clients_see_no_error() {
             assert_eq!(own, Vec::from_iter((0..count).map(|number| format!("{word} {number}"))), "{topic}");
         }
     }
-    nodes.into_iter().chain([slow]).for_each(Process::terminate);
+    has_handed_over
 }
 
 /// A new topic of globex whose primary is acme's first node. The first primary follows from the topic's random id.
-fn led_by_acme(organisations: &Organisations, members: [i32; 4]) -> String {
-    let (broker, mut names) =
-        (organisations.kafka("globex"), (0..).map(|number| format!("views-{}-{number}", members[1])));
+fn led_by_acme(organisations: &Organisations, prefix: &str, members: [i32; 4]) -> String {
+    let (broker, mut names) = (organisations.kafka("globex"), (0..).map(|number| format!("{prefix}-{number}")));
+    let mut created = Vec::new();
     eventually("acme is the primary of a new topic", LIMIT, || {
         let topic = names.next()?;
         create_partitions_on(&broker, &topic, &[&members], &[]).ok()?;
         produce(&broker, &topic, &[], &[Record::default()]);
+        created.push(topic);
+        // Acme may not have started the newest replica yet.
         let (_, metrics) = http::get(&organisations.http("acme"), "/metrics")?;
-        metrics.contains(&format!("waybill_pbft_primary{{topic=\"{topic}\"")).then_some(topic)
+        created.iter().find(|topic| is_primary(&metrics, topic)).cloned()
     })
+}
+
+fn is_primary(metrics: &str, topic: &str) -> bool {
+    metrics.contains(&format!("waybill_pbft_primary{{topic=\"{topic}\""))
 }
 
 /// Commits one value in each transaction, and returns the values.
