@@ -86,6 +86,11 @@ impl Label {
 impl Labelled {
     pub(crate) const BYTES: usize = Label::BYTES + 32;
 
+    /// The place in a listing just before all payloads of a ledger.
+    pub fn start_of(ledger: LedgerId) -> Self {
+        Label { ledger, origin: Origin::Ordered { first: 0, last: 0 } }.start()
+    }
+
     pub(crate) fn to_bytes(self) -> Vec<u8> {
         [&self.label.to_bytes()[..], &self.key.0.0].concat()
     }

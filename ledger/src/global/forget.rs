@@ -79,6 +79,9 @@ impl GlobalLedger {
         offsets: &RangeInclusive<Offset>,
         revision: u32,
     ) -> Result<Vec<ReceivedBatch>, StoreError> {
+        if self.forgotten(ledger)?.is_none_or(|forgotten| forgotten.next_offset <= *offsets.start()) {
+            return Ok(Vec::new());
+        }
         let received = |Remnant { sender, first, last, payloads }| {
             Some(ReceivedBatch { sender, first, last, commitment: *payloads.get(revision as usize)? })
         };

@@ -49,7 +49,7 @@ async fn lists_exactly<'a>(store: &dyn Store, records: impl IntoIterator<Item = 
     expected.sort();
     let mut listed: Vec<Labelled> = Vec::new();
     for ledger in (0..3).map(ledger) {
-        let mut next = Some(Label { ledger, origin: Origin::Ordered { first: 0, last: 0 } }.start());
+        let mut next = Some(Labelled::start_of(ledger));
         while let Some(after) = next {
             let page = store.list(after, 7).await.unwrap();
             assert!(page.len() <= 7 && page.iter().all(|listed| listed.label.ledger == ledger));

@@ -8,7 +8,7 @@ use super::removal::LISTED_AT_ONCE;
 use super::source::Source;
 use super::{StepError, Work};
 use std::sync::atomic::Ordering;
-use waybill_connector::store::{Disposal, Label, Origin};
+use waybill_connector::store::{Disposal, Labelled};
 use waybill_types::Offset;
 
 impl Work<'_> {
@@ -38,7 +38,7 @@ impl Work<'_> {
             }
         }
         // Our copy of the ledger may end before the last batches that were pulled.
-        let start = Label { ledger: self.ledger, origin: Origin::Ordered { first: 0, last: 0 } }.start();
+        let start = Labelled::start_of(self.ledger);
         while let listed @ [_, ..] = &self.connector.list_inbox(start, LISTED_AT_ONCE).await?[..]
             && self.node.has_dropped(self.ledger.topic)
         {

@@ -96,12 +96,10 @@ impl Work<'_> {
     /// Whether nothing is left of a deleted partition. With erasures that is unknown, since removed bytes can stay in a segment.
     pub(super) async fn is_all_removed(self) -> Result<bool, StepError> {
         let (global, ledger) = (self.node.global(), self.ledger);
-        let start = Label { ledger, origin: Origin::Ordered { first: 0, last: 0 } }.start();
         Ok(self.connector.progress().removed.read(ledger)?.unwrap_or(0) >= global.deleted_before(ledger)
-            && global.own_erasures().of(ledger).is_empty()
             && global.erasures(ledger, 0..=Offset::MAX - 1)?.is_empty()
             && self.connector.pending_rewrite(ledger)?.is_none()
-            && self.connector.list(start, 1).await?.is_empty())
+            && self.connector.list(Labelled::start_of(ledger), 1).await?.is_empty())
     }
 
     /// The offset before which no receipt archive needs the deleted payloads any more.
