@@ -6,6 +6,7 @@ use waybill_sim::{Sending, Sim, scenario};
 
 const RECEIPT: &str = "/v1/receipts/orders/0/2";
 const DELIVERED: [&str; 2] = ["\nretrieved ", "\nreceived globex\n"];
+const FIND: &str = "find orders --key wanted";
 
 #[test]
 fn deferred_evidence_comes_by_itself_within_half_a_minute() {
@@ -206,4 +207,38 @@ fn defer_a_delivery(sim: &mut Sim, settings: &[(&str, &str)]) -> [Sending; 2] {
 /// How many ledger entries all connectors have reported.
 fn evidence(sim: &mut Sim) -> f64 {
     sim.machines().iter().map(|name| sim.metric(name, "waybill_connector_evidence_total")).sum()
+}
+
+#[test]
+fn a_readers_search_is_complete_while_blocks_keep_arriving() {
+    scenario(|sim| {
+        share_a_wanted_record(sim);
+        sim.move_away("globex", Duration::from_millis(40));
+        let _flow = sim.keep_sending("acme", "orders", 0, Duration::from_millis(70));
+        for round in 0..60 {
+            sim.sleep(Duration::from_millis(round));
+            assert_has(&sim.waybill("globex", FIND), &["the-value"]);
+        }
+    });
+}
+
+#[test]
+fn a_search_gets_on_while_deferred_evidence_cannot_be_ordered() {
+    scenario(|sim| {
+        share_a_wanted_record(sim);
+        let flow = sim.keep_sending("acme", "orders", 0, Duration::from_millis(500));
+        sim.sleep(Duration::from_secs(10));
+        flow.end(sim);
+        sim.kill("acme");
+        let started = sim.now();
+        assert_has(&sim.try_waybill("globex", FIND).stdout, &["the-value"]);
+        assert!(sim.now() - started < Duration::from_secs(10));
+    });
+}
+
+fn share_a_wanted_record(sim: &mut Sim) {
+    sim.two_companies();
+    sim.share("acme", "orders", &[], &["globex"]);
+    sim.send("acme", "orders", "wanted=the-value");
+    sim.reads("globex", "orders", "0:wanted=the-value");
 }

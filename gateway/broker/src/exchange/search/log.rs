@@ -6,7 +6,8 @@ use crate::exchange::deliver::{may_fetch, servable, without_padding};
 use crate::exchange::disclose::{own_copies, readable};
 use std::ops::Range;
 use std::sync::Arc;
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
 use waybill_consensus::replica::ReplicaHandle;
 use waybill_ledger::partition::{BatchEntry, Withheld};
 use waybill_ledger::state_machine::{Topic, authorise_sender};
@@ -85,14 +86,18 @@ impl<'a> Log<'a> {
         executed.max(node.global().head(self.ledger).map_or(0, |tip| tip.next_offset))
     }
 
-    /// Whether this node knows that batches which concern us may follow that.
-    pub fn is_behind(&self) -> bool {
-        let is_catching_up = |replica: &ReplicaHandle| {
-            let progress = *replica.progress().borrow();
-            progress.behind || progress.halted || replica.reader.config().is_none()
+    /// Whether this node knows that batches which concern us may follow that, and does not catch up in time. A learner is behind
+    /// for a moment at each new block.
+    pub async fn stays_behind(&self, waited_for: Duration) -> bool {
+        let is_catching_up = match &self.replica {
+            Some(replica) => {
+                let mut progress = replica.progress();
+                let caught_up = timeout(waited_for, progress.wait_for(|it| !it.behind || it.halted));
+                !matches!(caught_up.await, Ok(Ok(it)) if !it.halted) || replica.reader.config().is_none()
+            }
+            None => self.is_granted,
         };
-        self.replica.as_ref().map_or(self.is_granted, is_catching_up)
-            || self.exchange.ledgers.consensus.lacks_stranded_blocks(self.ledger)
+        is_catching_up || self.exchange.ledgers.consensus.lacks_stranded_blocks(self.ledger)
     }
 
     /// Whether this node has none of the topic's ledgers. A backup leaves out those of a deleted topic, and a new node gets those of

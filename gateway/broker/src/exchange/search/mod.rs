@@ -38,6 +38,8 @@ use waybill_types::Offset;
 const STEP_TIME: Duration = Duration::from_secs(2);
 const STEP_BYTES: u64 = 64 << 20;
 const STEP_ROOM: Room = Room { matches: 1000, bytes: 4 << 20 };
+/// How long a search waits for a partition's newest blocks.
+const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 /// How long a step waits for batches that are read together.
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// How much is read together, unless one batch is larger.
@@ -136,6 +138,8 @@ impl Search {
             let change = Change::export("topic", "find", name).with("by", self.criteria.kinds().join(", "));
             let mut begun = session.begin(change.with("pull", self.pull_until_ms.is_some()));
             let matches_max = self.matches_max.unwrap_or(u64::MAX).clamp(1, STEP_ROOM.matches as u64);
+            // A batch counts as ours once our receipt is on the ledger. The step's time begins afterwards: this can take longer.
+            hurrying::before_reading(&exchange.ledgers.consensus, Some(topic.id), Awaited::OwnEvidence).await;
             let mut scan = Scan {
                 exchange,
                 topic,
@@ -161,16 +165,18 @@ impl Search {
 
 impl Scan<'_> {
     async fn run(&mut self) -> Result<(), SearchError> {
-        // A batch counts as ours once our receipt is on the ledger.
-        hurrying::before_reading(&self.exchange.ledgers.consensus, Some(self.topic.id), Awaited::OwnEvidence).await;
         while !self.progress.is_finished() {
             let log = Log::open(self.exchange, self.topic, self.progress.partition);
             let mut remaining = match self.progress.remaining.take() {
                 Some(remaining) if remaining.start < 0 => return Err(SearchError::Invalid("offsets begin at 0")),
                 Some(remaining) => remaining,
                 None => {
+                    // A node that is far behind waits once, not for each partition.
+                    let waited_for =
+                        if self.progress.has_omitted(Omission::Behind) { Duration::ZERO } else { CATCH_UP_TIME };
+                    let is_behind = log.stays_behind(waited_for).await;
                     let end = log.end();
-                    if log.is_behind() {
+                    if is_behind {
                         self.progress.omit(Omission::Behind, end..end);
                     } else if self.progress.partition == 0 && log.is_unknown() {
                         self.progress.omit(Omission::NoLedger, 0..0);
