@@ -17,6 +17,7 @@
 
 mod departure;
 mod partial;
+mod replays;
 mod roles;
 
 pub use departure::Departure;
@@ -318,9 +319,10 @@ impl Roster {
         self.founding
     }
 
-    /// Checks that a change is valid and fully signed in the current state.
+    /// Checks that a change is valid and fully signed in the current state. It may have been made under any rules.
     pub fn check(&self, change: &NetworkChange) -> Result<(), ChangeError> {
-        self.check_under(Rules::NEWEST, change)
+        self.check_content(Rules::NEWEST, change)?;
+        self.check_signatures(change)
     }
 
     /// Like [`check`](Self::check), in a network that follows these rules.
@@ -331,6 +333,11 @@ impl Roster {
                 "roles, and nodes without an address, need rules 0.3, and {rules} are in force: see `waybill network rules`"
             )));
         }
+        self.check_replay(rules, change)?;
+        self.check_signatures(change)
+    }
+
+    fn check_signatures(&self, change: &NetworkChange) -> Result<(), ChangeError> {
         let invalid = |reason: &str| Err(ChangeError::Invalid(reason.into()));
         // Verifying signatures is expensive, so bound their number first.
         if !change.consents.is_sorted_by(|left, right| left.0 < right.0) || change.consents.len() > self.parts.len() + 1

@@ -185,7 +185,9 @@ impl Restore {
         self.check_dismissal(&rejoin.agreement(), source, Some(successor.id))?;
         if !self.without.is_empty() && rejoin.must_found_anew(&successor) {
             // Those that are left out may know an earlier successor, and would refuse a change that does not follow its admission.
-            rejoin.append(source.noted_changes().iter().take_while(|change| !admits(change, &successor)));
+            let noted = source.noted_changes();
+            let admission = noted.iter().position(|change| admits(change, &successor));
+            rejoin.append(&noted[..admission.unwrap_or(noted.len())]);
         }
         if !has_run
             && !rejoin.is_alone()

@@ -3,7 +3,7 @@
 use super::Failure;
 use super::directory::Directory;
 use super::rejoin::client::RejoinClient;
-use super::rejoin::unrecorded::unrecorded;
+use super::rejoin::unrecorded::{following, unrecorded};
 use super::{Restore, Say};
 use crate::credentials::Root;
 use futures_util::future::join_all;
@@ -124,9 +124,9 @@ impl Running<'_> {
             return Err(NEEDS_OTHER_ROOTS.into());
         }
         // Our replica may have fetched more than the global ledger has yet. The state machine rejects what it has already.
-        let mut roster = self.node.global().system().roster().as_ref().clone();
-        let mut changes = unrecorded(agreement.changes(), &self.node.global().network_changes()?);
-        changes.retain(|change| roster.check(change).map(|()| roster.apply(change)).is_ok());
+        let system = self.node.global().system();
+        let lacking = unrecorded(agreement.changes(), &self.node.global().network_changes()?, system.rules());
+        let (changes, _) = following(system.roster(), lacking);
         Ok(self.node.found_anew(step, changes).await.err())
     }
 

@@ -194,7 +194,8 @@ impl Source {
                 let seeded = seeding.ledger(LedgerId::SYSTEM, genesis.system_cluster(), genesis.system_membership())?;
                 let (reader, hides_members) = (seeded.reader(), seeded.hides_members());
                 let size = reader.header(reader.executed_height())?.map_or(0, |last| last.tree_size);
-                let system = SystemCopy { replicas: reader.membership().as_ref().clone(), size, hides_members };
+                let rules = reader.rules().unwrap_or(genesis.rules);
+                let system = SystemCopy { replicas: reader.membership().as_ref().clone(), size, hides_members, rules };
                 Seed { system, rules: reader.rules(), shortened }
             }
         };

@@ -5,6 +5,7 @@
 
 use super::client::{Preferred, Target, get_json, get_text, post_json};
 use super::error::AskError;
+use super::network::rules_in_force;
 use super::node::organisation;
 use super::output::complain;
 use super::{CliError, NodeArguments, runtime};
@@ -164,7 +165,7 @@ pub(super) fn remove(RemoveArguments { org, number, force, check, signing }: Rem
         return Ok(());
     }
     desk.warn_of_unpulled(&part);
-    desk.propose(&signing, desk.roster().change_to(part), force)
+    desk.propose(&signing, desk.change_to(part)?, force)
 }
 
 /// Gives this node another address, or its first.
@@ -175,7 +176,7 @@ pub(super) fn address(AddressArguments { address, signing }: AddressArguments) -
         node.peer_address.clone_from(&address);
         node.connector_address = node.connector_address.as_ref().map(|_| address.clone());
     }
-    desk.propose(&signing, desk.roster().change_to(part), false)?;
+    desk.propose(&signing, desk.change_to(part)?, false)?;
     let listener =
         Listening { address: Some(address.clone()), ..Listening::default() }.peer_listener().unwrap_or_default();
     // The node reads its address from the genesis file at startup, and updates that file shortly after each change.
@@ -245,6 +246,10 @@ impl Desk {
             .part(org)
             .cloned()
             .ok_or_else(|| CliError::Usage(format!("there is no organisation {org} in the network")))
+    }
+
+    fn change_to(&self, part: OrganisationNodes) -> Result<NetworkChange, CliError> {
+        Ok(self.roster().change_under(self.runtime.block_on(rules_in_force(&self.address))?, part))
     }
 
     /// What would never arrive if an organisation left now, in words.

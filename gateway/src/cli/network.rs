@@ -1,6 +1,6 @@
 //! `waybill network`: how organisations make a network together, and how others join and leave it.
 
-use super::client::{Preferred, get, get_text, post, post_json};
+use super::client::{Preferred, Target, get, get_json, get_text, post, post_json};
 use super::error::AskError;
 use super::node::organisation;
 use super::{CliError, NodeArguments};
@@ -65,7 +65,7 @@ pub(super) fn join(genesis: &Path, part: &Path, role: Option<Role>) -> Result<()
             return Ok(roster.change_with_role(part, role));
         }
         if roster.part(&part.org.id).is_some() || part.nodes.iter().all(NodeEntry::is_reachable) {
-            return Ok(roster.change_to(part));
+            return Ok(roster.change_under(agreement.genesis.rules, part));
         }
         println!("{} has a node that others cannot dial, so it joins as a member", part.org.id);
         Ok(roster.change_with_role(part, Role::Member))
@@ -147,6 +147,7 @@ pub(super) fn sync(genesis: &Path, force: bool, node: &NodeArguments) -> Result<
         ))
     })?;
     if agreement.changes().len() > known.len() {
+        withdraw_replays(&agreement, known.len(), runtime.block_on(rules_in_force(&address))?, genesis)?;
         let path = if force { format!("{PATH}?force") } else { PATH.to_owned() };
         println!("{}", runtime.block_on(post(&address, &path, render_changes(agreement.changes())))?);
     }
@@ -157,6 +158,40 @@ pub(super) fn sync(genesis: &Path, force: bool, node: &NodeArguments) -> Result<
             change.part.org.id
         ))),
         None => Ok(()),
+    }
+}
+
+/// Fails if the network would refuse one of the changes after the `recorded` ones as a replay. That one and those after it are taken out
+/// of the file, or they could not be made again.
+fn withdraw_replays(agreement: &Agreement, recorded: usize, rules: Rules, genesis: &Path) -> Result<(), CliError> {
+    let (recorded, new) = agreement.changes().split_at(recorded);
+    let mut accepted = agreement.with_changes(recorded.to_vec())?;
+    for change in new {
+        if let Err(error) = accepted.roster().check_replay(rules, change) {
+            accepted.save(genesis)?;
+            return Err(CliError::Incomplete(format!(
+                "the change of {} is withdrawn, with any that follow it: {error}",
+                change.part.org.id
+            )));
+        }
+        accepted.propose(change.clone())?;
+    }
+    Ok(())
+}
+
+/// The rules that a node's network follows.
+pub(super) async fn rules_in_force(address: &Target) -> Result<Rules, CliError> {
+    #[derive(serde::Deserialize)]
+    struct Report {
+        in_force: String,
+    }
+    match get_json(address, &format!("{RULES}?format=json")).await {
+        Ok(Report { in_force }) => Ok(in_force
+            .parse()
+            .map_err(|error: String| AskError::InvalidResponse(address.to_string(), error.into()))?),
+        // Release 0.1 lacks the route.
+        Err(error) if error.has_status(StatusCode::NOT_FOUND) => Ok(Rules::FIRST),
+        Err(error) => Err(error),
     }
 }
 

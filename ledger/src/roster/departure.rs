@@ -7,7 +7,7 @@ use super::Roster;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use waybill_types::network::Role;
-use waybill_types::{NetworkChange, OrgId, OrganisationNodes, PublicKey};
+use waybill_types::{NetworkChange, OrgId, OrganisationNodes, PublicKey, Rules};
 
 /// An organisation's removal, and what its root has changed since.
 #[derive(Clone, Debug)]
@@ -100,7 +100,10 @@ impl Roster {
 
     /// A roster that is alone takes only new nodes of its one organisation.
     fn try_apply(&mut self, change: &NetworkChange) -> bool {
-        let is_valid = (!self.is_alone() || self.is_own(change)) && self.check(change).is_ok();
+        let is_valid = match self.is_alone() {
+            true => self.is_own(change) && self.check_under(Rules::NEWEST, change).is_ok(),
+            false => self.check(change).is_ok(),
+        };
         if is_valid {
             self.apply(change);
         }

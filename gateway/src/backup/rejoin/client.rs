@@ -17,7 +17,7 @@ use waybill_ledger::roster::{Roster, changes_shown_to};
 use waybill_tasks::BoxFuture;
 use waybill_transport::Route;
 use waybill_types::{
-    Certificate, Codec, LedgerId, Membership, NetworkChange, NodeEntry, NodeId, OrgId, OrganisationNodes, PublicKey,
+    Certificate, LedgerId, Membership, NetworkChange, NodeEntry, NodeId, OrgId, OrganisationNodes, PublicKey, Rules,
     Signature,
 };
 
@@ -50,6 +50,7 @@ pub struct SystemCopy {
     /// How many entries it has.
     pub size: u64,
     pub hides_members: bool,
+    pub rules: Rules,
 }
 
 impl SystemCopy {
@@ -60,6 +61,7 @@ impl SystemCopy {
             replicas: replicas.map_or_else(|| global.genesis().system_membership(), Arc::unwrap_or_clone),
             size: global.head(LedgerId::SYSTEM).map_or(0, |tip| tip.tree.size()),
             hides_members: global.system().hides_members(),
+            rules: global.system().rules(),
         }
     }
 }
@@ -86,7 +88,8 @@ pub fn with_successor(
                 format!("the network has or had a node {}: begin again in an empty directory", successor.id).into()
             );
         }
-        let mut change = roster.change_to(part);
+        // Backups and takeovers need these rules.
+        let mut change = roster.change_under(Rules::THIRD, part);
         root.consent(roster, &mut change);
         agreement.propose(change)?;
     }
@@ -128,26 +131,27 @@ impl RejoinClient {
     }
 
     fn learn_of_network(&self, changes: &[NetworkChange], has_gaps: bool) {
-        let (mut known, content) = (self.known(), |change: &NetworkChange| (change.revision, change.part.to_bytes()));
-        let (ours, mut next): (BTreeSet<_>, _) =
-            (known.agreement.changes().iter().map(content).collect(), known.agreement.clone());
-        let is_news = !changes.iter().all(|change| ours.contains(&content(change)));
-        if is_news && !has_gaps && next.catch_up(changes).is_ok() && next.proposed().is_none() {
+        let mut known = self.known();
+        let mut next = known.agreement.clone();
+        let news = unrecorded(changes, next.changes(), known.ours.rules);
+        let has_replays = news.len() < unrecorded(changes, next.changes(), Rules::FIRST).len();
+        let is_history = !has_gaps && !has_replays;
+        if !news.is_empty() && is_history && next.catch_up(changes).is_ok() && next.proposed().is_none() {
             known.agreement = next;
             return;
         }
         // A member that we do not know tells only of its own changes, which follow ours.
-        for change in changes.iter().filter(|change| !ours.contains(&content(change))) {
-            if known.agreement.roster().check(change).is_err() || known.agreement.propose(change.clone()).is_err() {
+        for change in news {
+            if known.agreement.roster().check(&change).is_err() || known.agreement.propose(change).is_err() {
                 break;
             }
         }
     }
 
     /// Takes in those of the changes that follow ours. Unlike [`learn`](Self::learn), it replaces none.
-    pub fn append<'a>(&self, changes: impl Iterator<Item = &'a NetworkChange>) {
-        let agreement = &mut self.known().agreement;
-        for change in unrecorded(&Vec::from_iter(changes.cloned()), agreement.changes()) {
+    pub fn append(&self, changes: &[NetworkChange]) {
+        let Known { agreement, ours, .. } = &mut *self.known();
+        for change in unrecorded(changes, agreement.changes(), ours.rules) {
             if agreement.roster().check(&change).is_ok() && agreement.propose(change).is_err() {
                 break;
             }

@@ -5,7 +5,7 @@
 
 use super::protocol::{self, NetworkView, Side, holder};
 use super::removal::Removal;
-use super::unrecorded::unrecorded;
+use super::unrecorded::{following, unrecorded};
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,6 @@ use waybill_broker::broker::Broker;
 use waybill_consensus::node::{ShownBy, Superseded};
 use waybill_identity::Identity;
 use waybill_ledger::findings::{Check, Finding, Subject};
-use waybill_ledger::roster::{ChangeError, Roster};
 use waybill_node::joining::{Invitations, Issued};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::registry;
@@ -27,8 +26,6 @@ use waybill_types::{LedgerId, NetworkChange, OrgId, Outcome, PublicKey, Rejectio
 /// How often a node calls the addresses of the system ledger's replicas while they have no quorum.
 pub(super) const SEEK_EVERY: Duration = Duration::from_secs(2);
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
-/// After this many invalid changes the rest of a list is ignored, since each may cost a signature check. Old ones cost none.
-const INVALID_MAX: usize = 16;
 /// Enough for the changes of one member.
 const STRANGER_BYTES_MAX: u32 = 256 << 10;
 /// How often a node that others do not link to asks whether it was dismissed, and how long it waits for the answers at its start.
@@ -180,17 +177,6 @@ impl RejoinServer {
     }
 }
 
-/// Those of the changes that follow this roster, and the roster after them.
-fn following(roster: &Roster, mut changes: Vec<NetworkChange>) -> (Vec<NetworkChange>, Roster) {
-    let (mut roster, mut invalid) = (roster.clone(), 0);
-    changes.retain(|change| {
-        let checked = (invalid < INVALID_MAX).then(|| roster.check(change).map(|()| roster.apply(change)));
-        invalid += usize::from(!matches!(checked, Some(Ok(()) | Err(ChangeError::Stale { .. }))));
-        checked == Some(Ok(()))
-    });
-    (changes, roster)
-}
-
 impl Side for RejoinServer {
     fn stranger_bytes_max(&self) -> u32 {
         if self.is_successor { STRANGER_BYTES_MAX } else { 0 }
@@ -232,9 +218,11 @@ impl Side for RejoinServer {
         Box::pin(async move {
             let node = &self.ledgers.consensus;
             let departure = self.removal.find(node, view.changes.clone()).await;
-            // Read first, so that it has no change which `unrecorded` lets through.
+            // The roster is read first, since it must not be newer than the recorded changes.
             let (ours, global) = (self.ledgers.system(), node.global().clone());
-            let heard = blocking(move || global.network_changes().map(|recorded| unrecorded(&view.changes, &recorded)));
+            let rules = ours.rules();
+            let heard =
+                blocking(move || global.network_changes().map(|recorded| unrecorded(&view.changes, &recorded, rules)));
             let heard = heard.await.map_err(|error| format!("the system ledger cannot be read: {error}"))?;
             let (mut changes, roster) = following(ours.roster(), heard);
             if let Some(statement) = &view.statement {

@@ -1,26 +1,49 @@
 //! Tells which of the network's changes a node lacks.
 //!
-//! Checking them against its roster does not tell that. An approved change that gave an organisation its second node is valid again
-//! once it has three, as its own change that dismisses the third.
+//! Checking them against its roster does not tell that: before rules 0.4, a change [can be valid twice](Roster::check_replay).
 
 use std::collections::BTreeMap;
-use waybill_types::{Digest, NetworkChange};
+use waybill_ledger::roster::{ChangeError, Roster};
+use waybill_types::{Digest, NetworkChange, Rules};
 
-/// Those of the changes that `recorded` lacks. Both lists have an organisation's changes from its first on. A change that was made
-/// twice and is recorded once is returned once.
-pub(in crate::backup) fn unrecorded(changes: &[NetworkChange], recorded: &[NetworkChange]) -> Vec<NetworkChange> {
+/// After this many invalid changes the rest of a list is ignored, since each may cost a signature check. Old ones cost none.
+const INVALID_MAX: usize = 16;
+
+/// Those of the changes that `recorded` lacks. Both lists have an organisation's changes from its first on.
+///
+/// `rules` are in force after the recorded ones. They decide whether a change that is listed once more may have been made again.
+pub(in crate::backup) fn unrecorded(
+    changes: &[NetworkChange],
+    recorded: &[NetworkChange],
+    rules: Rules,
+) -> Vec<NetworkChange> {
     // Without the signatures, of which two copies may have different ones.
-    let content = |change: &NetworkChange| change.signed(&Digest([0; 32])).0;
+    let content = |change: &NetworkChange| change.signed(&Digest::ZERO);
     let mut unmatched = BTreeMap::<_, usize>::new();
     recorded.iter().for_each(|change| *unmatched.entry(content(change)).or_default() += 1);
     let mut lacking = Vec::new();
     for change in changes {
         match unmatched.get_mut(&content(change)) {
             Some(count) if *count > 0 => *count -= 1,
-            _ => lacking.push(change.clone()),
+            Some(_) if rules.refuse_replays() => {}
+            _ => {
+                unmatched.insert(content(change), 0);
+                lacking.push(change.clone());
+            }
         }
     }
     lacking
+}
+
+/// Those of the changes that follow this roster, and the roster after them.
+pub(in crate::backup) fn following(roster: &Roster, mut changes: Vec<NetworkChange>) -> (Vec<NetworkChange>, Roster) {
+    let (mut roster, mut invalid) = (roster.clone(), 0);
+    changes.retain(|change| {
+        let checked = (invalid < INVALID_MAX).then(|| roster.check(change).map(|()| roster.apply(change)));
+        invalid += usize::from(!matches!(checked, Some(Ok(()) | Err(ChangeError::Stale { .. }))));
+        checked == Some(Ok(()))
+    });
+    (changes, roster)
 }
 
 #[cfg(test)]
@@ -42,8 +65,13 @@ mod tests {
     #[test]
     fn a_recorded_change_counts_again_only_if_it_was_made_again() {
         let recorded = changes(&[1, 2]);
-        assert_eq!(unrecorded(&changes(&[1]), &recorded), []);
-        assert_eq!(unrecorded(&changes(&[1, 2]), &recorded), []);
-        assert_eq!(unrecorded(&changes(&[1, 2, 1, 3]), &recorded), changes(&[1, 3]));
+        assert_eq!(unrecorded(&changes(&[1]), &recorded, Rules::THIRD), []);
+        assert_eq!(unrecorded(&changes(&[1, 2]), &recorded, Rules::THIRD), []);
+        assert_eq!(unrecorded(&changes(&[1, 2, 1, 3]), &recorded, Rules::THIRD), changes(&[1, 3]));
+    }
+
+    #[test]
+    fn under_rules_0_4_no_change_counts_twice() {
+        assert_eq!(unrecorded(&changes(&[1, 2, 1, 3, 4, 3]), &changes(&[1, 2]), Rules::NEWEST), changes(&[3, 4]));
     }
 }
