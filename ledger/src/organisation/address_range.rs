@@ -11,10 +11,13 @@ pub struct AddressRange {
 
 impl AddressRange {
     /// `None` unless the text is an address, a slash, and a number of bits that the address has.
+    ///
+    /// As in Kafka, an IPv4-mapped range such as `::ffff:10.0.0.0/104` is refused. Its clients count as IPv4, so it would match nobody.
     pub fn parse(text: &str) -> Option<Self> {
         let (address, bits) = text.split_once('/').filter(|(_, bits)| !bits.starts_with('+'))?;
         let (address, prefix_bits): (IpAddr, u32) = (address.parse().ok()?, bits.parse().ok()?);
-        (prefix_bits <= if address.is_ipv4() { 32 } else { 128 }).then_some(AddressRange { address, prefix_bits })
+        let bits_max = if address.is_ipv4() { 32 } else { 128 };
+        (prefix_bits <= bits_max && address == address.to_canonical()).then_some(AddressRange { address, prefix_bits })
     }
 
     /// As in Kafka, the first and the last address belong to a range, and none of the other version of IP does.
@@ -49,6 +52,13 @@ mod tests {
         ] {
             let contains = AddressRange::parse(range).unwrap().contains(address.parse().unwrap());
             assert_eq!(contains, expected, "{address} in {range}");
+        }
+    }
+
+    #[test]
+    fn an_ipv4_mapped_range_is_refused() {
+        for text in ["::ffff:10.0.0.0/104", "::ffff:a00:0/104", "::ffff:10.0.0.0/8"] {
+            assert_eq!(AddressRange::parse(text), None, "{text}");
         }
     }
 
