@@ -88,7 +88,12 @@ impl Revocations {
                 intermediates.push(authority);
             }
         }
-        Ok(Revocations { roots, anchors, intermediates, lists: read_lists(file)?, is_strict })
+        let mut lists = read_lists(file)?;
+        if !is_strict {
+            // Of two lists from the same second, OpenSSL takes the first in the file, and release 0.3 the last.
+            lists.reverse();
+        }
+        Ok(Revocations { roots, anchors, intermediates, lists, is_strict })
     }
 
     /// Checks a client's certificate, which came with these of its issuers.
@@ -183,7 +188,7 @@ impl Revocations {
         let is_current = |list: &List| !self.is_strict || list.validity_unix_s.contains(&now_s);
         let covering = self.lists.iter().filter(|list| list.covers(certificate));
         let with_signers = covering.filter_map(|list| Some((list, above.iter().position(|it| list.names_signer(it))?)));
-        // Reversed, so that the first in the file wins among equals.
+        // Reversed, so that the first wins among equals.
         let best = with_signers.rev().max_by_key(|(list, signer)| {
             (!list.has_unknown_critical_extension, is_current(list), *signer == 0, list.validity_unix_s.start)
         });

@@ -320,7 +320,7 @@ fn the_verdict_is_that_of_openssl() {
 
 #[test]
 fn gaps_are_announced_and_can_be_tolerated() {
-    let needed = "root old of-old root-old old-overdue old-overdue-revoking old-earlier old-delta";
+    let needed = "root old of-old of-one root-old old-overdue old-overdue-revoking old-earlier old-revoking old-delta";
     let pki = Pki::new(|name| needed.split(' ').any(|it| it == name));
     for (store, lists, tolerates_gaps, verdict, warning) in [
         ("root old", "root old old-overdue", false, ADMITTED, ""),
@@ -330,6 +330,7 @@ fn gaps_are_announced_and_can_be_tolerated() {
         ("root old", "old", true, ADMITTED, ""),
         ("root old", "old-overdue", true, ADMITTED, "past its next update: fetch"),
         ("root old", "old-earlier old-overdue-revoking", true, REVOKED, ""),
+        ("root old", "old old-revoking", true, REVOKED, ""),
         ("root old", "root-old old", true, "CN=Issuing is revoked", ""),
         ("root old", "root", true, "no list from CN=Issuing", ""),
     ] {
