@@ -129,12 +129,15 @@ impl Revocations {
         for authority in self.roots.iter().chain(&self.intermediates) {
             let name = shown(authority);
             let lists: Vec<_> = self.lists.iter().filter(|list| list.names_signer(authority)).collect();
+            let flaws: Option<Vec<Objection>> = lists.iter().map(|list| flaw(list, authority)).collect();
             let is_overdue = |list: &&List| {
                 lists.iter().all(|other| !other.is_edition_of(list) || other.validity_unix_s.end <= now.as_secs())
             };
             let effect = if self.is_strict { ", so its clients are refused" } else { "" };
             if lists.is_empty() && self.is_strict {
                 warnings.push(format!("ssl.crl.location has no list from {name}{effect}"));
+            } else if let Some([first, ..]) = flaws.as_deref() {
+                warnings.push(format!("{first}{effect}"));
             } else if lists.iter().any(is_overdue) {
                 warnings.push(format!(
                     "ssl.crl.location has a list from {name} that is past its next update{effect}: fetch a new one, and send SIGHUP"
@@ -193,15 +196,28 @@ impl Revocations {
             (!list.has_unknown_critical_extension, is_current(list), *signer == 0, list.validity_unix_s.start)
         });
         let (list, signer) = best.ok_or_else(|| Objection::NoList(shown(above[0])))?;
-        let objection = match above[signer] {
-            signer if !signer.may_sign_lists => Objection::MayNotSign,
-            signer if !list.is_signed_by(signer) => Objection::Signature,
-            _ if list.has_unknown_critical_extension => Objection::Unsupported,
-            _ if is_current(list) => return Ok(list.revoked.contains(&certificate.serial)),
-            _ if now_s < list.validity_unix_s.start => Objection::Early,
-            _ => Objection::Overdue,
-        };
-        Err(objection(shown(above[signer])))
+        let signer = above[signer];
+        match flaw(list, signer) {
+            Some(objection) => Err(objection),
+            None if is_current(list) => Ok(list.revoked.contains(&certificate.serial)),
+            None if now_s < list.validity_unix_s.start => Err(Objection::Early(shown(signer))),
+            None => Err(Objection::Overdue(shown(signer))),
+        }
+    }
+}
+
+/// Why a list cannot be used, whatever the time and the client.
+fn flaw(list: &List, signer: &Certificate) -> Option<Objection> {
+    if !signer.may_sign_lists {
+        Some(Objection::MayNotSign(shown(signer)))
+    } else if !list.is_signed_by(signer) {
+        Some(Objection::Signature(shown(signer)))
+    } else if list.has_unknown_critical_extension {
+        Some(Objection::Unsupported(shown(signer)))
+    } else if list.has_unsupported_scope() {
+        Some(Objection::NoList(shown(signer)))
+    } else {
+        None
     }
 }
 

@@ -197,6 +197,11 @@ impl List {
         self.issuer == signer.subject && self.signer.fits(signer)
     }
 
+    /// Whether it is of a kind that is ignored, such as an indirect list.
+    pub fn has_unsupported_scope(&self) -> bool {
+        self.scope.is_unsupported
+    }
+
     /// Whether one of the two replaces the other.
     pub fn is_edition_of(&self, other: &List) -> bool {
         (&self.issuer, &self.signer, &self.scope) == (&other.issuer, &other.signer, &other.scope)

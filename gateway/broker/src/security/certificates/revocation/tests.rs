@@ -346,6 +346,24 @@ fn gaps_are_announced_and_can_be_tolerated() {
 }
 
 #[test]
+fn an_authority_without_a_usable_list_gets_a_warning() {
+    let needed = "root old new leaver mute old-v1 old-critical old-indirect";
+    let pki = Pki::new(|name| needed.split(' ').any(|it| it == name));
+    for (store, lists, expected) in [
+        ("root old", "root old-critical", "critical extension"),
+        ("root old", "root old-indirect", "no list from CN=Issuing"),
+        ("root new", "root old-v1", "signed with another key"),
+        ("root mute", "root mute", "lacks cRLSign"),
+    ] {
+        for tolerates_gaps in [false, true] {
+            let warnings = pki.trust(store, lists, tolerates_gaps).unwrap().warnings.join("\n");
+            assert!(warnings.contains(expected), "{store} | {lists}: {warnings}");
+        }
+    }
+    assert!(pki.trust("root old", "root old-indirect old", false).unwrap().warnings.is_empty());
+}
+
+#[test]
 fn no_damaged_list_admits_a_revoked_client() {
     let pki = Pki::new(|name| ["root", "old", "of-old", "old-v1-revoking"].contains(&name));
     let [store, own] = ["old", "of-old"].map(|name| keystore::authorities(&pki.join("file", name, "crt")).unwrap());
