@@ -383,3 +383,22 @@ fn no_damaged_list_admits_a_revoked_client() {
         }
     }
 }
+
+#[test]
+fn no_damaged_certificate_causes_a_panic() {
+    let names = ["root", "old", "pinned", "of-one", "of-relative", "of-reasons"];
+    let pki = Pki::new(|name| names.contains(&name));
+    let is_read = |bytes: &[u8]| Certificate::parse(&CertificateDer::from(bytes)).is_ok();
+    for certificate in keystore::authorities(&pki.join("file", &names.join(" "), "crt")).unwrap() {
+        let bytes = certificate.to_vec();
+        assert!(is_read(&bytes));
+        for at in 0..bytes.len() {
+            assert!(!is_read(&bytes[..at]), "{at} bytes");
+            for bit in 0..8 {
+                let mut changed = bytes.clone();
+                changed[at] ^= 1u8 << bit;
+                is_read(&changed);
+            }
+        }
+    }
+}
