@@ -6,7 +6,7 @@
 //! # Invariants
 //! - No redirect is followed, since it would take a request's secrets to another host.
 //! - No error has a URL, which may contain a token, or a proxy's password.
-//! - A request for which the environment names an unusable proxy fails. It does not go round that proxy.
+//! - A request for which the environment names an unusable proxy fails. It does not bypass that proxy.
 
 mod proxies;
 #[cfg(test)]
