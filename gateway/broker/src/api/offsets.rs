@@ -370,15 +370,11 @@ fn positions(
         return wanted.into_iter().map(read).collect();
     }
     let committed = if is_share_group { Vec::new() } else { ledger.committed_all(group) };
-    let mut used = topics::used_names(session, groups, group);
+    let mut names_of = topics::listed_names(session, groups, group);
     let mut all = Vec::new();
     for of_topic in committed.chunk_by(|(one, ..), (next, ..)| one == next) {
         let id = of_topic[0].0;
-        // A placeholder's id leads to the topic that has taken its place, which has offsets of its own.
-        let listed = || session.visible_topic(id).filter(|it| it.topic.id == id).map(|it| vec![it]);
-        let as_used =
-            used.remove(&id).map(|names| names.iter().filter_map(|name| session.visible_name(name)).collect());
-        for named in as_used.or_else(listed).unwrap_or_default() {
+        for named in names_of(id) {
             let positions =
                 of_topic.iter().map(|(_, index, committed)| position(id, *index as i32, Some(committed.clone())));
             all.push(((TopicName(named.name.clone().into()), Uuid::from_bytes(named.id().0)), positions.collect()));

@@ -73,19 +73,26 @@ pub fn first_offset(ledgers: &Ledgers, noted: &GroupTopics, named: &NamedTopic, 
     (is_partners && named.has(index) && noted.early.contains_key(&named.name)).then(start)
 }
 
-/// The names that a group uses for visible topics: those of its members, or else that of its last commit. Tools match
-/// offsets with members by these.
-pub fn used_names(session: &Session, groups: &Coordinator, group: &str) -> BTreeMap<TopicId, Vec<String>> {
+/// Gives the names under which a group's offsets in a visible topic are listed: those of its members, or else that of its last
+/// commit, or else the topic's usual one. Tools match offsets with members by these. Each topic can be asked for once.
+pub fn listed_names<'a>(
+    session: &'a Session,
+    groups: &Coordinator,
+    group: &str,
+) -> impl FnMut(TopicId) -> Vec<Authorised<NamedTopic>> + use<'a> {
     let assigned = groups.saved_members(group).into_iter().flat_map(|member| member.assigned);
     let assigned: BTreeSet<_> = assigned.map(|(name, _)| name).collect();
     let mut used = BTreeMap::<_, Vec<_>>::new();
     for named in assigned.iter().filter_map(|name| session.visible_name(name)) {
-        used.entry(named.topic.id).or_default().push(named.name.clone());
+        used.entry(named.topic.id).or_default().push(named);
     }
     for (topic, name) in &groups.ledger().group_topics(group).committed_as {
-        if session.visible_name(name).is_some_and(|named| named.topic.id == *topic) {
-            used.entry(*topic).or_insert_with(|| vec![name.clone()]);
+        if let Some(named) = session.visible_name(name).filter(|named| named.topic.id == *topic) {
+            used.entry(*topic).or_insert_with(|| vec![named]);
         }
     }
-    used
+    // A placeholder's id leads to the topic that has taken its place, which has offsets of its own.
+    move |id| {
+        used.remove(&id).unwrap_or_else(|| Vec::from_iter(session.visible_topic(id).filter(|it| it.topic.id == id)))
+    }
 }

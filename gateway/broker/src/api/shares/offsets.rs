@@ -96,11 +96,9 @@ fn all_topics(
 ) -> Vec<(TopicName, Vec<i32>)> {
     let mut partitions = BTreeMap::<TopicId, Vec<i32>>::new();
     positions.keys().for_each(|ledger| partitions.entry(ledger.topic).or_default().push(ledger.partition as i32));
-    let mut used = topics::used_names(session, groups, group);
+    let mut names_of = topics::listed_names(session, groups, group);
     let topics = partitions.into_iter().flat_map(|(id, indexes)| {
-        let listed = || session.visible_topic(id).filter(|it| it.topic.id == id).map(|it| vec![it.name.clone()]);
-        let names = used.remove(&id).or_else(listed).unwrap_or_default();
-        names.into_iter().map(move |name| (TopicName(name.into()), indexes.clone()))
+        names_of(id).into_iter().map(move |named| (TopicName(named.name.clone().into()), indexes.clone()))
     });
     topics.collect()
 }
