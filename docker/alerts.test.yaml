@@ -227,6 +227,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'waybill_crl_renewal_timestamp_seconds{instance="acme", job="waybill"}'
+        values: 300x10
+      - series: 'waybill_crl_renewal_timestamp_seconds{instance="globex", job="waybill"}'
+        values: 0x10
+    alert_rule_test:
+      - {alertname: WaybillCrlExpires, eval_time: 4m, exp_alerts: []}
+      - alertname: WaybillCrlExpires
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {instance: acme, job: waybill}
+            exp_annotations: {summary: "A revocation list of acme is nearly or already overdue"}
+
+  - interval: 1m
+    input_series:
       - series: 'waybill_ready{instance="acme", job="waybill"}'
         values: 0 0 1 1 0x10
     alert_rule_test:

@@ -76,6 +76,10 @@ groups:
         expr: waybill_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         annotations:
           summary: "The certificate for {{ $labels.of }} of {{ $labels.instance }} expires soon"
+      - alert: WaybillCrlExpires
+        expr: (waybill_crl_renewal_timestamp_seconds > 0) < time()
+        annotations:
+          summary: "A revocation list of {{ $labels.instance }} is nearly or already overdue"
       - alert: WaybillNotReady
         expr: waybill_ready == 0
         for: 5m

@@ -70,6 +70,7 @@ impl Logins {
 
     /// Applies to open connections too.
     pub fn replace_trust(&self, trust: Arc<Trust>) {
+        metrics::gauge!("waybill_crl_renewal_timestamp_seconds").set(trust.renewal_unix_s().unwrap_or(0) as f64);
         self.trust.send_replace(trust);
     }
 

@@ -78,6 +78,11 @@ impl Settings {
 }
 
 impl Trust {
+    /// From when a revocation list is about to be overdue, if that would keep clients out.
+    pub(crate) fn renewal_unix_s(&self) -> Option<u64> {
+        self.revocations.as_ref()?.renewal_unix_s(UnixTime::now())
+    }
+
     pub(super) fn client_auth(&self, protocol: SecurityProtocol) -> ClientAuth {
         if protocol.uses_sasl() { self.settings.on_sasl_ssl } else { self.settings.on_ssl }
     }

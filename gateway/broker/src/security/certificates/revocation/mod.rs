@@ -22,6 +22,11 @@ use std::sync::Arc;
 use waybill_identity::tls_provider;
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
+/// A list should be replaced when one part in this many of its validity is left. Some CAs publish the next one only shortly before the end.
+const NOTICE_PARTS: u64 = 20;
+/// The same notice as for a listener's certificate.
+const NOTICE_S_MAX: u64 = 14 * 24 * 60 * 60;
+
 /// The trust store and its lists.
 #[derive(Debug)]
 pub(super) struct Revocations {
@@ -121,6 +126,23 @@ impl Revocations {
             }
         }
         Ok(())
+    }
+
+    /// When the operator should be told that a list will soon be overdue. `None` if no list's end will keep clients out.
+    pub fn renewal_unix_s(&self, now: UnixTime) -> Option<u64> {
+        let usable =
+            || self.lists.iter().filter(|it| !it.has_unknown_critical_extension && !it.has_unsupported_scope());
+        let has_successor = |list: &List| {
+            let end = list.validity_unix_s.end;
+            usable().any(|next| next.is_edition_of(list) && next.validity_unix_s.contains(&end.max(now.as_secs())))
+        };
+        let last =
+            usable().filter(|list| self.is_strict && list.validity_unix_s.end != u64::MAX && !has_successor(list));
+        let renewals = last.map(|list| {
+            let validity = &list.validity_unix_s;
+            validity.end - (validity.end.saturating_sub(validity.start) / NOTICE_PARTS).min(NOTICE_S_MAX)
+        });
+        renewals.min()
     }
 
     /// What will keep clients out, or lets in more than the operator may think.

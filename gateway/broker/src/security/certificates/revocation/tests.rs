@@ -117,6 +117,8 @@ const LISTS: &[(&str, &str, &[&str], &str)] = &[
     ("old-overdue", "old", &[], OVERDUE),
     ("old-overdue-revoking", "old", &["of-old"], OVERDUE),
     ("old-future", "old", &[], "-crlexts usual -crl_lastupdate 20980101000000Z"),
+    ("old-day", "old", &[], "-crlexts usual -crl_lastupdate 20220131000000Z -crl_nextupdate 20220201000000Z"),
+    ("old-week", "old", &[], "-crlexts usual -crl_lastupdate 20220125000000Z -crl_nextupdate 20220201000000Z"),
     ("old-hold", "old", &["of-old -crl_hold holdInstructionReject"], "-crlexts usual"),
     ("old-lifted", "old", &["of-old -crl_reason removeFromCRL"], "-crlexts usual"),
     ("old-v1", "old", &[], ""),
@@ -361,6 +363,22 @@ fn an_authority_without_a_usable_list_gets_a_warning() {
         }
     }
     assert!(pki.trust("root old", "root old-indirect old", false).unwrap().warnings.is_empty());
+}
+
+#[test]
+fn the_notice_of_a_lists_end_grows_with_its_validity() {
+    const FEBRUARY_2022: u64 = 1_643_673_600;
+    const JANUARY_2099: u64 = 4_070_908_800;
+    let pki = Pki::new(|name| ["root", "old", "old-day", "old-week", "old-future"].contains(&name));
+    for (lists, expected) in [
+        ("root old-day", FEBRUARY_2022 - 72 * 60),
+        ("root old-week", FEBRUARY_2022 - 7 * 72 * 60),
+        ("root old-day old", JANUARY_2099 - 14 * 86_400),
+        ("root old-day old-future", FEBRUARY_2022 - 72 * 60),
+    ] {
+        assert_eq!(pki.trust("root old", lists, false).unwrap().renewal_unix_s(), Some(expected), "{lists}");
+        assert_eq!(pki.trust("root old", lists, true).unwrap().renewal_unix_s(), None, "{lists}");
+    }
 }
 
 #[test]
