@@ -32,12 +32,13 @@ const NOTICE_S_MAX: u64 = 14 * 24 * 60 * 60;
 pub(super) struct Revocations {
     /// The CAs at which chains end: those that have no issuer in the store but themselves.
     roots: Vec<Certificate>,
-    /// The same, in the same order.
+    /// The roots and then the intermediates, in their order.
     anchors: Vec<TrustAnchor<'static>>,
     /// The store's other CAs.
     intermediates: Vec<Certificate>,
     lists: Vec<List>,
-    /// Otherwise a list counts whatever its dates, and only the client's own issuer needs one.
+    /// Otherwise a list counts whatever its dates, only the client's own issuer needs one, and a CA of the store is trusted unless
+    /// it is revoked.
     is_strict: bool,
 }
 
@@ -84,14 +85,17 @@ impl Revocations {
         let store: Vec<_> = store.iter().map(Certificate::parse).collect::<Result<_, _>>().map_err(|_| UNREADABLE)?;
         let is_root = |ca: &Certificate| ca.names_issuer(ca) || !store.iter().any(|other| ca.names_issuer(other));
         let kinds: Vec<_> = store.iter().map(is_root).collect();
-        let (mut roots, mut anchors, mut intermediates) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut roots, mut intermediates) = (Vec::new(), Vec::new());
         for (authority, is_root) in store.into_iter().zip(kinds) {
             if is_root {
-                anchors.push(webpki::anchor_from_trusted_cert(&authority.der).map_err(|_| UNREADABLE)?.to_owned());
                 roots.push(authority);
             } else {
                 intermediates.push(authority);
             }
+        }
+        let mut anchors = Vec::new();
+        for authority in roots.iter().chain(&intermediates) {
+            anchors.push(webpki::anchor_from_trusted_cert(&authority.der).map_err(|_| UNREADABLE)?.to_owned());
         }
         let mut lists = read_lists(file)?;
         if !is_strict {
@@ -108,8 +112,18 @@ impl Revocations {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Objection> {
-        let (path, root) = self.path(own, issuers, now)?;
-        let chain: Vec<_> = path.iter().chain([root]).collect();
+        let (path, mut root) = match self.path(&self.anchors[..self.roots.len()], own, issuers, now) {
+            Err(_) if !self.is_strict => self.path(&self.anchors, own, issuers, now)?,
+            found => found?,
+        };
+        let mut chain: Vec<&Certificate> = path.iter().chain([root]).collect();
+        // If the path ends at an intermediate, the CAs above it can still revoke it.
+        while !root.names_issuer(root) {
+            let issuer = self.store().find(|ca| root.names_issuer(ca) && chain.iter().all(|it| it.der != ca.der));
+            let Some(issuer) = issuer else { break };
+            chain.push(issuer);
+            root = issuer;
+        }
         for (depth, certificate) in chain.iter().enumerate() {
             let above = match &chain[depth + 1..] {
                 // A root is on its own list if it has been given up.
@@ -122,6 +136,8 @@ impl Revocations {
                 Ok(true) if depth == 0 => return Err(Objection::Revoked),
                 Ok(true) => return Err(Objection::AuthorityRevoked(shown(certificate))),
                 Err(Objection::NoList(_)) if depth > 0 && !self.is_strict => {}
+                // An unusable list, such as one signed with SHA-1, counts against a CA of the store only if it names that CA.
+                Err(_) if depth > 0 && self.is_tolerated(certificate) && !self.is_listed(certificate) => {}
                 Err(objection) => return Err(objection),
             }
         }
@@ -148,8 +164,15 @@ impl Revocations {
     /// What will keep clients out, or lets in more than the operator may think.
     pub fn warnings(&self, now: UnixTime) -> Vec<String> {
         let mut warnings = Vec::new();
-        for authority in self.roots.iter().chain(&self.intermediates) {
+        for authority in self.store() {
             let name = shown(authority);
+            let is_replaced =
+                || self.store().any(|it| it.is_same_authority(authority) && self.defect(it, now).is_none());
+            if let Some(defect) = self.defect(authority, now).filter(|_| self.is_strict && !is_replaced()) {
+                warnings.push(format!(
+                    "the certificate of {name} in ssl.truststore.location {defect}, so its clients are refused"
+                ));
+            }
             let lists: Vec<_> = self.lists.iter().filter(|list| list.names_signer(authority)).collect();
             let flaws: Option<Vec<Objection>> = lists.iter().map(|list| flaw(list, authority)).collect();
             let is_overdue = |list: &&List| {
@@ -175,10 +198,40 @@ impl Revocations {
         warnings
     }
 
+    /// In the order of the anchors.
+    fn store(&self) -> impl Iterator<Item = &Certificate> {
+        self.roots.iter().chain(&self.intermediates)
+    }
+
+    /// Whether a CA is trusted whatever its own certificate says.
+    fn is_tolerated(&self, authority: &Certificate) -> bool {
+        !self.is_strict && self.store().any(|it| it.is_same_authority(authority))
+    }
+
+    /// Whether any list names the certificate, be it usable or not.
+    fn is_listed(&self, certificate: &Certificate) -> bool {
+        self.lists.iter().any(|list| list.covers(certificate) && list.revoked.contains(&certificate.serial))
+    }
+
+    /// Why a certificate of the store fails a strict check. Nobody checks a root's signature.
+    fn defect(&self, authority: &Certificate, now: UnixTime) -> Option<&'static str> {
+        let is_root = self.roots.iter().any(|root| root.der == authority.der);
+        if !authority.validity_unix_s.contains(&now.as_secs()) {
+            Some("has expired, or is not valid yet")
+        } else if !is_root && !self.store().any(|it| authority.names_issuer(it) && authority.is_signed_by(it)) {
+            Some("is signed with another key, or with an unsupported algorithm such as SHA-1")
+        } else {
+            None
+        }
+    }
+
     /// The first valid path, and its root. The store's CAs come before those that the client has sent, and a revoked CA is no reason to
     /// look for another path: the client could have an older certificate for the same key.
+    ///
+    /// `anchors` is a slice of the store's.
     fn path(
         &self,
+        anchors: &[TrustAnchor<'static>],
         own: &CertificateDer<'_>,
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
@@ -187,7 +240,7 @@ impl Revocations {
         let candidates: Vec<_> = candidates.map(|der| CertificateDer::from(der.as_ref())).collect();
         let root_of = |path: &VerifiedPath<'_>| {
             let place = self.anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
-            place.map(|place| &self.roots[place]).ok_or(webpki::Error::UnknownIssuer)
+            place.and_then(|place| self.store().nth(place)).ok_or(webpki::Error::UnknownIssuer)
         };
         let has_current_root = |path: &VerifiedPath<'_>| match root_of(path)?.validity_unix_s.contains(&now.as_secs()) {
             false if self.is_strict => Err(webpki::Error::InvalidCertValidity),
@@ -195,8 +248,7 @@ impl Revocations {
         };
         let end = EndEntityCert::try_from(own).map_err(Objection::Chain)?;
         let (algorithms, usage) = (tls_provider().signature_verification_algorithms.all, KeyUsage::client_auth());
-        let path =
-            end.verify_for_usage(algorithms, &self.anchors, &candidates, now, usage, None, Some(&has_current_root));
+        let path = end.verify_for_usage(algorithms, anchors, &candidates, now, usage, None, Some(&has_current_root));
         let path = path.map_err(|error| match error {
             webpki::Error::InvalidCertValidity
             | webpki::Error::CertExpired { .. }
@@ -219,7 +271,8 @@ impl Revocations {
         });
         let (list, signer) = best.ok_or_else(|| Objection::NoList(shown(above[0])))?;
         let signer = above[signer];
-        match flaw(list, signer) {
+        let is_excused = |it: &Objection| matches!(it, Objection::MayNotSign(_)) && self.is_tolerated(signer);
+        match flaw(list, signer).filter(|it| !is_excused(it)) {
             Some(objection) => Err(objection),
             None if is_current(list) => Ok(list.revoked.contains(&certificate.serial)),
             None if now_s < list.validity_unix_s.start => Err(Objection::Early(shown(signer))),
@@ -228,16 +281,16 @@ impl Revocations {
     }
 }
 
-/// Why a list cannot be used, whatever the time and the client.
+/// Why a list cannot be used, whatever the time and the client. The key usage comes last, so that excusing it hides nothing else.
 fn flaw(list: &List, signer: &Certificate) -> Option<Objection> {
-    if !signer.may_sign_lists {
-        Some(Objection::MayNotSign(shown(signer)))
-    } else if !list.is_signed_by(signer) {
+    if !list.is_signed_by(signer) {
         Some(Objection::Signature(shown(signer)))
     } else if list.has_unknown_critical_extension {
         Some(Objection::Unsupported(shown(signer)))
     } else if list.has_unsupported_scope() {
         Some(Objection::NoList(shown(signer)))
+    } else if !signer.may_sign_lists {
+        Some(Objection::MayNotSign(shown(signer)))
     } else {
         None
     }

@@ -122,6 +122,27 @@ impl Certificate {
     pub fn names_issuer(&self, issuer: &Certificate) -> bool {
         self.issuer == issuer.subject && self.signer.fits_key(issuer)
     }
+
+    /// Whether both are for the same name and key.
+    pub fn is_same_authority(&self, other: &Certificate) -> bool {
+        self.subject == other.subject && self.key == other.key
+    }
+
+    pub fn is_signed_by(&self, issuer: &Certificate) -> bool {
+        let Ok(parts) = AnyRef::from_der(&self.der).and_then(fields) else { return false };
+        let [signed, algorithm, signature] = parts[..] else { return false };
+        let (Ok(signed), Ok(signature)) = (signed.to_der(), signature.decode_as::<BitStringRef>()) else {
+            return false;
+        };
+        issuer.has_signed(algorithm.value(), &signed, signature.raw_bytes())
+    }
+
+    fn has_signed(&self, algorithm: &[u8], signed: &[u8], signature: &[u8]) -> bool {
+        let Ok(key) = RawPublicKeyEntity::try_from(&self.key) else { return false };
+        let algorithms = tls_provider().signature_verification_algorithms.all;
+        let mut named = algorithms.iter().filter(|it| it.signature_alg_id().as_ref() == algorithm);
+        named.any(|algorithm| key.verify_signature(*algorithm, signed, signature).is_ok())
+    }
 }
 
 impl Point {
@@ -227,10 +248,7 @@ impl List {
         if self.verified_by.get() == Some(&signer.key) {
             return true;
         }
-        let Ok(key) = RawPublicKeyEntity::try_from(&signer.key) else { return false };
-        let algorithms = tls_provider().signature_verification_algorithms.all;
-        let mut named = algorithms.iter().filter(|it| it.signature_alg_id().as_ref() == self.algorithm);
-        let is_signed = named.any(|algorithm| key.verify_signature(*algorithm, &self.signed, &self.signature).is_ok());
+        let is_signed = signer.has_signed(&self.algorithm, &self.signed, &self.signature);
         if is_signed {
             self.verified_by.get_or_init(|| signer.key.clone());
         }

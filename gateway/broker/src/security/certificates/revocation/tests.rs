@@ -68,6 +68,7 @@ const CERTIFICATES: &[(&str, &str, &str, &str)] = &[
     ("old", "Issuing", "root", "authority"),
     ("new", "Issuing", "root", "authority"),
     ("old-again", "Issuing", "root", "authority -key old.key"),
+    ("old-sha1", "Issuing", "root", "authority -key old.key -sha1"),
     ("shouting", "ISSUING", "root", "authority -key old.key"),
     ("branch", "Branch", "root", "authority"),
     ("office", "Office", "branch", "authority"),
@@ -105,6 +106,8 @@ const LISTS: &[(&str, &str, &[&str], &str)] = &[
     ("root-pinned", "root", &["pinned"], "-crlexts usual"),
     ("pinned", "pinned", &[], "-crlexts usual"),
     ("root-old", "root", &["old"], "-crlexts usual"),
+    ("root-weak", "root", &["brief", "old-sha1"], "-crlexts usual"),
+    ("root-sha1", "root", &["brief"], "-crlexts usual -md sha1"),
     ("root-itself", "root", &["root"], "-crlexts usual"),
     ("root-overdue", "root", &[], OVERDUE),
     ("root-users", "root", &[], "-crlexts users"),
@@ -378,6 +381,34 @@ fn the_notice_of_a_lists_end_grows_with_its_validity() {
     ] {
         assert_eq!(pki.trust("root old", lists, false).unwrap().renewal_unix_s(), Some(expected), "{lists}");
         assert_eq!(pki.trust("root old", lists, true).unwrap().renewal_unix_s(), None, "{lists}");
+    }
+}
+
+#[test]
+fn a_defective_authority_of_the_store_is_announced_or_tolerated_unless_revoked() {
+    let pki = Pki::new(|_| true);
+    for (store, lists, sent, tolerant_verdict, strict_warning) in [
+        ("root brief", "root brief", "of-brief", ADMITTED, "CN=Brief in ssl.truststore.location has expired"),
+        ("root brief", "root-weak brief", "of-brief", "CN=Brief is revoked", "has expired"),
+        ("root brief", "root-sha1 brief", "of-brief", "unsupported algorithm", "has expired"),
+        ("root old-sha1", "root old", "of-old", ADMITTED, "SHA-1"),
+        ("root old-sha1", "root-sha1 old", "of-old", ADMITTED, "SHA-1"),
+        ("root old-sha1", "root-weak old", "of-old", "CN=Issuing is revoked", "SHA-1"),
+        ("root old-sha1", "root old-revoking", "of-old", REVOKED, "SHA-1"),
+        ("root old-sha1 old", "root-weak old", "of-old", ADMITTED, ""),
+        ("root mute", "root mute", "of-mute", ADMITTED, "lacks cRLSign"),
+        ("root", "root mute", "of-mute mute", "lacks cRLSign", ""),
+        ("root", "root brief", "of-brief brief", "has expired", ""),
+        ("brief-root", "root", "of-root", ADMITTED, "CN=Root in ssl.truststore.location has expired"),
+        ("brief-root root", "root", "of-root", ADMITTED, ""),
+    ] {
+        let verdict = pki.verdict(&pki.trust(store, lists, true).unwrap(), sent);
+        assert!(verdict.contains(tolerant_verdict), "{store} | {lists}: {verdict}");
+        let authorities = keystore::authorities(&pki.join("store", store, "crt")).unwrap();
+        let strict = Revocations::load(&authorities, &pki.join("lists", lists, "crl"), true).unwrap();
+        let warnings = strict.warnings(pki.later).join("\n");
+        assert!(warnings.contains(strict_warning), "{store} | {lists}: {warnings}");
+        assert_eq!(warnings.is_empty(), strict_warning.is_empty(), "{store} | {lists}: {warnings}");
     }
 }
 
