@@ -35,6 +35,16 @@ pub(super) fn is_here(ledgers: &Ledgers, context: &Context, id: i32) -> bool {
     brokers.any(|(node, address, _)| node.0 as i32 == id && address == context.listener.address)
 }
 
+/// Like [`is_here`], but takes every id that is not ours for a partner's, so the result does not show which of them exist.
+pub(super) fn may_be_here(ledgers: &Ledgers, context: &Context, id: i32) -> bool {
+    let own = ledgers.brokers(&context.listener);
+    if let Some((_, address)) = own.iter().find(|(node, _)| node.0 as i32 == id) {
+        return *address == context.listener.address;
+    }
+    let system = ledgers.system();
+    context.software.is_java() && !system.roster().nodes_of(&ledgers.org).iter().any(|ours| ours.id.0 as i32 == id)
+}
+
 /// The partner's node that has this broker id.
 pub(super) fn partner(ledgers: &Ledgers, id: &str) -> Option<(NodeId, OrgId)> {
     let system = ledgers.system();

@@ -25,11 +25,29 @@ pub(super) const FEATURES: [(&str, i16); 4] =
 
 /// Answers with the table, unless the client meant to reach another broker.
 pub fn handle(ledgers: &Ledgers, context: &Context, request: &ApiVersionsRequest) -> ApiVersionsResponse {
+    answer(ledgers, context, request, |node| brokers::is_here(ledgers, context, node))
+}
+
+/// The same for a client that has yet to log in, and must learn nothing about partners.
+pub(crate) fn handle_before_login(
+    ledgers: &Ledgers,
+    context: &Context,
+    request: &ApiVersionsRequest,
+) -> ApiVersionsResponse {
+    answer(ledgers, context, request, |node| brokers::may_be_here(ledgers, context, node))
+}
+
+fn answer(
+    ledgers: &Ledgers,
+    context: &Context,
+    request: &ApiVersionsRequest,
+    is_here: impl Fn(i32) -> bool,
+) -> ApiVersionsResponse {
     context.software.note(request);
     let refusal = match (&request.cluster_id, request.node_id) {
         (None, -1) => return table(),
         (None, _) | (Some(_), -1) => Refusal::InvalidRequest,
-        (Some(cluster), node) if **cluster == *ledgers.cluster_id() && brokers::is_here(ledgers, context, node) => {
+        (Some(cluster), node) if **cluster == *ledgers.cluster_id() && is_here(node) => {
             return table();
         }
         (Some(_), _) => Refusal::OtherBroker,

@@ -49,6 +49,18 @@ fn a_client_that_means_another_broker_learns_so_before_it_logs_in() {
 }
 
 #[test]
+fn before_a_login_a_partners_node_looks_like_one_that_does_not_exist() {
+    let cluster = Client::connect(network().acme.kafka).ask(0, &DescribeClusterRequest::default()).cluster_id;
+    for (software, expected) in [("apache-kafka-java", 0), ("other", code::REBOOTSTRAP_REQUIRED)] {
+        for node in [network().globex.node as i32, 99] {
+            let request = ApiVersionsRequest::default().with_client_software_name(text(software));
+            let request = request.with_cluster_id(Some(cluster.clone())).with_node_id(node);
+            assert_eq!(connect().ask(5, &request).error_code, expected, "{software} {node}");
+        }
+    }
+}
+
+#[test]
 fn users_of_one_organisation_are_nobody_at_another() {
     let other = network().globex.secured.as_ref().expect("secured listeners").sasl_plaintext;
     for mechanism in MECHANISMS {

@@ -145,7 +145,7 @@ where
 {
     let mut dialogue = None;
     if caller.listener.protocol.uses_sasl() {
-        let versions = |context: &_, request: &_| versions::handle(&broker.ledgers, context, request);
+        let versions = |context: &_, request: &_| versions::handle_before_login(&broker.ledgers, context, request);
         let login = authenticate(&caller, broker.logins.clone(), &versions, &mut incoming, &mut writer);
         match within(deadline, stop.clone(), login).await {
             Some(Ok(Ok(Some((user, begun))))) => {
