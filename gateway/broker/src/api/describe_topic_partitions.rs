@@ -26,7 +26,8 @@ pub async fn handle(
     if names.is_empty() {
         names.extend(session.topics(AclOperation::Describe).iter().map(|topic| TopicName(topic.name.clone().into())));
     }
-    let (from, gateways) = (request.cursor.unwrap_or_default(), topics.ledgers.gateways(&session.context.listener));
+    let from = request.cursor.unwrap_or_default();
+    let gateways = metadata::Gateways::now(&topics.ledgers, &session.context);
     let in_sync = health.in_sync();
     let mut room = request.response_partition_limit.clamp(1, PAGE_PARTITIONS_MAX) as usize;
     let mut response = DescribeTopicPartitionsResponse::default();

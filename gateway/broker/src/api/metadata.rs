@@ -22,9 +22,10 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
-use waybill_ledger::organisation::AclOperation;
+use waybill_ledger::organisation::{AclOperation, Registration};
 use waybill_node::health::{InSync, Monitor};
 use waybill_node::ledgers::Ledgers;
 use waybill_node::listener::Address;
@@ -52,7 +53,7 @@ pub async fn handle(
     request: MetadataRequest,
 ) -> MetadataResponse {
     let (context, ledgers) = (&session.context, &topics.ledgers);
-    let (gateways, in_sync) = (ledgers.gateways(&context.listener), health.in_sync());
+    let (gateways, in_sync) = (Gateways::now(ledgers, context), health.in_sync());
     let asks_operations = request.include_topic_authorized_operations && context.version >= TOPIC_OPERATIONS_SINCE;
     let describe = |topic: &Authorised<NamedTopic>| {
         let operations = if asks_operations { operations::on_topic(session, topic) } else { operations::NOT_ASKED };
@@ -140,17 +141,36 @@ fn refused(refusal: Refusal) -> MetadataResponseTopic {
     MetadataResponseTopic::default().with_error_code(refusal.code_for(Api::Metadata, ANY_VERSION)).with_name(None)
 }
 
+/// Our organisation's gateways, read once for all topics of a request.
+pub(super) struct Gateways {
+    /// Those that serve on the client's listener.
+    reachable: Vec<(NodeId, Address)>,
+    registered: Vec<Registration>,
+    serving: BTreeSet<NodeId>,
+}
+
+impl Gateways {
+    pub(super) fn now(ledgers: &Ledgers, context: &Context) -> Self {
+        let serving = ledgers.consensus.siblings().borrow().serving.clone();
+        Gateways {
+            reachable: ledgers.gateways(&context.listener),
+            registered: ledgers.organisation().gateways(),
+            serving,
+        }
+    }
+}
+
 pub(super) fn described(
     ledgers: &Ledgers,
     context: &Context,
-    gateways: &[(NodeId, Address)],
+    gateways: &Gateways,
     in_sync: &InSync,
     named: &NamedTopic,
 ) -> MetadataResponseTopic {
     let id = |node: &NodeId| BrokerId(node.0 as i32);
     let topic = &named.topic;
-    let (system, registered) = (ledgers.system(), ledgers.organisation().gateways());
-    let serving = ledgers.consensus.siblings().borrow().serving.clone();
+    let system = ledgers.system();
+    let Gateways { reachable, registered, serving } = gateways;
     let is_away = |node: &NodeId| *node != ledgers.node && !serving.contains(node);
     let are_any_away = registered.iter().any(|gateway| is_away(&gateway.node));
     // `kafka-reassign-partitions --verify` demands the replicas in the order of its plan.
@@ -160,14 +180,14 @@ pub(super) fn described(
         // Always name a leader: rskafka caches a leaderless response until it gives up. A gateway that is not serving
         // yet returns NOT_LEADER_OR_FOLLOWER, which every client retries.
         let ledger = LedgerId::new(topic.id, index as u32);
-        let leader = ledgers.leader(ledger, gateways);
+        let leader = ledgers.leader(ledger, reachable);
         let mut replicas = placement::replicas(ledgers, topic, index);
         // Some clients check that the leader is among the replicas. It may be only a learner.
         if !replicas.contains(&leader) {
             replicas.push(leader);
         }
         if !(may_verify && by_hand::may_be_reassigned(&system, topic, ledger)) {
-            let preferred = are_any_away.then(|| leaders::eligible(ledgers, ledger, &registered).first().copied());
+            let preferred = are_any_away.then(|| leaders::eligible(ledgers, ledger, registered).first().copied());
             let first = preferred.flatten().filter(|node| is_away(node) && replicas.contains(node)).unwrap_or(leader);
             replicas.sort_by_key(|node| *node != first);
         }
