@@ -38,4 +38,5 @@ pub use arrival::{Arrival, linger};
 pub use dial::{Route, dial};
 pub use error::DialError;
 pub use port::{Arrivals, Asks, Port};
+pub use proxy::is_loopback;
 pub use socket::{ReadHalf, Socket, TcpListener, TcpStream, WriteHalf};

@@ -107,7 +107,8 @@ pub(crate) fn variable(environment: impl Fn(&str) -> Option<String>, name: &str)
     values.into_iter().flatten().map(|text| text.trim().to_owned()).find(|text| !text.is_empty())
 }
 
-pub(crate) fn is_loopback(host: &str) -> bool {
+/// Whether a URL's host is `localhost` or a loopback address. No proxy is used for such a host.
+pub fn is_loopback(host: &str) -> bool {
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
     ip.map_or_else(|_| host.eq_ignore_ascii_case("localhost"), |ip| ip.to_canonical().is_loopback())
 }

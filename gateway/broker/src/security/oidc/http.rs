@@ -3,11 +3,11 @@
 use crate::security::keystore;
 use rustls::pki_types::CertificateDer;
 use serde_json::Value;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use waybill_tasks::{BoxFuture, blocking};
 use waybill_transport::http::client::{Client, Proxies, Request, Settings};
+use waybill_transport::is_loopback;
 
 pub use waybill_transport::http::client::Url;
 
@@ -20,7 +20,9 @@ const KEY_SET: &str = "application/jwk-set+json, application/json";
 
 /// Reads an address of the provider. Whoever could change or read what passes there could log in, so it must be HTTPS.
 pub fn endpoint(text: &str) -> Result<Url, String> {
-    let url = Url::parse(text).ok().filter(|url| url.scheme() == "https" || url.scheme() == "http" && is_local(url));
+    let url = Url::parse(text)
+        .ok()
+        .filter(|url| url.scheme() == "https" || url.scheme() == "http" && url.host_str().is_some_and(is_loopback));
     url.ok_or_else(|| "not a URL that begins with https:// (http:// is only for localhost)".into())
 }
 
@@ -28,7 +30,9 @@ pub fn endpoint(text: &str) -> Result<Url, String> {
 /// network cannot have secrets sent in the clear to a port of this machine.
 pub fn described_endpoint(text: &str, description: &Url) -> Result<Url, String> {
     match endpoint(text)? {
-        url if url.scheme() == "http" && !is_local(description) => Err("not a URL that begins with https://".into()),
+        url if url.scheme() == "http" && !description.host_str().is_some_and(is_loopback) => {
+            Err("not a URL that begins with https://".into())
+        }
         url => Ok(url),
     }
 }
@@ -42,11 +46,6 @@ pub fn file_path(text: &str) -> Option<PathBuf> {
 /// A text as it is written in a form.
 pub fn form_encoded(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
-}
-
-fn is_local(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
 /// Whom requests trust. They use the proxies of the environment.
@@ -132,10 +131,23 @@ mod tests {
 
     #[test]
     fn plain_http_is_only_for_this_machine() {
-        for url in ["https://id.example/keys", "http://localhost:1/", "http://127.0.0.2/", "http://[::1]/"] {
+        for url in [
+            "https://id.example/keys",
+            "http://localhost:1/",
+            "http://127.0.0.2/",
+            "http://[::1]/",
+            "http://[::ffff:127.0.0.1]/",
+        ] {
             assert!(endpoint(url).is_ok(), "{url}");
         }
-        for url in ["http://id.example/", "http://localhost@id.example/", "javascript:a", "id.example", ""] {
+        for url in [
+            "http://id.example/",
+            "http://localhost@id.example/",
+            "http://[::ffff:192.0.2.1]/",
+            "javascript:a",
+            "id.example",
+            "",
+        ] {
             assert!(endpoint(url).is_err(), "{url}");
         }
     }
