@@ -34,6 +34,36 @@ impl AddressRange {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use std::net::{Ipv4Addr, Ipv6Addr};
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(4632), ..ProptestConfig::default() })]
+
+        #[test]
+        fn only_the_bits_of_the_prefix_decide(number in any::<u128>(), is_v4 in any::<bool>(), bits in 0..140u32) {
+            let width: u32 = if is_v4 { 32 } else { 128 };
+            let address = |number: u128| match is_v4 {
+                true => IpAddr::V4(Ipv4Addr::from_bits(number as u32)),
+                false => IpAddr::V6(Ipv6Addr::from_bits(number)),
+            };
+            let own = address(number);
+            let range = AddressRange::parse(&format!("{own}/{bits}"));
+            prop_assert_eq!(range.is_some(), bits <= width && own == own.to_canonical());
+            if let Some(range) = range {
+                for place in 0..width {
+                    prop_assert_eq!(range.contains(address(number ^ (1u128 << (width - 1 - place)))), place >= bits);
+                }
+            }
+        }
+
+        #[test]
+        fn only_digits_can_follow_the_slash(bits in "[-+ /x٣0-9]{0,4}") {
+            let range = AddressRange::parse(&format!("::/{bits}"));
+            prop_assert!(range.is_none() || bits.bytes().all(|it| it.is_ascii_digit()));
+        }
+    }
 
     #[test]
     fn a_range_has_the_addresses_with_its_prefix() {

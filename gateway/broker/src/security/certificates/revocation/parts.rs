@@ -361,3 +361,64 @@ fn fields(value: AnyRef<'_>) -> der::Result<Vec<AnyRef<'_>>> {
 fn malformed<T>() -> der::Result<T> {
     Err(ErrorKind::Failed.into())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    fn encoded(tag: Tag, value: &[u8]) -> Vec<u8> {
+        AnyRef::new(tag, value).unwrap().to_der().unwrap()
+    }
+
+    fn extension(number: u8, is_critical: bool, value: &[u8]) -> Vec<u8> {
+        let id = encoded(Tag::ObjectIdentifier, &[0x55, 29, number]);
+        let flag = if is_critical { encoded(Tag::Boolean, &[0xff]) } else { Vec::new() };
+        encoded(Tag::Sequence, &[id, flag, encoded(Tag::OctetString, value)].concat())
+    }
+
+    /// Fields with the tags that extensions use, in any nesting. Random bytes would rarely get past the first length.
+    fn nested_fields() -> impl Strategy<Value = Vec<u8>> {
+        prop::collection::vec(any::<u8>(), 0..4).prop_recursive(4, 32, 3, |inner| {
+            let tag = prop::sample::select(vec![0x0c_u8, 0x30, 0x31, 0x80, 0x81, 0x82, 0xa0, 0xa1, 0xa4]);
+            let field = (tag, inner).prop_map(|(tag, value): (u8, Vec<u8>)| {
+                let mut field = encoded(Tag::OctetString, &value);
+                field[0] = tag;
+                field
+            });
+            prop::collection::vec(field, 0..3).prop_map(|all: Vec<Vec<u8>>| all.concat())
+        })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(5280), ..ProptestConfig::default() })]
+
+        #[test]
+        fn extensions_are_read_as_they_are_written(
+            written in prop::collection::btree_map(26..36u8, (any::<bool>(), nested_fields()), 0..5),
+        ) {
+            let mut bytes: Vec<u8> = Vec::new();
+            for (number, (is_critical, content)) in &written {
+                bytes.extend(extension(*number, *is_critical, &encoded(Tag::Sequence, content)));
+            }
+            let read = Extensions::parse(Some(AnyRef::new(Tag::Sequence, &bytes).unwrap())).unwrap();
+            for number in 26..36u8 {
+                let content = read.value(number).unwrap().map(|it| it.value().to_vec());
+                prop_assert_eq!(content, written.get(&number).map(|it| it.1.clone()));
+                let has_other = written.iter().any(|(other, it)| it.0 && *other != number);
+                prop_assert_eq!(read.has_critical_besides(&[number]), has_other);
+            }
+        }
+
+        #[test]
+        fn no_content_of_an_extension_causes_a_panic(content in nested_fields()) {
+            let value = AnyRef::new(Tag::Sequence, &content).unwrap();
+            let _ = Extensions::parse(Some(value));
+            let _ = Scope::parse(value, &Name::new());
+            let _ = Point::parse(value, &Name::new());
+            let bytes = extension(AUTHORITY_KEY_ID, false, &encoded(Tag::Sequence, &content));
+            let _ = Signer::parse(&Extensions::parse(Some(AnyRef::new(Tag::Sequence, &bytes).unwrap())).unwrap());
+        }
+    }
+}
