@@ -21,6 +21,7 @@ mod ordering;
 mod organisations;
 mod panics;
 mod reloading;
+mod replays;
 pub mod separate_connector;
 mod several_nodes;
 mod steps;
