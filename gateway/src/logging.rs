@@ -22,12 +22,11 @@ pub enum LogFormat {
 pub fn log(format: LogFormat) {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| {
         // These libraries' info logs are noise to an operator. openraft also logs an error each time a member does not
-        // respond, which our links report once.
-        EnvFilter::new("info,openraft=error,openraft::replication=off,sled=warn")
+        // respond, even for each read. Our links report that once, and the node says why a Raft group has stopped.
+        EnvFilter::new("info,openraft=error,openraft::replication=off,openraft::core::raft_core=off,sled=warn")
     });
 
-    // openraft logs an error for each vote that it asks of a node that is not up yet.
-    let is_urgent = |line: &Metadata| *line.level() <= Level::WARN && !line.target().starts_with("openraft");
+    let is_urgent = |line: &Metadata| *line.level() <= Level::WARN;
     let writer = std::io::stderr.with_filter(move |line| is_urgent(line) || !IS_QUIET.load(Ordering::Relaxed));
     let logs = tracing_subscriber::fmt().with_env_filter(with_fixed_directives(filter)).with_writer(writer);
     // It would report a closed standard error there, and panic.
