@@ -24,6 +24,8 @@ use waybill_types::{LedgerId, TopicId};
 
 /// The first version with the lag (KIP-1226).
 const LAG_SINCE: i16 = 1;
+/// The most partitions of one reset that the audit log names.
+const LOGGED_OFFSETS_MAX: usize = 100;
 
 type DescribedTopic = described::DescribeShareGroupOffsetsResponseTopic;
 
@@ -126,7 +128,7 @@ async fn altered_topics(
 ) -> Result<Vec<altered::AlterShareGroupOffsetsResponseTopic>, Failure> {
     let group = session.group(&request.group_id, AclOperation::Read)?;
     partitions_once(&mut request.topics, |topic| (&topic.topic_name, &mut topic.partitions), |it| it.partition_index);
-    let mut starts = Vec::new();
+    let (mut starts, mut logged) = (Vec::new(), Vec::new());
     let topics = request.topics.into_iter().map(|topic| {
         let named = session.topic(&topic.topic_name, AclOperation::Read);
         let partitions = topic.partitions.iter().map(|wanted| {
@@ -138,6 +140,9 @@ async fn altered_topics(
                 Ok(_) if wanted.start_offset < 0 => Some(Refusal::InvalidRequest),
                 Ok(named) => {
                     starts.push((LedgerId::new(named.topic.id, wanted.partition_index as u32), wanted.start_offset));
+                    if logged.len() < LOGGED_OFFSETS_MAX {
+                        logged.push(format!("{}:{}={}", named.name, wanted.partition_index, wanted.start_offset));
+                    }
                     None
                 }
             };
@@ -151,7 +156,8 @@ async fn altered_topics(
             .with_topic_name(topic.topic_name)
     });
     let topics = topics.collect();
-    let begun = session.begin(Change::new("group", "reset-offsets", group.as_str()).with("partitions", starts.len()));
+    let change = Change::new("group", "reset-offsets", group.as_str()).with("partitions", starts.len());
+    let begun = session.begin(change.with("starts", logged));
     begun.end(groups.reset_shares(&group, starts).await.map_err(|refusal| explained(refusal, &group)))?;
     Ok(topics)
 }
