@@ -1,6 +1,7 @@
 //! Per-group settings, as set with `kafka-configs --entity-type groups`.
 
 use crate::group::{Bounded, Limits};
+use waybill_ledger::state_machine::check_topic_name;
 
 const CONSUMER_SESSION: &str = "consumer.session.timeout.ms";
 const CONSUMER_HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
@@ -15,8 +16,6 @@ const RENEWALS: &str = "share.renew.acknowledge.enable";
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const DEAD_LETTER_COPIES: &str = "errors.deadletterqueue.copy.record.enable";
 
-/// As in Kafka.
-const TOPIC_BYTES_MAX: usize = 249;
 /// Kafka's bounds for the pause between two assignments.
 const ASSIGNMENT_INTERVAL_MS: Bounded = Bounded { default: 1000, min: 0, max: 15_000 };
 
@@ -100,8 +99,8 @@ impl Definition {
                 format!("{wanted}, as set by the node's group.{kind}.min and max settings")
             }),
             Values::Unused(bounds) => number(bounds),
-            Values::Topic if value.starts_with("__") || value.len() > TOPIC_BYTES_MAX => {
-                Err("the name of a topic that does not begin with __".into())
+            Values::Topic if value.starts_with("__") || !value.is_empty() && check_topic_name(value).is_err() => {
+                Err("a valid topic name that does not begin with __".into())
             }
             Values::Topic => Ok(value.to_owned()),
             Values::Flag(_) => word(&["true", "false"], value.to_ascii_lowercase()),
@@ -280,6 +279,7 @@ mod tests {
         assert!(checked(ISOLATION, "READ_COMMITTED").unwrap_err().ends_with("read_uncommitted or read_committed"));
         assert!(checked(OFFSET_RESET, "none").unwrap_err().contains("by_duration:P1DT12H"));
         assert!(checked(DEAD_LETTER_TOPIC, "__waybill_events").unwrap_err().contains("does not begin with __"));
+        assert!(checked(DEAD_LETTER_TOPIC, "a b").unwrap_err().contains("a valid topic name"));
     }
 
     #[test]

@@ -70,6 +70,8 @@ codec_struct!(Demand { partitions, budget, bytes_min, reads_committed });
 pub struct Wanted {
     /// The partition.
     pub ledger: LedgerId,
+    /// How many its topic has.
+    pub partition_count: u32,
     /// The log start.
     pub start: Offset,
     /// Where it ends for the group.
@@ -77,7 +79,7 @@ pub struct Wanted {
     /// Whether the group has subscribed before the topic was there, and so begins at its start.
     pub is_early: bool,
 }
-codec_struct!(Wanted { ledger, start, end, is_early });
+codec_struct!(Wanted { ledger, partition_count, start, end, is_early });
 
 /// The answer to a [`Demand`].
 #[derive(Clone, Debug, Default)]

@@ -69,8 +69,9 @@ fn acquire(
             log.as_mut().is_some_and(|log| group.has_bytes(wanted.ledger, &mut **log, &mut bytes_min))
         });
     let acquired = logs.into_iter().map(|(wanted, log)| {
+        let is_added = group.is_added(wanted.ledger, wanted.partition_count);
         let Some(mut log) = log.filter(|_| has_enough) else { return Vec::new() };
-        let offset_reset = if wanted.is_early { OffsetReset::Earliest } else { settings.offset_reset };
+        let offset_reset = if wanted.is_early || is_added { OffsetReset::Earliest } else { settings.offset_reset };
         group.acquire(
             now_ms,
             holder,

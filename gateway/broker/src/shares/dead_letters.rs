@@ -95,8 +95,9 @@ async fn write(
         offsets.filter_map(|offset| Some(Letter { offset, deliveries: it.deliveries, cause: it.dead_letter? }))
     });
     let mut end = Offset::MAX;
-    // Without the setting, the operator no longer wants them.
-    if let Some(DeadLetters { topic, copies_records }) = DeadLetters::of(&settings) {
+    // Without the setting, the operator no longer wants them. Letters about failed letters would never end.
+    let is_source = |name| naming.names().find(name).is_ok_and(|named| named.topic.id == ledger.topic);
+    if let Some(DeadLetters { topic, copies_records }) = DeadLetters::of(&settings).filter(|it| !is_source(it.topic)) {
         let destination = destination(exchange, naming, topic, ledger.partition)?;
         let source = naming.names().find_by_id(ledger.topic);
         let letters: Vec<_> = letters.take(if copies_records { COPIES_MAX } else { LETTERS_MAX }).collect();

@@ -67,8 +67,10 @@ pub struct Members {
     /// By their ids.
     pub by_id: BTreeMap<String, Member>,
     subscriptions: Subscriptions,
+    /// How many partitions each topic had when the group first fetched from it.
+    pub(super) first_partitions: BTreeMap<TopicId, u32>,
 }
-codec_struct!(Members { epoch, by_id, subscriptions });
+codec_struct!(Members { epoch, by_id, subscriptions, first_partitions });
 
 impl Members {
     /// Kafka's name for the only assignor.

@@ -27,7 +27,7 @@ use super::settings::{OffsetReset, ShareSettings};
 use super::subscriptions::Catalog;
 use partition::SharePartition;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use waybill_ledger::organisation::{SaveShareGroup, SharePosition};
 use waybill_protocol::error::GroupError;
 use waybill_types::{LedgerId, Offset, TopicId};
@@ -80,6 +80,7 @@ impl ShareGroup {
         version: u64,
     ) -> Self {
         members.restart_timeouts(now_ms);
+        members.first_partitions.retain(|topic, _| positions.range(ledgers_of(*topic)).next().is_some());
         let partitions: BTreeMap<_, _> =
             positions.into_iter().map(|(ledger, position)| (ledger, SharePartition::at(position))).collect();
         let outstanding = partitions.values().map(SharePartition::outstanding).sum();
@@ -100,6 +101,16 @@ impl ShareGroup {
         catalog: &dyn Catalog,
     ) -> Result<HeartbeatReply, GroupError> {
         self.members.beat(now_ms, beat, catalog, &self.limits, &mut self.unsaved.members)
+    }
+
+    /// Whether a partition was added after the group's first fetch from its topic, which now has so many. The group must then begin
+    /// at its start: its owner, who may be a partner, writes to it before any member hears of it.
+    pub fn is_added(&mut self, ledger: LedgerId, partition_count: u32) -> bool {
+        let first = self.members.first_partitions.entry(ledger.topic).or_insert_with(|| {
+            self.unsaved.members = true;
+            partition_count
+        });
+        ledger.partition >= *first
     }
 
     /// Locks the next available records of a partition, as far as the budget goes.
@@ -187,8 +198,8 @@ impl ShareGroup {
 
     /// Deletes the positions in a topic. False if there were none.
     pub fn forget(&mut self, topic: TopicId) -> bool {
-        let of_topic = self.partitions.range(LedgerId::new(topic, 0)..=LedgerId::new(topic, u32::MAX));
-        let ledgers = Vec::from_iter(of_topic.map(|(ledger, _)| *ledger));
+        self.unsaved.members |= self.members.first_partitions.remove(&topic).is_some();
+        let ledgers = Vec::from_iter(self.partitions.range(ledgers_of(topic)).map(|(ledger, _)| *ledger));
         ledgers.iter().for_each(|ledger| self.remove(*ledger));
         self.unsaved.everything |= !ledgers.is_empty();
         !ledgers.is_empty()
@@ -278,6 +289,10 @@ impl ShareGroup {
         self.partitions.remove(&ledger);
         self.starting.remove(&ledger);
     }
+}
+
+fn ledgers_of(topic: TopicId) -> RangeInclusive<LedgerId> {
+    LedgerId::new(topic, 0)..=LedgerId::new(topic, u32::MAX)
 }
 
 #[cfg(test)]

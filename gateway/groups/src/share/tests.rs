@@ -105,6 +105,17 @@ impl Fixture {
 }
 
 #[test]
+fn the_next_coordinator_knows_which_partitions_were_added_until_the_offsets_are_deleted() {
+    let mut group = Fixture::new(&[]).group;
+    assert!(!group.is_added(LEDGER, 2));
+    let members = Members::from_saved(&group.take_unsaved("workers", 0, false).members.unwrap()).unwrap();
+    let mut group = ShareGroup::restore(Limits::default(), 0, members, [(LEDGER, SharePosition::at(0))].into(), 2);
+    assert_eq!([1, 2].map(|index| group.is_added(LedgerId::new(ORDERS, index), 3)), [false, true]);
+    group.forget(ORDERS);
+    assert!(!group.is_added(LedgerId::new(ORDERS, 2), 3));
+}
+
+#[test]
 fn members_get_whole_batches_unless_their_limit_is_exact() {
     let mut it = Fixture::new(&[10, 10, 10, 10, 10]);
     assert_eq!(it.acquire("a", 15), [(0..20, 1)]);

@@ -12,7 +12,10 @@ use crate::permissions::{ALLOW, GROUP, READ, add, creation, remove, user};
 use crate::requests::*;
 use crate::txns::{ABORT, COMMIT, Producer};
 use crate::{audit, consumer_groups};
-use kafka_protocol::messages::{DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest, ShareFetchRequest};
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::{
+    CreatePartitionsRequest, DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest, ShareFetchRequest,
+};
 use serde_json::json;
 use waybill_protocol::batch::build::Builder;
 use waybill_protocol::batch::read_for_receipt;
@@ -88,6 +91,33 @@ fn a_group_begins_at_the_end_unless_it_was_there_before_the_topic() {
     assert_eq!((early.poll().error_code, early.position(early_name)), (0, (-1, -1)));
     append(&mut acme_with_topic(early_name), early_name, batch(&["first"]));
     assert_eq!(early.fetch(500), [(0..=0, 1)]);
+}
+
+#[test]
+fn a_partition_that_a_partner_adds_is_read_from_its_start() {
+    let name = "shares-added";
+    let mut owner = acme_with_topic(name);
+    let mut client = Client::connect(globex());
+    wait_until_known(&mut client, name);
+    append(&mut owner, name, batch(&["before"]));
+    let has_records = |client: &mut Client, index| {
+        fetched(client, 12, &fetch_request(name, vec![fetch_partition(index, 0)])).high_watermark > 0
+    };
+    eventually("the partner has the record", || has_records(&mut client, 0));
+    let mut worker = Worker::join_with(client, name, "a", name);
+    eventually("it has a position", || acquired(&worker.poll()).is_empty() && worker.position(name) == (1, 0));
+
+    let grown = CreatePartitionsTopic::default().with_name(topic(name)).with_count(2).with_assignments(None);
+    let request = CreatePartitionsRequest::default().with_topics(vec![grown]).with_timeout_ms(LONG_WAIT_MS);
+    assert_eq!(owner.ask(3, &request).results[0].error_code, 0);
+    let request = produce_request(name, 1, batch(&["first"]));
+    eventually("it is written", || owner.ask(9, &request).responses[0].partition_responses[0].error_code == 0);
+    eventually("the partner has it", || has_records(&mut worker.client, 1));
+    eventually("it is delivered", || {
+        let mut request = worker.fetch_request(1, &[]);
+        request.topics[0].partitions[0].partition_index = 1;
+        acquired(&worker.ask(&request)) == [(0..=0, 1)]
+    });
 }
 
 #[test]
@@ -217,6 +247,18 @@ fn dead_letters_wait_for_a_topic_that_takes_them_and_then_say_what_has_failed() 
         format!("released {name} 0 1 {name} 2 Offset delivery count exceeded the threshold."),
     ];
     assert_eq!(Vec::from_iter(written), expected);
+}
+
+#[test]
+fn a_group_that_reads_its_dead_letters_writes_none_about_them() {
+    let name = "shares-letters-read";
+    let owner =
+        &mut acme_with(creatable(name).with_configs(vec![config("errors.deadletterqueue.group.enable", "true")]));
+    append(owner, name, batch(&["a"]));
+    set_group_config(owner, name, "errors.deadletterqueue.topic.name", name);
+    let mut worker = Worker::join(acme(), "a", name);
+    assert_eq!((worker.fetch(1), worker.acknowledge(&[(0..=0, REJECT)])), (vec![(0..=0, 1)], 0));
+    eventually("the group is done", || worker.position(name) == (1, 0));
 }
 
 #[test]

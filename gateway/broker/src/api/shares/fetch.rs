@@ -228,9 +228,14 @@ impl Fetch<'_> {
                     }
                     Source::Events => self.broker.ledgers.organisation().events(|log| (log.start(), log.end())),
                 };
-                let (ledger, is_early) =
-                    (LedgerId::new(named.topic.id, key.1 as u32), early.early.contains_key(&named.name));
-                readable.push(Readable { key, source, wanted: Wanted { ledger, start, end, is_early } });
+                let wanted = Wanted {
+                    ledger: LedgerId::new(named.topic.id, key.1 as u32),
+                    partition_count: named.topic.partitions.len() as u32,
+                    start,
+                    end,
+                    is_early: early.early.contains_key(&named.name),
+                };
+                readable.push(Readable { key, source, wanted });
             }
         }
         (readable, grown)
@@ -251,10 +256,12 @@ impl Fetch<'_> {
     /// Acquires records and reads them. Returns whether the coordinator is behind.
     async fn acquire(&mut self, mut readable: Vec<Readable>, isolation: Isolation) -> bool {
         let Broker { shares, exchange, groups, .. } = self.broker;
-        // The coordinator is not asked about partitions in which the group is done with everything.
+        // The coordinator is not asked about partitions in which the group is done with everything. A new session asks all the
+        // same: a group whose offsets were set by hand has yet to note which partitions there are.
+        let is_opening = self.request.share_session_epoch == OPENING;
         readable.retain(|Readable { wanted, .. }| {
             let committed = groups.ledger().committed(&self.member.group, wanted.ledger.topic, wanted.ledger.partition);
-            committed.is_none_or(|committed| committed.offset < wanted.end)
+            is_opening || committed.is_none_or(|committed| committed.offset < wanted.end)
         });
         if readable.is_empty() {
             return false;
