@@ -87,9 +87,10 @@ impl Squid {
             max_filedescriptors 1024\n",
             ports.join(" ")
         );
-        for (name, content) in
-            [("users", USERS), ("hosts", &format!("127.0.0.1 localhost {name}\n")), ("squid.conf", &config)]
-        {
+        // A story may have mounted its own names there.
+        let hosts =
+            fs::read_to_string("/etc/hosts").expect("the machine's names") + &format!("\n127.0.0.1 localhost {name}\n");
+        for (name, content) in [("users", USERS), ("hosts", &hosts), ("squid.conf", &config)] {
             fs::write(directory.path().join(name), content).expect("a file of ours");
         }
         // A squid that is killed leaves its shared memory behind. This mount ends with the story.

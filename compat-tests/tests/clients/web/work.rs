@@ -162,7 +162,7 @@ fn groups_show_members_and_lag_and_are_reset(kafka: &str, browser: &Browser) {
         consumer.subscribe(&["orders"]).unwrap();
         eventually("a record", LIMIT, || consumer.poll(Duration::from_millis(100))?.ok().map(drop));
         browser.follow("Groups");
-        browser.wait_for(&format!("{group} Stable 1 orders 2 records"));
+        browser.wait_for(&format!("{group} Consumer group Stable 1 orders 2 records"));
         browser.follow(group);
         for text in ["till 127.0.0.1 2 partitions of orders", "orders 0 1 3 2", "orders 1 no commit"] {
             browser.wait_for(text);
