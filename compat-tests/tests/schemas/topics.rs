@@ -44,6 +44,7 @@ fn a_topics_readers_get_its_schemas_and_no_others() {
     story.a_later_reader_gets_them_and_a_revoked_one_no_more();
     story.a_topic_that_is_created_again_has_none();
     story.a_hold_pauses_them();
+    story.new_topics_have_them_at_once();
     story.acls_apply(order);
     for api in at_acme {
         assert_eq!(http::get(&api, &format!("/schemas/ids/{order}?subject=orders-value")).expect("an answer").0, 200);
@@ -85,6 +86,24 @@ impl Story<'_> {
         assert!(found["schema"].as_str().is_some_and(|text| text.contains(name)), "{found}");
     }
 
+    #[track_caller]
+    fn assert_comes_with_its_record(&self, id: u32, topic: &str) {
+        read_all(&self.globex, topic, &[0], 1);
+        let (status, body) =
+            http::get(&self.api, &format!("/schemas/ids/{id}?subject={topic}-value")).expect("an answer");
+        assert_eq!(status, 200, "{topic}: {body}");
+    }
+
+    /// Each schema topic begins only just before its first record arrives.
+    fn new_topics_have_them_at_once(&self) {
+        for topic in (0..8).map(|number| format!("new-{number}")) {
+            let id = self.register(&format!("{topic}-value"), "New");
+            create_topic(&self.acme, &topic, 1, &[ASKS]).expect("a new topic");
+            send(&self.acme, &topic, framed(id, b""));
+            self.assert_comes_with_its_record(id, &topic);
+        }
+    }
+
     fn access(&self, verb: &str, topic: &str, more: &[&str]) {
         self.organisations
             .waybill(&[&["access", verb, "globex", topic, "--node", &self.organisations.http("acme")], more].concat());
@@ -100,8 +119,7 @@ impl Story<'_> {
         let producer = transactions::producer(&self.acme, "shop");
         transactions::begin_with_record(&producer, &["orders"], &record(framed(order, b"")));
         transactions::commit(&producer);
-        read_all(&self.globex, "orders", &[0], 1);
-        assert!(self.get(&format!("/schemas/ids/{order}?subject=orders-value")).is_ok(), "it is there with the record");
+        self.assert_comes_with_its_record(order, "orders");
 
         // A reference is not one of the topic's subjects either.
         for id in [secret, order - 1, 999] {

@@ -107,9 +107,10 @@ impl Log {
         ledgers.partition(ledgers.system().topic(self.id)?, 0).ok()
     }
 
-    /// Waits until our replica has what the others have. A record's partition may be ahead of this one here.
+    /// Waits until our replica has what the others have, and our grant. A record's partition may be ahead of this one in both.
     pub async fn await_replicas(&self) -> Result<(), Failure> {
-        let (node, replica) = (&self.exchange.ledgers.consensus, self.partition().ok_or_else(behind)?.replica);
+        let partition = self.partition().ok_or_else(behind)?;
+        let (node, replica) = (&self.exchange.ledgers.consensus, &partition.replica);
         let replicas = replica.membership();
         let asked = replicas.members.iter().map(|it| it.node).filter(|it| *it != node.id() && node.responds(*it));
         let answers = join_all(asked.map(|other| node.height_at(other, replica.ledger, HEIGHT_TIMEOUT))).await;
@@ -118,8 +119,9 @@ impl Log {
         // So many of them may lie.
         let believed = heights.get((replicas.size() - 1) / 3).copied().unwrap_or(0);
         let mut progress = replica.progress();
+        let lacks_grant = || self.exchange.check_readable(&partition) == Err(Refusal::GatewayBehind);
         let reached = async {
-            while replica.reader.executed_height() < believed {
+            while replica.reader.executed_height() < believed || lacks_grant() {
                 progress.changed().await.ok()?;
             }
             Some(())

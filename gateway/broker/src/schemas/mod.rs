@@ -39,6 +39,7 @@ use log::Log;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 use waybill_ledger::organisation::PartnerTopic;
 use waybill_ledger::state_machine::{Topic, registry_in};
 use waybill_node::log_limiter::LogLimiter;
@@ -49,6 +50,8 @@ use waybill_types::{OrgId, TopicId};
 
 /// How long the organisation's ledger may take to say which topics are in use.
 const USES_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a lookup waits for a new schema topic, which may reach this node after the first record.
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The schemas of all topics at this node.
 pub struct Schemas {
@@ -66,8 +69,7 @@ pub struct TopicSchemas {
     pub topic: Authorised<NamedTopic>,
     /// The organisation whose registry they are from.
     pub registry: OrgId,
-    /// `None` until this node knows the schema topic.
-    log: Option<Arc<Log>>,
+    schemas: Arc<Schemas>,
 }
 
 impl Schemas {
@@ -113,14 +115,23 @@ impl Schemas {
     }
 
     /// A topic's schemas, if it has ever asked for them. `topic` must be authorised for reading.
-    pub fn of(&self, topic: Authorised<NamedTopic>) -> Option<TopicSchemas> {
-        Some(TopicSchemas { registry: self.registry_of(&topic.topic)?, log: self.log(&topic.topic), topic })
+    pub fn of(self: &Arc<Self>, topic: Authorised<NamedTopic>) -> Option<TopicSchemas> {
+        Some(TopicSchemas { registry: self.registry_of(&topic.topic)?, schemas: self.clone(), topic })
     }
 
     fn registries_of(&self, counts: impl Fn(&Topic) -> bool) -> BTreeSet<OrgId> {
         let system = self.exchange.ledgers.system();
         let described = system.topics().filter_map(|topic| system.described_topic(topic));
         described.filter(|topic| counts(topic)).filter_map(|topic| self.registry_of(topic)).collect()
+    }
+
+    /// Waits until this node has a replica of a topic's schema topic.
+    async fn begun_log(&self, topic: &Topic, deadline: Instant) -> Result<Arc<Log>, Failure> {
+        let begun = || self.log(topic).filter(|log| log.partition().is_some());
+        match begun() {
+            Some(log) => Ok(log),
+            None => self.exchange.ledgers.wait_for(deadline, begun).await.map_err(|_| no_schema_topic()),
+        }
     }
 
     fn log(&self, topic: &Topic) -> Option<Arc<Log>> {
@@ -138,13 +149,13 @@ impl Schemas {
 impl TopicSchemas {
     /// Those that this node has read so far, oldest first.
     pub fn listed(&self) -> Vec<Arc<Listed>> {
-        self.log.as_ref().map(|log| log.listed()).unwrap_or_default()
+        self.log().map(|log| log.listed()).unwrap_or_default()
     }
 
     /// Reads all that the schema topic's replicas have ordered. After a failure, [`Self::listed`] has those that could be read.
     pub fn catch_up(&self) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async {
-            let log = self.log.as_ref().ok_or_else(no_schema_topic)?;
+            let log = self.schemas.begun_log(&self.topic.topic, Instant::now() + BEGIN_TIMEOUT).await?;
             let awaited = log.await_replicas().await;
             log.catch_up().await.and(awaited)
         })
@@ -152,7 +163,12 @@ impl TopicSchemas {
 
     /// Reads one of them.
     pub fn read<'a>(&'a self, listed: &'a Listed) -> BoxFuture<'a, Result<Schema, Failure>> {
-        Box::pin(async { self.log.as_ref().ok_or_else(no_schema_topic)?.read(listed).await })
+        Box::pin(async { self.log().ok_or_else(no_schema_topic)?.read(listed).await })
+    }
+
+    /// `None` until this node knows the schema topic.
+    fn log(&self) -> Option<Arc<Log>> {
+        self.schemas.log(&self.topic.topic).filter(|log| log.registry == self.registry)
     }
 }
 

@@ -6,7 +6,7 @@
 use super::log::{Log, SCHEMAS_MAX};
 use super::schema::{REFERENCES_MAX, Schema};
 use super::source::{Source, unavailable};
-use super::{Schemas, no_schema_topic, subjects};
+use super::{Schemas, subjects};
 use crate::access::Authorised;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -62,11 +62,7 @@ impl Schemas {
         named.remove(&(RecordPart::Key, SchemaId::Number(0)));
         let Some((part, id)) = named.last().copied() else { return Ok(()) };
         let deadline = Instant::now() + PATIENCE;
-        let begun = || self.log(&topic.topic).filter(|log| log.partition().is_some());
-        let log = match begun() {
-            Some(log) => log,
-            None => ledgers.wait_for(deadline, begun).await.map_err(|_| no_schema_topic())?,
-        };
+        let log = self.begun_log(&topic.topic, deadline).await?;
         if log.registry != ledgers.org || log.registry != *registry {
             let reason = format!(
                 "a {part} names schema {id}, but the registry of {0} serves this topic, and only {0} may name schemas in it",
