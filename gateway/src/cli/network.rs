@@ -164,17 +164,18 @@ pub(super) fn sync(genesis: &Path, force: bool, node: &NodeArguments) -> Result<
 /// Fails if the network would refuse one of the changes after the `recorded` ones as a replay. That one and those after it are taken out
 /// of the file, or they could not be made again.
 fn withdraw_replays(agreement: &Agreement, recorded: usize, rules: Rules, genesis: &Path) -> Result<(), CliError> {
-    let (recorded, new) = agreement.changes().split_at(recorded);
-    let mut accepted = agreement.with_changes(recorded.to_vec())?;
-    for change in new {
-        if let Err(error) = accepted.roster().check_replay(rules, change) {
-            accepted.save(genesis)?;
+    let mut roster = agreement.genesis.roster();
+    for (index, change) in agreement.changes().iter().enumerate() {
+        if index >= recorded
+            && let Err(error) = roster.check_replay(rules, change)
+        {
+            agreement.with_changes(agreement.changes()[..index].to_vec())?.save(genesis)?;
             return Err(CliError::Incomplete(format!(
                 "the change of {} is withdrawn, with any that follow it: {error}",
                 change.part.org.id
             )));
         }
-        accepted.propose(change.clone())?;
+        roster.apply(change);
     }
     Ok(())
 }

@@ -137,7 +137,7 @@ fn replicas_are_placed_as_the_client_wants_if_one_fault_does_not_count_twice() {
 }
 
 /// The codes of enlarging topics, in the order of the answer.
-fn add_partitions(client: &mut Client, topics: Vec<CreatePartitionsTopic>) -> Vec<i16> {
+pub fn add_partitions(client: &mut Client, topics: Vec<CreatePartitionsTopic>) -> Vec<i16> {
     let request = CreatePartitionsRequest::default().with_timeout_ms(30_000).with_topics(topics);
     client.ask(3, &request).results.iter().map(|topic| topic.error_code).collect()
 }

@@ -132,11 +132,14 @@ impl RejoinClient {
 
     fn learn_of_network(&self, changes: &[NetworkChange], has_gaps: bool) {
         let mut known = self.known();
+        let news = unrecorded(changes, known.agreement.changes(), known.ours.rules);
+        if news.is_empty() {
+            return;
+        }
         let mut next = known.agreement.clone();
-        let news = unrecorded(changes, next.changes(), known.ours.rules);
+        // Earlier rules also count the repetitions that ours leave out.
         let has_replays = news.len() < unrecorded(changes, next.changes(), Rules::FIRST).len();
-        let is_history = !has_gaps && !has_replays;
-        if !news.is_empty() && is_history && next.catch_up(changes).is_ok() && next.proposed().is_none() {
+        if !has_gaps && !has_replays && next.catch_up(changes).is_ok() && next.proposed().is_none() {
             known.agreement = next;
             return;
         }

@@ -10,12 +10,10 @@ use crate::http::ask;
 use crate::network::{LOG, acme, globex, network};
 use crate::permissions::{ALLOW, GROUP, READ, add, creation, remove, user};
 use crate::requests::*;
+use crate::topics::add_partitions;
 use crate::txns::{ABORT, COMMIT, Producer};
 use crate::{audit, consumer_groups};
-use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use kafka_protocol::messages::{
-    CreatePartitionsRequest, DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest, ShareFetchRequest,
-};
+use kafka_protocol::messages::{DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest, ShareFetchRequest};
 use serde_json::json;
 use waybill_protocol::batch::build::Builder;
 use waybill_protocol::batch::read_for_receipt;
@@ -107,9 +105,7 @@ fn a_partition_that_a_partner_adds_is_read_from_its_start() {
     let mut worker = Worker::join_with(client, name, "a", name);
     eventually("it has a position", || acquired(&worker.poll()).is_empty() && worker.position(name) == (1, 0));
 
-    let grown = CreatePartitionsTopic::default().with_name(topic(name)).with_count(2).with_assignments(None);
-    let request = CreatePartitionsRequest::default().with_topics(vec![grown]).with_timeout_ms(LONG_WAIT_MS);
-    assert_eq!(owner.ask(3, &request).results[0].error_code, 0);
+    assert_eq!(add_partitions(&mut owner, vec![enlarged(name, 2)]), [0]);
     let request = produce_request(name, 1, batch(&["first"]));
     eventually("it is written", || owner.ask(9, &request).responses[0].partition_responses[0].error_code == 0);
     eventually("the partner has it", || has_records(&mut worker.client, 1));
