@@ -107,7 +107,7 @@ impl Log {
         ledgers.partition(ledgers.system().topic(self.id)?, 0).ok()
     }
 
-    /// Waits until our replica has what the others have, and our grant. A record's partition may be ahead of this one in both.
+    /// Waits until our replica has caught up with the others and applied our grant. A record can arrive before either.
     pub async fn await_replicas(&self) -> Result<(), Failure> {
         let partition = self.partition().ok_or_else(behind)?;
         let (node, replica) = (&self.exchange.ledgers.consensus, &partition.replica);

@@ -70,7 +70,7 @@ codec_struct!(Demand { partitions, budget, bytes_min, reads_committed });
 pub struct Wanted {
     /// The partition.
     pub ledger: LedgerId,
-    /// How many its topic has.
+    /// The number of partitions in its topic.
     pub partition_count: u32,
     /// The log start.
     pub start: Offset,

@@ -95,7 +95,7 @@ async fn write(
         offsets.filter_map(|offset| Some(Letter { offset, deliveries: it.deliveries, cause: it.dead_letter? }))
     });
     let mut end = Offset::MAX;
-    // Without the setting, the operator no longer wants them. Letters about failed letters would never end.
+    // Without the setting, the operator no longer wants them. A group that reads its own dead-letter topic would loop.
     let is_source = |name| naming.names().find(name).is_ok_and(|named| named.topic.id == ledger.topic);
     if let Some(DeadLetters { topic, copies_records }) = DeadLetters::of(&settings).filter(|it| !is_source(it.topic)) {
         let destination = destination(exchange, naming, topic, ledger.partition)?;

@@ -103,8 +103,9 @@ impl ShareGroup {
         self.members.beat(now_ms, beat, catalog, &self.limits, &mut self.unsaved.members)
     }
 
-    /// Whether a partition was added after the group's first fetch from its topic, which now has so many. The group must then begin
-    /// at its start: its owner, who may be a partner, writes to it before any member hears of it.
+    /// Whether a partition was added after the first call for its topic, which records `partition_count`.
+    ///
+    /// The group must read such a partition from its start, since producers can write to it before any member is assigned to it.
     pub fn is_added(&mut self, ledger: LedgerId, partition_count: u32) -> bool {
         let first = self.members.first_partitions.entry(ledger.topic).or_insert_with(|| {
             self.unsaved.members = true;

@@ -256,8 +256,8 @@ impl Fetch<'_> {
     /// Acquires records and reads them. Returns whether the coordinator is behind.
     async fn acquire(&mut self, mut readable: Vec<Readable>, isolation: Isolation) -> bool {
         let Broker { shares, exchange, groups, .. } = self.broker;
-        // The coordinator is not asked about partitions in which the group is done with everything. A new session asks all the
-        // same: a group whose offsets were set by hand has yet to note which partitions there are.
+        // The coordinator is not asked about partitions in which the group is done with everything. A new session always asks,
+        // so that a group whose offsets an operator has set records its topics' partition counts.
         let is_opening = self.request.share_session_epoch == OPENING;
         readable.retain(|Readable { wanted, .. }| {
             let committed = groups.ledger().committed(&self.member.group, wanted.ledger.topic, wanted.ledger.partition);

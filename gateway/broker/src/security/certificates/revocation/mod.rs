@@ -22,7 +22,7 @@ use std::sync::Arc;
 use waybill_identity::tls_provider;
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
-/// A list should be replaced when one part in this many of its validity is left. Some CAs publish the next one only shortly before the end.
+/// The notice is a list's validity divided by this. It is short because some CAs publish the next list only just before it is due.
 const NOTICE_PARTS: u64 = 20;
 /// The same notice as for a listener's certificate.
 const NOTICE_S_MAX: u64 = 14 * 24 * 60 * 60;
@@ -208,12 +208,12 @@ impl Revocations {
         !self.is_strict && self.store().any(|it| it.is_same_authority(authority))
     }
 
-    /// Whether any list names the certificate, be it usable or not.
+    /// Whether any list, even an unusable one, names the certificate.
     fn is_listed(&self, certificate: &Certificate) -> bool {
         self.lists.iter().any(|list| list.covers(certificate) && list.revoked.contains(&certificate.serial))
     }
 
-    /// Why a certificate of the store fails a strict check. Nobody checks a root's signature.
+    /// Why a certificate of the store fails a strict check. A root's signature is not checked.
     fn defect(&self, authority: &Certificate, now: UnixTime) -> Option<&'static str> {
         let is_root = self.roots.iter().any(|root| root.der == authority.der);
         if !authority.validity_unix_s.contains(&now.as_secs()) {
