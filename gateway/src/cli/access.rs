@@ -1,7 +1,7 @@
 //! `waybill access`: grants, offers, requests and approvals between organisations.
 
 use super::client::{Preferred, get_text, post_json};
-use super::{CliError, NodeArguments, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use clap::Subcommand;
 use waybill_admin::http::AccessChange;
 
@@ -12,9 +12,6 @@ const PATH: &str = "/v1/access";
 pub(super) struct AccessArguments {
     #[command(subcommand)]
     command: Option<AccessCommand>,
-    /// Print JSON instead of a table.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
@@ -132,15 +129,15 @@ enum AccessCommand {
 }
 
 /// Lists offers and requests, or changes them.
-pub(super) fn run(arguments: AccessArguments) -> Result<(), CliError> {
-    let AccessArguments { command, json, node } = arguments;
+pub(super) fn run(arguments: AccessArguments, out: &Output) -> Result<(), CliError> {
+    let AccessArguments { command, node } = arguments;
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let Some(command) = command else {
-        let path = format!("{PATH}?format={}", if json { "json" } else { "table" });
+        let path = format!("{PATH}?format={}", out.format());
         let answer = runtime.block_on(get_text(&address, &path))?;
-        return say(format_args!("{answer}"));
+        return out.document(answer);
     };
-    say(format_args!("{}", runtime.block_on(post_json(&address, PATH, &change(command)?))?.trim_end()))
+    out.say(format_args!("{}", runtime.block_on(post_json(&address, PATH, &change(command)?))?.trim_end()))
 }
 
 fn change(command: AccessCommand) -> Result<AccessChange, CliError> {

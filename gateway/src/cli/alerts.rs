@@ -1,18 +1,14 @@
 //! `waybill alerts`: failed checks and unusual behaviour.
 
 use super::client::{Preferred, get_text, post_json};
-use super::{CliError, NodeArguments, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use clap::Subcommand;
 use waybill_admin::http::Expecting;
 
 #[derive(Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub(super) struct AlertsArguments {
     #[command(subcommand)]
     command: Option<AlertsCommand>,
-    /// Print one JSON object per alert.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
@@ -23,23 +19,22 @@ enum AlertsCommand {
     Expect {
         /// The alert's number.
         id: u64,
-        #[command(flatten)]
-        node: NodeArguments,
     },
 }
 
-pub(super) fn run(AlertsArguments { command, json, node }: AlertsArguments) -> Result<(), CliError> {
+pub(super) fn run(AlertsArguments { command, node }: AlertsArguments, out: &Output) -> Result<(), CliError> {
     match command {
         None => {
-            let path = format!("{}{}", Expecting::PATH, if json { "?format=json" } else { "" });
+            let path = format!("{}{}", Expecting::PATH, if out.is_json() { "?format=json" } else { "" });
             let page = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &path))?;
-            page.lines().try_for_each(|line| say(format_args!("{line}")))
+            out.claim();
+            page.lines().try_for_each(|line| out.document(line))
         }
-        Some(AlertsCommand::Expect { id, node }) => {
+        Some(AlertsCommand::Expect { id }) => {
             let command = Expecting { expect: id };
             let answer =
                 runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, Expecting::PATH, &command))?;
-            say(format_args!("{}", answer.trim_end()))
+            out.say(format_args!("{}", answer.trim_end()))
         }
     }
 }

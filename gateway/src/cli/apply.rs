@@ -3,8 +3,9 @@
 use super::client::{Preferred, Target, get_json, post_json};
 use super::invite::Inviting;
 use super::output::{complain, remark};
-use super::{CliError, NodeArguments, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use futures_util::stream::{self, StreamExt};
+use serde_json::json;
 use std::path::{Path, PathBuf};
 use waybill_admin::declaration::{Current, Declaration, Plan, Step, Wanted};
 use waybill_admin::http::InvitationCommand;
@@ -32,7 +33,7 @@ pub(super) struct Arguments {
     node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments) -> Result<(), CliError> {
+pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments, out: &Output) -> Result<(), CliError> {
     let wanted = file.as_deref().map(read).transpose()?;
     if let Some(file) = file.filter(|_| prune && !dry_run && wanted.as_ref().is_some_and(Wanted::is_empty)) {
         return Err(CliError::file(&file, "it has no entries, so --prune would take everything away: is it whole?"));
@@ -41,18 +42,26 @@ pub(super) fn run(Arguments { file, dry_run, prune, node, .. }: Arguments) -> Re
     let current: Current = runtime.block_on(get_json(&address, Declaration::PATH))?;
     let Some(wanted) = wanted else {
         let text = toml_edit::ser::to_string_pretty(&current.declaration).map_err(CliError::usage)?;
-        return say(format_args!("{}", text.trim_end()));
+        return out.show(&current.declaration, || text.trim_end());
     };
 
     let plan =
         Plan::new(&wanted, &current, prune).map_err(|error| CliError::Usage(format!("the node's state: {error}")))?;
+    out.fields(json!({
+        "dry_run": dry_run,
+        "changes": [],
+        "invitations": [],
+        "not_done": plan.refused,
+        "waiting": plan.waiting,
+        "unpruned": plan.unpruned,
+    }));
     let failed = if dry_run {
-        plan.stages.iter().flatten().for_each(|step| println!("{step}"));
-        plan.withdraw.iter().for_each(|org| println!("withdraw the invitation of {org}"));
-        plan.invite.iter().for_each(|org| println!("invite {org}"));
+        plan.stages.iter().flatten().for_each(|step| tell(step, out));
+        plan.withdraw.iter().for_each(|org| tell(format!("withdraw the invitation of {org}"), out));
+        plan.invite.iter().for_each(|org| tell(format!("invite {org}"), out));
         0
     } else {
-        runtime.block_on(carry_out(&plan, &address, &node))
+        runtime.block_on(carry_out(&plan, &address, &node, out))
     };
 
     plan.refused.iter().for_each(|line| complain(&format!("NOT DONE, {line}")));
@@ -81,10 +90,10 @@ fn read(path: &Path) -> Result<Wanted, CliError> {
 }
 
 /// Returns how many changes were not made.
-async fn carry_out(plan: &Plan, address: &Target, node: &NodeArguments) -> usize {
+async fn carry_out(plan: &Plan, address: &Target, node: &NodeArguments, out: &Output) -> usize {
     let mut failed = 0;
     for (number, stage) in plan.stages.iter().enumerate() {
-        let take = async |step: &Step| report(step, post_json(address, Declaration::PATH, step).await.map(drop));
+        let take = async |step: &Step| report(step, post_json(address, Declaration::PATH, step).await.map(drop), out);
         let outcomes: Vec<bool> = stream::iter(stage).map(take).buffered(STEPS_AT_ONCE).collect().await;
         let refused = || stage.iter().zip(&outcomes).filter(|(_, is_made)| !**is_made).map(|(step, _)| step);
         failed += refused().count();
@@ -97,7 +106,7 @@ async fn carry_out(plan: &Plan, address: &Target, node: &NodeArguments) -> usize
     for org in &plan.withdraw {
         let command = InvitationCommand::Withdraw { organisation: org.clone() };
         let withdrawn = post_json(address, InvitationCommand::PATH, &command).await.map(drop);
-        failed += usize::from(!report(format!("withdraw the invitation of {org}"), withdrawn));
+        failed += usize::from(!report(format!("withdraw the invitation of {org}"), withdrawn, out));
     }
     if plan.invite.is_empty() {
         return failed;
@@ -111,18 +120,31 @@ async fn carry_out(plan: &Plan, address: &Target, node: &NodeArguments) -> usize
     };
     for org in &plan.invite {
         match inviting.issue(org.clone(), Role::Member, None).await {
-            Ok((draft, _)) => println!("invite {org}: {} (words: {})", draft.code, draft.words),
-            Err(error) => failed += usize::from(!report(format!("invite {org}"), Err(error))),
+            Ok((draft, _)) => {
+                say!(out, "invite {org}: {} (words: {})", draft.code, draft.words);
+                out.push("changes", format!("invite {org}").into());
+                let code = draft.code.to_string();
+                out.push("invitations", json!({ "organisation": org.as_str(), "code": code, "words": draft.words }));
+            }
+            Err(error) => failed += usize::from(!report(format!("invite {org}"), Err(error), out)),
         }
     }
     failed
 }
 
 /// Whether it was made.
-fn report(change: impl std::fmt::Display, outcome: Result<(), CliError>) -> bool {
+fn report(change: impl std::fmt::Display, outcome: Result<(), CliError>, out: &Output) -> bool {
     match &outcome {
-        Ok(()) => println!("{change}"),
-        Err(error) => complain(&format!("NOT DONE, {change}: {error}")),
+        Ok(()) => tell(change, out),
+        Err(error) => {
+            complain(&format!("NOT DONE, {change}: {error}"));
+            out.push("not_done", format!("{change}: {error}").into());
+        }
     }
     outcome.is_ok()
+}
+
+fn tell(change: impl std::fmt::Display, out: &Output) {
+    say!(out, "{change}");
+    out.push("changes", change.to_string().into());
 }

@@ -3,15 +3,16 @@
 //! What a root signs, and the words, are computed here from the change and the genesis. So a node that has been broken into cannot
 //! have an offline root sign anything other than what the operator has named.
 
-use super::client::{Preferred, Target, get_json, get_text, post_json};
+use super::client::{Preferred, Target, get_json, get_text, post_json, show_report};
 use super::error::AskError;
 use super::network::rules_in_force;
 use super::node::organisation;
 use super::output::complain;
-use super::{CliError, NodeArguments, runtime};
+use super::{CliError, NodeArguments, Output, runtime};
 use crate::config::ProcessConfig;
 use crate::credentials::{CredentialsError, NodeKeys, Root};
 use crate::setup::{Listening, node_address};
+use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -92,6 +93,7 @@ pub(super) struct AddressArguments {
 /// Signs or declines a pending change.
 pub(super) fn approve(
     ApproveArguments { org, words: typed, decline, signing }: ApproveArguments,
+    out: &Output,
 ) -> Result<(), CliError> {
     let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
     let (roster, network, typed) = (desk.roster(), desk.agreement.genesis.network_id(), typed.join(" "));
@@ -117,31 +119,35 @@ pub(super) fn approve(
         }
     };
     let what = describe(roster, &change);
+    out.fields(json!({ "organisation": org.as_str(), "change": what, "words": words(network, &change).to_string() }));
     if decline {
-        return desk.post(&format!("Declined: {what}."), &ProposalCommand::Decline { id });
+        return desk.post(&format!("Declined: {what}."), &ProposalCommand::Decline { id }, out);
     }
     if !needs_us {
-        println!("{what}: this needs no further signature of {}. It waits for {waits_for}.", desk.org);
+        say!(out, "{what}: this needs no further signature of {}. It waits for {waits_for}.", desk.org);
         return Ok(());
     }
-    desk.warn_of_unpulled(&change.part);
+    desk.warn_of_unpulled(&change.part, out);
     let approval = desk.root(&signing)?.approve(roster, &change, admission.as_ref().map(|it| &it.0));
     let Approval { consent, certificate } = approval?;
     let command = ProposalCommand::Approve { id, consent: Hex(consent), certificate: certificate.map(Hex) };
-    desk.post(&format!("Approved: {what}.\nIts words: {}", words(network, &change)), &command)
+    desk.post(&format!("Approved: {what}.\nIts words: {}", words(network, &change)), &command, out)
 }
 
 /// Proposes another role for an organisation.
-pub(super) fn role(RoleArguments { org, role, signing }: RoleArguments) -> Result<(), CliError> {
+pub(super) fn role(RoleArguments { org, role, signing }: RoleArguments, out: &Output) -> Result<(), CliError> {
     let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
     if desk.roster().role(&org) == Some(role) {
         return Err(CliError::Usage(format!("the role of {org} is {role} already")));
     }
-    desk.propose(&signing, desk.roster().change_with_role(desk.part(&org)?, role), false)
+    desk.propose(&signing, desk.roster().change_with_role(desk.part(&org)?, role), false, out)
 }
 
 /// Proposes that an organisation leaves, or one of our nodes.
-pub(super) fn remove(RemoveArguments { org, number, force, check, signing }: RemoveArguments) -> Result<(), CliError> {
+pub(super) fn remove(
+    RemoveArguments { org, number, force, check, signing }: RemoveArguments,
+    out: &Output,
+) -> Result<(), CliError> {
     let (org, desk) = (organisation(&org)?, Desk::open(&signing)?);
     let mut part = desk.part(&org)?;
     match number.map(NodeId) {
@@ -161,24 +167,24 @@ pub(super) fn remove(RemoveArguments { org, number, force, check, signing }: Rem
         return Err(CliError::Usage(format!("{org} is the only organisation in the network: stop its nodes instead")));
     }
     if check {
-        println!("{}", desk.unpulled(&org)?);
-        return Ok(());
+        return desk.runtime.block_on(show_report(&desk.address, &format!("{UNPULLED_PATH}/{org}"), out));
     }
-    desk.warn_of_unpulled(&part);
-    desk.propose(&signing, desk.change_to(part)?, force)
+    desk.warn_of_unpulled(&part, out);
+    desk.propose(&signing, desk.change_to(part)?, force, out)
 }
 
 /// Gives this node another address, or its first.
-pub(super) fn address(AddressArguments { address, signing }: AddressArguments) -> Result<(), CliError> {
+pub(super) fn address(AddressArguments { address, signing }: AddressArguments, out: &Output) -> Result<(), CliError> {
     let desk = Desk::open(&signing)?;
     let mut part = desk.part(&desk.org)?;
     for node in part.nodes.iter_mut().filter(|node| node.id == desk.node) {
         node.peer_address.clone_from(&address);
         node.connector_address = node.connector_address.as_ref().map(|_| address.clone());
     }
-    desk.propose(&signing, desk.change_to(part)?, false)?;
+    desk.propose(&signing, desk.change_to(part)?, false, out)?;
     let listener =
         Listening { address: Some(address.clone()), ..Listening::default() }.peer_listener().unwrap_or_default();
+    out.fields(json!({ "address": address, "peer_listener": listener }));
     // The node reads its address from the genesis file at startup, and updates that file shortly after each change.
     let first = match &desk.config {
         None => Some("make sure that it has the change: by follow.genesis, or `waybill network sync`"),
@@ -188,12 +194,13 @@ pub(super) fn address(AddressArguments { address, signing }: AddressArguments) -
         Some(config) if desk.wait_for_address_in(&config.genesis, &address) => None,
         Some(_) => Some("wait until that file has it"),
     };
-    println!(
+    say!(
+        out,
         "Set peer.listener = \"{listener}\" in node.toml, or whatever that address leads to, and restart the node."
     );
     if let Some(first) = first {
         let file = desk.config.map_or("its genesis file".into(), |config| config.genesis.display().to_string());
-        println!("It reads its address from {file}, so first {first}.");
+        say!(out, "It reads its address from {file}, so first {first}.");
     }
     Ok(())
 }
@@ -259,10 +266,10 @@ impl Desk {
     }
 
     /// Says that, if a change removes an organisation. A node of an earlier release cannot tell, which must not stop the change.
-    fn warn_of_unpulled(&self, next: &OrganisationNodes) {
+    fn warn_of_unpulled(&self, next: &OrganisationNodes, out: &Output) {
         if next.nodes.is_empty() {
             match self.unpulled(&next.org.id) {
-                Ok(said) => println!("{said}"),
+                Ok(said) => say!(out, "{said}"),
                 Err(error) => complain(&format!("warning: the node does not say what has not been pulled: {error}")),
             }
         }
@@ -306,7 +313,7 @@ impl Desk {
     }
 
     /// Signs a change if our signature counts, and has the node ask the others.
-    fn propose(&self, signing: &Signing, mut change: NetworkChange, force: bool) -> Result<(), CliError> {
+    fn propose(&self, signing: &Signing, mut change: NetworkChange, force: bool, out: &Output) -> Result<(), CliError> {
         let (roster, is_ours) = (self.roster(), change.part.org.id == self.org);
         if let Err(error @ ChangeError::Invalid(_)) = roster.check(&change) {
             return Err(CliError::usage(error));
@@ -316,13 +323,17 @@ impl Desk {
         let mut root = counts.then(|| self.root(signing)).transpose()?;
         root.iter().for_each(|root| root.consent(roster, &mut change));
         let done = format!("Proposed: {}.", describe(roster, &change));
-        self.post(&done, &ProposalCommand::Propose { change: Hex(change.clone()), force })?;
+        self.post(&done, &ProposalCommand::Propose { change: Hex(change.clone()), force }, out)?;
+        let words = words(self.agreement.genesis.network_id(), &change).to_string();
+        out.fields(
+            json!({ "organisation": change.part.org.id.as_str(), "change": describe(roster, &change), "words": words }),
+        );
         Ok(root.as_mut().map_or(Ok(()), |root| root.follow(roster, &change))?)
     }
 
-    fn post(&self, done: &str, command: &ProposalCommand) -> Result<(), CliError> {
+    fn post(&self, done: &str, command: &ProposalCommand, out: &Output) -> Result<(), CliError> {
         let outcome = self.runtime.block_on(post_json(&self.address, ProposalCommand::PATH, command))?;
-        println!("{done}\n{outcome}");
+        say!(out, "{done}\n{outcome}");
         Ok(())
     }
 }

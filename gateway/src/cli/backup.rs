@@ -3,12 +3,14 @@
 use super::client::{Preferred, post_for_stream, post_json};
 use super::error::AskError;
 use super::node::organisation;
-use super::output::complain;
-use super::{CliError, NodeArguments};
+use super::output::{self, complain};
+use super::{CliError, NodeArguments, Output};
 use crate::backup::{BackupFiles, Restore, Updated};
+use crate::credentials::NodeKeys;
 use crate::logging;
 use crate::setup::{Listening, NodeDir};
 use bytes::BytesMut;
+use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
 use waybill_admin::http::{BACKUP_PATH, BackedUp, Confirming, WITHOUT_RECEIVED};
@@ -100,7 +102,7 @@ impl TakeoverArguments {
     }
 }
 
-pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
+pub(super) fn back_up(arguments: &BackupArguments, out: &Output) -> Result<(), CliError> {
     let (backup_files, address) =
         (BackupFiles::new(&arguments.destination)?, arguments.node.address(Preferred::Trader)?);
     let path =
@@ -132,11 +134,20 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
             }
         };
         let Updated { time_ms, size_bytes, removed_bytes } = backup_files.complete(index).await?;
-        println!(
+        say!(
+            out,
             "{backup_files} shows the node at {}: {size_bytes} bytes; {written_bytes} written, {removed_bytes} removed",
             utc(time_ms)
         );
         let destination = backup_files.absolute_address();
+        out.fields(json!({
+            "destination": destination,
+            "time": utc(time_ms),
+            "bytes": size_bytes,
+            "written_bytes": written_bytes,
+            "removed_bytes": removed_bytes,
+            "lacking": Vec::from_iter(lacking.iter().map(ToString::to_string)),
+        }));
         if let Err(error) = post_json(&address, BackedUp::PATH, &BackedUp { time_ms, destination }).await {
             complain(&format!("warning: `waybill status` will not know of this backup: {error}"));
         }
@@ -150,10 +161,10 @@ pub(super) fn back_up(arguments: &BackupArguments) -> Result<(), CliError> {
     })
 }
 
-pub(super) fn restore(arguments: RestoreArguments) -> Result<(), CliError> {
+pub(super) fn restore(arguments: RestoreArguments, out: &Output) -> Result<(), CliError> {
     let (Some(source), Some(root)) = (&arguments.source, arguments.root) else {
         let address = arguments.node.address(Preferred::Trader)?;
-        println!("{}", super::runtime()?.block_on(post_json(&address, Confirming::PATH, &Confirming {}))?);
+        say!(out, "{}", super::runtime()?.block_on(post_json(&address, Confirming::PATH, &Confirming {}))?);
         return Ok(());
     };
     if arguments.node.login.is_given() {
@@ -168,10 +179,16 @@ pub(super) fn restore(arguments: RestoreArguments) -> Result<(), CliError> {
         id: arguments.id.map(NodeId),
         ..arguments.takeover.restore(root, NodeDir::new(dir), arguments.listening)?
     };
-    let (backup_files, say) = (BackupFiles::new(source)?, &|line| println!("{line}"));
+    let (backup_files, say) = (BackupFiles::new(source)?, &|line| say!(out, "{line}"));
     run_with_node(async {
         if arguments.check { restore.check(backup_files, say).await } else { restore.run(backup_files, say).await }
-    })
+    })?;
+    if !arguments.check
+        && let Ok((org, node)) = NodeKeys::owner(&restore.dir.keys())
+    {
+        out.fields(json!({ "organisation": org.as_str(), "node": node.0, "dir": output::path(restore.dir.path()) }));
+    }
+    Ok(())
 }
 
 /// Runs work that starts a node's consensus.

@@ -3,7 +3,8 @@
 use super::approve::{Desk, Signing};
 use super::client::{Preferred, get_json, post_json};
 use super::error::AskError;
-use super::{CliError, runtime, say};
+use super::{CliError, Output, runtime};
+use serde_json::json;
 use waybill_admin::http::{Hex, Identified, Publishing};
 use waybill_admin::profile::Stated;
 use waybill_types::card::{Card, Fingerprint, SignedCard};
@@ -19,15 +20,12 @@ pub(super) struct Arguments {
     /// Its entry in a register of companies, with the register's name.
     #[arg(long, value_name = "TEXT", requires = "name")]
     register: Option<String>,
-    /// Print the list as JSON.
-    #[arg(long, conflicts_with = "name")]
-    json: bool,
     #[command(flatten)]
     signing: Signing,
 }
 
-pub(super) fn run(Arguments { name, address, register, json, signing }: Arguments) -> Result<(), CliError> {
-    let Some((legal_name, address)) = name.zip(address) else { return list(&signing, json) };
+pub(super) fn run(Arguments { name, address, register, signing }: Arguments, out: &Output) -> Result<(), CliError> {
+    let Some((legal_name, address)) = name.zip(address) else { return list(&signing, out) };
     let desk = Desk::open(&signing)?;
     let all: Vec<Identified> = desk.runtime.block_on(get_json(&desk.address, Publishing::PATH))?;
     let ours = all.into_iter().find(|each| each.organisation == desk.org.as_str());
@@ -46,7 +44,8 @@ pub(super) fn run(Arguments { name, address, register, json, signing }: Argument
     let signature = root.sign(&card.signed(&desk.roster().founding_digest(), &root_key).0);
     let command = Publishing { card: Hex(SignedCard { card, root: root_key, signature }) };
     let done = desk.runtime.block_on(post_json(&desk.address, Publishing::PATH, &command))?;
-    say(format_args!(
+    out.fields(json!({ "organisation": desk.org.as_str(), "root_fingerprint": root_key.fingerprint().to_string() }));
+    out.say(format_args!(
         "{}\nIts root's fingerprint, for your contracts: {}{earlier}",
         done.trim_end(),
         root_key.fingerprint()
@@ -59,11 +58,11 @@ fn earlier_lines(fingerprints: &[String]) -> String {
     parsed.map(|earlier| format!("\n    earlier root {earlier}, which receipts of its older nodes show")).collect()
 }
 
-fn list(signing: &Signing, json: bool) -> Result<(), CliError> {
+fn list(signing: &Signing, out: &Output) -> Result<(), CliError> {
     let address = signing.node.address(Preferred::Trader)?;
     let all: Vec<Identified> = runtime()?.block_on(get_json(&address, Publishing::PATH))?;
-    if json {
-        return say(format_args!("{}", serde_json::json!(all)));
+    if out.is_json() {
+        return out.document(json!(all));
     }
     for Identified { organisation, root_fingerprint, earlier_fingerprints, card } in all {
         let invalid = |reason: &str| AskError::InvalidResponse(address.to_string(), reason.into());
@@ -73,7 +72,7 @@ fn list(signing: &Signing, json: bool) -> Result<(), CliError> {
             Card { org, revision, legal_name, address, register_number }.to_string()
         });
         let earlier = earlier_lines(&earlier_fingerprints);
-        say(format_args!("{organisation}: {stated}\n    fingerprint {fingerprint}{earlier}"))?;
+        out.say(format_args!("{organisation}: {stated}\n    fingerprint {fingerprint}{earlier}"))?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use super::error::AskError;
 use super::output::word;
 use super::remote::Remote;
-use super::{CliError, NodeArguments};
+use super::{CliError, NodeArguments, Output};
 use crate::config::{ConnectorConfig, NodeConfig, ProcessConfig};
 use crate::dev::{Endpoint, Endpoints};
 use crate::setup::NodeDir;
@@ -154,6 +154,12 @@ pub(super) async fn get_json<T: DeserializeOwned>(address: &Target, path: &str) 
         answer => answer,
     };
     Ok(serde_json::from_str(&answer?).map_err(|error| AskError::NotJson(address.to_string(), error))?)
+}
+
+/// Prints a report that the node writes as text or as JSON. A node that has only the text gives a `result`.
+pub(super) async fn show_report(address: &Target, path: &str, out: &Output) -> Result<(), CliError> {
+    let report = get_text(address, &format!("{path}?format={}", out.format())).await?;
+    if report.starts_with(['{', '[']) { out.document(report) } else { out.say(report) }
 }
 
 /// Sends a command as JSON, and returns the response body.

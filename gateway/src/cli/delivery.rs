@@ -1,8 +1,8 @@
 //! `waybill delivery`: batches that their sender has not served in time.
 
-use super::client::{Preferred, get_text, post_json};
+use super::client::{Preferred, post_json, show_report};
 use super::payload::offsets;
-use super::{CliError, NodeArguments, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use clap::Subcommand;
 use waybill_admin::http::DeliveryCommand;
 
@@ -38,17 +38,19 @@ pub(super) enum DeliverySubcommand {
 #[derive(Debug, clap::Args)]
 pub(super) struct Target {
     /// The topic.
-    #[arg(long)]
     topic: String,
     #[command(flatten)]
     node: NodeArguments,
 }
 
-pub(super) fn run(command: DeliverySubcommand) -> Result<(), CliError> {
+pub(super) fn run(command: DeliverySubcommand, out: &Output) -> Result<(), CliError> {
     let (node, command) = match command {
         DeliverySubcommand::Status(Target { topic, node }) => {
-            let page = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &format!("{PATH}/{topic}")))?;
-            return say(format_args!("{page}"));
+            return runtime()?.block_on(show_report(
+                &node.address(Preferred::Trader)?,
+                &format!("{PATH}/{topic}"),
+                out,
+            ));
         }
         DeliverySubcommand::Answer {
             target: Target { topic, node },
@@ -60,7 +62,7 @@ pub(super) fn run(command: DeliverySubcommand) -> Result<(), CliError> {
         DeliverySubcommand::Skip(Target { topic, node }) => (node, DeliveryCommand::Skip { topic }),
         DeliverySubcommand::Wait(Target { topic, node }) => (node, DeliveryCommand::Wait { topic }),
     };
-    say(format_args!(
+    out.say(format_args!(
         "{}",
         runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, PATH, &command))?.trim_end()
     ))

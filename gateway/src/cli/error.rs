@@ -24,6 +24,9 @@ type Cause = Box<dyn Error + Send + Sync>;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CliError {
     // The operator, and the operator's files.
+    /// The command line cannot be parsed.
+    #[error("{}", .0.to_string().trim_start_matches("error: ").split("\n\n").next().unwrap_or_default())]
+    Arguments(clap::Error),
     /// What the operator has asked for cannot be done. The text says what to change.
     #[error("{0}")]
     Usage(String),
@@ -145,7 +148,30 @@ impl CliError {
         matches!(self, CliError::Node(AskError::Refused(answered, _)) if *answered == status)
     }
 
+    /// The `kind` that `--json` prints. Scripts rely on these words.
+    pub fn kind(&self) -> &'static str {
+        use CliError::*;
+        match self {
+            Arguments(_) | Usage(_) => "usage",
+            Config(_) | Misconfigured(_) => "configuration",
+            Node(AskError::Refused(StatusCode::SERVICE_UNAVAILABLE, _))
+            | Node(AskError::Unreachable(..) | AskError::Interrupted(..) | AskError::EndedEarly(_))
+            | Remote(RemoteError::Unavailable(_))
+            | Transfer(_, RemoteError::Unavailable(_))
+            | NodeDown(_) => "unavailable",
+            Node(AskError::Refused(..)) | Remote(_) | Transfer(..) => "refused",
+            CheckFailed(_) => "check_failed",
+            Incomplete(_) => "incomplete",
+            Escaped(error) => error.kind(),
+            _ => "failed",
+        }
+    }
+
     pub fn exit_code(&self) -> ExitCode {
-        if matches!(self, CliError::Misconfigured(_)) { ExitCode::from(MISCONFIGURED) } else { ExitCode::FAILURE }
+        match self {
+            CliError::Arguments(error) => ExitCode::from(error.exit_code() as u8),
+            CliError::Misconfigured(_) => ExitCode::from(MISCONFIGURED),
+            _ => ExitCode::FAILURE,
+        }
     }
 }

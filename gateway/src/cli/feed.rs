@@ -1,9 +1,8 @@
 //! `waybill feed`: what this organisation expects of a topic, and whether its consumers get a header with the sender.
 
 use super::client::{Preferred, get_json, post_json};
-use super::{CliError, NodeArguments, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use clap::ArgGroup;
-use serde_json::json;
 use waybill_admin::feeds::{Feed, FeedCommand};
 use waybill_node::feeds::{Expectation, SENDER_HEADER};
 
@@ -37,25 +36,21 @@ pub(super) struct Arguments {
     /// Whether consumers get the header waybill.sender with each record: the organisation that the ledger names as its sender.
     #[arg(long, value_name = "BOOL", group = "change")]
     sender_header: Option<bool>,
-    /// Print the list as JSON.
-    #[arg(long, conflicts_with = "topic")]
-    json: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
 
-pub(super) fn run(arguments: Arguments) -> Result<(), CliError> {
-    let Arguments { topic, every, by, zone, from, days, holidays, expect_nothing, sender_header, json, node } =
-        arguments;
+pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
+    let Arguments { topic, every, by, zone, from, days, holidays, expect_nothing, sender_header, node } = arguments;
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let Some(topic) = topic else {
         let all: Vec<Feed> = runtime.block_on(get_json(&address, Feed::PATH))?;
-        return if json { say(format_args!("{:#}", json!(all))) } else { say(format_args!("{}", table(&all))) };
+        return out.show(&all, || table(&all));
     };
     let expects = Some(Expectation { every, by, from, zone, days, holidays });
     let expects = expects.filter(|it| expect_nothing || *it != Expectation::default());
     let told = runtime.block_on(post_json(&address, Feed::PATH, &FeedCommand { topic, expects, sender_header }))?;
-    say(format_args!("{}", told.trim_end()))
+    out.say(format_args!("{}", told.trim_end()))
 }
 
 /// The silent ones come first.

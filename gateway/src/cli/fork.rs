@@ -1,19 +1,21 @@
 //! `waybill fork`.
 
 use super::client::{Preferred, get};
-use super::{CliError, NodeArguments, runtime, say};
+use super::output::path;
+use super::{CliError, DirArgument, NodeArguments, Output, runtime};
+use serde_json::json;
 use std::fs::{self, File};
 use std::io::BufReader;
 use std::path::PathBuf;
 use waybill_ledger::genesis::Genesis;
 use waybill_ledger::receipt::verify_fork;
+use waybill_types::{Checkpoint, OrgId};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ForkCommand {
     /// Ask a node that has raised the alert `fork` for its proof.
     Export {
         /// The topic.
-        #[arg(long)]
         topic: String,
         /// The partition.
         #[arg(long)]
@@ -28,32 +30,44 @@ pub(super) enum ForkCommand {
     Verify {
         /// The proof.
         file: PathBuf,
-        /// The network's genesis file. It is the only thing trusted, so use your own copy.
-        #[arg(long, value_name = "FILE")]
-        genesis: PathBuf,
+        /// The network's genesis file. It is the only thing trusted, so use your own copy. By default, that of your node.
+        #[arg(long, value_name = "FILE", conflicts_with = "dir")]
+        genesis: Option<PathBuf>,
+        #[command(flatten)]
+        dir: DirArgument,
     },
 }
 
-pub(super) fn run(command: &ForkCommand) -> Result<(), CliError> {
+pub(super) fn run(command: &ForkCommand, out: &Output) -> Result<(), CliError> {
     match command {
         ForkCommand::Export { topic, partition, output, node } => {
-            let (address, path) = (node.address(Preferred::Trader)?, format!("/v1/forks/{topic}/{partition}"));
+            let (address, route) = (node.address(Preferred::Trader)?, format!("/v1/forks/{topic}/{partition}"));
             let mut proof = Vec::new();
-            runtime()?.block_on(get(&address, &path, |bytes| {
+            runtime()?.block_on(get(&address, &route, |bytes| {
                 proof.extend_from_slice(bytes);
                 Ok(())
             }))?;
             fs::write(output, &proof).map_err(|error| CliError::file(output, error))?;
-            say(format_args!("proof of the fork of {topic}-{partition}: {} bytes in {}", proof.len(), output.display()))
-        }
-        ForkCommand::Verify { file, genesis } => {
-            let input = File::open(file).map_err(|error| CliError::file(file, error))?;
-            let (genesis, changes) = Genesis::load_with_changes(genesis)?;
-            let proved = verify_fork(BufReader::new(input), &genesis, &changes);
-            say(format_args!(
-                "{}",
-                proved.map_err(|error| CliError::CheckFailed(format!("{} proves nothing: {error}", file.display())))?
+            out.fields(json!({ "file": path(output), "bytes": proof.len() }));
+            out.say(format_args!(
+                "proof of the fork of {topic}-{partition}: {} bytes in {}",
+                proof.len(),
+                output.display()
             ))
+        }
+        ForkCommand::Verify { file, genesis, dir } => {
+            let input = File::open(file).map_err(|error| CliError::file(file, error))?;
+            let (genesis, changes) = Genesis::load_with_changes(&dir.genesis(genesis.as_deref())?)?;
+            let proved = verify_fork(BufReader::new(input), &genesis, &changes)
+                .map_err(|error| CliError::CheckFailed(format!("{} proves nothing: {error}", file.display())))?;
+            let block = |it: &Checkpoint| json!({ "height": it.height, "hash": it.head.to_string() });
+            out.fields(json!({
+                "topic": proved.topic,
+                "partition": proved.checkpoints[0].ledger.partition,
+                "signed_by": Vec::from_iter(proved.orderers.organisations.iter().map(OrgId::as_str)),
+                "blocks": proved.checkpoints.each_ref().map(block),
+            }));
+            out.say(proved)
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `waybill hold`: holds on partners.
 
 use super::client::{Preferred, get_text, post_json};
-use super::{CliError, NodeArguments, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use clap::Subcommand;
 use waybill_admin::http::HoldCommand;
 use waybill_node::holds::HoldScope;
@@ -11,9 +11,6 @@ pub(super) struct HoldArguments {
     /// Without one: list the holds, and how far each partner already has the data.
     #[command(subcommand)]
     command: Option<HoldSubcommand>,
-    /// Print JSON instead of a table.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
@@ -39,20 +36,19 @@ struct Target {
     /// The partner's organisation.
     partner: String,
     /// A topic of this organisation.
-    #[arg(long)]
     topic: String,
     /// The reason. It stays on the ledger, where other organisations can read it, so do not include personal data.
     #[arg(long)]
     reason: String,
 }
 
-pub(super) fn run(HoldArguments { command, json, node }: HoldArguments) -> Result<(), CliError> {
+pub(super) fn run(HoldArguments { command, node }: HoldArguments, out: &Output) -> Result<(), CliError> {
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let command = match command {
         None => {
-            let path = format!("{}?format={}", HoldCommand::PATH, if json { "json" } else { "table" });
+            let path = format!("{}?format={}", HoldCommand::PATH, out.format());
             let listed = runtime.block_on(get_text(&address, &path))?;
-            return say(format_args!("{listed}"));
+            return out.document(listed);
         }
         Some(HoldSubcommand::Place { target: Target { partner, topic, reason }, pause }) => {
             HoldCommand::Place { topic, partner, pause: pause.to_string(), reason }
@@ -64,5 +60,5 @@ pub(super) fn run(HoldArguments { command, json, node }: HoldArguments) -> Resul
             HoldCommand::Revoke { topic, partner, reason }
         }
     };
-    say(format_args!("{}", runtime.block_on(post_json(&address, HoldCommand::PATH, &command))?.trim_end()))
+    out.say(format_args!("{}", runtime.block_on(post_json(&address, HoldCommand::PATH, &command))?.trim_end()))
 }

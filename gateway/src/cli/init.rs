@@ -1,10 +1,11 @@
 //! `waybill init` and `waybill join`: from an empty directory to a node that can start.
 
 use super::node::organisation;
-use super::output::word;
-use super::{CliError, runtime};
+use super::output::{path, word};
+use super::{CliError, Output, runtime};
 use crate::joining::{Guest, Joined, Progress};
 use crate::setup::{Beginning, Listening, NodeDir, Ports};
+use serde_json::json;
 use std::io::Read;
 use std::path::PathBuf;
 use waybill_consensus::wall_ms;
@@ -48,6 +49,7 @@ pub(super) struct JoinArguments {
 /// Founds a network of one.
 pub(super) fn init(
     InitArguments { org, dir, network, hide_members, listening }: InitArguments,
+    out: &Output,
 ) -> Result<(), CliError> {
     let (org, dir) = (organisation(&org)?, NodeDir::new(dir));
     let network = network.map_or(Ok(org.clone()), |name| organisation(&name))?.to_string();
@@ -66,19 +68,24 @@ pub(super) fn init(
         Ok(ports)
     });
     let ports = founded?;
-    println!("{org} has founded the network {network}, with node 1.");
+    out.fields(json!({ "organisation": org.as_str(), "network": network, "node": 1 }));
+    say!(out, "{org} has founded the network {network}, with node 1.");
     if hide_members {
-        println!(
+        say!(
+            out,
             "Its members will not see each other. Clients here name their topics in full, as in `partner.invoices`."
         );
     }
-    tell_next(&dir, listening.address.as_deref().unwrap_or_default(), &ports);
-    println!("Then invite a partner:\n  waybill invite NAME --dir {}", word(dir.path()));
+    tell_next(&dir, listening.address.as_deref().unwrap_or_default(), &ports, out);
+    say!(out, "Then invite a partner:\n  waybill invite NAME --dir {}", word(dir.path()));
     Ok(())
 }
 
 /// Joins with a code.
-pub(super) fn join(JoinArguments { code, dir, listening, no_address_check }: JoinArguments) -> Result<(), CliError> {
+pub(super) fn join(
+    JoinArguments { code, dir, listening, no_address_check }: JoinArguments,
+    out: &Output,
+) -> Result<(), CliError> {
     let mut text = code.concat();
     if text == "-" {
         let read = std::io::stdin().take(64 << 10).read_to_string(&mut text);
@@ -90,7 +97,7 @@ pub(super) fn join(JoinArguments { code, dir, listening, no_address_check }: Joi
     let mut told = Vec::new();
     let mut tell = |progress: Progress| {
         if !told.contains(&progress) {
-            tell_progress(&progress);
+            tell_progress(&progress, out);
             // The same reason for waiting is told again if another came in between.
             told.retain(|earlier| !matches!((earlier, &progress), (Progress::Waiting(_), Progress::Waiting(_))));
             told.push(progress);
@@ -101,40 +108,56 @@ pub(super) fn join(JoinArguments { code, dir, listening, no_address_check }: Joi
     let (org, roster) = (&node.org, agreement.roster());
     let place = if roster.role(org) == Some(Role::Core) { "in the core" } else { "a member" };
     let core: Vec<_> = roster.core().map(ToString::to_string).collect();
-    println!("Joined: {org} is {place} of the network {}, with node {}.", agreement.genesis.name, node.id);
-    println!("The core, which approves who joins, is {}.", core.join(", "));
+    let (network, role) = (&agreement.genesis.name, roster.role(org).map(|role| role.to_string()));
+    out.fields(
+        json!({ "organisation": org.as_str(), "network": network, "node": node.id.0, "role": role, "core": core }),
+    );
+    say!(out, "Joined: {org} is {place} of the network {network}, with node {}.", node.id);
+    say!(out, "The core, which approves who joins, is {}.", core.join(", "));
     if roster.nodes_of(org).len() == 2 {
-        println!("{org} has two nodes now, and needs both. With a third, any one may fail.");
+        say!(out, "{org} has two nodes now, and needs both. With a third, any one may fail.");
     }
-    tell_next(&guest.dir, &node.peer_address, &ports);
+    tell_next(&guest.dir, &node.peer_address, &ports, out);
     Ok(())
 }
 
-fn tell_progress(progress: &Progress) {
+fn tell_progress(progress: &Progress, out: &Output) {
     match progress {
         Progress::Invited(invitation, words) => {
-            println!("This invitation is for {}. The inviter has the same words:\n  {words}", invitation.org);
+            out.progress(format_args!(
+                "This invitation is for {}. The inviter has the same words:\n  {words}",
+                invitation.org
+            ));
         }
-        Progress::Proposed(words) => println!(
+        Progress::Proposed(words) => out.progress(format_args!(
             "Those who must approve see these words for your keys, and may ask you for them:\n  {words}\n\
              You can interrupt this command, and repeat it later with the same --dir."
-        ),
-        Progress::Waiting(reason) => println!("{reason}"),
+        )),
+        Progress::Waiting(reason) => out.progress(reason),
     }
 }
 
-fn tell_next(dir: &NodeDir, address: &str, Ports { peer, kafka, http, .. }: &Ports) {
+fn tell_next(dir: &NodeDir, address: &str, Ports { peer, kafka, http, .. }: &Ports, out: &Output) {
+    out.fields(json!({
+        "dir": path(dir.path()),
+        "config": path(&dir.config()),
+        "root": dir.root().exists().then(|| path(&dir.root())),
+        "address": peer.as_ref().map(|_| address),
+        "kafka_port": kafka,
+        "http_port": http,
+    }));
     match peer {
-        Some(peer) => println!("\n  other nodes    {address}, listening on {peer}"),
-        None => println!("\n  other nodes    no open port: this node dials out, through HTTPS_PROXY if that is set"),
+        Some(peer) => say!(out, "\n  other nodes    {address}, listening on {peer}"),
+        None => say!(out, "\n  other nodes    no open port: this node dials out, through HTTPS_PROXY if that is set"),
     }
-    println!("  Kafka clients  127.0.0.1:{kafka}\n  web page       http://127.0.0.1:{http}/\n");
+    say!(out, "  Kafka clients  127.0.0.1:{kafka}\n  web page       http://127.0.0.1:{http}/\n");
     if dir.root().exists() {
-        println!(
+        say!(
+            out,
             "The root key is in {}. It signs for your organisation, and cannot be replaced if it is lost: keep a copy.\n\
              To take it offline, move that directory to another medium, and name it with --root when a command asks for it.\n",
             dir.root().display()
         );
     }
-    println!("Start the node:\n  waybill node --config {}", word(&dir.config()));
+    say!(out, "Start the node:\n  waybill node --config {}", word(&dir.config()));
 }

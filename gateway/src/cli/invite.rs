@@ -3,8 +3,9 @@
 use super::client::{Preferred, Target, get_json, post_json};
 use super::node::organisation;
 use super::output::remark;
-use super::{CliError, NodeArguments, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use crate::credentials::NodeKeys;
+use serde_json::json;
 use std::time::{Duration, Instant};
 use waybill_admin::commands::Draft;
 use waybill_admin::http::{Hex, InvitationCommand, Inviter};
@@ -35,19 +36,25 @@ pub(super) struct Arguments {
     node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments) -> Result<(), CliError> {
+pub(super) fn run(Arguments { org, core, until, withdraw, node }: Arguments, out: &Output) -> Result<(), CliError> {
     let (org, runtime) = (organisation(&org)?, runtime()?);
     if withdraw {
         let command = InvitationCommand::Withdraw { organisation: org.to_string() };
         let answer =
             runtime.block_on(post_json(&node.address(Preferred::Trader)?, InvitationCommand::PATH, &command))?;
-        return say(format_args!("{answer}"));
+        return out.say(answer);
     }
     let expires_ms = until.map(expiry).transpose()?;
     let inviting = runtime.block_on(Inviting::begin(&node))?;
     let issuing = inviting.issue(org, if core { Role::Core } else { Role::Member }, expires_ms);
     let (Draft { code, invitation, words, command: join }, note) = runtime.block_on(issuing)?;
-    say(format_args!("{code}"))?;
+    out.say(&code)?;
+    out.fields(json!({
+        "code": code.to_string(),
+        "organisation": invitation.org.as_str(),
+        "expires": utc(invitation.expires_ms),
+        "words": words,
+    }));
     let guest =
         if invitation.org == inviting.inviter.node.0.org { "the new node's machine" } else { invitation.org.as_str() };
     remark(&format!(

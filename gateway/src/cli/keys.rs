@@ -1,8 +1,9 @@
 //! `waybill keys`: encrypts and decrypts the keys of a node, a connector or a root.
 
-use super::CliError;
-use super::client::find_dir;
+use super::output;
+use super::{CliError, DirArgument, Output};
 use crate::config::{KEY_COMMAND, KeyFiles, with_settings};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
@@ -32,8 +33,10 @@ pub(super) enum KeysCommand {
 pub(super) struct Place {
     /// A node.toml or connector.toml, or its directory, for all keys that it names. Or a directory of keys, a root's directory, or
     /// one file. By default, this machine's node.
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", conflicts_with = "dir")]
     path: Option<PathBuf>,
+    #[command(flatten)]
+    dir: DirArgument,
 }
 
 /// The keys in a [`Place`].
@@ -42,14 +45,14 @@ struct Found {
     keys: KeyFiles,
 }
 
-pub(super) fn run(command: KeysCommand) -> Result<(), CliError> {
+pub(super) fn run(command: KeysCommand, out: &Output) -> Result<(), CliError> {
     match command {
-        KeysCommand::List(place) => list(&place.find()?),
-        KeysCommand::Encrypt { place, command } => encrypt(&place.find()?, command.as_deref()),
+        KeysCommand::List(place) => list(&place.find()?, out),
+        KeysCommand::Encrypt { place, command } => encrypt(&place.find()?, command.as_deref(), out),
         KeysCommand::Decrypt(place) => {
             let found = place.find()?;
-            convert(&found, "decrypted", |_| Ok(None))?;
-            found.config.map_or(Ok(()), |config| set_command(&config, ""))
+            convert(&found, "decrypted", out, |_| Ok(None))?;
+            found.config.map_or(Ok(()), |config| set_command(&config, "", out))
         }
     }
 }
@@ -59,34 +62,35 @@ pub(super) fn check_command() -> Result<(), CliError> {
     key_file::command().map_or(Ok(()), |command| command.check()).map_err(CliError::Tool)
 }
 
-fn list(found: &Found) -> Result<(), CliError> {
+fn list(found: &Found, out: &Output) -> Result<(), CliError> {
     let mut outcome = Ok(());
     for path in &found.keys.files {
         let is_encrypted = key_file::is_encrypted(path).map_err(failed(path))?;
-        println!("{:9}  {}", if is_encrypted { "encrypted" } else { "plain" }, path.display());
+        say!(out, "{:9}  {}", if is_encrypted { "encrypted" } else { "plain" }, path.display());
+        out.push("keys", json!({ "file": output::path(path), "encrypted": is_encrypted }));
         outcome = outcome.and_then(|()| key_file::read(path).map(drop).map_err(failed(path)));
     }
     outcome
 }
 
-fn encrypt(found: &Found, line: Option<&str>) -> Result<(), CliError> {
+fn encrypt(found: &Found, line: Option<&str>, out: &Output) -> Result<(), CliError> {
     let given = line.map(|line| KeyCommand::parse(line, found.keys.timeout_ms)).transpose();
     let given = given.map_err(|reason| CliError::Usage(format!("--command: {reason}")))?.map(Arc::new);
-    convert(found, "encrypted", |path| {
+    convert(found, "encrypted", out, |path| {
         // A root that has a secret of its own keeps it, unless its directory is named.
         let keeps_own = found.config.is_some() && key_file::is_of_root(path) && is_set(ROOT_VARIABLE);
         let command = given.clone().filter(|_| !keeps_own).or_else(|| key_file::command_for(path));
         command.map(Some).ok_or_else(|| CliError::usage("name the command that prints the secret with --command"))
     })?;
     match (&found.config, line) {
-        (Some(config), Some(line)) => set_command(config, line)?,
+        (Some(config), Some(line)) => set_command(config, line, out)?,
         (None, Some(_)) if found.keys.files.iter().all(|path| key_file::is_of_root(path)) => {
-            println!("Commands that use this root need that command in {ROOT_VARIABLE}.");
+            say!(out, "Commands that use this root need that command in {ROOT_VARIABLE}.");
         }
-        (None, Some(_)) => println!("Whatever uses these keys needs that command, as {KEY_COMMAND} or in {VARIABLE}."),
+        (None, Some(_)) => say!(out, "Whatever uses these keys needs that command, as {KEY_COMMAND} or in {VARIABLE}."),
         (_, None) => {}
     }
-    println!("Without the secret these keys are lost: make sure that it has a backup.");
+    say!(out, "Without the secret these keys are lost: make sure that it has a backup.");
     Ok(())
 }
 
@@ -94,6 +98,7 @@ fn encrypt(found: &Found, line: Option<&str>) -> Result<(), CliError> {
 fn convert(
     found: &Found,
     done: &str,
+    out: &Output,
     target: impl Fn(&Path) -> Result<Option<Arc<KeyCommand>>, CliError>,
 ) -> Result<(), CliError> {
     let mut conversions = Vec::new();
@@ -101,21 +106,23 @@ fn convert(
         let prepared = Conversion::prepare(path, key_file::command_for(path).as_deref(), target(path)?.as_deref());
         conversions.extend(prepared.map_err(|error| CliError::file(path, format!("{error}\nNothing was changed")))?);
     }
+    out.fields(json!({ "changed": [] }));
     if conversions.is_empty() {
-        println!("All keys are {done} already.");
+        say!(out, "All keys are {done} already.");
     }
     for conversion in conversions {
         let path = conversion.path().display().to_string();
         conversion.apply().map_err(|error| {
             CliError::Incomplete(format!("{path}: {error}\nNo key is lost: correct that, and run this again"))
         })?;
-        println!("{done}  {path}");
+        say!(out, "{done}  {path}");
+        out.push("changed", path.into());
     }
     Ok(())
 }
 
 /// The file keeps its owner, its permissions and its comments.
-fn set_command(config: &Path, line: &str) -> Result<(), CliError> {
+fn set_command(config: &Path, line: &str, out: &Output) -> Result<(), CliError> {
     let rewrite = || {
         let config = fs::canonicalize(config)?;
         let (text, before) = (text_file::read(&config)?, config.metadata()?);
@@ -132,7 +139,7 @@ fn set_command(config: &Path, line: &str) -> Result<(), CliError> {
     };
     let remedy = format!("The keys are converted: set {KEY_COMMAND} there yourself");
     if rewrite().map_err(|error| CliError::Incomplete(format!("{}: {error}. {remedy}", config.display())))? {
-        println!("{KEY_COMMAND} in {} is changed. If the process runs, restart it.", config.display());
+        say!(out, "{KEY_COMMAND} in {} is changed. If the process runs, restart it.", config.display());
     }
     Ok(())
 }
@@ -142,7 +149,8 @@ impl Place {
         let path = match &self.path {
             Some(path) => path.clone(),
             None => {
-                find_dir(None)?.ok_or_else(|| CliError::usage("name a configuration, or a directory of keys"))?.config()
+                let dir = self.dir.find("a configuration, a directory of keys")?;
+                dir.connector_config().unwrap_or_else(|| dir.config())
             }
         };
         let is_dir = path.metadata().map_err(failed(&path))?.is_dir();

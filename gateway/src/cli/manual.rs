@@ -1,10 +1,10 @@
-//! `waybill completions` and `waybill man`.
+//! `waybill completions` and `waybill man`. Their text has a format of its own, so with `--json` it is the `result`.
 
-use super::output::Stdout;
-use super::{Cli, CliError, unwritten};
+use super::output::path;
+use super::{Cli, CliError, Output};
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
-use std::io::Write;
+use serde_json::json;
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
@@ -16,23 +16,26 @@ pub(super) struct ManArguments {
     output: Option<PathBuf>,
 }
 
-pub(super) fn completions(shell: Shell) -> Result<(), CliError> {
-    // The generator panics if a write fails.
+pub(super) fn completions(shell: Shell, out: &Output) -> Result<(), CliError> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "waybill", &mut script);
-    Stdout.write_all(&script).map_err(unwritten)
+    out.say(String::from_utf8_lossy(&script).trim_end())
 }
 
-pub(super) fn man(ManArguments { command, output }: ManArguments) -> Result<(), CliError> {
+pub(super) fn man(ManArguments { command, output }: ManArguments, out: &Output) -> Result<(), CliError> {
     let all = commands();
     if let Some(dir) = output {
         let written = std::fs::create_dir_all(&dir).and_then(|()| clap_mangen::generate_to(all, &dir));
-        return written.map_err(|error| CliError::Unwritable(dir, error));
+        return written
+            .map(|()| out.fields(json!({ "dir": path(&dir) })))
+            .map_err(|error| CliError::Unwritable(dir, error));
     }
     let found = command.iter().try_fold(&all, |parent, name| parent.find_subcommand(name));
     let found = found
         .ok_or_else(|| CliError::Usage(format!("there is no command `{}`: see `waybill --help`", command.join(" "))))?;
-    clap_mangen::Man::new(found.clone()).render(&mut Stdout).map_err(unwritten)
+    let mut page = Vec::new();
+    clap_mangen::Man::new(found.clone()).render(&mut page).map_err(CliError::Output)?;
+    out.say(String::from_utf8_lossy(&page).trim_end())
 }
 
 /// The tree of commands, each with its full name and the options that it inherits.

@@ -1,7 +1,7 @@
 //! `waybill network limit`: how much a member may make the core hold.
 
 use super::client::{Preferred, get_text, post_json};
-use super::{CliError, NodeArguments, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use waybill_admin::http::Limiting;
 use waybill_protocol::text::parse_size;
 
@@ -14,25 +14,22 @@ pub(super) struct Arguments {
     measure: Option<String>,
     /// What this organisation allows: a number, a size such as 500GB, or `default`. What most of the core allows is in force.
     amount: Option<String>,
-    /// Print JSON instead of a table.
-    #[arg(long, conflicts_with = "member")]
-    json: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { member, measure, amount, json, node }: Arguments) -> Result<(), CliError> {
+pub(super) fn run(Arguments { member, measure, amount, node }: Arguments, out: &Output) -> Result<(), CliError> {
     let address = node.address(Preferred::Trader)?;
     let runtime = runtime()?;
     let (Some(member), Some(measure), Some(amount)) = (member, measure, amount) else {
-        let path = format!("{}?format={}", Limiting::PATH, if json { "json" } else { "table" });
+        let path = format!("{}?format={}", Limiting::PATH, out.format());
         let listed = runtime.block_on(get_text(&address, &path))?;
-        return say(format_args!("{}", listed.trim_end()));
+        return out.document(listed.trim_end());
     };
     let limit = (amount != "default").then(|| parse_size(&amount)).transpose();
     let limit = limit.map_err(|_| {
         CliError::Usage(format!("{amount:?} is not a whole number, a size such as 500GB, or `default`"))
     })?;
     let told = runtime.block_on(post_json(&address, Limiting::PATH, &Limiting { member, measure, limit }))?;
-    say(format_args!("{}", told.trim_end()))
+    out.say(format_args!("{}", told.trim_end()))
 }

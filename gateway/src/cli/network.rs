@@ -1,10 +1,16 @@
 //! `waybill network`: how organisations make a network together, and how others join and leave it.
 
-use super::client::{Preferred, Target, get, get_json, get_text, post, post_json};
+use serde_json::json;
+mod command;
+
+pub(super) use command::{NetworkCommand, run};
+
+use super::client::{Preferred, Target, get, get_json, get_text, post, post_json, show_report};
 use super::error::AskError;
 use super::node::organisation;
-use super::{CliError, NodeArguments};
+use super::{CliError, NodeArguments, Output, output};
 use crate::credentials::Root;
+use command::{CreateArguments, RulesArguments};
 use hyper::StatusCode;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,8 +28,8 @@ const PATH: &str = "/v1/network";
 const RULES: &str = "/v1/rules";
 
 /// Puts a network together from its organisations' public parts.
-pub(super) fn create(arguments: super::CreateArguments) -> Result<(), CliError> {
-    let super::CreateArguments { name, organisations, allow_shared_trust, approval_percent, rules, output } = arguments;
+fn create(arguments: CreateArguments, out: &Output) -> Result<(), CliError> {
+    let CreateArguments { name, organisations, allow_shared_trust, approval_percent, rules, output } = arguments;
     if output.exists() {
         return Err(CliError::Usage(format!(
             "{} already exists: name another file with -o, or delete it if no node has started from it",
@@ -38,17 +44,20 @@ pub(super) fn create(arguments: super::CreateArguments) -> Result<(), CliError> 
         return Err(CliError::Usage(format!("--rules {rules}: this program knows rules up to {}", Rules::NEWEST)));
     }
     let system = genesis.system_membership();
-    save(&Agreement::new(Genesis { rules, ..genesis }), &output)?;
+    save(&Agreement::new(Genesis { rules, ..genesis }), &output, out)?;
     if let [only] = &system.members[..] {
-        println!(
+        say!(
+            out,
             "Node {} of {} alone orders the network's topics, permissions and members. While it is off nothing new can be shared, and if \
              its disk is lost the system ledger must be founded anew. Two nodes at each organisation avoid that. With `default.ordering = \"auto\"` \
              in node.toml, private topics do not need it.",
-            only.node, only.org
+            only.node,
+            only.org
         );
     }
     if rules > Rules::FIRST {
-        println!(
+        say!(
+            out,
             "Releases before {rules} cannot read it. If an organisation has an earlier one, begin with its rules, such as --rules {}",
             Rules::FIRST
         );
@@ -57,9 +66,9 @@ pub(super) fn create(arguments: super::CreateArguments) -> Result<(), CliError> 
 }
 
 /// Proposes that an organisation joins, or changes its nodes or keys, as its own file describes it.
-pub(super) fn join(genesis: &Path, part: &Path, role: Option<Role>) -> Result<(), CliError> {
+fn join(genesis: &Path, part: &Path, role: Option<Role>, out: &Output) -> Result<(), CliError> {
     let part = load_organisation(part)?;
-    propose(genesis, |agreement| {
+    propose(genesis, out, |agreement| {
         let roster = agreement.roster();
         if let Some(role) = role {
             return Ok(roster.change_with_role(part, role));
@@ -67,24 +76,24 @@ pub(super) fn join(genesis: &Path, part: &Path, role: Option<Role>) -> Result<()
         if roster.part(&part.org.id).is_some() || part.nodes.iter().all(NodeEntry::is_reachable) {
             return Ok(roster.change_under(agreement.genesis.rules, part));
         }
-        println!("{} has a node that others cannot dial, so it joins as a member", part.org.id);
+        say!(out, "{} has a node that others cannot dial, so it joins as a member", part.org.id);
         Ok(roster.change_with_role(part, Role::Member))
     })
 }
 
 /// Proposes another role for an organisation.
-pub(super) fn role(genesis: &Path, org: &str, role: Role) -> Result<(), CliError> {
+fn role(genesis: &Path, org: &str, role: Role, out: &Output) -> Result<(), CliError> {
     let org = organisation(org)?;
-    propose(genesis, |agreement| {
+    propose(genesis, out, |agreement| {
         let part = agreement.roster().part(&org).ok_or_else(|| unknown(genesis, &org))?;
         Ok(agreement.roster().change_with_role(part.clone(), role))
     })
 }
 
 /// Proposes that an organisation leaves.
-pub(super) fn leave(genesis: &Path, org: &str) -> Result<(), CliError> {
+fn leave(genesis: &Path, org: &str, out: &Output) -> Result<(), CliError> {
     let org = organisation(org)?;
-    propose(genesis, |agreement| agreement.roster().change_without(&org).ok_or_else(|| unknown(genesis, &org)))
+    propose(genesis, out, |agreement| agreement.roster().change_without(&org).ok_or_else(|| unknown(genesis, &org)))
 }
 
 fn unknown(genesis: &Path, org: &OrgId) -> CliError {
@@ -94,7 +103,11 @@ fn unknown(genesis: &Path, org: &OrgId) -> CliError {
     ))
 }
 
-fn propose(genesis: &Path, change: impl FnOnce(&Agreement) -> Result<NetworkChange, CliError>) -> Result<(), CliError> {
+fn propose(
+    genesis: &Path,
+    out: &Output,
+    change: impl FnOnce(&Agreement) -> Result<NetworkChange, CliError>,
+) -> Result<(), CliError> {
     let mut agreement = load(genesis)?;
     if !agreement.missing().is_empty() {
         return Err(CliError::Usage(format!(
@@ -104,32 +117,32 @@ fn propose(genesis: &Path, change: impl FnOnce(&Agreement) -> Result<NetworkChan
     }
     let change = change(&agreement)?;
     agreement.propose(change).map_err(about(genesis))?;
-    save(&agreement, genesis)
+    save(&agreement, genesis, out)
 }
 
 /// Signs the genesis, or the pending change, for an organisation.
-pub(super) fn sign(genesis: &Path, root: &Path, hands_over: bool) -> Result<(), CliError> {
+fn sign(genesis: &Path, root: &Path, hands_over: bool, out: &Output) -> Result<(), CliError> {
     let root = Root::load(root)?;
     let mut agreement = load(genesis)?;
     let (changes, was_unsigned) = (agreement.changes().len(), !agreement.missing().is_empty());
     agreement.sign(root.part(), hands_over, |bytes| root.sign(bytes)).map_err(about(genesis))?;
-    save(&agreement, genesis)?;
+    save(&agreement, genesis, out)?;
     if agreement.changes().len() > changes {
-        println!("The change has all the signatures it needs. It takes effect with: {}", sync_command(genesis));
+        say!(out, "The change has all the signatures it needs. It takes effect with: {}", sync_command(genesis));
     } else if was_unsigned && agreement.missing().is_empty() {
-        println!("All have signed. Copy {} to every node, beside its node.toml.", genesis.display());
+        say!(out, "All have signed. Copy {} to every node, beside its node.toml.", genesis.display());
     }
     Ok(())
 }
 
 /// Shows a network for review before signing.
-pub(super) fn show(genesis: &Path) -> Result<(), CliError> {
-    tell(&load(genesis)?, genesis);
+fn show(genesis: &Path, out: &Output) -> Result<(), CliError> {
+    tell(&load(genesis)?, genesis, out);
     Ok(())
 }
 
 /// Synchronises file and network: the file gets the network's changes, and the network gets those that it lacks.
-pub(super) fn sync(genesis: &Path, force: bool, node: &NodeArguments) -> Result<(), CliError> {
+fn sync(genesis: &Path, force: bool, node: &NodeArguments, out: &Output) -> Result<(), CliError> {
     let address = node.address(Preferred::Trader)?;
     let mut agreement = load(genesis)?;
     let runtime = super::runtime()?;
@@ -149,9 +162,9 @@ pub(super) fn sync(genesis: &Path, force: bool, node: &NodeArguments) -> Result<
     if agreement.changes().len() > known.len() {
         withdraw_replays(&agreement, known.len(), runtime.block_on(rules_in_force(&address))?, genesis)?;
         let path = if force { format!("{PATH}?force") } else { PATH.to_owned() };
-        println!("{}", runtime.block_on(post(&address, &path, render_changes(agreement.changes())))?);
+        say!(out, "{}", runtime.block_on(post(&address, &path, render_changes(agreement.changes())))?);
     }
-    save(&agreement, genesis)?;
+    save(&agreement, genesis, out)?;
     match overtaken.first() {
         Some(change) => Err(CliError::Incomplete(format!(
             "another change came before that of {}: propose and sign it again",
@@ -198,18 +211,18 @@ pub(super) async fn rules_in_force(address: &Target) -> Result<Rules, CliError> 
 
 /// Shows which rules are in force and which nodes hold newer ones back. Can also make the node proceed without nodes
 /// that are down.
-pub(super) fn rules(arguments: &super::RulesArguments) -> Result<(), CliError> {
-    let super::RulesArguments { without, json, node } = arguments;
+fn rules(arguments: &RulesArguments, out: &Output) -> Result<(), CliError> {
+    let RulesArguments { without, node } = arguments;
     let (address, runtime) = (node.address(Preferred::Trader)?, super::runtime()?);
     if !without.is_empty() {
         let nodes: Vec<String> = without.iter().map(u32::to_string).collect();
-        return super::say(format_args!("{}", runtime.block_on(post(&address, RULES, nodes.join(",")))?.trim_end()));
+        return out.say(format_args!("{}", runtime.block_on(post(&address, RULES, nodes.join(",")))?.trim_end()));
     }
-    let path = format!("{RULES}?format={}", if *json { "json" } else { "table" });
+    let path = format!("{RULES}?format={}", out.format());
     let answer = runtime.block_on(get_text(&address, &path)).map_err(|error| {
         if error.has_status(StatusCode::NOT_FOUND) { AskError::KnowsNoRules(address.to_string()).into() } else { error }
     })?;
-    super::say(format_args!("{answer}"))
+    out.document(answer)
 }
 
 #[derive(Debug, clap::Args)]
@@ -225,13 +238,13 @@ pub(super) struct HideArguments {
 }
 
 /// Votes that members no longer see each other.
-pub(super) fn hide_members(HideArguments { dry_run, withdraw, node }: &HideArguments) -> Result<(), CliError> {
+fn hide_members(HideArguments { dry_run, withdraw, node }: &HideArguments, out: &Output) -> Result<(), CliError> {
     let (address, runtime) = (node.address(Preferred::Trader)?, super::runtime()?);
-    let told = match dry_run {
-        true => runtime.block_on(get_text(&address, Hiding::PATH))?,
-        false => runtime.block_on(post_json(&address, Hiding::PATH, &Hiding { withdraw: *withdraw }))?,
-    };
-    super::say(format_args!("{}", told.trim_end()))
+    if *dry_run {
+        return runtime.block_on(show_report(&address, Hiding::PATH, out));
+    }
+    let told = runtime.block_on(post_json(&address, Hiding::PATH, &Hiding { withdraw: *withdraw }))?;
+    out.say(format_args!("{}", told.trim_end()))
 }
 
 /// Reads an `organisation.json`, or the one in a root's directory.
@@ -283,64 +296,92 @@ fn sync_command(genesis: &Path) -> String {
     format!("waybill network sync {} --node HOST:PORT", genesis.display())
 }
 
-fn save(agreement: &Agreement, path: &Path) -> Result<(), CliError> {
+fn save(agreement: &Agreement, path: &Path, out: &Output) -> Result<(), CliError> {
     agreement.save(path)?;
-    tell(agreement, path);
+    tell(agreement, path, out);
     Ok(())
 }
 
 /// Prints what a signer should compare with the other organisations.
-fn tell(agreement: &Agreement, path: &Path) {
+fn tell(agreement: &Agreement, path: &Path, out: &Output) {
     let (genesis, roster) = (&agreement.genesis, agreement.roster());
     let changed = match roster.revision() {
         0 => String::new(),
         1 => ", changed once".into(),
         times => format!(", changed {times} times"),
     };
-    println!("network {} ({}), begins with rules {}{changed}", genesis.name, genesis.network_id().0, genesis.rules);
+    say!(out, "network {} ({}), begins with rules {}{changed}", genesis.name, genesis.network_id().0, genesis.rules);
+    out.fields(json!({
+        "file": output::path(path),
+        "network": genesis.name,
+        "network_id": genesis.network_id().0.to_string(),
+        "first_rules": genesis.rules.to_string(),
+        "revision": roster.revision(),
+        "organisations": [],
+        "proposed": null,
+    }));
     for part in roster.parts() {
+        let mut fields = fields_of(part, roster.role(&part.org.id));
+        fields["signed"] = (!agreement.missing().contains(&part.org.id)).into();
+        out.push("organisations", fields);
         let nodes: Vec<String> = part.nodes.iter().map(|node| format!("node {} {}", node.id, place_of(node))).collect();
         let signed = if agreement.missing().contains(&part.org.id) { "has not signed" } else { "has signed" };
         let role = roster.role(&part.org.id).filter(|role| *role != Role::Core).map(|role| format!(" ({role})"));
-        println!("  {:12} {signed:15} {}{}", part.org.id.to_string(), nodes.join(", "), role.unwrap_or_default());
+        say!(out, "  {:12} {signed:15} {}{}", part.org.id.to_string(), nodes.join(", "), role.unwrap_or_default());
         if nodes.len() == 2 {
-            println!(
+            say!(
+                out,
                 "  {:12} {:15} its consumer groups stop when one of the two is offline: use one node, or three",
-                "", ""
+                "",
+                ""
             );
         }
     }
     if !agreement.missing().is_empty() {
-        println!("Each of them signs: waybill network sign {} --root ROOT", path.display());
+        say!(out, "Each of them signs: waybill network sign {} --root ROOT", path.display());
     } else if let Some(change) = agreement.proposed() {
-        tell_proposed(agreement, change, path);
+        tell_proposed(agreement, change, path, out);
     }
 }
 
-fn tell_proposed(agreement: &Agreement, change: &NetworkChange, path: &Path) {
+fn tell_proposed(agreement: &Agreement, change: &NetworkChange, path: &Path, out: &Output) {
     let org = &change.part.org.id;
     let nodes = change.part.nodes.iter();
     let nodes: Vec<String> = nodes.map(|node| format!("node {} {}", node.id, place_of(node))).collect();
     match (agreement.roster().part(org).is_some(), nodes.is_empty()) {
-        (true, true) => println!("Proposed: {org} leaves"),
+        (true, true) => say!(out, "Proposed: {org} leaves"),
         (true, false) if agreement.roster().part(org) == Some(&change.part) => {
-            println!("Proposed: {org} changes its role")
+            say!(out, "Proposed: {org} changes its role")
         }
-        (true, false) => println!("Proposed: {org} has new keys, or other nodes: {}", nodes.join(", ")),
-        (false, _) => println!("Proposed: {org} joins with {}", nodes.join(", ")),
+        (true, false) => say!(out, "Proposed: {org} has new keys, or other nodes: {}", nodes.join(", ")),
+        (false, _) => say!(out, "Proposed: {org} joins with {}", nodes.join(", ")),
     }
     if let Some(role) = change.role {
-        println!("  its role is then: {role}");
+        say!(out, "  its role is then: {role}");
     }
     let signed: Vec<&str> = change.consents.iter().map(|(org, _): &(OrgId, _)| org.as_str()).collect();
     if !signed.is_empty() {
-        println!("  signed by {}", signed.join(", "));
+        say!(out, "  signed by {}", signed.join(", "));
     }
     let missing = agreement.roster().missing_signatures(change);
     let of: Vec<&str> = missing.of.iter().map(OrgId::as_str).collect();
+    let mut fields = fields_of(&change.part, change.role);
+    fields["signed_by"] = json!(signed);
+    fields["still_to_sign"] = json!({ "itself": missing.own, "others": missing.others, "of": of });
+    out.fields(json!({ "proposed": fields }));
     let own = missing.own.then(|| org.to_string());
     let others = (missing.others > 0).then(|| format!("{} of {}", missing.others, of.join(", ")));
-    println!("  still to sign: {}", own.into_iter().chain(others).collect::<Vec<_>>().join(", and "));
-    println!("  each with: waybill network sign {} --root ROOT", path.display());
-    println!("  then it takes effect with: {}", sync_command(path));
+    say!(out, "  still to sign: {}", own.into_iter().chain(others).collect::<Vec<_>>().join(", and "));
+    say!(out, "  each with: waybill network sign {} --root ROOT", path.display());
+    say!(out, "  then it takes effect with: {}", sync_command(path));
+}
+
+fn fields_of(part: &OrganisationNodes, role: Option<Role>) -> serde_json::Value {
+    let node = |node: &NodeEntry| json!({ "node": node.id.0, "place": place_of(node).to_string() });
+    json!({
+        "organisation": part.org.id.as_str(),
+        "root_fingerprint": part.org.root_key.fingerprint().to_string(),
+        "role": role.map(|role| role.to_string()),
+        "nodes": Vec::from_iter(part.nodes.iter().map(node)),
+    })
 }

@@ -1,12 +1,15 @@
-//! `waybill node`, `waybill connector`, `waybill org` and `waybill config`: an organisation's processes, keys and configuration.
+//! `waybill node` and `waybill connector`: an organisation's processes, their keys, and the check of their configuration.
 
-use super::CliError;
+use super::output::path;
+use super::{CliError, DirArgument, Output};
 use crate::config::{ConnectorConfig, NodeConfig};
-use crate::credentials::{NodeKeys, Request, Root};
-use crate::logging;
+use crate::credentials::{NodeKeys, Request};
+use crate::logging::{self, LogFormat};
 use crate::node::{Node, NodeError};
+use crate::setup::NodeDir;
+use serde_json::json;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -15,9 +18,57 @@ use waybill_broker::broker::BrokerError;
 use waybill_consensus::node as consensus;
 use waybill_consensus::node::Stop;
 use waybill_identity::key_file;
-use waybill_storage::files::{self, Readers};
 use waybill_tasks::Tasks;
+use waybill_types::address::check_node_address;
 use waybill_types::{NodeEntry, NodeId, OrgId};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct RunArguments {
+    /// Its configuration file. `waybill config example` prints one with every setting. By default, the one in its directory.
+    #[arg(long, value_name = "FILE", conflicts_with = "dir")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    dir: DirArgument,
+    /// The log format. --json means json.
+    #[arg(long, value_enum, default_value = "human")]
+    log_format: LogFormat,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum NodeCommand {
+    /// Create a node's keys on its own machine, and a request for its organisation's root to admit it.
+    Init(InitArguments),
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct InitArguments {
+    /// The organisation.
+    #[arg(long)]
+    org: String,
+    /// The node's number: unique in the network, and its Kafka broker id.
+    /// Other nodes cannot use the connector of node 0, because connector.node = 0 means a node's own.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(..=2_147_483_647))]
+    id: u32,
+    /// The directory for the keys.
+    #[arg(long, value_name = "DIR", default_value = "keys")]
+    keys: PathBuf,
+    /// The one address at which other nodes reach this one and pull its payloads. With internal:HOST:PORT, only those of its own
+    /// organisation do. A node without any address only dials out.
+    #[arg(long, value_name = "HOST:PORT", value_parser = node_address, conflicts_with_all = ["peer_address", "connector_address"])]
+    address: Option<String>,
+    /// Instead of --address: the address at which other nodes reach this one.
+    #[arg(long, value_name = "HOST:PORT", value_parser = node_address)]
+    peer_address: Option<String>,
+    /// With --peer-address: the address from which other organisations pull this node's payloads. A node without one is a witness.
+    #[arg(long, value_name = "HOST:PORT", value_parser = node_address, requires = "peer_address")]
+    connector_address: Option<String>,
+    /// Replace the TLS key of a node that already has keys. The node then needs the new certificate at once.
+    #[arg(long)]
+    new_tls_key: bool,
+    /// The request file to write.
+    #[arg(short, long, value_name = "FILE", default_value = "request.json")]
+    output: PathBuf,
+}
 
 /// What a configuration is for.
 #[derive(Clone, Copy, Debug)]
@@ -26,12 +77,27 @@ pub(super) enum Kind {
     Connector,
 }
 
+impl Kind {
+    /// Its configuration in a directory.
+    pub fn config_in(self, dir: &NodeDir) -> PathBuf {
+        match self {
+            Kind::Node => dir.config(),
+            Kind::Connector => dir.path().join("connector.toml"),
+        }
+    }
+}
+
 /// Leaves a margin within the ten seconds that a node is given to stop.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(8);
 
 /// Runs a node or a connector until Ctrl-C or SIGTERM. SIGHUP reloads keys, certificates, sources and sinks.
-pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), CliError> {
-    logging::log(arguments.log_format);
+pub(super) fn run(kind: Kind, arguments: &RunArguments, out: &Output) -> Result<(), CliError> {
+    let config = match &arguments.config {
+        Some(config) => config.clone(),
+        None => kind.config_in(&arguments.dir.find("its configuration with --config FILE")?),
+    };
+    out.claim();
+    logging::log(if out.is_json() { LogFormat::Json } else { arguments.log_format });
     let runtime = super::node_runtime()?;
     // Read now, since an upgrade may replace the file.
     let program = std::env::current_exe();
@@ -41,7 +107,6 @@ pub(super) fn run(kind: Kind, arguments: &super::RunArguments) -> Result<(), Cli
         let mut terminate = signal(SignalKind::terminate()).map_err(CliError::System)?;
         let mut hangup = signal(SignalKind::hangup()).map_err(CliError::System)?;
         // Reading a long journal blocks a thread, and a stop signal must not wait for that.
-        let config = arguments.config.clone();
         let starting = Tasks::default().job("start", async move { start(kind, &config).await });
         let started = tokio::select! {
             started = starting => started.map_err(|error| CliError::NotStarted(format!("the start failed: {error}").into()))?,
@@ -123,7 +188,7 @@ fn tell_systemd(what: &[sd_notify::NotifyState<'_>]) {
 }
 
 /// Reports problems in a configuration and in the files that it names.
-pub(super) fn check(kind: Kind, config: &Path) -> Result<(), CliError> {
+pub(super) fn check(kind: Kind, config: &Path, out: &Output) -> Result<(), CliError> {
     let (what, checked) = match kind {
         Kind::Node => ("node", NodeConfig::load(config).and_then(|config| Ok((config.prepare()?, config.process)))),
         Kind::Connector => {
@@ -131,15 +196,18 @@ pub(super) fn check(kind: Kind, config: &Path) -> Result<(), CliError> {
         }
     };
     let (prepared, process) = checked.map_err(|mistakes| CliError::Misconfigured(mistakes.to_string()))?;
+    let (node, org, network) = (prepared.identity.node.0, prepared.identity.org.as_str(), &prepared.genesis.name);
+    out.fields(json!({ "process": what, "node": node, "organisation": org, "network": network, "warnings": [] }));
     for warning in prepared.warnings.iter().chain(&process.doubts(&prepared)) {
         super::output::complain(&format!("warning: {warning}"));
+        out.push("warnings", warning.to_string().into());
     }
-    println!("{what} {} of {} in network {}", prepared.identity.node, prepared.identity.org, prepared.genesis.name);
+    say!(out, "{what} {node} of {org} in network {network}");
     Ok(())
 }
 
 /// Creates a node's keys, and the request for its organisation's root.
-pub(super) fn init(arguments: &super::InitArguments) -> Result<(), CliError> {
+pub(super) fn init(arguments: &InitArguments, out: &Output) -> Result<(), CliError> {
     let who = (organisation(&arguments.org)?, NodeId(arguments.id));
     let one = arguments.address.clone().unwrap_or_default();
     let (peer, connector) = match arguments.peer_address.clone() {
@@ -156,14 +224,17 @@ pub(super) fn init(arguments: &super::InitArguments) -> Result<(), CliError> {
         keys.renew_tls_key()?;
     }
     if peer.is_empty() {
-        println!(
+        say!(
+            out,
             "This node has no address: it only dials out, and its organisation can only be a member. --address gives it one."
         );
     }
     let request = Request::new(&keys, who, peer, connector);
     request.save(&keys, &arguments.output)?;
     let certificate = arguments.keys.join(NodeKeys::CERTIFICATE);
-    println!(
+    out.fields(json!({ "node": arguments.id, "keys": path(&arguments.keys), "request": path(&arguments.output) }));
+    say!(
+        out,
         "keys in {}\nNext, where the organisation's root is:\n  waybill org admit {} --root ROOT -o {}",
         arguments.keys.display(),
         arguments.output.display(),
@@ -172,37 +243,10 @@ pub(super) fn init(arguments: &super::InitArguments) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Makes an organisation's offline root.
-pub(super) fn found(org: &str, root: &Path) -> Result<(), CliError> {
-    let root = Root::make(root, organisation(org)?)?;
-    println!("the root of {org}. Keep it offline; what the others get is {}", root.public_part().display());
-    Ok(())
-}
-
-/// Removes a node from its organisation.
-pub(super) fn dismiss(node: u32, root: &Path) -> Result<(), CliError> {
-    let mut root = Root::load(root)?;
-    root.dismiss(NodeId(node))?;
-    println!("{} no longer lists node {node}: `waybill network join` tells the others", root.public_part().display());
-    println!("`waybill network sync` refuses that change while the node has the only copy of any batch");
-    Ok(())
-}
-
-/// Admits a node to its organisation.
-pub(super) fn admit(request: &Path, root: &Path, output: &Path) -> Result<(), CliError> {
-    let mut root = Root::load(root)?;
-    let output = &if output.is_dir() { output.join(NodeKeys::CERTIFICATE) } else { output.to_owned() };
-    let before = root.part().nodes.clone();
-    let certificate = root.admit(request)?;
-    files::replace(output, &certificate, Readers::All).map_err(|error| CliError::file(output, error))?;
-    println!("certificate in {}; {} names the node now", output.display(), root.public_part().display());
-    let renewed = |now: &&NodeEntry| before.iter().any(|known| known.id == now.id && known.key != now.key);
-    if let Some(node) = root.part().nodes.iter().find(renewed) {
-        println!("node {} had another signing key: this one takes effect after `waybill network join`", node.id);
-    }
-    Ok(())
-}
-
 pub(super) fn organisation(name: &str) -> Result<OrgId, CliError> {
     OrgId::new(name).map_err(|error| CliError::Usage(format!("{name}: {error}")))
+}
+
+fn node_address(text: &str) -> Result<String, CliError> {
+    check_node_address(text).map(|()| text.to_owned()).map_err(CliError::Usage)
 }

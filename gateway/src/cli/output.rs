@@ -1,8 +1,116 @@
-//! Standard output and standard error. A reader that has gone, as `head` does, is not an error.
+//! Standard output and standard error, for people or as JSON. A reader that has gone, as `head` does, is not an error.
+//!
+//! With `--json`, standard output has nothing but JSON:
+//!
+//! - A list or a report prints a [document](Output::document) of its own.
+//! - Any other command prints one object when it ends: `result` is what it would have [said](Output::say), beside its
+//!   [fields](Output::fields).
+//!
+//! A failure is the last line of standard error, `{"error": MESSAGE, "kind": KIND}`. On standard output, a script would take it for a
+//! row of a list. What was done before it is still printed, and that object has `error` and `kind` too.
 
 use super::CliError;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use std::cell::{Cell, RefCell};
 use std::ffi::OsStr;
+use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
+use std::path::Path;
+use std::process::ExitCode;
+
+/// What one command prints. It is passed along, and not global, because the simulator runs several commands in one thread.
+pub(super) struct Output {
+    is_json: bool,
+    /// With `--json`, the lines of `result`.
+    said: RefCell<Vec<String>>,
+    fields: RefCell<Map<String, Value>>,
+    /// Whether the command writes standard output itself, so that nothing may follow.
+    is_claimed: Cell<bool>,
+}
+
+impl Output {
+    pub fn new(is_json: bool) -> Self {
+        Output { is_json, said: RefCell::default(), fields: RefCell::default(), is_claimed: Cell::new(false) }
+    }
+
+    /// Whether `--json` is given.
+    pub fn is_json(&self) -> bool {
+        self.is_json
+    }
+
+    /// The value of `format` for the node's routes that write a list.
+    pub fn format(&self) -> &'static str {
+        if self.is_json { "json" } else { "table" }
+    }
+
+    /// Prints a line for people. With `--json`, it becomes part of `result`.
+    pub fn say(&self, text: impl Display) -> Result<(), CliError> {
+        if !self.is_json {
+            return print(text);
+        }
+        self.said.borrow_mut().push(text.to_string());
+        Ok(())
+    }
+
+    /// Prints a line that somebody must see while the command waits. With `--json`, it goes to standard error.
+    pub fn progress(&self, text: impl Display) {
+        if self.is_json { remark(&text.to_string()) } else { say!(self, "{text}") }
+    }
+
+    /// Adds the fields of a JSON object to what `--json` prints. They replace earlier ones with their names.
+    pub fn fields(&self, object: Value) {
+        debug_assert!(object.is_object(), "fields have names");
+        if let Value::Object(fields) = object {
+            self.fields.borrow_mut().extend(fields);
+        }
+    }
+
+    /// Appends to the field with this name, which is a list.
+    pub fn push(&self, name: &str, item: Value) {
+        if self.is_json
+            && let Value::Array(list) = self.fields.borrow_mut().entry(name).or_insert_with(|| json!([]))
+        {
+            list.push(item);
+        }
+    }
+
+    /// Prints a list or a report, as JSON or as `text` gives it.
+    pub fn show<T: Display>(&self, value: &impl Serialize, text: impl FnOnce() -> T) -> Result<(), CliError> {
+        if self.is_json { self.document(format_args!("{:#}", json!(value))) } else { print(text()) }
+    }
+
+    /// Prints a list or a report that has the right [format](Self::format) already.
+    pub fn document(&self, text: impl Display) -> Result<(), CliError> {
+        self.claim();
+        print(text)
+    }
+
+    /// Leaves standard output to the command, which streams a document or a file's bytes.
+    pub fn claim(&self) {
+        self.is_claimed.set(true);
+    }
+
+    /// Prints what is still due, and the error.
+    pub fn finish(self, done: Result<(), CliError>) -> ExitCode {
+        let failure = |error: &CliError| json!({ "error": error.to_string(), "kind": error.kind() });
+        let said = self.said.take();
+        let has_done_anything = done.is_ok() || !said.is_empty() || !self.fields.borrow().is_empty();
+        let mut printed = Ok(());
+        if self.is_json && !self.is_claimed.get() && has_done_anything {
+            self.fields(json!({ "result": said.join("\n").trim() }));
+            done.as_ref().err().into_iter().for_each(|error| self.fields(failure(error)));
+            printed = print(Value::Object(self.fields.take()));
+        }
+        let Err(error) = done.and(printed) else { return ExitCode::SUCCESS };
+        if self.is_json {
+            remark(&failure(&error).to_string())
+        } else {
+            complain(&error.to_string())
+        }
+        error.exit_code()
+    }
+}
 
 /// Standard output that discards what nobody reads any more. The command finishes its work, and its exit code stays true.
 pub(super) struct Stdout;
@@ -21,8 +129,7 @@ fn unless_closed<T>(result: io::Result<T>, discarded: T) -> io::Result<T> {
     result.or_else(|error| if error.kind() == ErrorKind::BrokenPipe { Ok(discarded) } else { Err(error) })
 }
 
-/// Prints a line.
-pub(super) fn say(text: std::fmt::Arguments<'_>) -> Result<(), CliError> {
+fn print(text: impl Display) -> Result<(), CliError> {
     Stdout.write_all(format!("{text}\n").as_bytes()).and_then(|()| Stdout.flush()).map_err(unwritten)
 }
 
@@ -34,6 +141,16 @@ pub(super) fn complain(text: &str) {
 /// Prints what a person should read, and a script that takes the output should not get.
 pub(super) fn remark(text: &str) {
     let _ = writeln!(io::stderr(), "{}", text.trim_end());
+}
+
+/// Whether this is one of the names of standard output.
+pub(super) fn is_stdout(path: &Path) -> bool {
+    ["/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"].iter().any(|name| path == Path::new(name))
+}
+
+/// A path for a field. `json!` would panic on one that is not UTF-8.
+pub(super) fn path(path: &Path) -> Value {
+    path.to_string_lossy().into()
 }
 
 /// Quotes a word of a command that the user may paste into a shell, if it needs that.

@@ -1,9 +1,8 @@
 //! `waybill partner`: whose grants this organisation accepts, and how much each partner may make its nodes hold.
 
 use super::client::{Preferred, get_json, post_json};
-use super::{CliError, NodeArguments, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use clap::{ArgGroup, Subcommand};
-use serde_json::json;
 use waybill_admin::commands::PartnerCommand;
 use waybill_admin::feeds::Feed;
 use waybill_admin::partners::Partner;
@@ -19,9 +18,6 @@ pub(super) struct Arguments {
     /// Without one: list.
     #[command(subcommand)]
     command: Option<PartnerSubcommand>,
-    /// Print JSON, for programs.
-    #[arg(long, global = true)]
-    json: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
@@ -68,20 +64,19 @@ struct Target {
     /// The organisation.
     partner: String,
     /// Only this topic of it. Without it, earlier answers about its single topics are replaced.
-    #[arg(long)]
     topic: Option<String>,
 }
 
-pub(super) fn run(Arguments { command, json, node }: Arguments) -> Result<(), CliError> {
+pub(super) fn run(Arguments { command, node }: Arguments, out: &Output) -> Result<(), CliError> {
     let address = node.address(Preferred::Trader)?;
     let command = match command.unwrap_or(PartnerSubcommand::List) {
         PartnerSubcommand::List => {
             let all = runtime()?.block_on(get_json::<Vec<Partner>>(&address, Partner::PATH))?;
-            return if json { say(format_args!("{:#}", json!(all))) } else { say(format_args!("{}", table(&all))) };
+            return out.show(&all, || table(&all));
         }
         PartnerSubcommand::Show { partner } => {
             let one = runtime()?.block_on(get_json::<Profile>(&address, &format!("{}/{partner}", Partner::PATH)))?;
-            return if json { say(format_args!("{:#}", json!(one))) } else { say(format_args!("{}", report(&one))) };
+            return out.show(&one, || report(&one));
         }
         PartnerSubcommand::Accept(Target { partner, topic }) => PartnerCommand::Accept { partner, topic },
         PartnerSubcommand::Decline { target: Target { partner, topic }, drop } => {
@@ -92,8 +87,7 @@ pub(super) fn run(Arguments { command, json, node }: Arguments) -> Result<(), Cl
         }
     };
     let result = runtime()?.block_on(post_json(&address, Partner::PATH, &command))?;
-    let result = result.trim_end();
-    if json { say(format_args!("{}", json!({ "result": result }))) } else { say(format_args!("{result}")) }
+    out.say(result.trim_end())
 }
 
 fn report(profile: &Profile) -> String {

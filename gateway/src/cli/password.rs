@@ -1,8 +1,8 @@
 //! `waybill password`, and how commands ask for one.
 
-use super::remote::UserArguments;
-use super::{CliError, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use console::Term;
+use serde_json::json;
 use std::io::{IsTerminal, stdin};
 use waybill_admin::remote::passwords::SetPassword;
 
@@ -14,19 +14,20 @@ pub(super) struct Arguments {
     #[arg(long)]
     delete: bool,
     #[command(flatten)]
-    login: UserArguments,
+    node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { user, delete, login }: Arguments) -> Result<(), CliError> {
+pub(super) fn run(Arguments { user, delete, node }: Arguments, out: &Output) -> Result<(), CliError> {
     let user = user.strip_prefix("User:").unwrap_or(&user);
     let password = (!delete).then(|| read(&format!("New password of {user}"))).transpose()?;
     if !delete && stdin().is_terminal() && password != Some(read("Again")?) {
         return Err(CliError::usage("the passwords differ: nothing was changed"));
     }
     let (question, runtime) = (SetPassword { user: user.to_owned(), password }, runtime()?);
-    let mut remote = runtime.block_on(login.connect())?;
+    let mut remote = runtime.block_on(node.connect())?;
     runtime.block_on(remote.ask(&question))?;
-    say(format_args!("{} {user}.", if delete { "Deleted the user" } else { "Set the password of" }))
+    out.fields(json!({ "user": user, "deleted": delete }));
+    out.say(format_args!("{} {user}.", if delete { "Deleted the user" } else { "Set the password of" }))
 }
 
 /// Asks at a terminal, without an echo. Otherwise it is the first line of standard input.

@@ -4,7 +4,7 @@ mod by_key;
 
 use super::client::{Preferred, get_text, post_json};
 use super::find::ByKeyArguments;
-use super::{CliError, NodeArguments, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use clap::Subcommand;
 use waybill_admin::http::{Erasing, GivingUp};
 
@@ -26,14 +26,10 @@ pub(super) struct LostArguments {
     #[arg(long, requires = "topic")]
     skip: bool,
     /// The topic, for --skip.
-    #[arg(long)]
     topic: Option<String>,
     /// Also give up those that a partner may still have.
     #[arg(long, requires = "skip")]
     without_partners: bool,
-    /// Print JSON instead of a table.
-    #[arg(long, conflicts_with = "skip")]
-    json: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
@@ -41,7 +37,6 @@ pub(super) struct LostArguments {
 #[derive(Debug, clap::Args)]
 pub(super) struct EraseArguments {
     /// The topic.
-    #[arg(long)]
     topic: String,
     /// The partition.
     #[arg(long, required_unless_present_any = ["status", "keyed"], conflicts_with = "keyed")]
@@ -60,46 +55,43 @@ pub(super) struct EraseArguments {
     /// List the erasures instead of making one.
     #[arg(long, conflicts_with_all = ["partition", "offsets", "reason", "keyed"])]
     status: bool,
-    /// Print JSON instead of a table.
-    #[arg(long, requires = "status", conflicts_with = "keyed")]
-    json: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
 
-pub(super) fn run(command: PayloadCommand) -> Result<(), CliError> {
+pub(super) fn run(command: PayloadCommand, out: &Output) -> Result<(), CliError> {
     match command {
-        PayloadCommand::Erase(arguments) => erase(*arguments),
-        PayloadCommand::Lost(arguments) => lost(arguments),
+        PayloadCommand::Erase(arguments) => erase(*arguments, out),
+        PayloadCommand::Lost(arguments) => lost(arguments, out),
     }
 }
 
-fn lost(LostArguments { skip, topic, without_partners, json, node }: LostArguments) -> Result<(), CliError> {
+fn lost(LostArguments { skip, topic, without_partners, node }: LostArguments, out: &Output) -> Result<(), CliError> {
     if topic.is_some() && !skip {
-        return Err(CliError::usage("--topic is only for --skip. To list what is lost in all topics, leave it out"));
+        return Err(CliError::usage("a topic is only for --skip. To list what is lost in all topics, leave it out"));
     }
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let Some(topic) = topic else {
-        let path = format!("{}?format={}", GivingUp::PATH, if json { "json" } else { "table" });
-        return say(format_args!("{}", runtime.block_on(get_text(&address, &path))?));
+        let path = format!("{}?format={}", GivingUp::PATH, out.format());
+        return out.document(runtime.block_on(get_text(&address, &path))?);
     };
     let command = GivingUp { topic, without_partners };
-    say(format_args!("{}", runtime.block_on(post_json(&address, GivingUp::PATH, &command))?.trim_end()))
+    out.say(format_args!("{}", runtime.block_on(post_json(&address, GivingUp::PATH, &command))?.trim_end()))
 }
 
-fn erase(arguments: EraseArguments) -> Result<(), CliError> {
-    let EraseArguments { topic, partition, offsets, by_key, yes, reason, json, node, .. } = arguments;
+fn erase(arguments: EraseArguments, out: &Output) -> Result<(), CliError> {
+    let EraseArguments { topic, partition, offsets, by_key, yes, reason, node, .. } = arguments;
     if by_key.is_given()? {
-        return runtime()?.block_on(by_key::erase((&topic, &by_key), &reason.unwrap_or_default(), yes, &node));
+        return runtime()?.block_on(by_key::erase((&topic, &by_key), &reason.unwrap_or_default(), yes, &node, out));
     }
     let (address, runtime) = (node.address(Preferred::Trader)?, runtime()?);
     let (Some(partition), Some((first, last)), Some(reason)) = (partition, offsets, reason) else {
-        let path = format!("{PATH}/{topic}?format={}", if json { "json" } else { "table" });
+        let path = format!("{PATH}/{topic}?format={}", out.format());
         let answer = runtime.block_on(get_text(&address, &path))?;
-        return say(format_args!("{answer}"));
+        return out.document(answer);
     };
     let erasing = Erasing { topic, partition, first, last, reason };
-    say(format_args!("{}", runtime.block_on(post_json(&address, PATH, &erasing))?.trim_end()))
+    out.say(format_args!("{}", runtime.block_on(post_json(&address, PATH, &erasing))?.trim_end()))
 }
 
 pub(super) fn offsets(text: &str) -> Result<(i64, i64), CliError> {

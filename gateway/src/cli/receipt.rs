@@ -5,10 +5,10 @@ mod certificate;
 mod compare;
 pub(super) mod content;
 
-use super::client::{Preferred, find_dir, get};
+use super::client::{Preferred, get};
 use super::find::ByKeyArguments;
-use super::output::{Stdout, remark};
-use super::{CliError, NodeArguments, runtime, say, unwritten};
+use super::output::{self, Stdout, remark};
+use super::{CliError, DirArgument, NodeArguments, Output, runtime, unwritten};
 use compare::Comparison;
 use hyper::StatusCode;
 use serde_json::json;
@@ -32,7 +32,8 @@ pub(super) enum ReceiptCommand {
     Export(Box<ExportArguments>),
     /// Verify a receipt, offline, and list what it proves.
     Verify(VerifyArguments),
-    /// Verify a receipt, offline, and explain in plain words what happened to each batch.
+    /// The same as `verify --explain`.
+    #[command(hide = true)]
     Explain(VerifyArguments),
     /// Make a certificate of a receipt that you have, offline: one HTML page that anybody can read and check.
     Certificate(certificate::CertificateArguments),
@@ -44,7 +45,6 @@ pub(super) enum ReceiptCommand {
 #[command(group = clap::ArgGroup::new("content").multiple(true))]
 pub(super) struct ExportArguments {
     /// The topic.
-    #[arg(long)]
     topic: String,
     /// The partition. By default, all.
     #[arg(long, conflicts_with = "keyed")]
@@ -87,28 +87,27 @@ pub(super) struct VerifyArguments {
     /// The receipt, or a certificate.
     file: PathBuf,
     /// The network's genesis file. It is the only thing trusted, so use your own copy. By default, that of your node.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "dir")]
     genesis: Option<PathBuf>,
-    /// Your node's directory, if this machine has several.
-    #[arg(long, value_name = "DIR", conflicts_with = "genesis")]
-    dir: Option<PathBuf>,
+    #[command(flatten)]
+    dir: DirArgument,
+    /// Explain in plain words what happened to each batch.
+    #[arg(long)]
+    explain: bool,
     /// Also say whether this is the file that was sent, and fail if it is not.
     #[arg(long = "file", value_name = "FILE")]
     sent: Option<PathBuf>,
     /// Fail unless this organisation has signed, and only with keys that go back to the root with this fingerprint. Can be repeated.
     #[arg(long, value_name = "ORG=FINGERPRINT", value_parser = required_root)]
     require_root: Vec<(OrgId, Fingerprint)>,
-    /// Print one JSON object, for programs.
-    #[arg(long)]
-    json: bool,
 }
 
-pub(super) fn run(command: &ReceiptCommand) -> Result<(), CliError> {
+pub(super) fn run(command: &ReceiptCommand, out: &Output) -> Result<(), CliError> {
     let (arguments, explains) = match command {
-        ReceiptCommand::Export(arguments) => return export(arguments),
-        ReceiptCommand::Certificate(arguments) => return certificate::of_receipt(arguments),
-        ReceiptCommand::Checker(arguments) => return certificate::checker(arguments),
-        ReceiptCommand::Verify(arguments) => (arguments, false),
+        ReceiptCommand::Export(arguments) => return export(arguments, out),
+        ReceiptCommand::Certificate(arguments) => return certificate::of_receipt(arguments, out),
+        ReceiptCommand::Checker(arguments) => return certificate::checker(arguments, out),
+        ReceiptCommand::Verify(arguments) => (arguments, arguments.explain),
         ReceiptCommand::Explain(arguments) => (arguments, true),
     };
     let name = arguments.file.display();
@@ -116,8 +115,9 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), CliError> {
     let mut file = BufReader::new(File::open(&arguments.file).map_err(unreadable)?);
     let remedy = receipt::remedy_if_converted(file.fill_buf().map_err(unreadable)?);
     let (genesis, changes) = Genesis::load_with_changes(&arguments.genesis()?)?;
-    let mut out = BufWriter::new(Stdout);
-    let print = match (arguments.json, explains) {
+    out.claim();
+    let mut stdout = BufWriter::new(Stdout);
+    let print = match (out.is_json(), explains) {
         (true, _) => print_json,
         (false, true) => print_explanation,
         (false, false) => print_summary,
@@ -141,14 +141,14 @@ pub(super) fn run(command: &ReceiptCommand) -> Result<(), CliError> {
                 let compared = waybill_admin::certificate::compare(page, &genesis, read_for_receipt);
                 compared.map(|found| wording = Some(found)).err().map(Err)
             });
-            print(&mut std::iter::from_fn(compared).chain(of_page), &mut out)
+            print(&mut std::iter::from_fn(compared).chain(of_page), &mut stdout)
         }
-        Err(error) => print(&mut std::iter::once(Err(error)), &mut out),
+        Err(error) => print(&mut std::iter::once(Err(error)), &mut stdout),
     };
-    let verdict = out.flush().and(verdict).map_err(unwritten)?;
+    let verdict = stdout.flush().and(verdict).map_err(unwritten)?;
     wording.iter().for_each(|wording| remark(wording.sentence()));
     match verdict.and_then(|()| comparison.as_ref().map(Comparison::verdict).transpose()) {
-        Ok(Some(sentence)) if !arguments.json => say(format_args!("{sentence}")),
+        Ok(Some(sentence)) if !out.is_json() => out.say(format_args!("{sentence}")),
         Ok(_) => Ok(()),
         Err(error @ (VerifyError::OtherFile(_) | VerifyError::EditedPage)) => {
             Err(CliError::CheckFailed(error.to_string()))
@@ -173,17 +173,8 @@ impl VerifyArguments {
     }
 
     fn genesis(&self) -> Result<PathBuf, CliError> {
-        genesis_file(self.genesis.as_deref(), self.dir.as_deref())
+        self.dir.genesis(self.genesis.as_deref())
     }
-}
-
-/// The one that is named, or else that of the node.
-fn genesis_file(named: Option<&Path>, dir: Option<&Path>) -> Result<PathBuf, CliError> {
-    let Some(named) = named else {
-        let dir = find_dir(dir)?.ok_or_else(|| CliError::usage("name the network's genesis file with --genesis"))?;
-        return Ok(dir.load()?.process.genesis);
-    };
-    Ok(named.to_owned())
 }
 
 type Stories<'a> = &'a mut dyn Iterator<Item = Result<Story, VerifyError>>;
@@ -248,10 +239,10 @@ fn print_json(stories: Stories<'_>, out: &mut dyn Write) -> io::Result<Verdict> 
 }
 
 /// The file is created with the first bytes, so a refusal leaves an earlier one as it was.
-fn export(arguments: &ExportArguments) -> Result<(), CliError> {
+fn export(arguments: &ExportArguments, out: &Output) -> Result<(), CliError> {
     certificate::remark_on_name(&arguments.output, arguments.html);
     if arguments.by_key.is_given()? || arguments.with_content {
-        return runtime()?.block_on(content::of_records(arguments));
+        return runtime()?.block_on(content::of_records(arguments, out));
     }
     let address = arguments.node.address(Preferred::Trader)?;
     let ((path, what), name) = (arguments.request(), arguments.output.display());
@@ -269,7 +260,7 @@ fn export(arguments: &ExportArguments) -> Result<(), CliError> {
     let (runtime, deadline) = (runtime()?, Instant::now() + EXPORT_TIMEOUT);
     loop {
         match runtime.block_on(get(&address, &path, |bytes| write(bytes).map_err(failed))) {
-            Ok(()) => return say(format_args!("receipt for {what}: {size} bytes in {name}")),
+            Ok(()) => return saved(&format!("receipt for {what}"), size as u64, &arguments.output, out),
             Err(error) if error.has_status(StatusCode::TOO_EARLY) && Instant::now() < deadline => {
                 std::thread::sleep(EXPORT_PAUSE)
             }
@@ -277,6 +268,18 @@ fn export(arguments: &ExportArguments) -> Result<(), CliError> {
             Err(error) => return Err(error),
         }
     }
+}
+
+/// Says that a file is written. If it is standard output itself, nothing is added there.
+fn saved(what: &str, bytes: u64, file: &Path, out: &Output) -> Result<(), CliError> {
+    let done = format!("{what}: {bytes} bytes in {}", file.display());
+    if output::is_stdout(file) {
+        out.claim();
+        remark(&done);
+        return Ok(());
+    }
+    out.fields(json!({ "file": output::path(file), "bytes": bytes }));
+    out.say(done)
 }
 
 impl ExportArguments {

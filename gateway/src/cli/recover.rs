@@ -1,5 +1,6 @@
 //! `waybill recover`. A running node is asked over HTTP, and does what it can while it runs. [`Recover`] looks at one that does not run.
 
+use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use waybill_node::health::Kind;
 
 use super::backup::{TakeoverArguments, run_with_node};
 use super::client::{Preferred, get_json, post_json};
-use super::{CliError, NodeArguments};
+use super::{CliError, NodeArguments, Output};
 use crate::backup::{Plan, Recover, Restore};
 use crate::setup::{Listening, NodeDir};
 
@@ -56,7 +57,7 @@ pub(super) struct Arguments {
     node: NodeArguments,
 }
 
-pub(super) fn run(arguments: Arguments) -> Result<(), CliError> {
+pub(super) fn run(arguments: Arguments, out: &Output) -> Result<(), CliError> {
     let dir = match &arguments.node.dir {
         Some(dir) if !arguments.node.login.is_given() => Some(NodeDir::new(dir)),
         _ => arguments.node.found_dir()?,
@@ -65,7 +66,7 @@ pub(super) fn run(arguments: Arguments) -> Result<(), CliError> {
         dir.as_ref().map(|dir| Recover::config_in(dir.path())).transpose().map_err(CliError::Restore)?.flatten();
     let runs = config.as_ref().is_some_and(|config| data_dir::check_unused(&config.data_dir).is_err());
     let Some(dir) = dir.filter(|_| !runs && !arguments.trust_clock) else {
-        return super::runtime()?.block_on(ask_node(&arguments));
+        return super::runtime()?.block_on(ask_node(&arguments, out));
     };
 
     let root = arguments.root.or(config.and_then(|config| config.root)).unwrap_or_else(|| dir.root());
@@ -76,11 +77,18 @@ pub(super) fn run(arguments: Arguments) -> Result<(), CliError> {
         ignores_backup: arguments.no_backup,
         was_reset: arguments.was_reset,
         is_confirmed: arguments.yes,
+        presented: Default::default(),
     };
-    run_with_node(recover.run(&|line| println!("{line}")))
+    let done = run_with_node(recover.run(&|line| say!(out, "{line}")));
+    recover.presented.take().iter().for_each(|plan| add_fields(plan, arguments.yes, out));
+    done
 }
 
-async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
+fn add_fields(Plan { found, steps, lost }: &Plan, is_confirmed: bool, out: &Output) {
+    out.fields(json!({ "found": found, "steps": steps, "lost": lost, "confirmed": is_confirmed }));
+}
+
+async fn ask_node(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
     if arguments.was_reset {
         return Err(CliError::Incomplete(
             "--was-reset is for a stopped node: stop it, and run this on its machine".into(),
@@ -88,7 +96,7 @@ async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
     }
     let address = arguments.node.address(Preferred::Trader)?;
     if arguments.trust_clock {
-        println!("{}", post_json(&address, Recovering::PATH, &Recovering::TrustClock).await?);
+        say!(out, "{}", post_json(&address, Recovering::PATH, &Recovering::TrustClock).await?);
         return Ok(());
     }
     let mut status: Status = get_json(&address, Status::PATH).await?;
@@ -125,19 +133,20 @@ async fn ask_node(arguments: &Arguments) -> Result<(), CliError> {
         }),
     );
 
-    if plan.present(arguments.yes, &|line| println!("{line}")) {
+    add_fields(&plan, arguments.yes, out);
+    if plan.present(arguments.yes, &|line| say!(out, "{line}")) {
         if has(Kind::Restored) {
-            println!("{}", post_json(&address, Confirming::PATH, &Confirming {}).await?);
+            say!(out, "{}", post_json(&address, Confirming::PATH, &Confirming {}).await?);
         }
         if has(Kind::LeftOut) {
-            println!("{}", post_json(&address, Recovering::PATH, &Recovering::LeaveBranches).await?);
+            say!(out, "{}", post_json(&address, Recovering::PATH, &Recovering::LeaveBranches).await?);
         }
     }
     if has(Kind::NoQuorum) && !has(Kind::LeftOut) {
-        println!("Run this again once the other nodes are connected: they may show more.");
+        say!(out, "Run this again once the other nodes are connected: they may show more.");
     }
     if plan.found.is_empty() && status.last_backup.is_some() {
-        println!("Its backup was not looked at, since the node runs. `waybill backup` compares the two.");
+        say!(out, "Its backup was not looked at, since the node runs. `waybill backup` compares the two.");
     }
     if is_alone || !later.is_empty() {
         return Err(CliError::Incomplete(

@@ -1,8 +1,9 @@
 //! `waybill s3 key`.
 
-use super::output::{remark, say};
-use super::remote::{Remote, UserArguments, to_json};
-use super::{CliError, runtime};
+use super::output::remark;
+use super::remote::{Remote, to_json};
+use super::{CliError, NodeArguments, Output, runtime};
+use serde_json::json;
 use waybill_admin::remote::keys::{Create, Created, List, Listed, Revoke};
 use waybill_protocol::text::plain;
 use waybill_types::calendar::utc;
@@ -12,7 +13,7 @@ pub(super) struct S3Arguments {
     #[command(subcommand)]
     command: S3Command,
     #[command(flatten)]
-    login: UserArguments,
+    node: NodeArguments,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -29,9 +30,6 @@ enum KeyCommand {
         /// Create it for this user instead of the logged-in one.
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
-        /// Print JSON.
-        #[arg(long)]
-        json: bool,
     },
     /// List your access keys.
     List {
@@ -41,9 +39,6 @@ enum KeyCommand {
         /// List the access keys of all users.
         #[arg(long)]
         all: bool,
-        /// Print JSON.
-        #[arg(long)]
-        json: bool,
     },
     /// Revoke an access key, and with it the URLs that it has presigned.
     Revoke {
@@ -52,32 +47,38 @@ enum KeyCommand {
     },
 }
 
-pub(super) fn run(S3Arguments { command: S3Command::Key(command), login }: S3Arguments) -> Result<(), CliError> {
-    let answer = runtime()?.block_on(async { ask(login.connect().await?, command).await })?;
-    say(format_args!("{answer}"))
+pub(super) fn run(
+    S3Arguments { command: S3Command::Key(command), node }: S3Arguments,
+    out: &Output,
+) -> Result<(), CliError> {
+    runtime()?.block_on(async { ask(node.connect().await?, command, out).await })
 }
 
-async fn ask(mut remote: Remote, command: KeyCommand) -> Result<String, CliError> {
-    Ok(match command {
-        KeyCommand::Create { user, json: true } => as_json(&remote.ask(&Create { user }).await?),
-        KeyCommand::Create { user, json: false } => {
+async fn ask(mut remote: Remote, command: KeyCommand, out: &Output) -> Result<(), CliError> {
+    match command {
+        KeyCommand::Create { user } if out.is_json() => out.document(as_json(&remote.ask(&Create { user }).await?)),
+        KeyCommand::Create { user } => {
             let Created { id, secret, user } = remote.ask(&Create { user }).await?;
             remark(&format!("This access key acts as User:{}. Its secret is not shown again.", plain(&user)));
             if waybill_broker::security::is_anonymous(&user) {
                 remark("That is often a super user. For another machine, create a user and add --user NAME.");
             }
-            format!("AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY={secret}")
+            out.say(format_args!("AWS_ACCESS_KEY_ID={id}\nAWS_SECRET_ACCESS_KEY={secret}"))
         }
-        KeyCommand::List { user, all, json: true } => as_json(&remote.ask(&List { user, all }).await?),
-        KeyCommand::List { user, all, json: false } => {
+        KeyCommand::List { user, all } if out.is_json() => {
+            out.document(as_json(&remote.ask(&List { user, all }).await?))
+        }
+        KeyCommand::List { user, all } => {
             let row = |Listed { user, created_ms, id }| format!("\n{id:20}  {:24}  {}", utc(created_ms), plain(&user));
             let rows: String = remote.ask(&List { user, all }).await?.into_iter().map(row).collect();
-            format!("{:20}  {:24}  USER{rows}", "KEY", "CREATED (UTC)")
+            out.say(format_args!("{:20}  {:24}  USER{rows}", "KEY", "CREATED (UTC)"))
         }
         KeyCommand::Revoke { id } => {
-            format!("The access key of User:{} is revoked.", plain(&remote.ask(&Revoke { id }).await?))
+            let user = remote.ask(&Revoke { id: id.clone() }).await?;
+            out.fields(json!({ "id": id, "user": user }));
+            out.say(format_args!("The access key of User:{} is revoked.", plain(&user)))
         }
-    })
+    }
 }
 
 fn as_json(answer: &impl serde::Serialize) -> String {

@@ -2,9 +2,11 @@
 
 use super::client::{Preferred, get};
 use super::error::AskError;
-use super::{CliError, NodeArguments, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use bytes::{Buf, BytesMut};
 use hyper::StatusCode;
+use serde_json::json;
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -27,7 +29,7 @@ pub(super) struct Arguments {
 }
 
 /// The folder appears when it is complete.
-pub(super) fn run(Arguments { partner, month, output, node }: Arguments) -> Result<(), CliError> {
+pub(super) fn run(Arguments { partner, month, output, node }: Arguments, out: &Output) -> Result<(), CliError> {
     let output = output.unwrap_or_else(|| format!("statement-{partner}-{month}").into());
     if output.symlink_metadata().is_ok() {
         return Err(CliError::Usage(format!("{} exists: remove it, or name a new folder with -o", output.display())));
@@ -64,7 +66,11 @@ pub(super) fn run(Arguments { partner, month, output, node }: Arguments) -> Resu
     };
     fs::rename(unfinished.path(), &output).map_err(unwritable)?;
     let _ = unfinished.keep();
-    say(format_args!("{summary}\nThe statement, its table and its receipts are in {}", output.display()))
+    let entries = fs::read_dir(&output).into_iter().flatten().flatten();
+    let files: BTreeSet<_> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    let dir = super::output::path(&output);
+    out.fields(json!({ "partner": partner.as_str(), "month": month.to_string(), "dir": dir, "files": files }));
+    out.say(format_args!("{summary}\nThe statement, its table and its receipts are in {}", output.display()))
 }
 
 /// The bytes after a length, and the rest.

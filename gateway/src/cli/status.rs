@@ -2,7 +2,7 @@
 
 use super::client::{Preferred, Target, get_json};
 use super::output::word;
-use super::{CliError, NodeArguments, runtime, say};
+use super::{CliError, NodeArguments, Output, runtime};
 use crate::credentials::NodeKeys;
 use crate::setup::NodeDir;
 use serde_json::json;
@@ -16,31 +16,28 @@ const LINES_MAX: usize = 8;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
-    /// Print one JSON object with everything, for programs.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
     node: NodeArguments,
 }
 
 /// Fails if the node does not answer.
-pub(super) fn run(Arguments { json, node }: &Arguments) -> Result<(), CliError> {
+pub(super) fn run(Arguments { node }: &Arguments, out: &Output) -> Result<(), CliError> {
     let (address, dir) = (node.address(Preferred::Trader)?, node.found_dir()?);
     let asked = runtime()?.block_on(get_json::<Status>(&address, Status::PATH));
     let status = match &dir {
         Some(dir) => of_dir(dir, &address.to_string(), asked),
         None => asked,
     };
-    match (status, json) {
+    match (status, out.is_json()) {
         (Ok(status), true) => {
             let mut all = json!(status);
             all["running"] = true.into();
-            say(format_args!("{all:#}"))
+            out.document(format_args!("{all:#}"))
         }
-        (Ok(status), false) => say(format_args!("{}", Report::of(&status, &address, &flags(node)).0.trim_end())),
-        (Err(reason), true) => {
-            say(format_args!("{:#}", json!({ "running": false, "reason": reason.to_string() }))).and(Err(reason))
-        }
+        (Ok(status), false) => out.say(format_args!("{}", Report::of(&status, &address, &flags(node)).0.trim_end())),
+        (Err(reason), true) => out
+            .document(format_args!("{:#}", json!({ "running": false, "reason": reason.to_string() })))
+            .and(Err(reason)),
         (Err(reason), false) => Err(reason),
     }
 }

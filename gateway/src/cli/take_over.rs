@@ -3,8 +3,9 @@
 use super::client::{Preferred, get_text, post_json};
 use super::error::AskError;
 use super::node::organisation;
-use super::{CliError, NodeArguments};
+use super::{CliError, NodeArguments, Output};
 use crate::credentials::Root;
+use serde_json::json;
 use std::path::PathBuf;
 use waybill_admin::http::Planned;
 use waybill_types::takeover::GAP;
@@ -31,7 +32,10 @@ pub(super) struct GapArgument {
     pub gap: Option<u32>,
 }
 
-pub(super) fn run(Arguments { root, without, gap: GapArgument { gap }, node }: &Arguments) -> Result<(), CliError> {
+pub(super) fn run(
+    Arguments { root, without, gap: GapArgument { gap }, node }: &Arguments,
+    out: &Output,
+) -> Result<(), CliError> {
     let root = root.as_deref().map(Root::load).transpose()?;
     without.iter().try_for_each(|name| organisation(name).map(drop))?;
     let (address, runtime) = (node.address(Preferred::Trader)?, super::runtime()?);
@@ -41,13 +45,14 @@ pub(super) fn run(Arguments { root, without, gap: GapArgument { gap }, node }: &
     };
     let path = format!("{}?without={}", Planned::PATH, without.join(","));
     let mut planned = parse(runtime.block_on(get_text(&address, &path))?)?;
+    out.fields(json!({ "partitions": [] }));
     if planned.is_empty() {
-        return super::say(format_args!(
+        return out.say(format_args!(
             "Nothing to take over: no partition of this organisation has lost its quorum to dismissed nodes. If nodes are lost, dismiss them first, and make sure that `waybill network sync` succeeds."
         ));
     }
     if let Some(skipped) = *gap {
-        super::say(format_args!("{}", crate::backup::gap_advice(skipped)))?;
+        out.say(format_args!("{}", crate::backup::gap_advice(skipped)))?;
         for step in planned.iter_mut().flat_map(|planned| &mut planned.step) {
             *step = hex::encode(&Takeover { skipped, ..Planned::decode(step)? }.to_bytes());
         }
@@ -63,7 +68,12 @@ pub(super) fn run(Arguments { root, without, gap: GapArgument { gap }, node }: &
             Ok(step) => describe(&Planned::decode(step)?, if root.is_some() { "is" } else { "can be" }),
             Err(obstacle) => format!("is NOT taken over: {obstacle}"),
         };
-        super::say(format_args!("{topic}, partition {partition}, {outcome}"))?;
+        out.say(format_args!("{topic}, partition {partition}, {outcome}"))?;
+        let (is_taken_over, obstacle) = (root.is_some() && step.is_ok(), step.as_ref().err());
+        out.push(
+            "partitions",
+            json!({ "topic": topic, "partition": partition, "taken_over": is_taken_over, "obstacle": obstacle }),
+        );
     }
     match planned.iter().filter(|planned| planned.step.is_err()).count() {
         0 => Ok(()),

@@ -50,7 +50,7 @@ pub(super) async fn mend(
                     format!("{missing} batch(es) that the backup has are missing from the stores, or damaged.")
                 }));
                 plan.steps.extend((missing > 0).then(|| "Takes those batches from the backup.".to_owned()));
-                let is_confirmed = plan.present(asked.is_confirmed, say);
+                let is_confirmed = asked.present(&plan, say);
                 if is_confirmed && missing > 0 {
                     payloads::import(backup, node, importer, true).await?;
                 }
@@ -58,7 +58,7 @@ pub(super) async fn mend(
             })
             .await?
         }
-        None => plan.present(asked.is_confirmed, say),
+        None => asked.present(&plan, say),
     };
     copy.close().await;
     if !is_confirmed {

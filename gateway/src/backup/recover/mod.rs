@@ -18,6 +18,7 @@ mod examination;
 mod mending;
 mod succession;
 
+use std::cell::RefCell;
 use std::path::PathBuf;
 
 use waybill_consensus::node::Superseded;
@@ -48,6 +49,8 @@ pub struct Recover {
     pub was_reset: bool,
     /// Whether to carry out the plan.
     pub is_confirmed: bool,
+    /// All that has been presented, for `--json`.
+    pub presented: RefCell<Option<Plan>>,
 }
 
 /// What the operator reads before anything is done.
@@ -111,7 +114,7 @@ impl Recover {
                 steps: vec!["Continues it.".into()],
                 lost: handover.lost.clone(),
             };
-            return if plan.present(self.is_confirmed, say) { handover.carry_out(case).await } else { Ok(()) };
+            return if self.present(&plan, say) { handover.carry_out(case).await } else { Ok(()) };
         }
         if NodeKeys::owner(&config.keys).is_err()
             || RestoreState::load(&config.data_dir)?.is_some_and(|state| !state.is_finished)
@@ -119,7 +122,7 @@ impl Recover {
             return self.restore_backup(say).await;
         }
         if let Some(found) = nothing_to_recover(config) {
-            Plan { found: vec![found.into()], ..Plan::default() }.present(false, say);
+            self.present(&Plan { found: vec![found.into()], ..Plan::default() }, say);
             return Ok(());
         }
         if !self.renew_certificate(config, say)? {
@@ -130,6 +133,16 @@ impl Recover {
             files::remove_dir(&case.scratch())?;
         }
         recovered
+    }
+
+    /// See [`Plan::present`].
+    fn present(&self, plan: &Plan, say: Say<'_>) -> bool {
+        let mut all = self.presented.take().unwrap_or_default();
+        all.found.extend_from_slice(&plan.found);
+        all.steps.extend_from_slice(&plan.steps);
+        all.lost.extend_from_slice(&plan.lost);
+        self.presented.replace(Some(all));
+        plan.present(self.is_confirmed, say)
     }
 
     async fn restore_backup(&self, say: Say<'_>) -> Result<(), Failure> {
@@ -148,11 +161,7 @@ impl Recover {
         if !self.is_confirmed {
             self.restore.check(BackupFiles::new(backup)?, say).await?;
         }
-        if plan.present(self.is_confirmed, say) {
-            self.restore.run(BackupFiles::new(backup)?, say).await
-        } else {
-            Ok(())
-        }
+        if self.present(&plan, say) { self.restore.run(BackupFiles::new(backup)?, say).await } else { Ok(()) }
     }
 
     /// False if the certificate has expired and stays so. Nobody can be asked without one.

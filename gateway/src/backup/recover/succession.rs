@@ -113,10 +113,10 @@ pub(super) async fn replace(
     seeding.inherit()?;
     seeding.finish()?;
     if let Err(obstacle) = rehearse(case, &source).await {
-        Plan { found: plan.found, ..Plan::default() }.present(false, say);
+        asked.present(&Plan { found: plan.found, ..Plan::default() }, say);
         return Err(obstacle);
     }
-    if !plan.present(asked.is_confirmed, say) {
+    if !asked.present(&plan, say) {
         return Ok(());
     }
     handover.lost = plan.lost;

@@ -5,7 +5,7 @@ mod project;
 mod remote;
 mod trial;
 
-use super::CliError;
+use super::{CliError, Output};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ContractCommand {
@@ -17,10 +17,10 @@ pub(super) enum ContractCommand {
     Remote(remote::RemoteCommand),
 }
 
-pub(super) fn run(command: ContractCommand) -> Result<(), CliError> {
+pub(super) fn run(command: ContractCommand, out: &Output) -> Result<(), CliError> {
     match command {
-        ContractCommand::New(arguments) => project::create(arguments),
-        ContractCommand::Test(arguments) => trial::run(arguments),
-        ContractCommand::Remote(command) => remote::run(command),
+        ContractCommand::New(arguments) => project::create(arguments, out),
+        ContractCommand::Test(arguments) => trial::run(arguments, out),
+        ContractCommand::Remote(command) => remote::run(command, out),
     }
 }

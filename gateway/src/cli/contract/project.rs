@@ -1,7 +1,7 @@
 //! A contract's project: creating it from the embedded sources, and building it.
 
-use crate::cli::CliError;
-use serde_json::Value;
+use crate::cli::{CliError, Output};
+use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -38,7 +38,7 @@ enum Example {
     SecondPerson,
 }
 
-pub fn create(NewArguments { directory, example }: NewArguments) -> Result<(), CliError> {
+pub fn create(NewArguments { directory, example }: NewArguments, out: &Output) -> Result<(), CliError> {
     let shown = directory.display();
     if fs::read_dir(&directory).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(CliError::Usage(format!("{shown} is not empty: name a new directory")));
@@ -62,7 +62,8 @@ pub fn create(NewArguments { directory, example }: NewArguments) -> Result<(), C
     fs::create_dir_all(directory.join("src"))
         .and_then(|()| files.iter().try_for_each(|(name, text)| fs::write(directory.join(name), text)))
         .map_err(|error| CliError::Unwritable(directory.clone(), error))?;
-    println!("Created {shown}. Edit src/lib.rs and {CASES} there, then run: waybill contract test {shown}");
+    out.fields(json!({ "dir": shown.to_string(), "files": Vec::from_iter(files.iter().map(|(name, _)| name)) }));
+    say!(out, "Created {shown}. Edit src/lib.rs and {CASES} there, then run: waybill contract test {shown}");
     Ok(())
 }
 

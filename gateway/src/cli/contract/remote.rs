@@ -2,11 +2,12 @@
 
 use crate::cli::client::{Preferred, get_text, post_json};
 use crate::cli::payload::offsets;
-use crate::cli::{CliError, NodeArguments, runtime, say};
+use crate::cli::{CliError, NodeArguments, Output, runtime};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use serde_json::json;
 use std::path::PathBuf;
 use waybill_admin::http::{Deciding, Installing, Unbinding};
 
@@ -27,16 +28,12 @@ pub(in crate::cli) enum RemoteCommand {
     },
     /// List contracts, and the topics that use them.
     List {
-        /// Print JSON instead of a table.
-        #[arg(long)]
-        json: bool,
         #[command(flatten)]
         node: NodeArguments,
     },
     /// Take the contract off a topic. Quarantined batches still wait for a decision or their deadline.
     Remove {
         /// A topic of this organisation.
-        #[arg(long)]
         topic: String,
         #[command(flatten)]
         node: NodeArguments,
@@ -44,11 +41,7 @@ pub(in crate::cli) enum RemoteCommand {
     /// List the batches that a topic's contract has quarantined.
     Holds {
         /// The topic.
-        #[arg(long)]
         topic: String,
-        /// Print JSON instead of a table.
-        #[arg(long)]
-        json: bool,
         #[command(flatten)]
         node: NodeArguments,
     },
@@ -61,7 +54,6 @@ pub(in crate::cli) enum RemoteCommand {
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Decision {
     /// The topic.
-    #[arg(long)]
     topic: String,
     /// The partition.
     #[arg(long)]
@@ -79,34 +71,37 @@ pub(in crate::cli) struct Decision {
     node: NodeArguments,
 }
 
-pub(in crate::cli) fn run(command: RemoteCommand) -> Result<(), CliError> {
+pub(in crate::cli) fn run(command: RemoteCommand, out: &Output) -> Result<(), CliError> {
     match command {
         RemoteCommand::Install { path, name, topics, node } => {
             let (path, module) = super::project::load(&path)?;
             let name = name.unwrap_or_else(|| path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
-            post(&node, Installing::PATH, &Installing { name, module: STANDARD.encode(module.bytes()), topics })
+            let fields = json!({ "name": name, "sha256": module.hash().to_string(), "topics": topics });
+            post(&node, Installing::PATH, &Installing { name, module: STANDARD.encode(module.bytes()), topics }, out)?;
+            out.fields(fields);
+            Ok(())
         }
-        RemoteCommand::List { json, node } => show(&node, Installing::PATH, json),
-        RemoteCommand::Remove { topic, node } => post(&node, Unbinding::PATH, &Unbinding { topic }),
-        RemoteCommand::Holds { topic, json, node } => show(&node, &format!("{}/{topic}", Deciding::PATH), json),
-        RemoteCommand::Release(decision) => decide(decision, true),
-        RemoteCommand::Reject(decision) => decide(decision, false),
+        RemoteCommand::List { node } => show(&node, Installing::PATH, out),
+        RemoteCommand::Remove { topic, node } => post(&node, Unbinding::PATH, &Unbinding { topic }, out),
+        RemoteCommand::Holds { topic, node } => show(&node, &format!("{}/{topic}", Deciding::PATH), out),
+        RemoteCommand::Release(decision) => decide(decision, true, out),
+        RemoteCommand::Reject(decision) => decide(decision, false, out),
     }
 }
 
-fn decide(decision: Decision, release: bool) -> Result<(), CliError> {
+fn decide(decision: Decision, release: bool, out: &Output) -> Result<(), CliError> {
     let Decision { topic, partition, offsets: (first, last), reason, user, node } = decision;
     let password = user.as_ref().map(|_| crate::cli::password::read("Password")).transpose()?.unwrap_or_default();
     let reason = reason.unwrap_or_default();
-    post(&node, Deciding::PATH, &Deciding { topic, partition, first, last, release, reason, user, password })
+    post(&node, Deciding::PATH, &Deciding { topic, partition, first, last, release, reason, user, password }, out)
 }
 
-fn show(node: &NodeArguments, path: &str, json: bool) -> Result<(), CliError> {
-    let path = format!("{path}?format={}", if json { "json" } else { "table" });
+fn show(node: &NodeArguments, path: &str, out: &Output) -> Result<(), CliError> {
+    let path = format!("{path}?format={}", out.format());
     let answer = runtime()?.block_on(get_text(&node.address(Preferred::Trader)?, &path))?;
-    say(format_args!("{answer}"))
+    out.document(answer)
 }
 
-fn post(node: &NodeArguments, path: &str, wanted: &impl Serialize) -> Result<(), CliError> {
-    say(format_args!("{}", runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, path, wanted))?))
+fn post(node: &NodeArguments, path: &str, wanted: &impl Serialize, out: &Output) -> Result<(), CliError> {
+    out.say(format_args!("{}", runtime()?.block_on(post_json(&node.address(Preferred::Trader)?, path, wanted))?))
 }

@@ -2,7 +2,8 @@
 
 use super::cases::{self, Case, Expected};
 use super::project;
-use crate::cli::CliError;
+use crate::cli::{CliError, Output};
+use serde_json::json;
 use std::fmt::Debug;
 use std::path::PathBuf;
 use waybill_sandbox::{Batch, Call, Decision, Delivery, Hook, Module, Permission, Run, State, Verdict};
@@ -18,11 +19,13 @@ pub struct TestArguments {
     cases: Option<PathBuf>,
 }
 
-pub fn run(TestArguments { path, cases }: TestArguments) -> Result<(), CliError> {
+pub fn run(TestArguments { path, cases }: TestArguments, out: &Output) -> Result<(), CliError> {
     let (file, module) = project::load(&path)?;
     let shown = file.display();
     let hooks: Vec<_> = Hook::ALL.into_iter().filter(|hook| module.has(*hook)).map(Hook::name).collect();
-    println!("{shown}: {} bytes, {}\nsha256 {}\n", module.bytes().len(), hooks.join(", "), module.hash());
+    say!(out, "{shown}: {} bytes, {}\nsha256 {}\n", module.bytes().len(), hooks.join(", "), module.hash());
+    let (bytes, sha256) = (module.bytes().len(), module.hash().to_string());
+    out.fields(json!({ "file": shown.to_string(), "bytes": bytes, "sha256": sha256, "hooks": hooks, "cases": [] }));
 
     let cases_file = cases.unwrap_or_else(|| file.with_file_name(project::CASES));
     let mut cases = text_file::read(&cases_file)
@@ -37,12 +40,12 @@ pub fn run(TestArguments { path, cases }: TestArguments) -> Result<(), CliError>
             mismatches.push(format!("the module does not export `{}`", case.hook));
         }
         failed += usize::from(!mismatches.is_empty());
-        report(case, &run, &mismatches);
+        report(case, &run, &mismatches, out);
     }
     if failed > 0 {
         return Err(CliError::CheckFailed(format!("{failed} of {} cases failed", cases.len())));
     }
-    println!("\n{0} of {0} cases passed", cases.len());
+    say!(out, "\n{0} of {0} cases passed", cases.len());
     Ok(())
 }
 
@@ -107,13 +110,22 @@ fn mismatch<T: Debug + PartialEq>(what: &str, expected: Option<&T>, actual: Opti
     Some(format!("expected the {what} {expected:?}, got {actual}"))
 }
 
-fn report(case: &Case, run: &Run<Verdict>, mismatches: &[String]) {
+fn report(case: &Case, run: &Run<Verdict>, mismatches: &[String], out: &Output) {
     let (verdict, reason) = verdict_and_reason(run);
+    let fields = json!({
+        "name": case.name,
+        "passed": mismatches.is_empty(),
+        "verdict": verdict,
+        "reason": reason,
+        "fuel": run.fuel,
+        "mismatches": mismatches,
+    });
+    out.push("cases", fields);
     let mark = if mismatches.is_empty() { "ok" } else { "FAILED" };
     let colon = if reason.is_empty() { "" } else { ": " };
-    println!("{mark:6} {:>7} fuel  {} -> {verdict}{colon}{reason}", run.fuel, case.name);
+    say!(out, "{mark:6} {:>7} fuel  {} -> {verdict}{colon}{reason}", run.fuel, case.name);
     let events = run.events.iter().map(|event| format!("event {}: {}", event.name, event.data));
     for line in events.chain(mismatches.iter().cloned()) {
-        println!("{:21}{line}", "");
+        say!(out, "{:21}{line}", "");
     }
 }

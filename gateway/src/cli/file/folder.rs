@@ -6,12 +6,13 @@ use super::names::each_page;
 use super::partial::Partial;
 use super::progress::Progress;
 use super::{files, hash};
-use crate::cli::CliError;
-use crate::cli::output::word;
+use crate::cli::output::{path, word};
 use crate::cli::remote::RemoteError::{self, Refused};
 use crate::cli::remote::{Remote, malformed, to_json};
+use crate::cli::{CliError, Output};
 use bytes::Bytes;
 use indicatif::DecimalBytes;
+use serde_json::json;
 use std::collections::HashSet;
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -30,7 +31,13 @@ struct Folder<'a> {
     taken: HashSet<(u64, u64)>,
 }
 
-pub(super) async fn fetch(remote: &mut Remote, topic: &str, name: &str, output: &Path) -> Result<(), CliError> {
+pub(super) async fn fetch(
+    remote: &mut Remote,
+    topic: &str,
+    name: &str,
+    output: &Path,
+    out: &Output,
+) -> Result<(), CliError> {
     let prefix = if name.is_empty() || name.ends_with('/') { name.to_owned() } else { format!("{name}/") };
     let mut rows = Vec::new();
     let collect = |page| {
@@ -66,9 +73,10 @@ pub(super) async fn fetch(remote: &mut Remote, topic: &str, name: &str, output: 
         }
     }
     progress.clear();
-    println!("Fetched {} ({}) into {}.", files(fetched), DecimalBytes(bytes), output.display());
+    out.fields(json!({ "dir": path(output), "fetched": fetched, "skipped": skipped, "bytes": bytes }));
+    say!(out, "Fetched {} ({}) into {}.", files(fetched), DecimalBytes(bytes), output.display());
     if skipped > 0 {
-        println!("Skipped {}, which it has already.", files(skipped));
+        say!(out, "Skipped {}, which it has already.", files(skipped));
     }
     progress.finish()
 }

@@ -5,10 +5,12 @@ use super::folder;
 use super::inputs::is_dash;
 use super::partial::Partial;
 use super::progress::Progress;
-use crate::cli::CliError;
+use crate::cli::output::{is_stdout, path};
 use crate::cli::receipt::content;
 use crate::cli::remote::{Remote, RemoteError};
+use crate::cli::{CliError, Output};
 use indicatif::DecimalBytes;
+use serde_json::json;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
@@ -39,11 +41,12 @@ pub(super) struct Arguments {
 pub(super) async fn run(
     remote: &mut Remote,
     Arguments { topic, name, version, own_copy, output }: &Arguments,
+    out: &Output,
 ) -> Result<(), CliError> {
     if *own_copy {
         let target = if is_dash(output) { "/dev/stdout".into() } else { target(output, name)? };
         let file = OwnCopy { topic: topic.clone(), name: name.clone(), offset: *version };
-        return content::own_copy(remote, &file, &target).await;
+        return content::own_copy(remote, &file, &target, out).await;
     }
     let found = match *version {
         Some(offset) => Some(remote.insist(&FindVersion { topic: topic.clone(), name: name.clone(), offset }).await?),
@@ -53,12 +56,15 @@ pub(super) async fn run(
         }
     };
     let Some(version) = found else {
-        return folder::fetch(remote, topic, name, output).await;
+        return folder::fetch(remote, topic, name, output, out).await;
     };
     let progress = Progress::new(Some(version.size));
     let download = Download { topic, name, version: &version, progress: &progress };
     let failed = |error| CliError::Transfer(name.clone(), error);
     if let Some(stream) = stream(output).map_err(|error| CliError::file(output, error))? {
+        if is_dash(output) || is_stdout(output) {
+            out.claim();
+        }
         if stream.is_terminal() {
             progress.clear();
         }
@@ -67,7 +73,9 @@ pub(super) async fn run(
     let target = target(output, name)?;
     replace(remote, &download, &target).await.map_err(failed)?;
     progress.clear();
-    println!("Fetched {} ({}).", plain(&target.to_string_lossy()), DecimalBytes(version.size));
+    let (bytes, sha256) = (version.size, version.sha256.0.to_string());
+    out.fields(json!({ "file": path(&target), "version": version.offset, "bytes": bytes, "sha256": sha256 }));
+    say!(out, "Fetched {} ({}).", plain(&target.to_string_lossy()), DecimalBytes(version.size));
     Ok(())
 }
 
@@ -90,7 +98,7 @@ fn target(output: &Path, name: &str) -> Result<PathBuf, CliError> {
 
 /// Standard output, a pipe or a device, none of which a rename may replace.
 fn stream(output: &Path) -> io::Result<Option<File>> {
-    if is_dash(output) || output == Path::new("/dev/stdout") {
+    if is_dash(output) || is_stdout(output) {
         return Ok(Some(io::stdout().as_fd().try_clone_to_owned()?.into()));
     }
     let is_special = fs::metadata(output).is_ok_and(|it| !it.is_file() && !it.is_dir());

@@ -2,9 +2,10 @@
 
 use super::names::remark_on_unknown;
 use super::table::Table;
-use crate::cli::CliError;
 use crate::cli::output::{remark, unwritten, word};
 use crate::cli::remote::Remote;
+use crate::cli::{CliError, Output};
+use serde_json::json;
 use std::collections::BTreeSet;
 use waybill_admin::remote::files::{FILES_AT_ONCE, Log, LogCursor, LogLine, Rewrite};
 use waybill_protocol::text::plain;
@@ -16,9 +17,6 @@ pub(super) struct LogArguments {
     topic: String,
     /// Only names with this prefix.
     prefix: Option<String>,
-    /// Print lines of JSON.
-    #[arg(long)]
-    json: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -37,10 +35,11 @@ pub(super) struct RewriteArguments {
 
 pub(super) async fn show(
     remote: &mut Remote,
-    LogArguments { topic, prefix, json }: LogArguments,
+    LogArguments { topic, prefix }: LogArguments,
+    out: &Output,
 ) -> Result<(), CliError> {
     let prefix = prefix.unwrap_or_default();
-    let mut table = Table::new(["time", "version", "state", "path", "name", "reason"], json);
+    let mut table = Table::new(["time", "version", "state", "path", "name", "reason"], out);
     let mut lines = Vec::new();
     let mut silent_nodes = BTreeSet::new();
     let mut unknown = 0;
@@ -64,11 +63,12 @@ pub(super) async fn show(
     Ok(())
 }
 
-pub(super) async fn rewrite(remote: &mut Remote, arguments: RewriteArguments) -> Result<(), CliError> {
+pub(super) async fn rewrite(remote: &mut Remote, arguments: RewriteArguments, out: &Output) -> Result<(), CliError> {
     let RewriteArguments { topic, name, version, sink } = arguments;
     // Asked once: after a lost answer, a second request would write the file twice.
     let sinks = remote.ask(&Rewrite { topic: topic.clone(), name: name.clone(), offset: version, sink }).await?;
-    println!("Queued {} for {}.", plain(&name), plain(&sinks.join(", ")));
+    out.fields(json!({ "name": name, "sinks": sinks }));
+    say!(out, "Queued {} for {}.", plain(&name), plain(&sinks.join(", ")));
     remark(&format!("`waybill file log {}` shows what becomes of it.", word(&topic)));
     Ok(())
 }

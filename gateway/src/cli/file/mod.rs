@@ -16,8 +16,8 @@ mod triggers;
 mod upload;
 
 use super::receipt::content;
-use super::remote::{RemoteError, UserArguments};
-use super::{CliError, runtime};
+use super::remote::RemoteError;
+use super::{CliError, NodeArguments, Output, runtime};
 use std::fs::File;
 use std::io::{self, Read};
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(super) struct FileArguments {
     #[command(subcommand)]
     command: FileCommand,
     #[command(flatten)]
-    login: UserArguments,
+    node: NodeArguments,
     /// How long to keep trying after the connection to the node is lost, or while it cannot serve the topic.
     #[arg(long, value_name = "SECONDS", default_value_t = 120, global = true)]
     retry_for: u64,
@@ -53,19 +53,19 @@ enum FileCommand {
     Receipt(content::FileArguments),
 }
 
-pub(super) fn run(FileArguments { command, login, retry_for }: FileArguments) -> Result<(), CliError> {
+pub(super) fn run(FileArguments { command, node, retry_for }: FileArguments, out: &Output) -> Result<(), CliError> {
     let runtime = runtime()?;
     let done = runtime.block_on(async {
-        let mut remote = login.connect().await?;
+        let mut remote = node.connect().await?;
         remote.patience = Duration::from_secs(retry_for);
         match command {
-            FileCommand::Send(arguments) => send::run(&mut remote, &arguments).await,
-            FileCommand::Get(arguments) => get::run(&mut remote, &arguments).await,
-            FileCommand::Ls(arguments) => names::list(&mut remote, arguments).await,
-            FileCommand::Log(arguments) => log::show(&mut remote, arguments).await,
-            FileCommand::Rewrite(arguments) => log::rewrite(&mut remote, arguments).await,
-            FileCommand::Receipt(arguments) => content::of_file(&mut remote, arguments).await,
-            FileCommand::Rm(arguments) => names::remove(&mut remote, arguments).await,
+            FileCommand::Send(arguments) => send::run(&mut remote, &arguments, out).await,
+            FileCommand::Get(arguments) => get::run(&mut remote, &arguments, out).await,
+            FileCommand::Ls(arguments) => names::list(&mut remote, arguments, out).await,
+            FileCommand::Log(arguments) => log::show(&mut remote, arguments, out).await,
+            FileCommand::Rewrite(arguments) => log::rewrite(&mut remote, arguments, out).await,
+            FileCommand::Receipt(arguments) => content::of_file(&mut remote, arguments, out).await,
+            FileCommand::Rm(arguments) => names::remove(&mut remote, arguments, out).await,
         }
     });
     // A thread may still wait for standard input.

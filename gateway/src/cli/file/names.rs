@@ -3,9 +3,10 @@
 use super::files;
 use super::progress::Progress;
 use super::table::Table;
-use crate::cli::CliError;
 use crate::cli::output::{remark, unwritten};
 use crate::cli::remote::Remote;
+use crate::cli::{CliError, Output};
+use serde_json::json;
 use std::io;
 use waybill_admin::remote::files::{List, ListVersions, Remove, Removed, Row, VersionRow};
 use waybill_protocol::text::{grouped, plain};
@@ -19,9 +20,6 @@ pub(super) struct ListArguments {
     /// List every version, oldest first, including replaced and deleted ones.
     #[arg(long)]
     versions: bool,
-    /// Print a line of JSON for each file.
-    #[arg(long)]
-    json: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -41,18 +39,19 @@ pub(super) struct RemoveArguments {
 
 pub(super) async fn list(
     remote: &mut Remote,
-    ListArguments { topic, prefix, versions, json }: ListArguments,
+    ListArguments { topic, prefix, versions }: ListArguments,
+    out: &Output,
 ) -> Result<(), CliError> {
     let prefix = prefix.unwrap_or_default();
     if versions {
-        return list_versions(remote, &topic, &prefix, json).await;
+        return list_versions(remote, &topic, &prefix, out).await;
     }
-    let mut table = Table::new(["time", "bytes", "sender", "received by", "name"], json);
+    let mut table = Table::new(["time", "bytes", "sender", "received by", "name"], out);
     each_page(remote, &topic, &prefix, |rows| table.print(rows, cells)).await
 }
 
-async fn list_versions(remote: &mut Remote, topic: &str, prefix: &str, json: bool) -> Result<(), CliError> {
-    let mut table = Table::new(["version", "time", "bytes", "sender", "received by", "state", "name"], json);
+async fn list_versions(remote: &mut Remote, topic: &str, prefix: &str, out: &Output) -> Result<(), CliError> {
+    let mut table = Table::new(["version", "time", "bytes", "sender", "received by", "state", "name"], out);
     let mut unknown = 0;
     let mut next = Some(0);
     while let Some(from) = next {
@@ -105,17 +104,22 @@ pub(super) async fn each_page(
 pub(super) async fn remove(
     remote: &mut Remote,
     RemoveArguments { topic, names, erase, reason }: RemoveArguments,
+    out: &Output,
 ) -> Result<(), CliError> {
     let progress = Progress::new(None);
     progress.clear();
+    out.fields(json!({ "removed": [] }));
     for name in names {
         let removal = Remove { topic: topic.clone(), name: name.clone(), erase: reason.clone() };
         let Some(outcome) = progress.outcome(&name, remote.insist(&removal).await)? else { continue };
+        if let Some(Removed { versions, .. }) = &outcome {
+            out.push("removed", json!({ "name": name, "erased_versions": erase.then_some(versions) }));
+        }
         match outcome {
             None => progress.fail(&name, "there is no such file, and folders are not removed whole"),
-            Some(_) if !erase => println!("Deleted {}.", plain(&name)),
+            Some(_) if !erase => say!(out, "Deleted {}.", plain(&name)),
             Some(Removed { versions, unknown }) => {
-                println!("Erased {versions} version(s) of {}.", plain(&name));
+                say!(out, "Erased {versions} version(s) of {}.", plain(&name));
                 if unknown > 0 {
                     let advice = "cannot be read now, being quarantined or at a sender that is offline, and may have this name: erase it again later";
                     progress.fail(&name, &format!("{} {advice}", files(unknown)));

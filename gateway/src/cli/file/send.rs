@@ -5,11 +5,12 @@ use super::order::Order;
 use super::progress::Progress;
 use super::upload::Uploader;
 use super::{files, triggers};
-use crate::cli::CliError;
 use crate::cli::output::{remark, word};
 use crate::cli::remote::Remote;
+use crate::cli::{CliError, Output};
 use futures_util::future::try_join_all;
 use indicatif::DecimalBytes;
+use serde_json::json;
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -69,7 +70,7 @@ struct Done<'a> {
     sent: Sent,
 }
 
-pub(super) async fn run(remote: &mut Remote, arguments: &Arguments) -> Result<(), CliError> {
+pub(super) async fn run(remote: &mut Remote, arguments: &Arguments, out: &Output) -> Result<(), CliError> {
     let (topic, metadata) = (&arguments.topic, Metadata::from_iter(arguments.metadata.clone()));
     let trigger_metadata = triggers::marked(metadata.clone());
     manifest::check("-", if arguments.trigger.is_empty() { &metadata } else { &trigger_metadata })
@@ -121,9 +122,9 @@ pub(super) async fn run(remote: &mut Remote, arguments: &Arguments) -> Result<()
     }
 
     progress.clear();
-    report(topic, &done);
+    report(topic, &done, out);
     if arguments.wait && !done.is_empty() {
-        wait(remote, topic, &done, &progress).await?;
+        wait(remote, topic, &done, &progress, out).await?;
     }
     progress.finish()
 }
@@ -168,21 +169,31 @@ async fn work<'a>(
     Ok(done)
 }
 
-fn report(topic: &str, done: &[Done]) {
+fn report(topic: &str, done: &[Done], out: &Output) {
+    out.fields(json!({ "topic": topic, "files": [] }));
+    for Done { name, size, sent: Sent { offset, is_unchanged, is_held } } in done {
+        out.push("files", json!({ "name": name, "bytes": size, "version": offset, "unchanged": is_unchanged, "quarantined": is_held }));
+    }
     let named = |some: &[&Done]| if let [only] = some { plain(only.name) } else { files(some.len()) };
     let (unchanged, new): (Vec<_>, Vec<_>) = done.iter().partition(|file| file.sent.is_unchanged);
     if !new.is_empty() || unchanged.is_empty() {
-        println!("Sent {} ({}) to {topic}.", named(&new), DecimalBytes(new.iter().map(|file| file.size).sum()));
+        say!(out, "Sent {} ({}) to {topic}.", named(&new), DecimalBytes(new.iter().map(|file| file.size).sum()));
     }
     if !unchanged.is_empty() {
-        println!("Skipped {}, which {topic} has already.", named(&unchanged));
+        say!(out, "Skipped {}, which {topic} has already.", named(&unchanged));
     }
     for file in new.iter().filter(|file| file.sent.is_held) {
-        println!("{} is quarantined by the topic's contract, at offset {}.", plain(file.name), file.sent.offset);
+        say!(out, "{} is quarantined by the topic's contract, at offset {}.", plain(file.name), file.sent.offset);
     }
 }
 
-async fn wait(remote: &mut Remote, topic: &str, done: &[Done<'_>], progress: &Progress) -> Result<(), CliError> {
+async fn wait(
+    remote: &mut Remote,
+    topic: &str,
+    done: &[Done<'_>],
+    progress: &Progress,
+    out: &Output,
+) -> Result<(), CliError> {
     let (mut waiting, mut receivers, mut told) = (VecDeque::from_iter(done), BTreeSet::new(), BTreeSet::new());
     while !waiting.is_empty() {
         let asked: Vec<_> = waiting.drain(..waiting.len().min(FILES_AT_ONCE)).collect();
@@ -207,7 +218,8 @@ async fn wait(remote: &mut Remote, topic: &str, done: &[Done<'_>], progress: &Pr
         }
     }
     progress.finish()?;
-    println!("Received by {}.", Vec::from_iter(receivers).join(", "));
+    out.fields(json!({ "received_by": receivers }));
+    say!(out, "Received by {}.", Vec::from_iter(receivers).join(", "));
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! Prints a list page by page, as columns or as lines of JSON.
 
+use crate::cli::Output;
 use serde::Serialize;
 use std::io::{self, BufWriter, Write};
 use waybill_protocol::text::plain;
@@ -16,8 +17,9 @@ pub(super) struct Table<const N: usize> {
 }
 
 impl<const N: usize> Table<N> {
-    pub fn new(headings: [&'static str; N], is_json: bool) -> Self {
-        Table { headings, is_json, widths: [0; N], has_begun: false }
+    pub fn new(headings: [&'static str; N], out: &Output) -> Self {
+        out.claim();
+        Table { headings, is_json: out.is_json(), widths: [0; N], has_begun: false }
     }
 
     pub fn print<T: Serialize>(&mut self, rows: Vec<T>, cells: fn(T) -> [String; N]) -> io::Result<()> {

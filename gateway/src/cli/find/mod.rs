@@ -6,8 +6,8 @@ mod scan;
 pub(super) use scan::{ByKeyArguments, KeyArguments, Matches};
 
 use super::output::Stdout;
-use super::remote::{Remote, UserArguments};
-use super::{CliError, runtime, unwritten};
+use super::remote::Remote;
+use super::{CliError, NodeArguments, Output, runtime, unwritten};
 use scan::{Scan, ScanArguments};
 use serde_json::{Value, json};
 use std::io::{self, BufWriter, Write};
@@ -30,14 +30,11 @@ pub(super) struct Arguments {
     /// Stop after this many matches.
     #[arg(long, value_name = "COUNT", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
     max_matches: u64,
-    /// Print one JSON object with whole records, for programs.
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    user: UserArguments,
+    node: NodeArguments,
 }
 
-pub(super) fn run(arguments: &Arguments) -> Result<(), CliError> {
+pub(super) fn run(arguments: &Arguments, out: &Output) -> Result<(), CliError> {
     let criteria = Criteria {
         key: arguments.key.key(),
         headers: arguments.header.iter().map(|header| Criteria::parse_header(header)).collect(),
@@ -45,9 +42,10 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), CliError> {
         ..Criteria::default()
     };
     let mut scan = Scan::new(&arguments.topic, criteria, &arguments.scan, arguments.max_matches)?;
-    let mut printer = Printer { out: BufWriter::new(Stdout), is_json: arguments.json, has_begun: false };
+    out.claim();
+    let mut printer = Printer { out: BufWriter::new(Stdout), is_json: out.is_json(), has_begun: false };
     let searched = runtime()?.block_on(async {
-        let mut remote = arguments.user.connect().await?;
+        let mut remote = arguments.node.connect().await?;
         print_all(&mut scan, &mut remote, &mut printer).await
     });
     printer.end(&scan.progress(), searched.is_ok()).map_err(unwritten)?;

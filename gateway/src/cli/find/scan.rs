@@ -1,8 +1,8 @@
 //! Runs a search at a node, a step at a time, within the command's limits.
 
+use crate::cli::CliError;
 use crate::cli::output::remark;
-use crate::cli::remote::{Purpose, Remote};
-use crate::cli::{CliError, NodeArguments};
+use crate::cli::remote::Remote;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -130,18 +130,6 @@ impl ByKeyArguments {
             return Err(CliError::usage(format!("no record that was searched has this key, so {undone}")));
         }
         Ok(Matches { batches, progress, owner })
-    }
-}
-
-impl NodeArguments {
-    /// Logs in, for a command that the HTTP port does not serve.
-    pub(in crate::cli) async fn connect_as_user(&self, purpose: Purpose) -> Result<Remote, CliError> {
-        if self.names_port() && !self.login.is_given() {
-            return Err(CliError::usage(
-                "content is only for users: name the node's Kafka listener with --bootstrap-server",
-            ));
-        }
-        self.login.connect_for(purpose, self.dir.as_deref()).await
     }
 }
 

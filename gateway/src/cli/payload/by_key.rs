@@ -4,7 +4,8 @@ use super::PATH;
 use crate::cli::find::{ByKeyArguments, Matches, lines};
 use crate::cli::output::complain;
 use crate::cli::remote::{Purpose, RemoteError, to_json};
-use crate::cli::{CliError, NodeArguments, say};
+use crate::cli::{CliError, NodeArguments, Output};
+use serde_json::json;
 use waybill_admin::http::Erasing;
 use waybill_admin::remote::search::{Matched, Reach};
 use waybill_node::deletion::erase::check_reason;
@@ -16,12 +17,15 @@ pub(super) async fn erase(
     reason: &str,
     is_confirmed: bool,
     node: &NodeArguments,
+    out: &Output,
 ) -> Result<(), CliError> {
     check_reason(reason).map_err(CliError::usage)?;
-    let mut remote = node.connect_as_user(Purpose::Operating).await?;
+    let mut remote = node.connect_for(Purpose::Operating).await?;
     let Matches { batches, owner, .. } = by_key.search(&mut remote, topic, true, "nothing is erased").await?;
-    show(&batches)?;
+    show(&batches, out)?;
     let ranges = ranges(&batches);
+    let range = |&(partition, first, last): &(u32, Offset, Offset)| json!({ "partition": partition, "first": first, "last": last });
+    out.fields(json!({ "planned": Vec::from_iter(ranges.iter().map(range)), "erased": [] }));
     if !is_confirmed && !ranges.is_empty() {
         return Err(CliError::usage(
             "nothing is erased yet. To erase these records for good, repeat the command with --yes",
@@ -33,7 +37,8 @@ pub(super) async fn erase(
             Erasing { topic: topic.to_owned(), partition: partition as i32, first, last, reason: reason.to_owned() };
         match remote.post(PATH, to_json(&erasing)).await {
             Ok(answer) => {
-                say(format_args!("partition {partition}: {}", plain(String::from_utf8_lossy(&answer).trim_end())))?;
+                out.say(format_args!("partition {partition}: {}", plain(String::from_utf8_lossy(&answer).trim_end())))?;
+                out.push("erased", range(&(partition, first, last)));
                 done += 1;
             }
             Err(error) => {
@@ -67,8 +72,8 @@ fn goes_whole(batch: &Matched) -> bool {
     matches!(reach(batch), Reach::WholeBatch | Reach::OwnCopy)
 }
 
-fn show(batches: &[Matched]) -> Result<(), CliError> {
-    say(format_args!("{:<9}  {}", "ERASE", lines::HEADING))?;
+fn show(batches: &[Matched], out: &Output) -> Result<(), CliError> {
+    out.say(format_args!("{:<9}  {}", "ERASE", lines::HEADING))?;
     for batch in batches {
         let label = match reach(batch) {
             Reach::Nothing => "cannot",
@@ -77,21 +82,34 @@ fn show(batches: &[Matched]) -> Result<(), CliError> {
             Reach::Records | Reach::WholeBatch if batch.is_file => "file",
             Reach::Records | Reach::WholeBatch => "match",
         };
-        batch.records.iter().try_for_each(|record| say(format_args!("{label:<9}  {}", lines::line(batch, record))))?;
+        let fields = json!({
+            "partition": batch.partition,
+            "offsets": Vec::from_iter(batch.records.iter().map(|record| record.offset)),
+            "sender": batch.sender,
+            "erase": label,
+            "neighbours": if goes_whole(batch) { batch.others } else { 0 },
+        });
+        out.push("matches", fields);
+        batch
+            .records
+            .iter()
+            .try_for_each(|record| out.say(format_args!("{label:<9}  {}", lines::line(batch, record))))?;
         if goes_whole(batch) {
             batch
                 .neighbours
                 .iter()
-                .try_for_each(|record| say(format_args!("NEIGHBOUR  {}", lines::line(batch, record))))?;
+                .try_for_each(|record| out.say(format_args!("NEIGHBOUR  {}", lines::line(batch, record))))?;
             let Matched { partition, first, last, others, .. } = batch;
             if let unlisted @ 1.. = others.saturating_sub(batch.neighbours.len() as u64) {
-                say(format_args!("NEIGHBOUR  {partition:<9}  and {unlisted} more of the offsets {first} to {last}"))?;
+                out.say(format_args!(
+                    "NEIGHBOUR  {partition:<9}  and {unlisted} more of the offsets {first} to {last}"
+                ))?;
             }
         }
     }
     match batches.iter().filter(|batch| goes_whole(batch)).map(|batch| batch.others).sum() {
         0_u64 => Ok(()),
-        neighbours => say(format_args!(
+        neighbours => out.say(format_args!(
             "{neighbours} record(s) with OTHER keys go too, since these batches can only be erased whole."
         )),
     }

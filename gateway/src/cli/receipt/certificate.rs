@@ -1,10 +1,11 @@
 //! `--html`, `receipt certificate` and `receipt checker`.
 
-use super::{by_key, genesis_file};
+use super::{by_key, saved};
 use crate::cli::find::KeyArguments;
-use crate::cli::output::remark;
+use crate::cli::output::{path, remark};
 use crate::cli::remote::{Remote, malformed};
-use crate::cli::{CliError, say};
+use crate::cli::{CliError, DirArgument, Output};
+use serde_json::json;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -21,11 +22,10 @@ pub(in crate::cli) struct CertificateArguments {
     /// The receipt, or an earlier certificate.
     file: PathBuf,
     /// The network's genesis file. By default, that of your node.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "dir")]
     genesis: Option<PathBuf>,
-    /// Your node's directory, if this machine has several.
-    #[arg(long, value_name = "DIR", conflicts_with = "genesis")]
-    dir: Option<PathBuf>,
+    #[command(flatten)]
+    dir: DirArgument,
     #[command(flatten)]
     key: KeyArguments,
     /// Confirm that the page may contain the other records of the key's batches. Whoever has it can read them.
@@ -64,8 +64,9 @@ pub(super) fn remark_on_name(output: &Path, is_certificate: bool) {
 
 pub(super) fn of_receipt(
     CertificateArguments { file, genesis, dir, key, whole_batches, output }: &CertificateArguments,
+    out: &Output,
 ) -> Result<(), CliError> {
-    let genesis = genesis_file(genesis.as_deref(), dir.as_deref())?;
+    let genesis = dir.genesis(genesis.as_deref())?;
     let (receipt, marks) = match key.key() {
         Some(key) => by_key::part_of(file, &genesis, &key, *whole_batches)?,
         None => (read(file)?, Vec::new()),
@@ -74,12 +75,13 @@ pub(super) fn of_receipt(
     // It may have content, like the file that an export writes.
     let created = File::options().write(true).create(true).truncate(true).mode(0o600).open(output);
     created.and_then(|mut file| file.write_all(page.as_bytes())).map_err(|error| CliError::file(output, error))?;
-    say(format_args!("certificate: {} bytes in {}", page.len(), output.display()))
+    saved("certificate", page.len() as u64, output, out)
 }
 
-pub(super) fn checker(CheckerArguments { output }: &CheckerArguments) -> Result<(), CliError> {
+pub(super) fn checker(CheckerArguments { output }: &CheckerArguments, out: &Output) -> Result<(), CliError> {
     fs::write(output, certificate::checker()).map_err(|error| CliError::file(output, error))?;
-    say(format_args!("open {} in a browser, and drop a certificate on it", output.display()))
+    out.fields(json!({ "file": path(output) }));
+    out.say(format_args!("open {} in a browser, and drop a certificate on it", output.display()))
 }
 
 /// The receipt in a file, or as much of it as shows that it is too large.

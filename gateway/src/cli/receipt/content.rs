@@ -1,11 +1,12 @@
 //! `receipt export --with-content`, `file receipt` and `file get --own-copy`, which ask a node as a user.
 
 use super::by_key::Keyed;
-use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments, certificate};
+use super::{EXPORT_PAUSE, EXPORT_TIMEOUT, ExportArguments, certificate, saved};
 use crate::cli::output::{remark, word};
-use crate::cli::remote::{Purpose, Remote, RemoteError, from_json, malformed, to_json};
-use crate::cli::{CliError, say};
+use crate::cli::remote::{Remote, RemoteError, from_json, malformed, to_json};
+use crate::cli::{CliError, Output};
 use bytes::{Buf, Bytes, BytesMut};
+use serde_json::json;
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
@@ -37,7 +38,11 @@ pub(in crate::cli) struct FileArguments {
     output: PathBuf,
 }
 
-pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArguments) -> Result<(), CliError> {
+pub(in crate::cli) async fn of_file(
+    remote: &mut Remote,
+    arguments: FileArguments,
+    out: &Output,
+) -> Result<(), CliError> {
     let FileArguments { topic, name, version, receiver, html, output } = arguments;
     certificate::remark_on_name(&output, html);
     let receiver = receiver.as_ref().map(OrgId::to_string);
@@ -48,9 +53,9 @@ pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArgument
     if html {
         certificate::wrap(remote, &topic, &spool, &[]).await?;
     }
-    save(spool, &output, &format!("receipt for {name:?}"))?;
+    save(spool, &output, &format!("receipt for {name:?}"), out)?;
     if let Some((reason, offset)) = dropped {
-        let export = format!("waybill receipt export --topic {} --partition 0 --offset {offset}", word(&topic));
+        let export = format!("waybill receipt export {} --partition 0 --offset {offset}", word(&topic));
         remark(&plain(&format!("The file was {reason}. This receipt does not show that, and `{export}` does.")));
     } else if exported.checks == 0 {
         remark("It shows no receiver's signature for the file. `waybill file ls` says who has signed so far.");
@@ -60,18 +65,23 @@ pub(in crate::cli) async fn of_file(remote: &mut Remote, arguments: FileArgument
 }
 
 /// The node has compared the bytes with the file's manifest before any reach `output`.
-pub(in crate::cli) async fn own_copy(remote: &mut Remote, file: &OwnCopy, output: &Path) -> Result<(), CliError> {
+pub(in crate::cli) async fn own_copy(
+    remote: &mut Remote,
+    file: &OwnCopy,
+    output: &Path,
+    out: &Output,
+) -> Result<(), CliError> {
     let request = to_json(file);
     let (spool, ..) =
         remote.retrying(async |remote| download(remote, OwnCopy::PATH, &request, (output, false)).await).await?;
-    save(spool, output, &format!("our copy of {:?}", file.name))
+    save(spool, output, &format!("our copy of {:?}", file.name), out)
 }
 
-pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), CliError> {
+pub(super) async fn of_records(arguments: &ExportArguments, out: &Output) -> Result<(), CliError> {
     let ExportArguments { topic, partition, offset, from, to, receiver, output, whole_batches, node, .. } = arguments;
     let bound = |given: &Option<u64>| offset.or(given.map(|given| given.try_into().unwrap_or(Offset::MAX)));
     let offsets = (bound(from).unwrap_or(0), bound(to).unwrap_or(Offset::MAX));
-    let mut remote = node.connect_as_user(Purpose::Using).await?;
+    let mut remote = node.connect().await?;
     let keyed = Keyed::find(arguments, &mut remote).await?;
     let path = if keyed.is_some() { OfRecords::LISTED_PATH } else { OfRecords::PATH };
     let request = to_json(&OfRecords {
@@ -92,7 +102,7 @@ pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), CliErr
     if let Some(keyed) = &keyed {
         keyed.check(records)?;
         if !keyed.with_content {
-            save(spool, output, &format!("receipt for {} offset(s) of {topic}", keyed.offsets().count()))?;
+            save(spool, output, &format!("receipt for {} offset(s) of {topic}", keyed.offsets().count()), out)?;
             remark("It shows neither keys nor values. --with-content adds those.");
             return Ok(());
         }
@@ -105,7 +115,8 @@ pub(super) async fn of_records(arguments: &ExportArguments) -> Result<(), CliErr
         };
         certificate::wrap(&mut remote, topic, &spool, &marks).await?;
     }
-    save(spool, output, &format!("receipt for {}, with {records} record(s)", arguments.request().1))?;
+    save(spool, output, &format!("receipt for {}, with {records} record(s)", arguments.request().1), out)?;
+    out.fields(json!({ "records": records, "without_content": without_content }));
     if without_content > 0 {
         remark(&format!(
             "{without_content} offset(s) have evidence only: consumers do not get them either, or an erasure in their batch is under way."
@@ -149,18 +160,18 @@ async fn download(
     }
 }
 
-fn save(spool: NamedTempFile, output: &Path, what: &str) -> Result<(), CliError> {
-    let (name, is_replaced) = (output.display(), can_be_replaced(output));
+fn save(spool: NamedTempFile, output: &Path, what: &str, out: &Output) -> Result<(), CliError> {
+    let is_replaced = can_be_replaced(output);
     let saving = || match is_replaced {
         true => Ok(spool.persist(output)?.metadata()?.len()),
         false => io::copy(&mut spool.reopen()?, &mut File::create(output)?),
     };
     let bytes = saving().map_err(|error: io::Error| CliError::file(output, error))?;
-    let done = format!("{what}: {bytes} bytes in {name}");
-    if is_replaced {
-        return say(format_args!("{done}"));
+    if is_replaced || out.is_json() {
+        return saved(what, bytes, output, out);
     }
-    remark(&done);
+    // A link may lead to standard output.
+    remark(&format!("{what}: {bytes} bytes in {}", output.display()));
     Ok(())
 }
 

@@ -8,6 +8,7 @@ mod trust;
 
 use super::CliError;
 use super::output::complain;
+use super::place::HEADING;
 use bytes::Bytes;
 use config::Config;
 use http_body_util::{BodyExt, Full};
@@ -34,21 +35,11 @@ const PROBE_EVERY: Duration = Duration::from_secs(30);
 pub(super) struct LoginArguments {
     /// Act as a user, at these Kafka listeners of your organisation, separated by commas. The default is bootstrap.servers of --command-config, or else
     /// the node's own, or else 127.0.0.1:9092.
-    #[arg(long, value_name = "HOST:PORT", global = true)]
+    #[arg(long, value_name = "HOST:PORT", global = true, help_heading = HEADING)]
     pub bootstrap_server: Option<String>,
     /// A Kafka client's properties, with security.protocol, the login and the trusted certificates.
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true, help_heading = HEADING)]
     pub command_config: Option<PathBuf>,
-}
-
-/// The same, for commands that have no other way to name a node.
-#[derive(Debug, clap::Args)]
-pub(super) struct UserArguments {
-    #[command(flatten)]
-    login: LoginArguments,
-    /// The node's directory, if this machine has several.
-    #[arg(long, value_name = "DIR", global = true, conflicts_with = "bootstrap_server")]
-    dir: Option<PathBuf>,
 }
 
 /// Why a request has failed.
@@ -85,19 +76,14 @@ impl Drop for Link {
 }
 
 impl LoginArguments {
-    /// Logs in at the first server that answers. Where none is named, `dir` says which node is meant.
-    pub async fn connect(&self, dir: Option<&Path>) -> Result<Remote, CliError> {
-        self.connect_for(Purpose::Using, dir).await
-    }
-
-    /// The same, at the address that suits this purpose.
+    /// Logs in at the first server that answers. Where none is named, `dir` says which node is meant, and `purpose` which of its addresses.
     pub async fn connect_for(&self, purpose: Purpose, dir: Option<&Path>) -> Result<Remote, CliError> {
         let mut remote = Remote::new(Config::load(self, dir, purpose)?);
         remote.link = Some(remote.dial().await?);
         Ok(remote)
     }
 
-    /// Like [`connect`](Self::connect), but the first request logs in.
+    /// Like [`connect_for`](Self::connect_for), but the first request logs in.
     pub fn load(&self, dir: Option<&Path>) -> Result<Remote, CliError> {
         Config::load(self, dir, Purpose::Using).map(Remote::new)
     }
@@ -105,13 +91,6 @@ impl LoginArguments {
     /// Whether the command line asks for a login.
     pub fn is_given(&self) -> bool {
         self.bootstrap_server.is_some() || self.command_config.is_some()
-    }
-}
-
-impl UserArguments {
-    /// See [`LoginArguments::connect`].
-    pub async fn connect(&self) -> Result<Remote, CliError> {
-        self.login.connect(self.dir.as_deref()).await
     }
 }
 

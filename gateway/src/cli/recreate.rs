@@ -1,10 +1,11 @@
-//! `waybill network found-anew`: roots sign that a surviving node continues the system ledger of lost ones.
+//! `waybill network recreate`: roots sign that a surviving node continues the system ledger of lost ones.
 
 use super::client::{Preferred, get_text, post_json};
 use super::node::organisation;
 use super::remote::RemoteError;
-use super::{CliError, NodeArguments};
+use super::{CliError, NodeArguments, Output};
 use crate::credentials::Root;
+use serde_json::json;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use waybill_admin::http::{Founding, Planned};
@@ -28,7 +29,7 @@ pub(super) struct Arguments {
     node: NodeArguments,
 }
 
-pub(super) fn run(Arguments { file, root, without, node }: &Arguments) -> Result<(), CliError> {
+pub(super) fn run(Arguments { file, root, without, node }: &Arguments, out: &Output) -> Result<(), CliError> {
     let root = root.as_deref().map(Root::load).transpose()?;
     without.iter().try_for_each(|name| organisation(name).map(drop))?;
     let runtime = super::runtime()?;
@@ -48,7 +49,8 @@ pub(super) fn run(Arguments { file, root, without, node }: &Arguments) -> Result
     let Takeover { successor, last, without, .. } = step.clone();
     let without: String = without.iter().map(|org| format!(", without {org}")).collect();
     let (id, org, height, time) = (successor.node, &successor.org, last.height, utc(last.time_ms));
-    println!("Node {id} of {org} continues the system ledger alone, from its block {height} of {time}{without}.");
+    say!(out, "Node {id} of {org} continues the system ledger alone, from its block {height} of {time}{without}.");
+    out.fields(json!({ "node": id.0, "organisation": org.as_str(), "height": height, "time": time, "done": false }));
     let Some(root) = root else { return Ok(()) };
     let (ours, signature) = (&root.part().org, root.sign(&step.signed().0));
     let is_successor = (org, step.root) == (&ours.id, ours.root_key);
@@ -67,20 +69,24 @@ pub(super) fn run(Arguments { file, root, without, node }: &Arguments) -> Result
     let lacking = step.lacking_consent(&lost);
     if !lacking.is_empty() {
         let names: Vec<_> = lacking.into_iter().map(OrgId::as_str).collect();
-        println!(
+        out.fields(json!({ "still_to_sign": names }));
+        say!(
+            out,
             "More roots must sign {}, of: {}. Each runs this command with its own --root.",
             file.display(),
             names.join(", ")
         );
     } else if !is_successor {
-        println!("Enough roots have signed. Give {} back to {org}, who runs this command again.", file.display());
+        say!(out, "Enough roots have signed. Give {} back to {org}, who runs this command again.", file.display());
     } else {
         let steps = [founding.step];
         let answer = runtime.block_on(post_json(&node.address(Preferred::Trader)?, Planned::PATH, &steps))?;
         let done: Vec<Planned> =
             serde_json::from_str(&answer).map_err(|error| RemoteError::Refused(error.to_string()))?;
         done.into_iter().try_for_each(|done| done.step.map(drop)).map_err(CliError::Incomplete)?;
-        println!(
+        out.fields(json!({ "done": true }));
+        say!(
+            out,
             "The system ledger accepts changes again. Now dismiss or restore the lost nodes: they must never start again."
         );
     }

@@ -1,0 +1,78 @@
+//! The options by which every command finds its node. None is needed if the machine has only one.
+
+use super::CliError;
+use super::client::{DEV_DATA_DIR, Target, find_dir, get_json};
+use super::remote::{LoginArguments, Purpose, Remote};
+use crate::dev::Endpoints;
+use crate::setup::NodeDir;
+use std::path::{Path, PathBuf};
+use waybill_admin::status::Status;
+
+/// Where the help lists these options.
+pub(super) const HEADING: &str = "Choosing a node";
+const DIR_HELP: &str = "The node's directory. Not needed in that directory, or if this machine has only one node";
+
+/// Which running node to ask: at its HTTP port or, as a user, at a Kafka listener.
+#[derive(Debug, clap::Args)]
+pub(super) struct NodeArguments {
+    #[arg(long, value_name = "DIR", global = true, help = DIR_HELP, help_heading = HEADING)]
+    pub dir: Option<PathBuf>,
+    /// A node's HTTP address. The default is that of the node's directory, or of a running `waybill dev`.
+    #[arg(long, value_name = "HOST:PORT", global = true, help_heading = HEADING)]
+    pub node: Option<String>,
+    /// The data directory of `waybill dev`.
+    #[arg(long, value_name = "DIR", default_value = DEV_DATA_DIR, global = true, help_heading = HEADING)]
+    pub data_dir: PathBuf,
+    #[command(flatten)]
+    pub login: LoginArguments,
+}
+
+/// Which node is meant, for a command that only reads or writes its files.
+#[derive(Debug, clap::Args)]
+pub(super) struct DirArgument {
+    #[arg(long, value_name = "DIR", help = DIR_HELP, help_heading = HEADING)]
+    pub dir: Option<PathBuf>,
+}
+
+impl NodeArguments {
+    /// Connects as a user, for what the HTTP port does not serve.
+    pub async fn connect(&self) -> Result<Remote, CliError> {
+        self.connect_for(Purpose::Using).await
+    }
+
+    /// The same, at the address that suits this purpose.
+    pub async fn connect_for(&self, purpose: Purpose) -> Result<Remote, CliError> {
+        if self.login.is_given() || !self.names_port() {
+            // A password goes only where the user says, and never where an HTTP port points.
+            return self.login.connect_for(purpose, self.dir.as_deref()).await;
+        }
+        let listeners = match &self.node {
+            Some(port) => get_json::<Status>(&Target::Port(port.clone()), Status::PATH).await?.listeners,
+            None => {
+                let all = Endpoints::load(&self.data_dir).map_err(CliError::usage)?.organisations;
+                all.iter().filter(|it| it.trades).take(1).map(|it| it.kafka.to_string()).collect()
+            }
+        };
+        if listeners.is_empty() {
+            return Err(CliError::usage("that node has no Kafka listener: name one with --bootstrap-server"));
+        }
+        let login = LoginArguments { bootstrap_server: Some(listeners.join(",")), command_config: None };
+        login.connect_for(purpose, None).await
+    }
+}
+
+impl DirArgument {
+    /// The directory. If there is none, the error says to name `what` instead.
+    pub fn find(&self, what: &str) -> Result<NodeDir, CliError> {
+        find_dir(self.dir.as_deref())?
+            .ok_or_else(|| CliError::Usage(format!("name {what}, or the node's directory with --dir")))
+    }
+
+    /// The genesis file that is named, or else the node's.
+    pub fn genesis(&self, named: Option<&Path>) -> Result<PathBuf, CliError> {
+        match named {
+            Some(named) => Ok(named.to_owned()),
+            None => Ok(self.find("the network's genesis file with --genesis")?.load()?.process.genesis),
+        }
+    }
+}
